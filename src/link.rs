@@ -1,6 +1,7 @@
 //! Two ends of a conversation, as channels: what is behind them is a connection, or a test.
 
 use quorate_raft::codec::Connection;
+use quorate_raft::machine;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -40,7 +41,7 @@ where
 {
     let (ours, mut theirs) = Link::<I, O>::pair();
     let (mut reader, mut writer) = connection.split();
-    tokio::spawn(async move {
+    machine::spawn(async move {
         while let Some(message) = theirs.incoming.recv().await {
             if let Err(error) = writer.send(&message).await {
                 debug!(%error, "connection lost");
@@ -48,7 +49,7 @@ where
             }
         }
     });
-    tokio::spawn(async move {
+    machine::spawn(async move {
         loop {
             let next = tokio::select! {
                 () = theirs.outgoing.closed() => return,

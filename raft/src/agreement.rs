@@ -92,7 +92,7 @@ impl Digests {
             return;
         }
         let (digests, state) = (Arc::clone(self), copy());
-        tokio::spawn(async move {
+        machine::spawn(async move {
             if let Ok(digest) = machine::blocking(move || state.hash()).await {
                 digests.note(index, digest);
             }

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::codec::{self, Credentials, FrameError, FrameReader, FrameWriter, Service};
+use crate::machine;
 
 /// Frames that wait to be written, on either half.
 pub(crate) const FRAMES_QUEUED_MAX: usize = 256;
@@ -83,8 +84,8 @@ impl Link {
             unanswered_since: None,
         })));
         let tasks = [
-            tokio::spawn(hand_out(reader, Arc::clone(&waiting))),
-            tokio::spawn(write_frames(writer, queued)),
+            machine::spawn(hand_out(reader, Arc::clone(&waiting))),
+            machine::spawn(write_frames(writer, queued)),
         ];
         let (last, opened) = (AtomicU64::new(0), Instant::now());
         Ok(Self { inner: Arc::new(Inner { frames, waiting, last, opened, tasks }) })

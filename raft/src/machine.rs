@@ -13,12 +13,14 @@ use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures_util::future::Either;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tokio::task::JoinError;
+use tokio::task::{JoinError, JoinHandle};
 
 use crate::history::{SledStore, Store};
 use crate::storage::Usage;
@@ -35,6 +37,9 @@ impl<S: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin> Stream for S {}
 /// A connection that is being made.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;
 
+/// Asked before each step of a task: pending for as long as its process is stopped.
+pub type Turns = Box<dyn Fn(&Context<'_>) -> Poll<()> + Send>;
+
 /// What a simulation puts in the place of the operating system. It must know itself which of
 /// its nodes is asking.
 pub trait Machine {
@@ -44,6 +49,8 @@ pub trait Machine {
     fn wall_clock(&self) -> Duration;
     /// The next random number.
     fn random(&self) -> u64;
+    /// When a new task may run.
+    fn turns(&self) -> Turns;
     /// Connects to `host:port`.
     fn connect(&self, address: &str) -> Connecting;
     /// The disk on which the log in `dir` lies.
@@ -145,6 +152,21 @@ pub(crate) fn store(path: &Path) -> Result<Arc<dyn Store>, crate::HistoryError> 
     }
 }
 
+/// Starts `work` as a [`task`].
+pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(task(work))
+}
+
+/// `work`, fit to be spawned: it stands still while a simulation has stopped its process.
+pub fn task<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    let Some(machine) = simulated() else { return Either::Left(work) };
+    let (turn, mut work) = (machine.turns(), Box::pin(work));
+    Either::Right(std::future::poll_fn(move |context| {
+        ready!(turn(context));
+        work.as_mut().poll(context)
+    }))
+}
+
 /// Does work that waits for a disk or takes long, where it holds up nobody. A simulation does
 /// it on the spot: it takes no time there.
 ///
@@ -200,7 +222,7 @@ impl Thread {
         work: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<Self> {
         if simulated().is_some() {
-            tokio::spawn(work);
+            spawn(work);
             return Ok(Self(None));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;

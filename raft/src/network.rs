@@ -183,8 +183,9 @@ impl Line {
             let (id, address) = to;
             // It may have moved since this client was made.
             let address = replica.address_of(id).unwrap_or_else(|| address.to_owned());
-            self.opening
-                .spawn(async move { connect(credentials, &peers, &replica, id, &address).await });
+            self.opening.spawn(machine::task(async move {
+                connect(credentials, &peers, &replica, id, &address).await
+            }));
         }
         let opened = self.opening.join_next().await.expect("one was spawned");
         let link = opened.map_err(|error| error.to_string()).flatten()?;

@@ -201,7 +201,7 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     let node = Arc::downgrade(inner);
     let failure = failure(inner.raft.metrics(), inner.storage.failed());
     // Not one of the node's own tasks: it stops them. It holds nothing that keeps the node up.
-    tokio::spawn(async move {
+    machine::spawn(async move {
         let reason = failure.await;
         let Some(inner) = node.upgrade() else { return };
         if !inner.stopping.is_cancelled() {

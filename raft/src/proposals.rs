@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::codec;
 use crate::error::ProposeError;
+use crate::machine;
 use crate::node::Raft;
 use crate::state_machine::Replica;
 use crate::types::{LogEntry, TypeConfig};
@@ -335,7 +336,7 @@ async fn propose(
         return fail(groups, &ProposeError::Stopping);
     }
     let (proposals, storage) = (Arc::clone(proposals), replica.storage.clone());
-    tokio::spawn(async move {
+    machine::spawn(async move {
         // A node whose storage has failed acknowledges nothing, whoever else has stored it.
         let written = answered.await.ok().filter(|_| !storage.has_failed());
         drop(slot);

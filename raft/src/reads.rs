@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::error::ProposeError;
+use crate::machine;
 use crate::node::Raft;
 
 /// Readers that may wait for a round.
@@ -41,7 +42,7 @@ impl Reads {
     /// Starts the rounds, which end when this is dropped.
     pub(crate) fn start(raft: Raft) -> Self {
         let (readers, waiting) = mpsc::channel(READERS_MAX);
-        tokio::spawn(run_rounds(raft, waiting));
+        machine::spawn(run_rounds(raft, waiting));
         Self { readers }
     }
 

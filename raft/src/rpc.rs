@@ -80,7 +80,7 @@ where
     let (mut reader, writer) = connection.split();
     let (frames, queued) = mpsc::channel(FRAMES_QUEUED_MAX);
     let _writing =
-        tokio_util::task::AbortOnDropHandle::new(tokio::spawn(write_frames(writer, queued)));
+        tokio_util::task::AbortOnDropHandle::new(machine::spawn(write_frames(writer, queued)));
     let mut session = PeerSession {
         inner: Arc::clone(inner),
         frames,
@@ -180,7 +180,7 @@ impl PeerSession {
         work: impl Future<Output = Result<PeerTold, E>> + Send + 'static,
     ) {
         let (frames, storage) = (self.frames.clone(), self.inner.storage.clone());
-        tokio::spawn(async move {
+        machine::spawn(async move {
             let told = work.await.unwrap_or_else(|error| PeerTold::Failed(error.to_string()));
             // No vote and no acknowledgement leaves a node whose storage has failed.
             if !storage.has_failed() {
@@ -254,7 +254,7 @@ fn start_series(inner: &Arc<Inner>, frames: &Frames) -> Series {
     let (numbers, mut asked) = mpsc::channel(APPENDS_QUEUED_MAX);
     let (requests, queued) = mpsc::channel(APPENDS_QUEUED_MAX);
     let (inner, frames) = (Arc::clone(inner), frames.clone());
-    tokio::spawn(async move {
+    machine::spawn(async move {
         let mut results = std::pin::pin!(inner.raft.stream_append(received(queued)));
         while let Some(Ok(result)) = results.next().await {
             let Some(number) = asked.recv().await else { return };
@@ -287,7 +287,7 @@ where
     let (mut reader, writer) = connection.split();
     let (frames, queued) = mpsc::channel(FRAMES_QUEUED_MAX);
     let _writing =
-        tokio_util::task::AbortOnDropHandle::new(tokio::spawn(write_frames(writer, queued)));
+        tokio_util::task::AbortOnDropHandle::new(machine::spawn(write_frames(writer, queued)));
     let slots = Arc::new(Semaphore::new(FORWARDS_MAX));
     while let Some((number, (wait_ms, what))) = reader.next::<(u64, (u64, What))>().await? {
         let is_join = matches!(what, What::Join { .. });
@@ -298,7 +298,7 @@ where
         let slot = Arc::clone(&slots).acquire_owned().await;
         let (node, frames) = (node.clone(), frames.clone());
         let until = Instant::now() + Duration::from_millis(wait_ms).min(WAIT_MAX);
-        tokio::spawn(async move {
+        machine::spawn(async move {
             // A newcomer cannot know who leads; a member asks the leader itself.
             let told = if is_newcomer {
                 node.ask_leader(&what, until).await

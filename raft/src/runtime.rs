@@ -1,4 +1,4 @@
-//! The runtime as openraft sees it: tokio's, with random numbers of the [machine](crate::machine).
+//! The runtime as openraft sees it: tokio's, with tasks and random numbers of the [machine](crate::machine).
 
 use std::fmt;
 use std::future::Future;
@@ -41,7 +41,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        machine::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_model::command::RecordDelivery;
 use quorate_model::{Command, Message, MessageId, Name};
-use quorate_raft::Node;
+use quorate_raft::{Node, machine};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -33,7 +33,7 @@ pub(super) async fn run(node: Node, courier: Arc<Courier>, term: u64, stop: Canc
         applied.borrow_and_update();
         for errand in due(&node, &under_way) {
             under_way.insert(errand.message.id);
-            errands.spawn(send(node.clone(), Arc::clone(&courier), term, errand));
+            errands.spawn(machine::task(send(node.clone(), Arc::clone(&courier), term, errand)));
         }
         tokio::select! {
             () = stop.cancelled() => return,

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use quorate_model::command::{AssignTask, FailTask};
 use quorate_model::{Command, Request, Retired, RunId};
-use quorate_raft::{HistoryError, Node, ProposeError};
+use quorate_raft::{HistoryError, Node, ProposeError, machine};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info};
@@ -82,14 +82,24 @@ fn begin(
     // Before anything else: from here on every effect is seen, or found outstanding.
     let effects = node.effects();
     sessions.begin_term(term, stop.clone());
-    duties.spawn(clock::run(node.clone(), term, stop.clone()));
-    duties.spawn(planner::run(node.clone(), Arc::clone(sessions), term, stop.clone()));
-    duties.spawn(schedules::run(node.clone(), term, stop.clone()));
-    duties.spawn(alerts::run(node.clone(), Arc::clone(courier), term, stop.clone()));
-    duties.spawn(certificates::run(node.clone(), Arc::clone(courier), term, stop.clone()));
-    duties.spawn(retention::run(node.clone(), term, stop.clone()));
-    duties.spawn(Arc::clone(sessions).carry_out(effects, stop.clone()));
-    duties.spawn(Arc::clone(sessions).watch_leases(term, stop.clone()));
+    duties.spawn(machine::task(clock::run(node.clone(), term, stop.clone())));
+    duties.spawn(machine::task(planner::run(
+        node.clone(),
+        Arc::clone(sessions),
+        term,
+        stop.clone(),
+    )));
+    duties.spawn(machine::task(schedules::run(node.clone(), term, stop.clone())));
+    duties.spawn(machine::task(alerts::run(node.clone(), Arc::clone(courier), term, stop.clone())));
+    duties.spawn(machine::task(certificates::run(
+        node.clone(),
+        Arc::clone(courier),
+        term,
+        stop.clone(),
+    )));
+    duties.spawn(machine::task(retention::run(node.clone(), term, stop.clone())));
+    duties.spawn(machine::task(Arc::clone(sessions).carry_out(effects, stop.clone())));
+    duties.spawn(machine::task(Arc::clone(sessions).watch_leases(term, stop.clone())));
     duties.close();
     duties
 }

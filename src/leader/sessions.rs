@@ -18,7 +18,7 @@ use quorate_model::{
     Answer, Command, DurationMs, Epoch, IdempotencyKey, Rejection, Reply, Request, State, WorkerId,
     mutant,
 };
-use quorate_raft::Node;
+use quorate_raft::{Node, machine};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -328,12 +328,12 @@ impl Sessions {
         match said {
             FromWorker::Renew { sent_at, heard } => {
                 let renewal = Renewal { sent_at, heard, received_at: Instant::now() };
-                tokio::spawn(async move {
+                machine::spawn(async move {
                     sessions.renew(term, from, &outgoing, renewal).await;
                 });
             }
             FromWorker::Report { sequence, report } => {
-                tokio::spawn(async move {
+                machine::spawn(async move {
                     sessions.record(term, &outgoing, sequence, report).await;
                 });
             }
@@ -342,10 +342,10 @@ impl Sessions {
                 if let Some(session) = self.open().sessions.get_mut(&from.worker) {
                     session.is_leaving = true;
                 }
-                tokio::spawn(async move { sessions.withdraw(term, from).await });
+                machine::spawn(async move { sessions.withdraw(term, from).await });
             }
             FromWorker::Release => {
-                tokio::spawn(async move { sessions.release(term, from).await });
+                machine::spawn(async move { sessions.release(term, from).await });
             }
             FromWorker::Lacking(is_lacking) => self.note_lack(from, is_lacking),
             FromWorker::ReadDone { request, result } => {

@@ -24,7 +24,7 @@ use crate::worker::{Profile, Worker, WorkerOptions};
 const TICK_MS: [u64; 4] = [2, 5, 5, 10];
 
 /// How long a message takes on a good network.
-const LATENCY_MS: [u64; 2] = [1, 5];
+pub(super) const LATENCY_MS: [u64; 2] = [1, 5];
 
 /// Segments under way on one connection; more would be a fault of the simulator.
 const SEGMENTS_MAX: usize = 1 << 20;
@@ -52,7 +52,7 @@ pub(super) struct Cluster {
     pub(super) oracle: Oracle,
     pub(super) worker_names: Vec<String>,
     pub(super) departures: Departures,
-    keepers: Keepers,
+    pub(super) keepers: Keepers,
 }
 
 /// Workers that are to stop in good order, and give their leases back. Clones share it.
@@ -103,8 +103,10 @@ impl Cluster {
         let departures = Departures::default();
         for name in master_names {
             machines.add(&name, 0);
-            let masters = masters.clone();
-            sim.host(name.clone(), move || masters.clone().run(name.clone()));
+            let (machines, masters) = (machines.clone(), masters.clone());
+            sim.host(name.clone(), move || {
+                machines.clone().run(name.clone(), masters.clone().run(name.clone()))
+            });
         }
         let seeds: Vec<String> =
             masters.names.iter().map(|name| format!("{name}:{PORT}")).collect();
@@ -117,10 +119,12 @@ impl Cluster {
                 name: name.clone(),
                 slots: u32::try_from(dice.within(2..=6)).expect("it is small"),
                 seeds: seeds.clone(),
-                machines: machines.clone(),
                 departures: departures.clone(),
             };
-            sim.host(name.clone(), move || worker.clone().run());
+            let machines = machines.clone();
+            sim.host(name.clone(), move || {
+                machines.clone().run(worker.name.clone(), worker.clone().run())
+            });
         }
         Self { sim, machines, masters, processes, oracle, worker_names, departures, keepers }
     }
@@ -205,13 +209,11 @@ struct Host {
     name: String,
     slots: u32,
     seeds: Vec<String>,
-    machines: Machines,
     departures: Departures,
 }
 
 impl Host {
     async fn run(self) -> turmoil::Result {
-        self.machines.enter(&self.name);
         let name = self.name.parse().expect("this is a name");
         let (labels, resources) = (BTreeMap::new(), Resources::default());
         let profile = Profile { name, labels, slots: self.slots, resources };

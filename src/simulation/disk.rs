@@ -42,7 +42,14 @@ struct Bytes {
     durable: Vec<u8>,
     /// Pieces of writes, and cuts, since the last sync.
     pending: Vec<Change>,
+    /// Where the last write began that reserved no space, and the last such that was synced.
+    written_at: usize,
+    synced_at: usize,
 }
+
+/// A copy of all files of a disk.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Image(BTreeMap<String, Bytes>);
 
 #[derive(Clone, Debug)]
 enum Change {
@@ -118,6 +125,35 @@ impl SimDisk {
         }
     }
 
+    pub(super) fn image(&self) -> Image {
+        let copy =
+            |bytes: &Mutex<Bytes>| bytes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Image(self.lock().files.iter().map(|(name, bytes)| (name.clone(), copy(bytes))).collect())
+    }
+
+    /// Puts other files in the place of all. Nobody may have files open.
+    pub(super) fn restore(&self, image: Image) {
+        let mut inner = self.lock();
+        let files = image.0.into_iter().map(|(name, bytes)| (name, Arc::new(Mutex::new(bytes))));
+        (inner.files, inner.unsynced) = (files.collect(), Vec::new());
+    }
+
+    /// Flips a bit, and answers what flips it back. Not of the last write to a file: nobody can tell
+    /// damage there from a write that was torn.
+    pub(super) fn flip(&self, dice: &mut Dice) -> Option<impl Fn() + use<>> {
+        let inner = self.lock();
+        let file = Arc::clone(inner.files.values().nth(dice.index(inner.files.len()))?);
+        let settled = file.lock().unwrap_or_else(PoisonError::into_inner).synced_at;
+        let (at, bit) = ((settled > 0).then(|| dice.index(settled))?, 1 << dice.index(8));
+        let flip = move || {
+            let mut bytes = file.lock().unwrap_or_else(PoisonError::into_inner);
+            bytes.now[at] ^= bit;
+            bytes.durable[at] ^= bit;
+        };
+        flip();
+        Some(flip)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -141,6 +177,7 @@ impl Bytes {
             }
         }
         self.now = self.durable.clone();
+        self.written_at = self.synced_at;
     }
 }
 
@@ -230,6 +267,9 @@ impl DiskFile for SimFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut offset = usize::try_from(offset).map_err(io::Error::other)?;
         let mut file = self.lock();
+        if bytes.iter().any(|&byte| byte != 0) {
+            file.written_at = offset;
+        }
         let mut rest = bytes;
         while !rest.is_empty() {
             // Long runs of the same are reserved space, and not worth tearing.
@@ -255,6 +295,7 @@ impl DiskFile for SimFile {
             None => {}
         }
         let mut bytes = self.lock();
+        bytes.synced_at = bytes.written_at;
         let Bytes { durable, pending, .. } = &mut *bytes;
         pending.drain(..).for_each(|change| change.apply(durable));
         Ok(())

@@ -4,19 +4,30 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::cluster::Cluster;
+use super::damage::Damage;
 use super::dice::Dice;
+use super::harm::{Ailment, Harm, Line};
 use super::master::Order;
 
 /// Between the beginnings of two faults, in milliseconds.
-const PAUSE_MS: RangeInclusive<u64> = 200..=4_000;
+const PAUSE_MS: RangeInclusive<u64> = 200..=3_000;
 
 /// How long a fault lasts, in milliseconds: some longer than any lease.
 const LASTS_MS: [u64; 6] = [100, 400, 1_000, 2_500, 5_000, 12_000];
 
-/// How long links that flap are cut, and how long they work, in milliseconds; and those that lose
-/// single segments.
-const FLAPPING_MS: [RangeInclusive<u64>; 2] = [20..=800, 20..=800];
-const LOSS_MS: [RangeInclusive<u64>; 2] = [1..=2, 10..=300];
+/// Of a fault that comes and goes: how long it is there, and how long it is not, in milliseconds.
+type Rhythm = [RangeInclusive<u64>; 2];
+
+const FLAPPING: Rhythm = [20..=800, 20..=800];
+/// Hits single segments.
+const BLINKING: Rhythm = [1..=2, 10..=300];
+/// As long as TCP waits before it sends a packet again.
+const RETRANSMITTING: Rhythm = [200..=600, 10..=300];
+/// Leaves a tenth of the time.
+const QUOTA: Rhythm = [90..=90, 10..=10];
+
+/// Steps that a process takes before it stands still: some rounds of a request.
+const STEPS: RangeInclusive<u64> = 0..=200;
 
 /// What a full disk has left, in bytes: nothing, too little for anything new to be stored, and too
 /// little for new runs.
@@ -28,30 +39,11 @@ const CLOCK_JUMPS_S: [i64; 4] = [-3_600, -60, 60, 3_600];
 /// Something to be put right.
 #[derive(Debug)]
 struct Fault {
+    harm: Harm,
     until: Duration,
-    cure: Cure,
-}
-
-#[derive(Debug)]
-enum Cure {
-    /// Links that drop messages, or hold them back.
-    Links(Vec<(String, String)>),
-    /// Links that are cut and mended again and again.
-    Flapping {
-        links: Vec<(String, String)>,
-        is_cut: bool,
-        next: Duration,
-        /// How long they are cut, and how long they work, in milliseconds.
-        spells_ms: [RangeInclusive<u64>; 2],
-    },
-    /// Links that are slow.
-    Slow(Vec<(String, String)>),
-    Start(String),
-    /// A host that was removed from the cluster, to come back as a new one.
-    Anew(String),
-    FastDisk(String),
-    Room(String),
-    WallClock(String),
+    is_there: bool,
+    /// If it comes and goes; and when it does next.
+    rhythm: Option<(Rhythm, Duration)>,
 }
 
 /// The one that does it.
@@ -59,89 +51,122 @@ pub(super) struct Nemesis {
     dice: Dice,
     next: Duration,
     faults: Vec<Fault>,
-    /// Chances of each kind, so that each seed has an emphasis of its own.
-    weights: Vec<(Kind, u64)>,
+    /// The menu, with some kinds left out and others many times: each seed has its emphasis.
+    menu: Vec<(Kind, Option<Rhythm>)>,
+    /// Only one is lost: the others must have what it had.
+    has_lost_a_history: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    Network(Disturbance),
-    CrashMaster,
-    CrashAllMasters,
-    KillWorker,
-    KillKeeper,
-    WorkerLeaves,
+    Network(Shape, Line),
+    Master(Blow),
+    Worker(Mishap),
+}
+
+/// Which links are concerned.
+#[derive(Clone, Copy, Debug)]
+enum Shape {
+    /// Those between two groups.
+    Halves,
+    /// The same, but for one host that is in both.
+    Bridge,
+    /// All between masters that are no neighbours.
+    Ring,
+    /// From one host to some others.
+    Outward,
+    /// From some to one.
+    Inward,
+    /// Between the leader and the other masters: its workers still hear it.
+    LeaderAndPeers,
+    LeaderAndWorkers,
+}
+
+/// What happens to a master, which is the leader more often than not.
+#[derive(Clone, Copy, Debug)]
+enum Blow {
+    Crash,
+    CrashAll,
+    Pause,
     SlowDisk,
     BrokenDisk,
     FullDisk,
+    Damage,
+    LostHistory,
     WallClock,
     Transfer,
     Remove,
     Shutdown,
 }
 
-/// What may happen to links.
+/// What happens to a worker.
 #[derive(Clone, Copy, Debug)]
-enum Disturbance {
-    /// Two groups do not hear each other.
-    Halves,
-    /// One host is not heard by some, or does not hear them.
-    OneWay,
-    /// Two groups hear each other only through one host that is in both.
-    Bridge,
-    /// Each master hears its neighbours only.
-    Ring,
-    /// Two groups hear each other now and then.
-    Flapping,
-    /// Between two groups single segments are lost. Nobody sends them again here, so that their
-    /// connections say nothing any more.
-    Loss,
-    /// Between two groups everything comes late, and at once.
-    Hold,
-    /// Between two groups everything takes long, and comes out of order.
-    Slow,
+enum Mishap {
+    Crash,
+    KillKeepers,
+    PauseAgent,
+    PauseKeepers,
+    Leave,
+    FullDisk,
 }
 
-const KINDS: [Kind; 20] = [
-    Kind::Network(Disturbance::Halves),
-    Kind::Network(Disturbance::OneWay),
-    Kind::Network(Disturbance::Bridge),
-    Kind::Network(Disturbance::Ring),
-    Kind::Network(Disturbance::Flapping),
-    Kind::Network(Disturbance::Loss),
-    Kind::Network(Disturbance::Hold),
-    Kind::Network(Disturbance::Slow),
-    Kind::CrashMaster,
-    Kind::CrashAllMasters,
-    Kind::KillWorker,
-    Kind::KillKeeper,
-    Kind::WorkerLeaves,
-    Kind::SlowDisk,
-    Kind::BrokenDisk,
-    Kind::FullDisk,
-    Kind::WallClock,
-    Kind::Transfer,
-    Kind::Remove,
-    Kind::Shutdown,
+const MENU: &[(Kind, Option<Rhythm>)] = &[
+    (Kind::Network(Shape::Halves, Line::Cut), None),
+    (Kind::Network(Shape::Bridge, Line::Cut), None),
+    (Kind::Network(Shape::Ring, Line::Cut), None),
+    (Kind::Network(Shape::LeaderAndPeers, Line::Cut), None),
+    (Kind::Network(Shape::LeaderAndWorkers, Line::Cut), None),
+    (Kind::Network(Shape::Outward, Line::OneWay), None),
+    (Kind::Network(Shape::Inward, Line::OneWay), None),
+    (Kind::Network(Shape::Halves, Line::Cut), Some(FLAPPING)),
+    (Kind::Network(Shape::Halves, Line::Cut), Some(BLINKING)),
+    (Kind::Network(Shape::Halves, Line::Held), None),
+    (Kind::Network(Shape::Halves, Line::Held), Some(RETRANSMITTING)),
+    (Kind::Network(Shape::Halves, Line::Slow(Duration::from_millis(100))), None),
+    (Kind::Network(Shape::Halves, Line::Slow(Duration::from_millis(800))), None),
+    (Kind::Network(Shape::Halves, Line::Throttled), None),
+    (Kind::Network(Shape::Halves, Line::Reset), Some(BLINKING)),
+    (Kind::Master(Blow::Crash), None),
+    (Kind::Master(Blow::CrashAll), None),
+    (Kind::Master(Blow::Pause), None),
+    (Kind::Master(Blow::Pause), Some(QUOTA)),
+    (Kind::Master(Blow::SlowDisk), None),
+    (Kind::Master(Blow::BrokenDisk), None),
+    (Kind::Master(Blow::FullDisk), None),
+    (Kind::Master(Blow::Damage), None),
+    (Kind::Master(Blow::LostHistory), None),
+    (Kind::Master(Blow::WallClock), None),
+    (Kind::Master(Blow::WallClock), Some(FLAPPING)),
+    (Kind::Master(Blow::Transfer), None),
+    (Kind::Master(Blow::Remove), None),
+    (Kind::Master(Blow::Shutdown), None),
+    (Kind::Worker(Mishap::Crash), None),
+    (Kind::Worker(Mishap::KillKeepers), None),
+    (Kind::Worker(Mishap::PauseAgent), None),
+    (Kind::Worker(Mishap::PauseAgent), Some(QUOTA)),
+    (Kind::Worker(Mishap::PauseKeepers), None),
+    (Kind::Worker(Mishap::Leave), None),
+    (Kind::Worker(Mishap::FullDisk), None),
 ];
 
 impl Nemesis {
     pub(super) fn new(mut dice: Dice, begin: Duration) -> Self {
-        let weights = KINDS.map(|kind| (kind, dice.pick(&[0, 1, 1, 4]))).to_vec();
-        Self { dice, next: begin, faults: Vec::new(), weights }
+        let often = |kind| std::iter::repeat_n(kind, dice.pick(&[0, 1, 1, 4]));
+        let menu = MENU.iter().cloned().flat_map(often).collect();
+        Self { dice, next: begin, faults: Vec::new(), menu, has_lost_a_history: false }
     }
 
     /// Does what is due, good and bad.
     pub(super) fn step(&mut self, cluster: &mut Cluster) {
         let now = cluster.sim.elapsed();
         self.cure_due(cluster, now);
-        self.flap(cluster, now);
         for name in cluster.masters.removed() {
             // Two orders may have removed one node: to begin anew twice would lose a voter.
-            let is_known = |fault: &Fault| matches!(&fault.cure, Cure::Anew(host) if *host == name);
+            let is_known = |fault: &Fault| matches!(&fault.harm, Harm::Host(host, Ailment::Removed) if *host == name);
             if !self.faults.iter().any(is_known) {
                 let until = now + self.dice.ms(100..=3_000);
-                self.faults.push(Fault { until, cure: Cure::Anew(name) });
+                let harm = Harm::Host(name, Ailment::Removed);
+                self.faults.push(Fault { harm, until, is_there: true, rhythm: None });
             }
         }
         if now >= self.next {
@@ -193,217 +218,141 @@ impl Nemesis {
         }
     }
 
+    /// Ends what is over, and has come or go what does so.
     fn cure_due(&mut self, cluster: &mut Cluster, now: Duration) {
+        let mut has_changed = false;
         for fault in self.faults.extract_if(.., |fault| fault.until <= now) {
-            match fault.cure {
-                Cure::Links(links) | Cure::Flapping { links, .. } => mend(cluster, &links),
-                Cure::Slow(links) => set_latency(cluster, &links, Duration::from_millis(5)),
-                Cure::Start(host) => cluster.start(&host),
-                Cure::Anew(host) => cluster.replace(&host),
-                Cure::FastDisk(host) => {
-                    let disks = cluster.machines.disks(&host);
-                    disks.iter().for_each(|disk| disk.slow_down(Duration::ZERO));
-                }
-                Cure::Room(host) => cluster.machines.set_room(&host, None),
-                Cure::WallClock(host) => cluster.machines.set_wall_clock(&host, 0),
-            }
+            fault.harm.end(cluster, &mut self.dice);
+            has_changed = true;
         }
-    }
-
-    fn flap(&mut self, cluster: &mut Cluster, now: Duration) {
-        // What another fault has cut stays so.
-        let cut_for_longer = |fault: &Fault| {
-            if let Cure::Links(links) = &fault.cure { links.clone() } else { Vec::new() }
-        };
-        let kept: Vec<(String, String)> = self.faults.iter().flat_map(cut_for_longer).collect();
-        let is_kept = |(a, b): &(String, String)| {
-            kept.iter().any(|(c, d)| (a, b) == (c, d) || (a, b) == (d, c))
-        };
-        for fault in &mut self.faults {
-            let Cure::Flapping { links, is_cut, next, spells_ms: [cut_ms, whole_ms] } =
-                &mut fault.cure
+        for Fault { harm, is_there, rhythm, .. } in &mut self.faults {
+            let Some(([there, gone], next)) = rhythm.as_mut().filter(|(_, next)| *next <= now)
             else {
                 continue;
             };
-            if *next > now {
-                continue;
+            if *is_there {
+                harm.end(cluster, &mut self.dice);
             }
-            *is_cut = !*is_cut;
-            *next = now + self.dice.ms(if *is_cut { cut_ms.clone() } else { whole_ms.clone() });
-            let links: Vec<_> = links.iter().filter(|link| !is_kept(link)).cloned().collect();
-            if *is_cut {
-                cut(cluster, &links);
-            } else {
-                mend(cluster, &links);
-            }
+            (*is_there, has_changed) = (!*is_there, true);
+            *next = now + self.dice.ms(if *is_there { there.clone() } else { gone.clone() });
+        }
+        // All of them: the end of one may have mended a link that another has cut.
+        if has_changed {
+            let there = self.faults.iter().filter(|fault| fault.is_there);
+            there.for_each(|fault| fault.harm.begin(cluster));
         }
     }
 
     fn strike(&mut self, cluster: &mut Cluster, now: Duration) {
-        let total: u64 = self.weights.iter().map(|(_, weight)| weight).sum();
-        if total == 0 {
-            return;
-        }
-        let mut at = self.dice.within(0..=total - 1);
-        let kind = self.weights.iter().find(|(_, weight)| {
-            let found = at < *weight;
-            at = at.saturating_sub(*weight);
-            found
-        });
-        let Some(&(kind, _)) = kind else { return };
+        let (kind, rhythm) = self.menu[self.dice.index(self.menu.len())].clone();
         let until = now + Duration::from_millis(self.dice.pick(&LASTS_MS));
-        tracing::info!(?kind, until = until.as_secs_f64(), "fault");
-        let cures = self.inflict(kind, cluster, now);
-        self.faults.extend(cures.into_iter().map(|cure| Fault { until, cure }));
+        let harms = match kind {
+            Kind::Network(shape, line) => vec![Harm::Links(self.links(shape, cluster), line)],
+            Kind::Master(blow) => self.hit_master(blow, cluster),
+            Kind::Worker(mishap) => self.hit_worker(mishap, cluster).into_iter().collect(),
+        };
+        tracing::info!(?kind, ?rhythm, ?harms, until = until.as_secs_f64(), "fault");
+        for harm in harms {
+            harm.begin(cluster);
+            let rhythm = rhythm.clone().map(|rhythm| (rhythm, now));
+            self.faults.push(Fault { harm, until, is_there: true, rhythm });
+        }
     }
 
-    fn inflict(&mut self, kind: Kind, cluster: &mut Cluster, now: Duration) -> Vec<Cure> {
+    fn hit_master(&mut self, blow: Blow, cluster: &mut Cluster) -> Vec<Harm> {
         let names = cluster.masters.names.clone();
-        let master = names[self.dice.index(names.len())].clone();
-        match kind {
-            Kind::Network(how) => vec![self.disturb(how, cluster, now)],
-            Kind::CrashMaster => {
-                cluster.crash(&master, true);
-                vec![Cure::Start(master)]
+        let leader = cluster.masters.leader().filter(|_| self.dice.percent(40));
+        let master = leader.unwrap_or_else(|| self.one_of(&names));
+        let mut ailment = Ailment::Down;
+        match blow {
+            Blow::Crash => cluster.crash(&master, self.dice.percent(60)),
+            Blow::CrashAll => {
+                names.iter().for_each(|name| cluster.crash(name, self.dice.percent(80)));
+                return names.into_iter().map(|name| Harm::Host(name, ailment)).collect();
             }
-            Kind::CrashAllMasters => {
-                names.iter().for_each(|name| cluster.crash(name, true));
-                names.into_iter().map(Cure::Start).collect()
-            }
-            Kind::KillWorker => {
-                let worker = self.worker(cluster);
-                cluster.crash(&worker, self.dice.percent(50));
-                vec![Cure::Start(worker)]
-            }
-            Kind::KillKeeper => self.kill_keepers(cluster),
-            Kind::WorkerLeaves => {
-                let worker = self.worker(cluster);
-                cluster.departures.ask(&worker);
-                vec![Cure::Start(worker)]
-            }
-            Kind::SlowDisk => {
-                let by = self.dice.ms(10..=900);
-                cluster.machines.disks(&master).iter().for_each(|disk| disk.slow_down(by));
-                vec![Cure::FastDisk(master)]
-            }
-            Kind::BrokenDisk => {
+            Blow::Pause => ailment = Ailment::Paused(self.dice.within(STEPS)),
+            Blow::SlowDisk => ailment = Ailment::SlowDisk(self.dice.ms(10..=2_000)),
+            Blow::FullDisk => ailment = Ailment::FullDisk(self.dice.pick(&BYTES_LEFT)),
+            Blow::WallClock => ailment = Ailment::WallClock(self.dice.pick(&CLOCK_JUMPS_S)),
+            Blow::BrokenDisk => {
                 let after = self.dice.within(0..=20);
                 cluster.machines.disks(&master).iter().for_each(|disk| disk.fail_after(after));
-                vec![Cure::Start(master)]
             }
-            Kind::FullDisk => {
-                let host = if self.dice.percent(70) { master } else { self.worker(cluster) };
-                cluster.machines.set_room(&host, Some(self.dice.pick(&BYTES_LEFT)));
-                vec![Cure::Room(host)]
+            Blow::Damage if cluster.masters.nodes().contains_key(&master) => {
+                cluster.crash(&master, true);
+                cluster.masters.damage(&master, self.dice.pick(&Damage::ALL));
             }
-            Kind::WallClock => {
-                cluster.machines.set_wall_clock(&master, self.dice.pick(&CLOCK_JUMPS_S));
-                vec![Cure::WallClock(master)]
+            Blow::LostHistory if self.may_lose_a_history(cluster) => {
+                cluster.crash(&master, true);
+                cluster.machines.lose_history(&master);
+                self.has_lost_a_history = true;
             }
-            Kind::Transfer => {
+            Blow::Damage | Blow::LostHistory => return Vec::new(),
+            Blow::Shutdown => cluster.masters.order(&master, Order::Shutdown),
+            Blow::Transfer => {
                 cluster.masters.order(&master, Order::Transfer);
-                Vec::new()
+                return Vec::new();
             }
-            Kind::Remove => {
-                let other = names[self.dice.index(names.len())].clone();
-                if other != master && names.len() >= 3 {
+            Blow::Remove => {
+                let other = self.one_of(&names);
+                if other != master {
                     cluster.masters.order(&master, Order::Remove(other));
                 }
-                Vec::new()
-            }
-            Kind::Shutdown => {
-                cluster.masters.order(&master, Order::Shutdown);
-                vec![Cure::Start(master)]
+                return Vec::new();
             }
         }
+        vec![Harm::Host(master, ailment)]
     }
 
-    fn kill_keepers(&mut self, cluster: &mut Cluster) -> Vec<Cure> {
-        let worker = self.worker(cluster);
-        let which: &[bool] = self.dice.pick(&[&[false][..], &[true], &[false, true]]);
-        cluster.kill_keepers(&worker, which);
-        // The agent notices, or is killed as well and finds the others.
-        if self.dice.percent(50) {
-            return Vec::new();
-        }
-        cluster.crash(&worker, false);
-        vec![Cure::Start(worker)]
+    fn may_lose_a_history(&self, Cluster { masters, .. }: &Cluster) -> bool {
+        !self.has_lost_a_history && masters.names.len() > 1 && masters.are_all_voters()
     }
 
-    fn worker(&mut self, cluster: &Cluster) -> String {
-        let workers = &cluster.worker_names;
-        workers[self.dice.index(workers.len())].clone()
-    }
-
-    /// Disturbs the network.
-    fn disturb(&mut self, how: Disturbance, cluster: &mut Cluster, now: Duration) -> Cure {
-        let links = self.links(how, cluster);
-        match how {
-            Disturbance::OneWay => {
-                let outward = self.dice.percent(50);
-                for (a, b) in &links {
-                    let (from, to) = if outward { (a, b) } else { (b, a) };
-                    cluster.sim.partition_oneway(from.as_str(), to.as_str());
+    fn hit_worker(&mut self, mishap: Mishap, cluster: &mut Cluster) -> Option<Harm> {
+        let worker = self.one_of(&cluster.worker_names);
+        let mut ailment = Ailment::Down;
+        match mishap {
+            Mishap::Crash => cluster.crash(&worker, self.dice.percent(50)),
+            Mishap::KillKeepers => {
+                let which: &[bool] = self.dice.pick(&[&[false][..], &[true], &[false, true]]);
+                cluster.kill_keepers(&worker, which);
+                // The agent notices, or is killed as well and finds the others.
+                if self.dice.percent(50) {
+                    return None;
                 }
-                Cure::Links(links)
+                cluster.crash(&worker, false);
             }
-            Disturbance::Hold => {
-                links.iter().for_each(|(a, b)| cluster.sim.hold(a.as_str(), b.as_str()));
-                Cure::Links(links)
-            }
-            Disturbance::Slow => {
-                set_latency(cluster, &links, self.dice.ms(20..=700));
-                Cure::Slow(links)
-            }
-            Disturbance::Flapping | Disturbance::Loss => {
-                let spells_ms =
-                    if matches!(how, Disturbance::Loss) { LOSS_MS } else { FLAPPING_MS };
-                Cure::Flapping { links, is_cut: false, next: now, spells_ms }
-            }
-            Disturbance::Halves | Disturbance::Bridge | Disturbance::Ring => {
-                cut(cluster, &links);
-                Cure::Links(links)
-            }
+            Mishap::Leave => cluster.departures.ask(&worker),
+            // An agent takes far fewer steps than a node.
+            Mishap::PauseAgent => ailment = Ailment::Paused(self.dice.within(STEPS) / 10),
+            Mishap::PauseKeepers => ailment = Ailment::KeepersPaused,
+            Mishap::FullDisk => ailment = Ailment::FullDisk(self.dice.pick(&BYTES_LEFT)),
         }
+        Some(Harm::Host(worker, ailment))
     }
 
-    /// The links that are concerned.
-    fn links(&mut self, how: Disturbance, cluster: &Cluster) -> Vec<(String, String)> {
+    fn one_of(&mut self, hosts: &[String]) -> String {
+        hosts[self.dice.index(hosts.len())].clone()
+    }
+
+    fn links(&mut self, shape: Shape, cluster: &Cluster) -> Vec<(String, String)> {
         let hosts = cluster.hosts();
         let group = self.dice.some(&(0..hosts.len()).collect::<Vec<_>>());
         let one = self.dice.index(hosts.len());
-        let masters = cluster.masters.names.len();
-        let are_apart = |a: usize, b: usize| group.contains(&a) != group.contains(&b);
-        let is_concerned = |a: usize, b: usize| match how {
-            Disturbance::OneWay => a == one && b != one && group.contains(&b),
-            Disturbance::Bridge => a < b && a != one && b != one && are_apart(a, b),
-            Disturbance::Ring => a < b && b < masters && b - a > 1 && b - a < masters - 1,
-            Disturbance::Halves
-            | Disturbance::Flapping
-            | Disturbance::Loss
-            | Disturbance::Hold
-            | Disturbance::Slow => a < b && are_apart(a, b),
+        let (masters, leader) = (cluster.masters.names.len(), cluster.masters.leader());
+        let leads = |a: usize| leader.as_ref() == Some(&hosts[a]);
+        let are_apart = |a: usize, b: usize| a < b && group.contains(&a) != group.contains(&b);
+        let is_concerned = |a: usize, b: usize| match shape {
+            Shape::Halves => are_apart(a, b),
+            Shape::Bridge => a != one && b != one && are_apart(a, b),
+            Shape::Ring => a < b && b < masters && b - a > 1 && b - a < masters - 1,
+            Shape::Outward => a == one && group.contains(&b),
+            Shape::Inward => b == one && group.contains(&a),
+            Shape::LeaderAndPeers => leads(a) && b < masters,
+            Shape::LeaderAndWorkers => leads(a) && b >= masters,
         };
         let pairs = (0..hosts.len()).flat_map(|a| (0..hosts.len()).map(move |b| (a, b)));
-        let pairs = pairs.filter(|&(a, b)| is_concerned(a, b));
+        let pairs = pairs.filter(|&(a, b)| a != b && is_concerned(a, b));
         pairs.map(|(a, b)| (hosts[a].clone(), hosts[b].clone())).collect()
-    }
-}
-
-fn cut(cluster: &mut Cluster, links: &[(String, String)]) {
-    links.iter().for_each(|(a, b)| cluster.sim.partition(a.as_str(), b.as_str()));
-}
-
-/// Lets links work again, and lets go of what they held back.
-fn mend(cluster: &mut Cluster, links: &[(String, String)]) {
-    for (a, b) in links {
-        cluster.sim.release(a.as_str(), b.as_str());
-        cluster.sim.repair(a.as_str(), b.as_str());
-    }
-}
-
-fn set_latency(cluster: &mut Cluster, links: &[(String, String)], to: Duration) {
-    for (a, b) in links {
-        cluster.sim.set_link_max_message_latency(a.as_str(), b.as_str(), to);
     }
 }

@@ -6,14 +6,16 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_raft::machine::{Connecting, Machine, Stream};
+use quorate_raft::machine::{self, Connecting, Machine, Stream, Turns};
 use quorate_raft::wal::disk::Disk;
 use quorate_raft::{Store, Usage};
 use tokio::runtime::{Handle, Id};
 
+use super::cpu::Cpu;
 use super::dice::Dice;
 use super::disk::SimDisk;
 use super::store::SimStore;
+use super::wire::Wire;
 
 /// When the simulation begins, since the Unix epoch: the first of January 2026.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
@@ -32,6 +34,8 @@ pub(super) struct Machines(Arc<Mutex<Inner>>);
 struct Inner {
     dice: Dice,
     hosts: BTreeMap<String, Hardware>,
+    /// By their ends, in the order of the names.
+    wires: BTreeMap<[String; 2], Wire>,
     /// Which host runs in which runtime. A host that starts anew gets a new one.
     runtimes: HashMap<Id, String>,
     /// Since the simulation began; where none of its hosts runs.
@@ -48,6 +52,7 @@ struct Hardware {
     wall_ahead_s: i64,
     /// What is left of its disks, in bytes.
     bytes_free: u64,
+    cpu: Cpu,
     disks: BTreeMap<String, SimDisk>,
     stores: BTreeMap<String, SimStore>,
 }
@@ -57,6 +62,7 @@ impl Machines {
         Self(Arc::new(Mutex::new(Inner {
             dice: Dice::new(seed),
             hosts: BTreeMap::new(),
+            wires: BTreeMap::new(),
             runtimes: HashMap::new(),
             elapsed: Duration::ZERO,
         })))
@@ -67,15 +73,34 @@ impl Machines {
         let mut inner = self.lock();
         let boottime = inner.dice.ms(1_000..=100_000_000);
         let rate = 1_000_000_000_u64.saturating_add_signed(ppm * 1_000);
-        let (disks, stores) = Default::default();
-        let hardware =
-            Hardware { boottime, rate, wall_ahead_s: 0, bytes_free: DISK_BYTES, disks, stores };
+        let (cpu, disks, stores) = Default::default();
+        let hardware = Hardware {
+            boottime,
+            rate,
+            wall_ahead_s: 0,
+            bytes_free: DISK_BYTES,
+            cpu,
+            disks,
+            stores,
+        };
         inner.hosts.insert(host.to_owned(), hardware);
     }
 
-    /// What runs in this runtime runs on this machine.
-    pub(super) fn enter(&self, host: &str) {
-        self.lock().runtimes.insert(Handle::current().id(), host.to_owned());
+    /// Runs a new process on a machine: `main`, and all else in this runtime.
+    pub(super) async fn run<T>(self, host: String, main: impl Future<Output = T>) -> T {
+        self.with(&host, |hardware| hardware.cpu = Cpu::default());
+        self.lock().runtimes.insert(Handle::current().id(), host);
+        machine::task(main).await
+    }
+
+    /// The processor of a machine, as its present process has it.
+    pub(super) fn cpu(&self, host: &str) -> Cpu {
+        self.with(host, |hardware| hardware.cpu.clone())
+    }
+
+    /// What lies between two machines.
+    pub(super) fn wire(&self, a: &str, b: &str) -> Wire {
+        self.lock().wires.entry([a.min(b), a.max(b)].map(str::to_owned)).or_default().clone()
     }
 
     pub(super) fn set_elapsed(&self, elapsed: Duration) {
@@ -115,6 +140,11 @@ impl Machines {
         hardware.stores.values().for_each(|store| store.cut_power(dice));
     }
 
+    /// Has a machine lose its history of finished runs, as one does that sets a damaged one aside.
+    pub(super) fn lose_history(&self, host: &str) {
+        self.with(host, |hardware| hardware.stores.clear());
+    }
+
     /// Puts empty disks into a machine.
     pub(super) fn replace_disks(&self, host: &str) {
         self.with(host, |hardware| {
@@ -128,14 +158,13 @@ impl Machines {
     }
 
     /// The machine that runs what calls this.
-    fn here(&self) -> Option<String> {
-        let runtime = Handle::try_current().ok()?.id();
-        self.lock().runtimes.get(&runtime).cloned()
+    fn here(&self) -> String {
+        let host = self.lock().runtimes.get(&Handle::current().id()).cloned();
+        host.expect("every runtime runs on a machine")
     }
 
     fn on_this<T>(&self, look: impl FnOnce(&mut Hardware) -> T) -> T {
-        let host = self.here().expect("every runtime has entered a machine");
-        self.with(&host, look)
+        self.with(&self.here(), look)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -167,13 +196,17 @@ impl Machine for Machines {
         self.lock().dice.roll()
     }
 
+    fn turns(&self) -> Turns {
+        self.cpu(&self.here()).turns()
+    }
+
     fn connect(&self, address: &str) -> Connecting {
-        let address = address.to_owned();
+        let (this, address) = (self.clone(), address.to_owned());
         Box::pin(async move {
             let (host, port) = address.split_once(':').ok_or(io::ErrorKind::InvalidInput)?;
             let port: u16 = port.parse().map_err(io::Error::other)?;
             let stream = turmoil::net::TcpStream::connect((host, port)).await?;
-            Ok(Box::new(stream) as Box<dyn Stream>)
+            Ok(Box::new(this.wire(&this.here(), host).carry(stream)) as Box<dyn Stream>)
         })
     }
 

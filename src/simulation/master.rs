@@ -8,11 +8,13 @@ use std::time::Duration;
 use quorate_model::command::{DecideTask, ForgetWorker, SetEligibility};
 use quorate_model::{Command, Request, Task, TaskId, TaskStatus, Verdict, Worker, WorkerId};
 use quorate_raft::codec::{self, Service};
-use quorate_raft::{Node, OpenError, Options, Start, ask_to_join};
+use quorate_raft::{Node, OpenError, Options, Start, ask_to_join, machine};
 use tokio_util::sync::CancellationToken;
 use turmoil::net::{TcpListener, TcpStream};
 
+use super::damage::Damage;
 use super::dice::Dice;
+use super::disk::{Image, SimDisk};
 use super::machines::Machines;
 use super::oracle::Oracle;
 use super::processes::Processes;
@@ -31,6 +33,9 @@ const JOIN_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Between two tries to be let in.
 const JOIN_PAUSE: Duration = Duration::from_millis(300);
+
+/// After a start that was refused: by then its tasks have ended, however slow the disk.
+const RESTART_PAUSE: Duration = Duration::from_secs(3);
 
 /// How often an operator looks whether there is something to do, and how long that may take.
 const OPERATE_EVERY: Duration = Duration::from_millis(50);
@@ -74,6 +79,10 @@ struct Running {
     /// The first master founds the cluster, once.
     is_founded: bool,
     orders: BTreeMap<String, Order>,
+    /// What nodes are to find at their next start.
+    damages: BTreeMap<String, Damage>,
+    /// The log of each before its last start.
+    old_logs: BTreeMap<String, Image>,
     /// Where an operator carries one out.
     operating: BTreeSet<String>,
     /// Hosts whose node was removed from the cluster.
@@ -113,6 +122,8 @@ impl Masters {
             is_open: true,
             is_founded: false,
             orders: BTreeMap::new(),
+            damages: BTreeMap::new(),
+            old_logs: BTreeMap::new(),
             operating: BTreeSet::new(),
             removed: Vec::new(),
             given_up: BTreeSet::new(),
@@ -133,6 +144,17 @@ impl Masters {
         self.lock().nodes.clone()
     }
 
+    /// A host whose node takes itself for the leader.
+    pub(super) fn leader(&self) -> Option<String> {
+        let leads = |(_, node): &(String, Node)| node.leadership().borrow().leads;
+        self.nodes().into_iter().find(leads).map(|(name, _)| name)
+    }
+
+    /// Has a node that has just gone down find a damage at its next start.
+    pub(super) fn damage(&self, name: &str, damage: Damage) {
+        self.lock().damages.insert(name.to_owned(), damage);
+    }
+
     /// The number of the process that runs at a host, or did. Each has a new one.
     pub(super) fn process(&self, name: &str) -> u64 {
         self.lock().processes.get(name).copied().unwrap_or_default()
@@ -150,6 +172,7 @@ impl Masters {
     pub(super) fn forget(&self, name: &str) {
         let mut inner = self.lock();
         inner.orders.remove(name);
+        inner.damages.remove(name);
         inner.operating.remove(name);
         let gone = inner.nodes.remove(name);
         // A node that is dropped may call back.
@@ -214,9 +237,9 @@ impl Masters {
 
     /// Runs a master until it stops by itself.
     pub(super) async fn run(self, name: String) -> turmoil::Result {
-        self.machines.enter(&name);
         let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
-        let node = match self.open(&name).await {
+        let log = self.machines.disks(&name).first().map(SimDisk::image).unwrap_or_default();
+        let node = match self.open_damaged(&name).await {
             Ok(node) => node,
             Err(error) => {
                 let is_broken = self.machines.disks(&name).iter().any(|disk| disk.is_failing());
@@ -226,25 +249,49 @@ impl Masters {
                 return Ok(());
             }
         };
+        self.lock().old_logs.insert(name.clone(), log);
         self.runs(&name, &node);
         let sessions = Arc::new(Sessions::new(node.clone(), Arc::default(), self.lease));
         let stop = CancellationToken::new();
-        tokio::spawn(leader::run(
+        machine::spawn(leader::run(
             node.clone(),
             Arc::clone(&sessions),
             Arc::default(),
             stop.clone(),
         ));
-        tokio::spawn(accept(listener, node.clone(), sessions));
-        tokio::spawn(self.clone().operate(name.clone(), node.clone()));
+        machine::spawn(accept(listener, node.clone(), sessions));
+        machine::spawn(self.clone().operate(name.clone(), node.clone()));
         for _ in 0..2 {
-            tokio::spawn(self.clone().submit(node.clone()));
+            machine::spawn(self.clone().submit(node.clone()));
         }
         let reason = node.stopped().await;
         tracing::info!(reason, "the process ends");
         stop.cancel();
         self.forget(&name);
         Ok(())
+    }
+
+    /// Opens a node with the damage that it is to find, if any. What it refuses is put right.
+    async fn open_damaged(&self, name: &str) -> Result<Node, OpenError> {
+        let damage = self.lock().damages.remove(name);
+        let inflicted = damage.and_then(|damage| {
+            let (log, old) = (self.machines.disks(name).pop()?, self.lock().old_logs.remove(name)?);
+            Some((damage, self.roll(|dice| damage.inflict(name.as_ref(), log, old, dice))?))
+        });
+        if let Some((damage, remedy)) = inflicted {
+            if let Ok(node) = self.open(name).await {
+                tracing::info!(?damage, "a damage is borne");
+                if !damage.is_bearable() {
+                    self.violated(format!("{name} starts in spite of {damage:?}"));
+                }
+                remedy.withhold();
+                return Ok(node);
+            }
+            tracing::info!(?damage, "a damage is refused");
+            drop(remedy);
+            tokio::time::sleep(RESTART_PAUSE).await;
+        }
+        self.open(name).await
     }
 
     async fn open(&self, name: &str) -> Result<Node, OpenError> {
@@ -407,7 +454,7 @@ async fn accept(listener: TcpListener, node: Node, sessions: Arc<Sessions>) {
             }
         };
         let (node, sessions) = (node.clone(), Arc::clone(&sessions));
-        tokio::spawn(async move {
+        machine::spawn(async move {
             if let Err(error) = converse(stream, node, sessions).await {
                 tracing::debug!(%error, "connection refused");
             }

@@ -8,9 +8,12 @@
 //! A seed runs in a process of its own: some counters live as long as one.
 
 mod cluster;
+mod cpu;
+mod damage;
 mod dice;
 mod disk;
 mod faults;
+mod harm;
 mod invariants;
 mod machines;
 mod master;
@@ -21,3 +24,4 @@ mod store;
 mod tests;
 mod trace;
 mod verdict;
+mod wire;

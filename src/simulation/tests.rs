@@ -26,7 +26,7 @@ const SEEDS_COMPULSORY: u64 = 60;
 const COMPULSORY: &str = "QUORATE_TESTS_COMPULSORY";
 
 /// What at least one of [`SEEDS_COMPULSORY`] must have met, or they prove nothing.
-const DEMANDED: [&str; 28] = [
+const DEMANDED: [&str; 32] = [
     "leaders",
     "expiries",
     "releases",
@@ -49,6 +49,10 @@ const DEMANDED: [&str; 28] = [
     "removals",
     "full disks",
     "quarantines",
+    "pauses",
+    "stopped keepers killed",
+    "resets",
+    "damages refused",
     "instants decided",
     "acknowledged",
     "unknown",

@@ -16,7 +16,7 @@ use super::machines::Machines;
 const SHOW: &str = "QUORATE_SIMULATION_SHOW";
 
 /// What a run is worth nothing without, over many seeds: a name, and how a line about it reads.
-const COUNTED: [(&str, &str); 22] = [
+const COUNTED: [(&str, &str); 28] = [
     ("leaders", "this node leads"),
     ("expiries", "cause=Expired"),
     ("releases", "cause=Released"),
@@ -39,6 +39,12 @@ const COUNTED: [(&str, &str); 22] = [
     ("full disks", "now=\"full\""),
     ("quarantines", "its clock is off"),
     ("preemptions", "reason=Preempted"),
+    ("pauses", "the process stands still"),
+    ("stopped keepers killed", "the kernel kills a keeper"),
+    ("resets", "a connection is reset"),
+    ("damages refused", "a damage is refused"),
+    ("damages borne", "a damage is borne"),
+    ("histories refilled", "runs is whole again"),
 ];
 
 /// The trace. Clones are the same one.

@@ -98,9 +98,7 @@ impl Run {
         // What was stopped or removed by an order that was under way.
         nemesis.heal(cluster);
         tracing::info!("all is put right");
-        self.wait(cluster, LEADER_MAX, "a leader", |cluster| {
-            cluster.masters.nodes().values().any(|node| node.leadership().borrow().leads)
-        })?;
+        self.wait(cluster, LEADER_MAX, "a leader", |cluster| cluster.masters.leader().is_some())?;
         nemesis.cripple(cluster);
         let mut left = cluster.oracle.acknowledged();
         while !left.is_empty() {

@@ -321,7 +321,7 @@ impl Agent {
 
     fn watch(&mut self, key: Key, attempt: Attempt) {
         let departure = self.living.begin(key, attempt.dispatch(), attempt.on_master_loss());
-        self.watched.spawn(attempt.watch(departure));
+        self.watched.spawn(machine::task(attempt.watch(departure)));
         self.setup.counters.started(self.living.count());
     }
 
@@ -570,7 +570,7 @@ impl Agent {
                     tracing::error!(%error, "reports that wait do not outlive a power cut");
                 }
             });
-            tokio::spawn(sync);
+            machine::spawn(sync);
         }
     }
 

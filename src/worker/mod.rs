@@ -192,7 +192,7 @@ impl Worker {
         let (outbox, journal) = Outbox::open(&dir).map_err(failed)?;
         let (standing, outbox, counters) = (Arc::default(), Arc::new(outbox), Arc::default());
         let logs = Arc::new(Logs::new(attempts.clone()));
-        tokio::spawn(keep_tidy(Arc::downgrade(&logs), retention));
+        machine::spawn(keep_tidy(Arc::downgrade(&logs), retention));
         let env = BaseEnv::of_this_process();
         let kinds = task::Kinds::new(env.path(), kinds);
         let workspaces = Arc::new(Workspaces::new(dir.clone()));
@@ -203,7 +203,7 @@ impl Worker {
         let (farewell, is_farewell) = watch::channel(false);
         let (told, lack) = watch::channel(None);
         let (failures, failed_starts) = mpsc::channel(1);
-        tokio::spawn(room::watch(dir.clone(), failed_starts, told));
+        machine::spawn(room::watch(dir.clone(), failed_starts, told));
         let slots = profile.slots;
         let agent = Agent::new(Setup {
             slots: slots as usize,
@@ -238,7 +238,7 @@ impl Worker {
             leaving: is_leaving,
             farewell: is_farewell,
         };
-        let (session, copier) = (tokio::spawn(session.run()), tokio::spawn(copier.run()));
+        let (session, copier) = (machine::spawn(session.run()), machine::spawn(copier.run()));
         let (agent, kill_after) = (Some(agent), Duration::from_millis(kill_after.0));
         let probe = Probe { standing, outbox, counters, slots, lack, logs };
         Ok(WorkerHandle { wishes, leaving, farewell, session, copier, agent, probe, kill_after })
@@ -316,7 +316,7 @@ fn run_agent(
     let (ended, end) = oneshot::channel();
     if machine::simulated().is_some() {
         // There is one thread only.
-        tokio::spawn(async move {
+        machine::spawn(async move {
             agent.run(wishes).await;
             drop((lock, ended));
         });

@@ -21,6 +21,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_api::backend::{Read, ReadError};
 use quorate_model::{Containment, DurationMs, Epoch, Registration, WorkerId};
+use quorate_raft::machine;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -393,7 +394,7 @@ impl Session {
             return;
         };
         let logs = Arc::clone(&self.logs);
-        tokio::spawn(async move {
+        machine::spawn(async move {
             tokio::select! {
                 result = logs.read(read) => {
                     let _ = to_leader.send(FromWorker::ReadDone { request, result }).await;

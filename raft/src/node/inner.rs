@@ -105,7 +105,7 @@ impl Inner {
 
     /// Runs a task that ends with the node.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let handle = tokio::spawn(task).abort_handle();
+        let handle = machine::spawn(task).abort_handle();
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(handle);
     }
 
@@ -124,7 +124,7 @@ impl Inner {
         if !self.is_stopping.swap(true, Ordering::AcqRel) {
             // By a task of its own: whoever waits may give up.
             let inner = Arc::clone(self);
-            tokio::spawn(async move {
+            machine::spawn(async move {
                 inner.end().await;
                 inner.stopped.send_replace(Some(reason));
                 inner.abort_tasks();

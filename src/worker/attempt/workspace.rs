@@ -114,7 +114,7 @@ impl Workspaces {
                 tracing::warn!(%path, %error, "a workspace cannot be cleaned; it is left behind");
             }
         });
-        tokio::spawn(clean);
+        machine::spawn(clean);
     }
 
     fn shelve(&self, workspace: Workspace) {

@@ -43,6 +43,8 @@ struct Inner {
 struct Keeper {
     host: String,
     is_lasting: bool,
+    /// Whether it stands still, and its tasks with it.
+    is_stopped: bool,
     agent: Option<OwnedFd>,
     /// The lease, and whether it is over.
     term: Option<(Term, bool)>,
@@ -83,6 +85,7 @@ pub(super) fn connect(dir: &Path) -> Option<io::Result<OwnedFd>> {
         let keeper = inner.keepers.entry((host.clone(), is_lasting)).or_insert_with(|| Keeper {
             host,
             is_lasting,
+            is_stopped: false,
             agent: None,
             term: None,
             held: BTreeMap::new(),
@@ -109,23 +112,43 @@ impl Keepers {
         self.0.borrow_mut().keepers.retain(|keeper, _| is_spared(keeper));
     }
 
+    /// Stops the keepers of a machine and their tasks, or lets them go on.
+    pub(crate) fn set_stopped(&self, host: &str, is_stopped: bool) {
+        let mut inner = self.0.borrow_mut();
+        let there = inner.keepers.values_mut().filter(|keeper| keeper.host == host);
+        there.for_each(|keeper| keeper.is_stopped = is_stopped);
+    }
+
     /// Lets every keeper do what is due. `elapsed` is the time of the simulation, `boottime`
     /// what the clock of a machine shows.
     pub(crate) fn step(&self, elapsed: Duration, boottime: impl Fn(&str) -> Duration) {
         let mut inner = self.0.borrow_mut();
         let Inner { processes, keepers, buffer } = &mut *inner;
-        for ((host, _), keeper) in keepers.iter_mut() {
+        keepers.retain(|(host, _), keeper| {
             let nanos = boottime(host).as_nanos();
             let now = BootNs(u64::try_from(nanos).expect("a simulation is short"));
+            if keeper.is_stopped {
+                return !keeper.is_killed_by_its_timer(now);
+            }
             keeper.obey(buffer, processes, elapsed, now);
             keeper.tick(elapsed, now);
-        }
-        // One that was told to end, or that nobody needs, does.
-        keepers.retain(|_, keeper| keeper.is_needed());
+            // One that was told to end, or that nobody needs, does.
+            keeper.is_needed()
+        });
     }
 }
 
 impl Keeper {
+    /// R8: that takes nothing but the kernel.
+    fn is_killed_by_its_timer(&self, now: BootNs) -> bool {
+        let is_due = self.term.is_some_and(|(term, is_over)| !is_over && term.deadline <= now);
+        let is_killed = is_due && !self.is_lasting;
+        if is_killed {
+            tracing::info!(host = self.host, "the kernel kills a keeper");
+        }
+        is_killed
+    }
+
     fn is_needed(&self) -> bool {
         let holds = self.term.is_some_and(|(_, is_over)| !is_over);
         let holds_on = |held: &Held| held.task.is_some() || self.is_lasting;
@@ -133,6 +156,8 @@ impl Keeper {
     }
 
     fn welcome(&mut self, agent: OwnedFd) {
+        // The agent waits for these words in the only thread that there is.
+        self.is_stopped = false;
         let (version, containment) = (VERSION, Containment::Pidns);
         let term = self.term.filter(|(_, is_over)| !is_over).map(|(term, _)| term);
         say(&agent, &Note::Welcome { version, containment, term }, &[]);
