@@ -225,7 +225,19 @@ const WALLS: &[Wall] = &[
         but: &["src/cli/"],
         why: "stdout is data and belongs to the command line",
     },
+    Wall { within: "raft/src/", but: &["raft/src/machine.rs"], ..SIMULATED },
+    Wall { within: "src/leader/", ..SIMULATED },
+    Wall { within: "src/link.rs", ..SIMULATED },
+    Wall { within: "src/worker/", but: &["src/worker/tests/"], ..SIMULATED },
 ];
+
+/// Around what runs in the simulation.
+const SIMULATED: Wall = Wall {
+    within: "",
+    never: &["tokio::spawn"],
+    but: &[],
+    why: "a simulated pause stops only what `machine::spawn` has started",
+};
 
 #[test]
 fn nobody_imports_what_is_not_theirs_to_know() {
@@ -318,10 +330,10 @@ fn nothing_is_left_unfinished() {
     assert_none(broken);
 }
 
-/// `unsafe` stands in one module, and one of the tests, a line of reason with each.
+/// `unsafe` stands in one module, and two of the tests, a line of reason with each.
 #[test]
 fn unsafe_stands_where_it_is_looked_for() {
-    let files = ["src/worker/sys.rs", "tests/cluster/harness/sys.rs"];
+    let files = ["src/worker/sys.rs", "tests/cluster/harness/sys.rs", "tests/fuzz/src/guided.rs"];
     let allowed = |path: &str| files.contains(&path) || path.starts_with("src/worker/sys/");
     let unsafe_word = concat!("unsafe", " {");
     let found = sources().into_iter().filter(|source| !allowed(&source.path));

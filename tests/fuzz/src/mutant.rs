@@ -1,11 +1,15 @@
-//! Inputs that are almost right.
+//! Inputs that are almost right, as a strategy of proptest.
+
+use proptest::collection::vec;
+use proptest::prelude::{Just, Strategy, any, prop_oneof};
+use proptest::sample::{Index, select};
 
 /// Numbers at which readers of numbers change their minds; 250 to 253 are marks of bincode.
-const EDGES: [u8; 12] = [0, 1, 2, 7, 8, 0x7f, 0x80, 250, 251, 252, 253, 255];
+const EDGES: &[u8] = &[0, 1, 2, 7, 8, 0x7f, 0x80, 250, 251, 252, 253, 255];
 
 /// Lengths of what is not there, as bincode writes them: all there is, half of it, a terabyte,
 /// and four gigabytes.
-const CLAIMS: [[u8; 9]; 4] = [
+const CLAIMS: &[[u8; 9]] = &[
     [253, 255, 255, 255, 255, 255, 255, 255, 255],
     [253, 255, 255, 255, 255, 255, 255, 255, 127],
     [253, 0, 0, 0, 0, 0, 1, 0, 0],
@@ -13,93 +17,60 @@ const CLAIMS: [[u8; 9]; 4] = [
 ];
 
 /// Changes to one input.
-const CHANGES_MAX: u64 = 4;
+const CHANGES_MAX: usize = 4;
 
 /// Bytes that one change cuts out, doubles or adds.
-const PIECE_BYTES_MAX: u64 = 32;
+const PIECE_BYTES_MAX: usize = 32;
 
-/// Without end; the same for the same seed.
-pub(crate) struct Mutants<'a> {
-    state: u64,
-    sound: &'a [Vec<u8>],
+/// Of an input that is nothing but chance.
+const NOISE_BYTES_MAX: usize = 200;
+
+/// What is done at some place of an input.
+#[derive(Clone, Debug)]
+enum Change {
+    FlipBit(u8),
+    /// So many bytes, by these.
+    Replace(usize, Vec<u8>),
+    /// So many bytes.
+    Double(usize),
 }
 
-impl<'a> Mutants<'a> {
-    pub(crate) fn new(seed: u64, sound: &'a [Vec<u8>]) -> Self {
-        Self { state: seed, sound }
-    }
-
-    /// SplitMix64.
-    fn roll(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.roll() % bound.max(1) as u64).unwrap_or(0)
-    }
-
-    fn byte(&mut self) -> u8 {
-        self.roll().to_le_bytes()[0]
-    }
-
-    fn sound(&mut self) -> &'a [u8] {
-        let at = self.below(self.sound.len());
-        self.sound.get(at).map_or(&[], Vec::as_slice)
-    }
-
-    /// The next input.
-    pub(crate) fn next(&mut self) -> Vec<u8> {
-        if self.roll().is_multiple_of(16) {
-            let length = self.below(200);
-            return (0..length).map(|_| self.byte()).collect();
-        }
-        let mut input = self.sound().to_vec();
-        for _ in 0..=self.roll() % CHANGES_MAX {
-            self.change(&mut input);
-        }
+/// Inputs that are a few changes away from one of those that are `sound`, and some noise.
+pub(crate) fn mutants(sound: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
+    let changes = vec((any::<Index>(), changes(sound.clone())), 1..=CHANGES_MAX);
+    let changed = (select(sound), changes).prop_map(|(mut input, changes)| {
+        changes.into_iter().for_each(|(place, change)| change.make(place, &mut input));
         input
-    }
+    });
+    prop_oneof![15 => changed, 1 => vec(any::<u8>(), 0..NOISE_BYTES_MAX)]
+}
 
-    fn change(&mut self, input: &mut Vec<u8>) {
-        let at = self.below(input.len());
-        let longest = self.below(usize::try_from(PIECE_BYTES_MAX).unwrap_or(1));
-        let piece = at..(at + longest).min(input.len());
-        match self.roll() % 10 {
-            0 => input.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << (at % 8)),
-            1 => {
-                let new = self.byte();
-                input.iter_mut().skip(at).take(1).for_each(|byte| *byte = new);
-            }
-            2 => {
-                let edge = self.below(EDGES.len());
-                input.iter_mut().skip(at).take(1).for_each(|byte| *byte = EDGES[edge]);
-            }
-            3 => drop(input.drain(piece)),
-            4 => input.extend_from_within(piece),
-            5 => {
-                let doubled = input[piece].to_vec();
-                input.splice(at..at, doubled);
-            }
-            6 => input.truncate(at),
-            7 => {
-                let added: Vec<u8> = (0..=longest % 9).map(|_| self.byte()).collect();
-                input.splice(at..at, added);
-            }
-            8 => {
-                let claim = self.below(CLAIMS.len());
-                let end = input.len().min(at + longest % 2);
-                input.splice(at..end, CLAIMS[claim]);
-            }
-            _ => {
-                let other = self.sound();
-                let from = self.below(other.len());
-                input.truncate(at);
-                input.extend_from_slice(&other[from.min(other.len())..]);
-            }
-        }
+fn changes(sound: Vec<Vec<u8>>) -> impl Strategy<Value = Change> {
+    let end_of_another = (select(sound), any::<Index>())
+        .prop_map(|(mut other, from)| other.split_off(from.index(other.len() + 1)));
+    prop_oneof![
+        (0..8_u8).prop_map(Change::FlipBit),
+        (0..PIECE_BYTES_MAX).prop_map(Change::Double),
+        any::<u8>().prop_map(|byte| Change::Replace(1, vec![byte])),
+        select(EDGES).prop_map(|edge| Change::Replace(1, vec![edge])),
+        (0..2_usize, select(CLAIMS)).prop_map(|(cut, claim)| Change::Replace(cut, claim.into())),
+        (0..PIECE_BYTES_MAX).prop_map(|cut| Change::Replace(cut, Vec::new())),
+        vec(any::<u8>(), 1..PIECE_BYTES_MAX).prop_map(|added| Change::Replace(0, added)),
+        end_of_another.prop_map(|end| Change::Replace(usize::MAX, end)),
+        Just(Change::Replace(usize::MAX, Vec::new())),
+    ]
+}
+
+impl Change {
+    fn make(self, place: Index, input: &mut Vec<u8>) {
+        let at = place.index(input.len() + 1);
+        let piece = |bytes: usize| &input[at..at.saturating_add(bytes).min(input.len())];
+        let (cut, added) = match self {
+            Self::FlipBit(bit) => (1, piece(1).iter().map(|byte| byte ^ (1 << bit)).collect()),
+            Self::Replace(cut, added) => (cut, added),
+            Self::Double(bytes) => (0, piece(bytes).to_vec()),
+        };
+        let end = at + piece(cut).len();
+        input.splice(at..end, added);
     }
 }
