@@ -76,11 +76,13 @@ pub(crate) enum Told {
     Index(LogIndex),
     Joined(Joined),
     Done,
-    /// Some of the history; none if there is no more. [`Done`](Self::Done) if runs are missing there.
+    /// Some of the history; none if there is no more.
     Records(Vec<Record>),
     /// The digest, if it is kept there.
     Digest(Option<u64>),
     Clock(Reading),
+    /// As [`Records`](Self::Records), of a node that has lost runs.
+    Remains(Vec<Record>),
 }
 
 /// The connection to whoever is asked; opened when needed, kept while the same is asked.

@@ -262,15 +262,12 @@ fn read_ahead(
     replica: Arc<Replica>,
 ) -> mpsc::Receiver<std::io::Result<Section>> {
     machine::blocking_series(SECTIONS_AHEAD, move |give| {
-        match sections_for_peer(&file, &replica.history, give) {
-            // It would be sent again for ever. The next start takes the one before it.
-            Err(error)
-                if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
-            {
-                replica.storage.judge("reading a snapshot", Err(error))
+        sections_for_peer(&file, &replica.history, give).inspect_err(|error| {
+            // It would be sent again for ever.
+            if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) {
+                replica.damage.get_or_init(|| format!("{}: {error}", file.path().display()));
             }
-            given => given,
-        }
+        })
     })
 }
 

@@ -280,7 +280,8 @@ async fn do_chores(inner: &Inner, snapshot_after_bytes: u64, look_back: u64, see
     let is_quiet = seen.is_quiet(applied, bytes, Instant::now());
     let is_long =
         entries > look_back / QUIET_PART || bytes > snapshot_after_bytes / QUIET_PART_OF_BYTES;
-    if bytes > snapshot_after_bytes || (is_quiet && is_long) {
+    if bytes > snapshot_after_bytes || (is_quiet && is_long) || inner.replica.damage.get().is_some()
+    {
         // If the core is gone, the node stops anyway.
         let _ = inner.raft.trigger().snapshot().await;
     }

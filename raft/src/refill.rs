@@ -11,7 +11,7 @@ use crate::error::{HistoryError, ProposeError};
 use crate::forward::{Forwarder, Told, What};
 use crate::node::Inner;
 
-/// How long to wait before the next node is asked.
+/// How long to wait before the next node is asked, and between two looks at whether one must be.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// How long a node may take over one answer.
@@ -30,61 +30,61 @@ enum RefillError {
     Unexpected,
 }
 
-/// Asks the other nodes in turn, if anything is missing, until one that has everything has given it, or
-/// all have said that they have not.
+/// Asks the other nodes in turn whenever anything is missing: at a start, or after the snapshot of a
+/// leader that has lost runs.
 pub(crate) async fn refill_history(node: Weak<Inner>) {
     let mut with_gaps = BTreeSet::new();
     for turn in 0_usize.. {
         let Some(inner) = node.upgrade() else { return };
-        if !inner.replica.history.is_missing_runs().unwrap_or(false) {
-            return;
-        }
-        let peers = inner.peers();
-        if let Some(peer) = turn.checked_rem(peers.len()).and_then(|at| peers.get(at)) {
-            match refill_from(&inner, peer).await {
-                Ok(()) => {
-                    tracing::info!(peer, "the history of finished runs is whole again");
-                    return;
-                }
-                Err(RefillError::HasGaps) => {
-                    with_gaps.insert(peer.clone());
-                }
-                Err(error) => {
-                    tracing::warn!(peer, %error, "the history could not be refilled; going on");
-                }
-            }
-        }
-        if !peers.is_empty() && peers.iter().all(|peer| with_gaps.contains(peer)) {
-            // The others may have what is left here.
-            let ended = inner.replica.history.end_refill();
-            tracing::error!(?ended, "every node has lost finished runs: some are gone");
-            return;
+        if inner.replica.history.is_missing_runs().unwrap_or(false) {
+            ask_next(&inner, turn, &mut with_gaps).await;
+        } else {
+            with_gaps.clear();
         }
         drop(inner);
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
+/// Asks a node that may have everything. Those `with_gaps` have given what they had left.
+async fn ask_next(inner: &Inner, turn: usize, with_gaps: &mut BTreeSet<String>) {
+    let mut peers = inner.peers();
+    peers.retain(|peer| !with_gaps.contains(peer));
+    let Some(peer) = turn.checked_rem(peers.len()).map(|at| &peers[at]) else {
+        if !std::mem::take(with_gaps).is_empty() {
+            let ended = inner.replica.history.end_refill();
+            tracing::error!(?ended, "every node has lost finished runs: some may be gone");
+        }
+        return;
+    };
+    match refill_from(inner, peer).await {
+        Ok(()) => tracing::info!(peer, "the history of finished runs is whole again"),
+        Err(RefillError::HasGaps) => drop(with_gaps.insert(peer.clone())),
+        Err(error) => tracing::warn!(peer, %error, "the history could not be refilled; going on"),
+    }
+}
+
 async fn refill_from(inner: &Inner, peer: &str) -> Result<(), RefillError> {
     let history = &inner.replica.history;
     history.begin_refill();
-    let applied = *inner.replica.applied.borrow();
+    // A snapshot is in the history a moment before it counts as applied.
+    let applied = history.durable()?.max(*inner.replica.applied.borrow());
     let forwarder = Forwarder::default();
-    let mut after = None;
+    let (mut after, mut has_gaps) = (None, false);
     loop {
         let what = What::History { after, applied };
         let until = Instant::now() + PAGE_DEADLINE;
         let told = forwarder.ask(inner.credentials, peer, &what, until).await?;
-        if matches!(told, Told::Done) {
-            return Err(RefillError::HasGaps);
-        }
-        let Told::Records(records) = told else { return Err(RefillError::Unexpected) };
+        has_gaps |= matches!(told, Told::Remains(_));
+        let (Told::Records(records) | Told::Remains(records)) = told else {
+            return Err(RefillError::Unexpected);
+        };
         let Some(last) = records.last() else { break };
         after = Some(last.id());
         let live = inner.replica.live_runs();
         history.refill(records, &live)?;
     }
-    Ok(history.end_refill()?)
+    if has_gaps { Err(RefillError::HasGaps) } else { Ok(history.end_refill()?) }
 }
 
 impl Inner {

@@ -202,13 +202,21 @@ impl PeerSession {
         let incoming = match (&section, self.incoming.take()) {
             (Section::Head(_), _) => {
                 let name = format!("incoming-{}", self.inner.next_number());
-                self.inner.replica.snapshots.begin(&name)
+                match self.inner.replica.snapshots.begin(&name) {
+                    Ok(incoming) => incoming,
+                    // Nothing relies on it yet, and it may be for want of descriptors.
+                    Err(error) => return not_received(&error),
+                }
             }
-            (_, Some(incoming)) => Ok(incoming),
+            (_, Some(incoming)) => incoming,
             (_, None) => return PeerTold::Failed("a snapshot without a head".into()),
         };
+        // Before it has its name, which may be that of one that is being installed.
+        if matches!(section, Section::End(_)) && !self.inner.has_room_for(&incoming) {
+            return PeerTold::Failed("the disk has no room for the history in a snapshot".into());
+        }
         let storage = self.inner.storage.clone();
-        let write = move || match incoming.and_then(|incoming| write_section(incoming, &section)) {
+        let write = move || match write_section(incoming, &section) {
             // It is sent again where there was no room, or where it made no sense.
             Err(error) if !is_full(&error) && error.kind() != std::io::ErrorKind::InvalidData => {
                 storage.judge("writing a snapshot of another node", Err(error))
@@ -221,17 +229,17 @@ impl PeerSession {
                 self.incoming = Some(incoming);
                 PeerTold::More
             }
-            Ok(Taken::All(snapshot)) if !self.inner.has_room_for(&snapshot.snapshot) => {
-                self.inner.replica.turn_away(&snapshot.snapshot);
-                PeerTold::Failed("the disk has no room for the history in a snapshot".into())
-            }
             Ok(Taken::All(snapshot)) => {
                 let installed = self.inner.raft.install_full_snapshot(vote, snapshot).await;
                 installed.map_or_else(|e| PeerTold::Failed(e.to_string()), PeerTold::Installed)
             }
-            Err(error) => PeerTold::Failed(format!("a snapshot cannot be received: {error}")),
+            Err(error) => not_received(&error),
         }
     }
+}
+
+fn not_received(error: &std::io::Error) -> PeerTold {
+    PeerTold::Failed(format!("a snapshot cannot be received: {error}"))
 }
 
 enum Taken {
@@ -351,12 +359,11 @@ impl Inner {
                 if !self.replica.wait_applied(applied, until).await {
                     return Err(ProposeError::NoLeader { leader: None });
                 }
-                if self.replica.history.is_missing_runs().unwrap_or(true) {
-                    return Ok(Told::Done);
-                }
+                let has_gaps = self.replica.history.is_missing_runs().unwrap_or(true);
+                let told = if has_gaps { Told::Remains } else { Told::Records };
                 let page = self.replica.history.page(after, HISTORY_PAGE_BYTES);
                 let page = page.map(|page| page.into_iter().map(Record::fit_for_a_frame).collect());
-                page.map(Told::Records).map_err(|error| ProposeError::Membership(error.0))
+                page.map(told).map_err(|error| ProposeError::Membership(error.0))
             }
         }
     }

@@ -67,8 +67,16 @@ pub(crate) struct Head {
     membership_at: Option<Place>,
     voters: Vec<BTreeSet<u64>>,
     nodes: BTreeMap<u64, MemberNode>,
-    /// Whether the history is in it.
-    has_history: bool,
+    history: Carried,
+}
+
+/// What a snapshot holds of the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Carried {
+    Nothing,
+    Whole,
+    /// What a node has left that has lost runs.
+    Remains,
 }
 
 /// A position in the log.
@@ -80,14 +88,14 @@ struct Place {
 }
 
 impl Head {
-    fn new(meta: &SnapshotMeta, has_history: bool) -> Self {
+    fn new(meta: &SnapshotMeta, history: Carried) -> Self {
         let membership = meta.last_membership.membership();
         Self {
             applied: meta.last_log_id.map(Place::from),
             membership_at: meta.last_membership.log_id().map(Place::from),
             voters: membership.get_joint_config().clone(),
             nodes: membership.nodes().map(|(&id, node)| (id, node.clone())).collect(),
-            has_history,
+            history,
         }
     }
 
@@ -157,7 +165,7 @@ impl SnapshotStore {
     /// Writes a snapshot of `state`; the history must be durable up to it. Blocks.
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<SnapshotFile> {
         let mut incoming = self.begin("own")?;
-        incoming.push(&Section::Head(Head::new(meta, false)))?;
+        incoming.push(&Section::Head(Head::new(meta, Carried::Nothing)))?;
         incoming.push_state(state)?;
         incoming.end()
     }
@@ -212,12 +220,7 @@ impl SnapshotStore {
     /// Removes those that are older than `kept`. A newer one may be on its way in.
     pub(crate) fn retain_from(&self, kept: &SnapshotFile) -> io::Result<()> {
         let older = self.list()?.into_iter().skip_while(|(_, file)| file.name != kept.name).skip(1);
-        older.map(|(_, file)| file).try_for_each(|file| self.remove(&file))
-    }
-
-    /// Removes one.
-    pub(crate) fn remove(&self, file: &SnapshotFile) -> io::Result<()> {
-        self.disk.delete(&file.name)
+        older.map(|(_, file)| file.name).try_for_each(|name| self.disk.delete(&name))
     }
 }
 
@@ -250,6 +253,11 @@ impl Incoming {
         let mut frame = Vec::with_capacity(SECTION_BYTES + 64);
         codec::append_frame(&mut frame, section).map_err(io::Error::other)?;
         self.writer.write_all(&frame)
+    }
+
+    /// How many bytes it has so far.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.writer.get_ref().offset + self.writer.buffer().len() as u64
     }
 
     fn push_state(&mut self, state: &State) -> io::Result<()> {
@@ -370,8 +378,8 @@ impl SnapshotReader {
         self.head.meta()
     }
 
-    pub(crate) fn has_history(&self) -> bool {
-        self.head.has_history
+    pub(crate) fn history(&self) -> Carried {
+        self.head.history
     }
 
     /// The state. First.
@@ -506,7 +514,9 @@ pub(crate) fn sections_for_peer(
         given += 1;
         give(section)
     };
-    count(Section::Head(Head { has_history: true, ..reader.head.clone() }))?;
+    let has_gaps = history.is_missing_runs().map_err(io::Error::other)?;
+    let carried = if has_gaps { Carried::Remains } else { Carried::Whole };
+    count(Section::Head(Head { history: carried, ..reader.head.clone() }))?;
     while matches!(reader.section, Section::State(_)) {
         count(reader.section.clone())?;
         reader.advance()?;

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use crate::error::ProposeError;
 use crate::forward::{Forwarder, What};
 use crate::node::Inner;
-use crate::snapshot::SnapshotFile;
+use crate::snapshot::Incoming;
 use crate::storage::{LOOK_EVERY, Room, StorageState};
 
 /// How long another voter may take to say whether it has room.
@@ -90,9 +90,9 @@ impl Inner {
     }
 
     /// Whether a snapshot that has come can be installed: the history in it is written again.
-    pub(crate) fn has_room_for(&self, snapshot: &SnapshotFile) -> bool {
+    pub(crate) fn has_room_for(&self, snapshot: &Incoming) -> bool {
         let free = self.storage.status().usage.bytes_free;
-        self.has_room() && snapshot.bytes().is_ok_and(|bytes| 2 * bytes <= free)
+        self.has_room() && 2 * snapshot.bytes() <= free
     }
 
     /// Does not stand for election without room, and does not lead if another can.

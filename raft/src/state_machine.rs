@@ -7,7 +7,9 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{
+    Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+};
 
 use futures_util::{Stream, TryStreamExt};
 use openraft::alias::SnapshotOf;
@@ -25,7 +27,7 @@ use crate::codec;
 use crate::error::OpenError;
 use crate::history::History;
 use crate::machine;
-use crate::snapshot::{SnapshotFile, SnapshotReader, SnapshotStore};
+use crate::snapshot::{Carried, SnapshotFile, SnapshotReader, SnapshotStore};
 use crate::storage::Storage;
 use crate::types::{
     LeaderId, LogEntry, LogId, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig,
@@ -72,6 +74,9 @@ pub(crate) struct Replica {
     pub(crate) retired: broadcast::Sender<Arc<Vec<Retired>>>,
     /// To compare with those of others.
     pub(crate) digests: Arc<Digests>,
+    /// What is wrong with the current snapshot. The node takes a new one to start from, as there may
+    /// be no other, and then stops.
+    pub(crate) damage: OnceLock<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -124,6 +129,7 @@ impl Replica {
             history,
             snapshots,
             storage,
+            damage: OnceLock::new(),
             current: Mutex::new(current),
             bytes_since_snapshot: AtomicU64::new(0),
             effects: broadcast::Sender::new(EFFECTS_BUFFERED),
@@ -277,9 +283,7 @@ impl Replica {
         let mut reader = SnapshotReader::open(file)?;
         let state = reader.state()?;
         let live = Live { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
-        if reader.has_history() {
-            replace_history(&self.history, &live, &mut reader)?;
-        }
+        take_history(&self.history, &live, &mut reader)?;
         reader.end()?;
         *self.current() = Some((meta.clone(), file.clone()));
         self.snapshots.retain_from(file)?;
@@ -290,17 +294,6 @@ impl Replica {
         }
         tracing::info!(file = %file.path().display(), "a snapshot is installed");
         Ok(())
-    }
-
-    /// Removes a snapshot that has come and cannot be installed: it takes the room that is lacking.
-    pub(crate) fn turn_away(&self, file: &SnapshotFile) {
-        // It may be the one that is installed, sent once more.
-        let current = self.current();
-        if current.as_ref().is_none_or(|(_, current)| current.path() != file.path())
-            && let Err(error) = self.snapshots.remove(file)
-        {
-            tracing::warn!(file = %file.path().display(), %error, "a snapshot cannot be removed");
-        }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Live> {
@@ -367,12 +360,12 @@ fn open_history(
         |history: &History| history.durable().is_ok_and(|durable| durable >= live.index());
     if let Some(file) = file {
         let mut reader = SnapshotReader::open(file).map_err(|error| storage(error.to_string()))?;
-        if reader.has_history() {
+        if reader.history() != Carried::Nothing {
             let history =
                 History::open_or_set_aside(dir, LogIndex(0)).map_err(|error| storage(error.0))?;
             if !reaches(&history) {
                 reader.state().map_err(|error| storage(error.to_string()))?;
-                replace_history(&history, live, &mut reader)
+                take_history(&history, live, &mut reader)
                     .map_err(|error| storage(error.to_string()))?;
             }
             return Ok(history);
@@ -381,9 +374,14 @@ fn open_history(
     History::open_or_set_aside(dir, live.index()).map_err(|error| storage(error.0))
 }
 
-fn replace_history(history: &History, live: &Live, reader: &mut SnapshotReader) -> io::Result<()> {
+fn take_history(history: &History, live: &Live, reader: &mut SnapshotReader) -> io::Result<()> {
     let runs = live.state.runs().keys().copied().collect();
-    history.replace(|| reader.next_record(), &runs, live.index()).map_err(io::Error::other)
+    let taken = match reader.history() {
+        Carried::Nothing => Ok(()),
+        Carried::Whole => history.replace(|| reader.next_record(), &runs, live.index()),
+        Carried::Remains => history.merge(|| reader.next_record(), &runs, live.index()),
+    };
+    taken.map_err(io::Error::other)
 }
 
 /// The replica as openraft drives it.
@@ -461,6 +459,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             storage.judge("making the history durable", durable)?;
             let written = storage.with_room(|| replica.snapshots.write(&meta, &live.state));
             let snapshot = storage.judge("writing a snapshot", written)?;
+            if let Some(damage) = replica.damage.get() {
+                return storage.judge("reading a snapshot", Err(io::Error::other(damage.clone())));
+            }
             let mut current = replica.current();
             if current.as_ref().is_none_or(|(newest, _)| newest.last_log_id <= meta.last_log_id) {
                 *current = Some((meta.clone(), snapshot.clone()));

@@ -389,7 +389,7 @@ impl History {
     /// `index`. Of its runs, those that are `live` at `index` are left to the log.
     pub(crate) fn replace(
         &self,
-        mut records: impl FnMut() -> io::Result<Option<Record>>,
+        records: impl FnMut() -> io::Result<Option<Record>>,
         live: &BTreeSet<RunId>,
         index: LogIndex,
     ) -> Result<(), HistoryError> {
@@ -399,6 +399,31 @@ impl History {
         trees.sync()?;
         self.staged().clear();
         trees.clear()?;
+        self.take_in(records, live, index)
+    }
+
+    /// As [`replace`](Self::replace), from a node that has lost runs: what is here stays, as it may
+    /// be the last copy, and the rest is missing here, too.
+    pub(crate) fn merge(
+        &self,
+        records: impl FnMut() -> io::Result<Option<Record>>,
+        live: &BTreeSet<RunId>,
+        index: LogIndex,
+    ) -> Result<(), HistoryError> {
+        let mut refill = self.refill.lock().unwrap_or_else(PoisonError::into_inner);
+        // One that is under way has asked for less than is missing now.
+        *refill = None;
+        self.trees()?.meta.insert(MISSING, Vec::new())?;
+        self.take_in(records, live, index)
+    }
+
+    fn take_in(
+        &self,
+        mut records: impl FnMut() -> io::Result<Option<Record>>,
+        live: &BTreeSet<RunId>,
+        index: LogIndex,
+    ) -> Result<(), HistoryError> {
+        let trees = self.trees()?;
         while let Some(record) = records().map_err(|error| HistoryError(error.to_string()))? {
             trees.take_in(record, live)?;
         }
@@ -430,13 +455,14 @@ impl History {
         Ok(())
     }
 
-    /// Ends a refill: nothing is missing any more.
+    /// Ends a refill: nothing is missing any more, unless more was lost since it began.
     pub(crate) fn end_refill(&self) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         let mut refill = self.refill.lock().unwrap_or_else(PoisonError::into_inner);
-        trees.drop_undefined_runs()?;
-        trees.meta.remove(MISSING)?;
-        *refill = None;
+        if refill.take().is_some() {
+            trees.drop_undefined_runs()?;
+            trees.meta.remove(MISSING)?;
+        }
         Ok(())
     }
 

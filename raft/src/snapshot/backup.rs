@@ -15,7 +15,8 @@ use quorate_model::{State, UnixMs};
 use serde::Serialize;
 
 use super::{
-    FORMAT, Head, MAGIC, Pieces, Section, SnapshotFile, SnapshotReader, SnapshotStore, give_history,
+    Carried, FORMAT, Head, MAGIC, Pieces, Section, SnapshotFile, SnapshotReader, SnapshotStore,
+    give_history,
 };
 use crate::codec;
 use crate::history::{History, Record};
@@ -116,7 +117,7 @@ pub(crate) fn write(
 ) -> io::Result<()> {
     give([&MAGIC[..], &FORMAT.to_le_bytes()].concat().into())?;
     let mut outgoing = Outgoing { give, sections: 0 };
-    outgoing.push(&Section::Head(Head::new(meta, true)))?;
+    outgoing.push(&Section::Head(Head::new(meta, Carried::Whole)))?;
     let mut pieces = Pieces::new(Section::State, |section| outgoing.push(&section));
     codec::encode_into(state, &mut pieces)?;
     pieces.finish()?;
@@ -163,7 +164,7 @@ impl SnapshotStore {
         mut backup: SnapshotReader,
     ) -> io::Result<()> {
         let mut incoming = self.begin("restored")?;
-        incoming.push(&Section::Head(Head::new(meta, true)))?;
+        incoming.push(&Section::Head(Head::new(meta, Carried::Whole)))?;
         incoming.push_state(state)?;
         while matches!(backup.section, Section::History(_)) {
             incoming.push(&backup.section)?;

@@ -170,6 +170,33 @@ async fn two_that_have_lost_their_history_get_it_from_the_third() {
     }
 }
 
+/// Nor may it wait until it has them back: the node that needs the snapshot may be its quorum.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_has_lost_its_history_does_not_spread_the_loss_by_a_snapshot() {
+    let mut cluster = Cluster::of_three_with(snapshots_often).await;
+    let (bereft, behind, whole) = (0, 1, 2);
+    finish_runs(cluster.node(bereft), 3).await;
+    wait_for("the first runs", || (all(cluster.node(behind)).len() == 3).then_some(())).await;
+    cluster.stop(behind).await;
+    finish_runs(cluster.node(bereft), 2).await;
+    let last = cluster.node(bereft).catch_up(SOON).await.unwrap();
+    while cluster.node(bereft).status().purged_index < last.0 {
+        purge_log(cluster.node(bereft)).await;
+    }
+    let before = all(cluster.node(bereft));
+    cluster.kill(whole);
+    cluster.kill(bereft);
+    std::fs::remove_dir_all(cluster.path(bereft).join("history")).unwrap();
+
+    cluster.restart(bereft).await;
+    cluster.restart(behind).await;
+    cluster.node(behind).catch_up(SOON).await.unwrap();
+    assert_eq!(all(cluster.node(behind)).len(), 3, "it keeps what it had");
+    wait_for("what is left", || (all(cluster.node(bereft)).len() == 3).then_some(())).await;
+    cluster.restart(whole).await;
+    wait_for("all of it", || cluster.nodes().all(|node| all(node) == before).then_some(())).await;
+}
+
 /// It would send it for ever, and no node that needs one could come back.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_snapshot_is_damaged_stops_once_it_is_to_send_it() {
@@ -186,6 +213,11 @@ async fn a_leader_whose_snapshot_is_damaged_stops_once_it_is_to_send_it() {
     assert!(said.contains("reading a snapshot failed"), "{said}");
     // The third has one of its own.
     cluster.node(away).catch_up(SOON).await.unwrap();
+    // What it had in memory was sound, and is not lost.
+    cluster.kill(leader);
+    cluster.restart(leader).await;
+    let index = cluster.node(leader).catch_up(SOON).await.unwrap();
+    cluster.assert_equal_at(index).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -269,7 +301,8 @@ async fn run_for_items(node: &Node, around: RunId, within: RunId) {
 
 /// Has runs end and leave the live state.
 async fn finish_runs(node: &Node, count: u128) -> Vec<RunId> {
-    let runs: Vec<RunId> = (0..count).map(run_id).collect();
+    let before = all(node).len() as u128;
+    let runs: Vec<RunId> = (before..before + count).map(run_id).collect();
     for &run in &runs {
         propose(node, start_run(run, &format!("w{}", run.0.as_u128() % 3))).await;
         propose(node, cancel(run)).await;
