@@ -16,7 +16,8 @@ use quorate_raft::{Usage, machine};
 /// How often old files are looked for: rarely, as that walks over all of them.
 const INTERVAL: Duration = Duration::from_secs(15 * 60);
 
-/// What part of a disk the files of all runs may take: a node begins nothing new when a tenth is left.
+/// What part of a disk the files of all runs may take once twice as much is all that is free: a
+/// node begins nothing new when a tenth is left.
 const DISK_PART: u64 = 10;
 
 /// How much is kept. What is beyond any of it goes, the oldest run first.
@@ -24,7 +25,7 @@ const DISK_PART: u64 = 10;
 pub(crate) struct Retention {
     /// How long after something was last added to a run.
     pub(crate) age_max: Duration,
-    /// The files of all runs; where that is less, a tenth of the disk.
+    /// The files of all runs.
     pub(crate) bytes_max: u64,
     /// Also of runs that take next to no room: each has a directory.
     pub(crate) runs_max: usize,
@@ -36,6 +37,18 @@ impl Default for Retention {
     fn default() -> Self {
         let age_max = Duration::from_secs(70 * 24 * 3600);
         Self { age_max, bytes_max: 10 << 30, runs_max: 200_000 }
+    }
+}
+
+impl Retention {
+    /// Less, on a disk that is getting full.
+    fn on(self, disk: Usage) -> Self {
+        let part = disk.bytes_total / DISK_PART;
+        if disk.bytes_free < 2 * part {
+            Self { bytes_max: self.bytes_max.min(part), ..self }
+        } else {
+            self
+        }
     }
 }
 
@@ -54,7 +67,10 @@ pub(crate) async fn keep_tidy(kept: Weak<impl Kept>, retention: Retention) {
     loop {
         ticks.tick().await;
         let Some(kept) = kept.upgrade() else { return };
-        let swept = machine::blocking(move || sweep(&*kept, retention, SystemTime::now()));
+        let swept = machine::blocking(move || {
+            let retention = Usage::of(kept.folder()).map_or(retention, |disk| retention.on(disk));
+            sweep(&*kept, retention, SystemTime::now())
+        });
         if let Ok(Err(error)) = swept.await {
             tracing::warn!(%error, "old output cannot be looked for");
         }
@@ -77,7 +93,6 @@ fn sweep(kept: &impl Kept, retention: Retention, now: SystemTime) -> io::Result<
     });
     let runs: BTreeSet<Measured> = idle.filter_map(|entry| measure(entry.path()).ok()).collect();
     let Retention { age_max, bytes_max, runs_max } = retention;
-    let bytes_max = bytes_max.min(Usage::of(kept.folder())?.bytes_total / DISK_PART);
     let mut bytes: u64 = runs.iter().map(|run| run.bytes).sum();
     let mut left = runs.len();
     for run in runs {
@@ -178,6 +193,17 @@ mod tests {
             let (runs, now) = fixture();
             assert_eq!(left(&runs, retention, now), expected, "{retention:?}");
         }
+    }
+
+    #[test]
+    fn keeps_less_only_where_room_is_short() {
+        let kept = |bytes_total, bytes_free| {
+            let (runs, now) = fixture();
+            left(&runs, ALL.on(Usage { bytes_total, bytes_free }), now)
+        };
+        assert_eq!(kept(1_000, 200), [1, 2, 3]);
+        assert_eq!(kept(1_000, 199), [3]);
+        assert_eq!(kept(0, 0), [1, 2, 3], "some file systems tell no size");
     }
 
     #[test]
