@@ -42,7 +42,8 @@ pub(super) fn keep(workspace: &Workspace, place: &Place, paths: &[String]) -> Re
 
 /// Returns to `work` what an agent that died half way had moved from there, as [`share`] may.
 fn put_back(new: &Path, work: &Path) -> io::Result<()> {
-    if !fs::symlink_metadata(new).is_ok_and(|new| new.is_dir()) {
+    // Neither may be a link: the task could write to both.
+    if ![new, work].iter().all(|path| fs::symlink_metadata(path).is_ok_and(|it| it.is_dir())) {
         return Ok(());
     }
     for entry in fs::read_dir(new)? {
@@ -127,6 +128,8 @@ pub(super) fn keep_what_is_there(workspace: &Workspace, place: &Place, paths: &[
             find(&work, path).is_ok()
         }
     };
+    // What cannot be put back is not there.
+    let _ = put_back(&place.artifacts().with_extension("new"), &work);
     let found: Vec<String> = paths.iter().filter(is_there).cloned().collect();
     // It has failed already, and that is what people are told.
     let _ = keep(workspace, place, &found);
@@ -225,6 +228,20 @@ mod tests {
         assert_eq!(fs::read(place.artifacts().join("*.csv")).unwrap(), b"a.csv");
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
         assert_eq!(fs::read(place.artifacts().join("sub/b.csv")).unwrap(), b"b");
+    }
+
+    #[test]
+    fn puts_back_for_a_failure_too_and_never_behind_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let (workspace, place) = place(&dir);
+        let (work, new) = (workspace.work(), place.artifacts().with_extension("new"));
+        fs::create_dir_all(new.join("away")).unwrap();
+        fs::rename(work.join("a.csv"), new.join("a.csv")).unwrap();
+        fs::write(new.join("away/planted"), "x").unwrap();
+        symlink(dir.path(), work.join("away")).unwrap();
+        keep_what_is_there(&workspace, &place, &["a.csv".to_owned()]);
+        assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
+        assert!(!dir.path().join("planted").exists());
     }
 
     #[test]

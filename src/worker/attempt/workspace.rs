@@ -155,6 +155,9 @@ impl Workspace {
     fn make(&mut self) -> io::Result<bool> {
         let places = self.directory.parent().expect("it is in a directory");
         fs::create_dir_all(places)?;
+        if self.directory.is_symlink() {
+            fs::remove_file(&self.directory)?;
+        }
         // What cannot be removed like this is seen by what comes next.
         let _ = (fs::remove_file(self.output()), fs::remove_file(self.script()));
         let _ = (fs::remove_dir(self.work()), fs::remove_dir(&self.directory));
@@ -269,6 +272,16 @@ mod tests {
         }
         assert_eq!(workspaces.take(OnMasterLoss::Stop).unwrap().number, 0);
         assert!(!left.join("0/work/tree").exists());
+    }
+
+    #[test]
+    fn removes_nothing_behind_a_link_that_a_task_has_left() {
+        let (dir, workspaces) = workspaces();
+        let other = workspaces.take(OnMasterLoss::Stop).unwrap();
+        symlink(&other.directory, dir.path().join(keeper::WORKSPACES).join("1")).unwrap();
+        fs::write(other.output(), "k=v").unwrap();
+        assert!(workspaces.take(OnMasterLoss::Stop).unwrap().is_clean());
+        assert!(other.output().exists());
     }
 
     #[tokio::test]

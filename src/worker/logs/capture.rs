@@ -23,6 +23,9 @@ const END_BYTES_MAX: usize = 64 * 1024;
 /// What outputs may take beyond that, each a line with its time: far more than a task may put out.
 const OUTPUTS_BYTES_MAX: u64 = 1024 * 1024;
 
+/// How the line begins that says that a log is full.
+const FULL: &str = "quorate: output beyond";
+
 /// A longer line is written in pieces, so that one without an end takes no memory.
 pub(crate) const LINE_BYTES_MAX: usize = 16 * 1024;
 
@@ -109,6 +112,10 @@ impl Capture {
             let text = line.strip_suffix(b"\n").unwrap_or(&line);
             let mut fields = text.splitn(4, |&byte| byte == b' ').skip(1);
             let (name, piece, text) = (fields.next(), fields.next(), fields.next());
+            if text.is_some_and(|text| text.starts_with(FULL.as_bytes())) {
+                // The rest of a line that was begun is dropped: what comes next is an output.
+                self.stdout.carried.clear();
+            }
             let stream = if name == Some(b"stdout") { &mut self.stdout } else { &mut self.stderr };
             stream.carried.extend_from_slice(text.unwrap_or_default());
             stream.carried.truncate(LINE_BYTES_MAX + 1);
@@ -319,8 +326,7 @@ impl Log {
         self.append(&lines[..fitting]);
         let mut marker = Vec::new();
         let (most, end) = (LOG_BYTES_MAX >> 20, END_BYTES_MAX >> 10);
-        let text =
-            format!("quorate: output beyond {most} MiB is dropped, but for its last {end} KiB");
+        let text = format!("{FULL} {most} MiB is dropped, but for its last {end} KiB");
         emit(&mut marker, Timestamp::now(), "stderr", 'F', text.as_bytes());
         self.append(&marker);
         if self.state == Writing::Open {
@@ -536,10 +542,13 @@ mod tests {
     #[tokio::test]
     async fn outputs_beyond_the_limit_are_known_to_the_next_agent() {
         let mut script = script();
-        for printed in ["much", "more\n::output a=1"] {
+        let long = "x".repeat(LINE_BYTES_MAX + 1_000);
+        for printed in ["first", &long, "more\n::output a=1"] {
             writeln!(script.stdout.as_ref().unwrap(), "{printed}").unwrap();
             let _ = tokio::time::timeout(Duration::from_millis(50), script.capture.pump()).await;
-            script.capture.log.state = Writing::Full;
+            // The limit falls between two pieces of the long line.
+            let log = &mut script.capture.log;
+            log.bytes = log.bytes.max(LOG_BYTES_MAX - LINE_BYTES_MAX as u64 - 500);
         }
         script.capture.log.end.clear();
         let mut script = script.handed_over();
