@@ -88,6 +88,7 @@ enum Blow {
     Crash,
     CrashAll,
     Pause,
+    Starve,
     SlowDisk,
     BrokenDisk,
     FullDisk,
@@ -106,6 +107,7 @@ enum Mishap {
     KillKeepers,
     PauseAgent,
     PauseKeepers,
+    Starve,
     Leave,
     FullDisk,
 }
@@ -129,7 +131,7 @@ const MENU: &[(Kind, Option<Rhythm>)] = &[
     (Kind::Master(Blow::Crash), None),
     (Kind::Master(Blow::CrashAll), None),
     (Kind::Master(Blow::Pause), None),
-    (Kind::Master(Blow::Pause), Some(QUOTA)),
+    (Kind::Master(Blow::Starve), Some(QUOTA)),
     (Kind::Master(Blow::SlowDisk), None),
     (Kind::Master(Blow::BrokenDisk), None),
     (Kind::Master(Blow::FullDisk), None),
@@ -143,7 +145,7 @@ const MENU: &[(Kind, Option<Rhythm>)] = &[
     (Kind::Worker(Mishap::Crash), None),
     (Kind::Worker(Mishap::KillKeepers), None),
     (Kind::Worker(Mishap::PauseAgent), None),
-    (Kind::Worker(Mishap::PauseAgent), Some(QUOTA)),
+    (Kind::Worker(Mishap::Starve), Some(QUOTA)),
     (Kind::Worker(Mishap::PauseKeepers), None),
     (Kind::Worker(Mishap::Leave), None),
     (Kind::Worker(Mishap::FullDisk), None),
@@ -254,7 +256,9 @@ impl Nemesis {
         tracing::info!(?kind, ?rhythm, ?harms, until = until.as_secs_f64(), "fault");
         for harm in harms {
             harm.begin(cluster);
-            let rhythm = rhythm.clone().map(|rhythm| (rhythm, now));
+            let rhythm = rhythm
+                .clone()
+                .map(|rhythm| (rhythm.clone(), now + self.dice.ms(rhythm[0].clone())));
             self.faults.push(Fault { harm, until, is_there: true, rhythm });
         }
     }
@@ -271,6 +275,7 @@ impl Nemesis {
                 return names.into_iter().map(|name| Harm::Host(name, ailment)).collect();
             }
             Blow::Pause => ailment = Ailment::Paused(self.dice.within(STEPS)),
+            Blow::Starve => ailment = Ailment::Paused(0),
             Blow::SlowDisk => ailment = Ailment::SlowDisk(self.dice.ms(10..=2_000)),
             Blow::FullDisk => ailment = Ailment::FullDisk(self.dice.pick(&BYTES_LEFT)),
             Blow::WallClock => ailment = Ailment::WallClock(self.dice.pick(&CLOCK_JUMPS_S)),
@@ -326,6 +331,7 @@ impl Nemesis {
             // An agent takes far fewer steps than a node.
             Mishap::PauseAgent => ailment = Ailment::Paused(self.dice.within(STEPS) / 10),
             Mishap::PauseKeepers => ailment = Ailment::KeepersPaused,
+            Mishap::Starve => ailment = Ailment::Paused(0),
             Mishap::FullDisk => ailment = Ailment::FullDisk(self.dice.pick(&BYTES_LEFT)),
         }
         Some(Harm::Host(worker, ailment))

@@ -150,6 +150,16 @@ impl Masters {
         self.nodes().into_iter().find(leads).map(|(name, _)| name)
     }
 
+    /// The nodes that run and that a leader counts: one may have been removed, and nobody told.
+    pub(super) fn members(&self) -> Vec<Node> {
+        let nodes = self.nodes();
+        let known = self.leader().map(|leader| nodes[&leader].status().members);
+        let counts = |node: &Node| {
+            known.as_ref().is_none_or(|all| all.iter().any(|one| one.id == node.id()))
+        };
+        nodes.into_values().filter(counts).collect()
+    }
+
     /// Has a node that has just gone down find a damage at its next start.
     pub(super) fn damage(&self, name: &str, damage: Damage) {
         self.lock().damages.insert(name.to_owned(), damage);

@@ -26,7 +26,7 @@ const SEEDS_COMPULSORY: u64 = 60;
 const COMPULSORY: &str = "QUORATE_TESTS_COMPULSORY";
 
 /// What at least one of [`SEEDS_COMPULSORY`] must have met, or they prove nothing.
-const DEMANDED: [&str; 32] = [
+const DEMANDED: [&str; 33] = [
     "leaders",
     "expiries",
     "releases",
@@ -52,6 +52,7 @@ const DEMANDED: [&str; 32] = [
     "pauses",
     "stopped keepers killed",
     "resets",
+    "histories refilled",
     "damages refused",
     "instants decided",
     "acknowledged",

@@ -99,6 +99,10 @@ impl Run {
         nemesis.heal(cluster);
         tracing::info!("all is put right");
         self.wait(cluster, LEADER_MAX, "a leader", |cluster| cluster.masters.leader().is_some())?;
+        self.wait(cluster, STALL_MAX, "every run on every node", |cluster| {
+            let (runs, nodes) = (cluster.oracle.acknowledged(), cluster.masters.members());
+            nodes.iter().all(|node| runs.iter().all(|&run| knows(node, run)))
+        })?;
         nemesis.cripple(cluster);
         let mut left = cluster.oracle.acknowledged();
         while !left.is_empty() {
@@ -140,6 +144,10 @@ impl Run {
         }
         Ok(())
     }
+}
+
+fn knows(node: &quorate_raft::Node, run: RunId) -> bool {
+    node.with_state(|state| state.runs().contains_key(&run)) || has_ended(node, run)
 }
 
 fn has_ended(node: &quorate_raft::Node, run: RunId) -> bool {
