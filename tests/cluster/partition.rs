@@ -65,6 +65,12 @@ fn a_worker_cut_off_ends_its_task_before_it_begins_elsewhere() {
     // The two that the promise is made for.
     for containment in ["pidns", "cgroup"] {
         let Some(cluster) = start_with(containment) else { return };
+        let workers = until(SOON, "both workers are there", || {
+            Some(cluster.client.list("/v1/workers")).filter(|workers| workers.len() == 2)
+        });
+        if workers.iter().any(|worker| worker["containment"] != containment) {
+            return skip(&format!("tasks cannot be held by {containment} here"));
+        }
         let run = cluster.client.submit(LONG_THEN_NEXT);
         cluster.await_start(&run, "long");
         let host = host_of(&cluster, &run, "long");

@@ -4,9 +4,11 @@
 
 mod coverage;
 mod deed;
+mod evidence;
 mod nemesis;
 mod plan;
 mod shape;
+mod timeline;
 mod tools;
 mod undo;
 mod workload;
@@ -16,7 +18,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::json;
 use tempfile::TempDir;
@@ -32,6 +34,7 @@ use crate::load::StopOnDrop;
 use crate::verify::{Proofs, verify};
 use coverage::{Sights, coverage, snapshots_installed};
 use deed::{Deed, tally};
+use evidence::Evidence;
 use nemesis::Nemesis;
 use plan::{Choice, Kind, Plan};
 pub(crate) use tools::Clocks;
@@ -46,8 +49,8 @@ const FAULTS: &str = "QUORATE_TESTS_CHAOS_FAULTS";
 /// What is tested, for the verdict; for `scripts/chaos`.
 const COMMIT: &str = "QUORATE_TESTS_CHAOS_COMMIT";
 
-/// A file for the verdict; for `scripts/chaos`.
-const VERDICT: &str = "QUORATE_TESTS_CHAOS_VERDICT";
+/// The history of an earlier run, to be judged in place of a new one; for `scripts/chaos`.
+const HISTORY: &str = "QUORATE_TESTS_CHAOS_HISTORY";
 
 /// Nodes with a vote.
 const NODES: usize = 3;
@@ -69,6 +72,8 @@ struct Story {
     seed: Seed,
     lasted: Duration,
     deeds: Vec<Deed>,
+    /// From when their times count.
+    faults_began: SystemTime,
     history: History,
     verdict: Verdict,
 }
@@ -141,14 +146,20 @@ impl Stage {
 
 /// Harms a cluster at work, heals it, waits until all is done, and judges.
 #[track_caller]
-fn play(network: Network, seed: &Seed, lasts: Duration, kinds: &[Choice]) -> Story {
+fn play(
+    network: Network,
+    seed: &Seed,
+    lasts: Duration,
+    kinds: &[Choice],
+    evidence: &Evidence,
+) -> Story {
     let (began, mut chance) = (Instant::now(), seed.clone());
     let mut stage = Stage::set(network, chance.below(2) == 0);
     let cluster = &mut stage.cluster;
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(Process::address).collect();
     let (client, stop) = (cluster.client.clone(), AtomicBool::new(false));
     let mut plan = Plan::new(seed.clone(), kinds, NODES, WORKERS);
-    let (deeds, mut wrongs, calm, looks) = thread::scope(|scope| {
+    let (deeds, faults_began, mut wrongs, calm, looks) = thread::scope(|scope| {
         let (client, stop) = (&client, &stop);
         let mut another = || Seed::new(chance.below(1 << 30) as u64);
         let workers: Vec<_> = (0..CLIENTS)
@@ -162,15 +173,17 @@ fn play(network: Network, seed: &Seed, lasts: Duration, kinds: &[Choice]) -> Sto
             .collect();
         let stopping = StopOnDrop(stop);
         let before = calm(cluster);
-        let until = Instant::now() + lasts;
+        let (faults_began, until) = (SystemTime::now(), Instant::now() + lasts);
         let clocks = stage.clocks.as_ref().map_err(Clone::clone);
         let mut nemesis = Nemesis::new(cluster, &stage.disks, clocks, chance);
         while Instant::now() < until {
             nemesis.play(&plan.next());
         }
         let (deeds, wrongs) = nemesis.finish();
-        if !cluster.heals(NODES) {
-            give_up(seed, "the cluster does not heal");
+        let heals = cluster.heals(NODES);
+        evidence.keep_logs(cluster);
+        if !heals {
+            give_up(seed, evidence, "the cluster does not heal");
         }
         let after = calm(cluster);
         drop(stopping);
@@ -179,14 +192,15 @@ fn play(network: Network, seed: &Seed, lasts: Duration, kinds: &[Choice]) -> Sto
         for worker in workers {
             looks.accesses.extend(worker.join().expect("a client does not panic"));
         }
-        (deeds, wrongs, [before, after], looks)
+        (deeds, faults_began, wrongs, [before, after], looks)
     });
 
     let terms = looks.terms.len();
     // Who heals and then does not tell what it did is no better than who does not heal.
     let cleared = panic::catch_unwind(AssertUnwindSafe(|| stage.clear(&deeds, looks)));
+    evidence.keep_logs(&stage.cluster);
     let Ok((mut history, mut proofs)) = cleared else {
-        give_up(seed, "the cluster has healed, and does not tell what it did");
+        give_up(seed, evidence, "the cluster has healed, and does not tell what it did");
     };
     wrongs.append(&mut proofs.refuted);
     history.wrongs = wrongs;
@@ -194,14 +208,14 @@ fn play(network: Network, seed: &Seed, lasts: Duration, kinds: &[Choice]) -> Sto
     let sights = Sights { lasted: lasts, calm, terms, snapshots, proofs };
     history.coverage = coverage(&history, &deeds, &sights);
     let verdict = judge(&history);
-    Story { seed: seed.clone(), lasted: began.elapsed(), deeds, history, verdict }
+    Story { seed: seed.clone(), lasted: began.elapsed(), deeds, faults_began, history, verdict }
 }
 
 /// Ends with a violation that no judge has to look for.
 #[track_caller]
-fn give_up(seed: &Seed, what: &str) -> ! {
+fn give_up(seed: &Seed, evidence: &Evidence, what: &str) -> ! {
     let line = format!("VIOLATION (1): {}: {what}", seed.repeat());
-    write_verdict(&line);
+    evidence.keep_verdict(&line);
     panic!("{line}");
 }
 
@@ -235,30 +249,41 @@ impl Story {
 
     /// The verdict with its counts.
     fn line(&self) -> String {
-        let word = match &self.verdict {
-            Verdict::Pass => "pass".to_owned(),
-            Verdict::Fail(reasons) => format!("VIOLATION ({})", reasons.len()),
-            Verdict::Unknown(reasons) => format!("unknown ({})", reasons.len()),
-        };
         let installed: Vec<String> = tally(&self.deeds)
             .into_iter()
             .map(|(kind, [installed, ..])| format!("{installed} {}", kind.word()))
             .collect();
-        let starts = self.history.ledger.iter().filter(|line| line.mark == Mark::Began).count();
-        format!(
-            "{word}: {}{}, {:.0} s, {} runs, {starts} starts, {} lost attempts; faults: {}",
+        let run = format!(
+            "{}{}, {:.0} s",
             self.seed.repeat(),
             std::env::var(COMMIT).map(|commit| format!(" at {commit}")).unwrap_or_default(),
             self.lasted.as_secs_f64(),
-            self.history.runs.len(),
-            self.history.losses(),
-            installed.join(", "),
-        )
+        );
+        format!("{}; faults: {}", summary(&self.verdict, &run, &self.history), installed.join(", "))
     }
+}
+
+/// The verdict on `what` in a word, and how much there was to judge.
+fn summary(verdict: &Verdict, what: &str, history: &History) -> String {
+    let word = match verdict {
+        Verdict::Pass => "pass".to_owned(),
+        Verdict::Fail(reasons) => format!("VIOLATION ({})", reasons.len()),
+        Verdict::Unknown(reasons) => format!("unknown ({})", reasons.len()),
+    };
+    let starts = history.ledger.iter().filter(|line| line.mark == Mark::Began).count();
+    let (runs, losses) = (history.runs.len(), history.losses());
+    format!("{word}: {what}, {runs} runs, {starts} starts, {losses} lost attempts")
 }
 
 #[test]
 fn faults_composed_at_random_lose_and_double_nothing() {
+    let evidence = Evidence::create();
+    if let Ok(file) = std::env::var(HISTORY) {
+        let history = evidence::read_history(file.as_ref());
+        let verdict = judge(&history);
+        evidence.keep_verdict(&summary(&verdict, &file, &history));
+        return assert!(verdict == Verdict::Pass, "{verdict}");
+    }
     let network = match Network::create(u8::try_from(NODES + WORKERS).expect("they are few")) {
         Ok(network) => network,
         Err(reason) => return skip(&reason),
@@ -267,16 +292,8 @@ fn faults_composed_at_random_lose_and_double_nothing() {
     let seconds = given(SECONDS, |text| text.parse().ok());
     let seconds = seconds.unwrap_or_else(|| if compulsory() { 90 } else { 25 });
     let kinds = given(FAULTS, Kind::list).unwrap_or_else(Kind::all);
-    let story = play(network, &seed, Duration::from_secs(seconds), &kinds);
-    let told = story.tell();
-    drop(std::io::Write::write_all(&mut std::io::stderr(), told.as_bytes()));
-    write_verdict(&story.line());
-    assert_eq!(story.verdict, Verdict::Pass, "{}", story.line());
-}
-
-/// For `scripts/chaos`.
-fn write_verdict(line: &str) {
-    if let Ok(path) = std::env::var(VERDICT) {
-        std::fs::write(path, line).expect("the verdict can be written");
-    }
+    let story = play(network, &seed, Duration::from_secs(seconds), &kinds, &evidence);
+    drop(std::io::Write::write_all(&mut std::io::stderr(), story.tell().as_bytes()));
+    evidence.keep_story(&story);
+    assert_eq!(story.verdict, Verdict::Pass, "{}\n{evidence}", story.line());
 }

@@ -252,8 +252,9 @@ fn command(setup: &Setup) -> Command {
     let mut command = match &setup.namespace {
         None => Command::new(binary),
         Some(namespace) => {
-            let mut command = Command::new("ip");
-            command.args(["netns", "exec", namespace, binary]);
+            // Not `ip netns exec`: it mounts a /sys of its own, which has no control groups.
+            let mut command = Command::new("nsenter");
+            command.arg(format!("--net=/var/run/netns/{namespace}")).arg(binary);
             command
         }
     };

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 /// The id of tasks that share a pool of one slot, whichever run they belong to.
 pub(crate) const ALONE: &str = "alone";
 
@@ -11,7 +13,7 @@ pub(crate) const ALONE: &str = "alone";
 pub(crate) const ONCE: &str = "once";
 
 /// A line of the ledger, written by a task itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Line {
     /// What it says.
     pub(crate) mark: Mark,
@@ -30,7 +32,7 @@ pub(crate) struct Line {
 }
 
 /// What a line says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Mark {
     /// The attempt runs.
     Began,
@@ -43,7 +45,7 @@ pub(crate) enum Mark {
 }
 
 /// A run, as the cluster has it in the end.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Run {
     /// Its id.
     pub(crate) id: String,
@@ -56,7 +58,7 @@ pub(crate) struct Run {
 }
 
 /// A task of a run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Task {
     /// Those it has to wait for.
     pub(crate) needs: Vec<String>,
@@ -73,12 +75,14 @@ pub(crate) struct Task {
 }
 
 /// A try at a task.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempt {
     /// From 1.
     pub(crate) number: u32,
     /// The entry that assigned it, which is its fencing token.
     pub(crate) token: u64,
+    /// The id of the worker that it was given to.
+    pub(crate) worker: String,
     /// When that entry was proposed, in milliseconds since the Unix epoch.
     pub(crate) assigned_ms: u64,
     /// The entry that recorded its end.
@@ -88,7 +92,7 @@ pub(crate) struct Attempt {
 }
 
 /// A request to start a run, and what its client heard.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Submit {
     /// Unique; the label of the run that came of it.
     pub(crate) name: String,
@@ -97,7 +101,7 @@ pub(crate) struct Submit {
 }
 
 /// What the client of a submit heard.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SubmitOutcome {
     /// It was acknowledged: this run.
     Acknowledged(String),
@@ -108,7 +112,7 @@ pub(crate) enum SubmitOutcome {
 }
 
 /// A look at one task through one node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Observation {
     /// How far that node had applied the log.
     pub(crate) index: u64,
@@ -123,7 +127,7 @@ pub(crate) struct Observation {
 }
 
 /// A look at a run, or a change of it, through any node; the answer must not be about the past.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Access {
     /// A run that was acknowledged before.
     pub(crate) run: String,
@@ -134,7 +138,7 @@ pub(crate) struct Access {
 }
 
 /// What came of an [`Access`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Found {
     /// The run as it was after this entry changed it.
     Read(u64),
@@ -145,7 +149,7 @@ pub(crate) enum Found {
 }
 
 /// The hash of a node's whole state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest {
     /// Which node.
     pub(crate) node: u64,
@@ -156,7 +160,7 @@ pub(crate) struct Digest {
 }
 
 /// Something that must have happened for the test to mean anything.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Coverage {
     /// In words.
     pub(crate) what: String,
@@ -167,7 +171,7 @@ pub(crate) struct Coverage {
 }
 
 /// A schedule that came all the while, every so many seconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Beat {
     /// Seconds from one instant to the next.
     pub(crate) every: u64,
@@ -186,7 +190,7 @@ pub(crate) struct Beat {
 }
 
 /// All that is known after a test.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
     /// In the order of writing.
     pub(crate) ledger: Vec<Line>,

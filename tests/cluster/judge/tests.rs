@@ -95,6 +95,7 @@ fn recorded(number: u32, token: u64, assigned_ms: u64, outcome: &str) -> Attempt
     Attempt {
         number,
         token,
+        worker: "w".to_owned(),
         assigned_ms,
         ended_index: Some(token + 5),
         outcome: outcome.to_owned(),
