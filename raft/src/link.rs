@@ -18,6 +18,9 @@ use tokio::time::Instant;
 use crate::codec::{self, Credentials, FrameError, FrameReader, FrameWriter, Service};
 use crate::machine;
 
+/// How often a peer that is watched is asked, in the time that it may be silent.
+const PINGS_PER_PATIENCE: u32 = 10;
+
 /// Frames that wait to be written, on either half.
 pub(crate) const FRAMES_QUEUED_MAX: usize = 256;
 
@@ -145,6 +148,21 @@ impl Link {
         let pending = ask.await.map_err(|_| CallError::NotSent(FrameError::Late(deadline)))??;
         pending.answer(deadline.saturating_sub(asked.elapsed())).await
     }
+
+    /// Asks `ping` again and again, and ends when no answer has come within `patience`. For beside a
+    /// question that may take long: that looks just like one whose peer has lost its power.
+    pub(crate) async fn watch<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        ping: &Q,
+        patience: Duration,
+    ) -> CallError {
+        loop {
+            tokio::time::sleep(patience / PINGS_PER_PATIENCE).await;
+            if let Err(error) = self.call::<Q, A>(ping, patience).await {
+                return error;
+            }
+        }
+    }
 }
 
 /// A question whose answer is on its way.
@@ -237,6 +255,24 @@ mod tests {
         };
         let (link, far) = tokio::join!(open, accept);
         (link.unwrap(), far)
+    }
+
+    #[tokio::test]
+    async fn is_watched_for_as_long_as_it_answers_and_no_longer() {
+        let (link, mut far) = opened().await;
+        let mut watch = std::pin::pin!(link.watch::<(), ()>(&(), Duration::from_secs(1)));
+        let answers = async {
+            for _ in 0..=PINGS_PER_PATIENCE {
+                let (number, ()) = far.reader.next::<(u64, ())>().await.unwrap().unwrap();
+                far.writer.send(&(number, ())).await.unwrap();
+            }
+        };
+        tokio::select! {
+            error = &mut watch => panic!("it has answered: {error}"),
+            () = answers => {}
+        }
+        let error = tokio::time::timeout(SOON, watch).await.unwrap();
+        assert!(matches!(error, CallError::Lost(FrameError::Late(_))), "{error}");
     }
 
     #[tokio::test]

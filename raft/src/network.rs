@@ -84,6 +84,8 @@ pub(crate) enum PeerAsk {
     Snapshot(VoteOf<TypeConfig>, Section),
     /// What is remembered of it, and is not so. Not answered.
     Forgot(Past),
+    /// Whether it is still there, while it installs a snapshot.
+    Ping,
 }
 
 impl PeerAsk {
@@ -94,7 +96,9 @@ impl PeerAsk {
             Self::Snapshot(..) => true,
             Self::TransferLeader(request) => *request.to_node_id() == node,
             // A vote takes a few bytes, which are there.
-            Self::Greet(_) | Self::Vote(_) | Self::PreVote(_) | Self::Forgot(_) => false,
+            Self::Greet(_) | Self::Vote(_) | Self::PreVote(_) | Self::Forgot(_) | Self::Ping => {
+                false
+            }
         }
     }
 }
@@ -116,6 +120,7 @@ pub(crate) enum PeerTold {
     Failed(String),
     /// As `Greeted`, and that who asked is no member as of this committed entry.
     GreetedAbsent(Standing, u64),
+    Pong,
 }
 
 /// Makes clients for openraft.
@@ -235,6 +240,16 @@ impl Peer {
         Witness { network: self.network.clone(), peer: self.id, leader, link: link.clone() }
     }
 
+    /// Sends the last section of a snapshot, and waits for as long as the peer is there.
+    async fn install(&mut self, end: &PeerAsk) -> Result<PeerTold, RPCError<TypeConfig>> {
+        let link = self.link().await?;
+        let told = tokio::select! {
+            told = link.call(end, INSTALL_DEADLINE) => told,
+            error = link.watch::<_, PeerTold>(&PeerAsk::Ping, SECTION_DEADLINE) => Err(error),
+        };
+        told.map_err(|error| unreachable(&error))
+    }
+
     async fn send_snapshot(
         &mut self,
         vote: VoteOf<TypeConfig>,
@@ -245,8 +260,12 @@ impl Peer {
         while let Some(section) = sections.recv().await {
             let section = section.map_err(|error| unreachable(&error))?;
             let last = matches!(section, Section::End(_));
-            let deadline = if last { INSTALL_DEADLINE } else { SECTION_DEADLINE };
-            told = self.call(&PeerAsk::Snapshot(vote, section), deadline).await?;
+            let ask = PeerAsk::Snapshot(vote, section);
+            told = if last {
+                self.install(&ask).await?
+            } else {
+                self.call(&ask, SECTION_DEADLINE).await?
+            };
             if !matches!(told, PeerTold::More) {
                 break;
             }
@@ -521,6 +540,7 @@ fn unexpected(told: &PeerTold) -> RPCError<TypeConfig> {
         | PeerTold::Vote(_)
         | PeerTold::TransferLeader(_)
         | PeerTold::More
+        | PeerTold::Pong
         | PeerTold::Installed(_) => "an answer to another question",
     };
     RPCError::Unreachable(Unreachable::from_string(reason))

@@ -15,7 +15,7 @@ use crate::node::Inner;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// How long a node may take over one answer.
-const PAGE_DEADLINE: Duration = Duration::from_secs(30);
+const PAGE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Why a node did not fill the gaps.
 #[derive(Debug, thiserror::Error)]

@@ -1,5 +1,6 @@
 //! What peers and followers ask of this node: the server half.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ const FORWARDS_MAX: usize = 4096;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Bytes in one answer about the history.
-const HISTORY_PAGE_BYTES: usize = 1024 * 1024;
+const HISTORY_PAGE_BYTES: usize = 256 * 1024;
 
 type Frames = mpsc::Sender<Vec<u8>>;
 
@@ -142,10 +143,16 @@ impl PeerSession {
         match ask {
             PeerAsk::Greet(_) => {}
             PeerAsk::Stream(request) => return self.append_in_order(number, request).await,
-            PeerAsk::Snapshot(vote, section) => {
-                let told = self.take_section(vote, section).await;
+            PeerAsk::Snapshot(vote, end @ Section::End(_)) => {
+                let incoming = self.incoming.take();
+                self.answer(number, install(inner, vote, incoming, end));
+            }
+            PeerAsk::Snapshot(_, section) => {
+                let told = self.take_section(section).await;
+                let told = told.unwrap_or_else(|error| PeerTold::Failed(error.to_string()));
                 tell(&self.frames, number, &told).await;
             }
+            PeerAsk::Ping => tell(&self.frames, number, &PeerTold::Pong).await,
             PeerAsk::Append(request) => self.answer(number, async move {
                 let appended = inner.raft.append_entries(request).await;
                 if appended.as_ref().is_ok_and(|response| response.is_success()) {
@@ -198,62 +205,52 @@ impl PeerSession {
         series.numbers.send(number).await.is_ok() && series.requests.send(request).await.is_ok()
     }
 
-    async fn take_section(&mut self, vote: VoteOf<TypeConfig>, section: Section) -> PeerTold {
-        let incoming = match (&section, self.incoming.take()) {
-            (Section::Head(_), _) => {
-                let name = format!("incoming-{}", self.inner.next_number());
-                match self.inner.replica.snapshots.begin(&name) {
-                    Ok(incoming) => incoming,
-                    // Nothing relies on it yet, and it may be for want of descriptors.
-                    Err(error) => return not_received(&error),
-                }
-            }
-            (_, Some(incoming)) => incoming,
-            (_, None) => return PeerTold::Failed("a snapshot without a head".into()),
-        };
-        // Before it has its name, which may be that of one that is being installed.
-        if matches!(section, Section::End(_)) && !self.inner.has_room_for(&incoming) {
-            return PeerTold::Failed("the disk has no room for the history in a snapshot".into());
+    async fn take_section(&mut self, section: Section) -> io::Result<PeerTold> {
+        if matches!(section, Section::Head(_)) {
+            let name = format!("incoming-{}", self.inner.next_number());
+            self.incoming = Some(self.inner.replica.snapshots.begin(&name)?);
         }
-        let storage = self.inner.storage.clone();
-        let write = move || match write_section(incoming, &section) {
-            // It is sent again where there was no room, or where it made no sense.
-            Err(error) if !is_full(&error) && error.kind() != std::io::ErrorKind::InvalidData => {
-                storage.judge("writing a snapshot of another node", Err(error))
-            }
-            written => written,
-        };
-        let taken = machine::blocking(write).await;
-        match taken.map_err(std::io::Error::other).flatten() {
-            Ok(Taken::More(incoming)) => {
-                self.incoming = Some(incoming);
-                PeerTold::More
-            }
-            Ok(Taken::All(snapshot)) => {
-                let installed = self.inner.raft.install_full_snapshot(vote, snapshot).await;
-                installed.map_or_else(|e| PeerTold::Failed(e.to_string()), PeerTold::Installed)
-            }
-            Err(error) => not_received(&error),
-        }
+        let mut incoming = self.incoming.take().ok_or_else(headless)?;
+        let push = move || incoming.push(&section).map(|()| incoming);
+        self.incoming = Some(write_snapshot(&self.inner, push).await?);
+        Ok(PeerTold::More)
     }
 }
 
-fn not_received(error: &std::io::Error) -> PeerTold {
-    PeerTold::Failed(format!("a snapshot cannot be received: {error}"))
-}
-
-enum Taken {
-    More(Incoming),
-    All(SnapshotOf<TypeConfig, SnapshotFile>),
-}
-
-fn write_section(mut incoming: Incoming, section: &Section) -> std::io::Result<Taken> {
-    incoming.push(section)?;
-    if !matches!(section, Section::End(_)) {
-        return Ok(Taken::More(incoming));
+/// Ends a snapshot that has come, and has it take the place of the state.
+async fn install(
+    inner: Arc<Inner>,
+    vote: VoteOf<TypeConfig>,
+    incoming: Option<Incoming>,
+    end: Section,
+) -> io::Result<PeerTold> {
+    let mut incoming = incoming.ok_or_else(headless)?;
+    // Before it has its name, which may be that of one that is being installed.
+    if !inner.has_room_for(&incoming) {
+        return Err(io::Error::other("the disk has no room for the history in a snapshot"));
     }
-    let (meta, snapshot) = incoming.finish()?;
-    Ok(Taken::All(SnapshotOf::<TypeConfig, _> { meta, snapshot }))
+    let finish = move || incoming.push(&end).and_then(|()| incoming.finish());
+    let (meta, snapshot) = write_snapshot(&inner, finish).await?;
+    let snapshot = SnapshotOf::<TypeConfig, SnapshotFile> { meta, snapshot };
+    let installed = inner.raft.install_full_snapshot(vote, snapshot).await;
+    installed.map(PeerTold::Installed).map_err(io::Error::other)
+}
+
+/// A failure stops the node, but where there was no room, or what came made no sense: it is sent again.
+async fn write_snapshot<T: Send + 'static>(
+    inner: &Inner,
+    write: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let storage = inner.storage.clone();
+    let judged = move || match write() {
+        Err(error) if is_full(&error) || error.kind() == io::ErrorKind::InvalidData => Err(error),
+        written => storage.judge("writing a snapshot of another node", written),
+    };
+    machine::blocking(judged).await?
+}
+
+fn headless() -> io::Error {
+    io::Error::other("a snapshot without a head")
 }
 
 /// Feeds the requests of a series to openraft, and answers them in order. After the first that

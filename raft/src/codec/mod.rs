@@ -35,7 +35,7 @@ pub const MAGIC: [u8; 8] = *b"QUORATE1";
 
 /// The version of everything that goes through frames. Nodes of different versions refuse
 /// each other.
-pub const PROTOCOL: u32 = 3;
+pub const PROTOCOL: u32 = 4;
 
 /// The largest payload of a frame: twice the largest log entry.
 pub const FRAME_BYTES_MAX: usize = 24 * 1024 * 1024;
