@@ -109,7 +109,7 @@ fn attempt(view: &Value) -> Attempt {
     Attempt {
         number: view["attempt"].as_u64().and_then(|n| u32::try_from(n).ok()).unwrap_or(0),
         token: view["token"].as_u64().unwrap_or(0),
-        worker: view["worker"].to_string().replace('"', ""),
+        worker: view["worker"].to_string(),
         assigned_ms: u64::try_from(assigned.as_millisecond()).unwrap_or(0),
         ended_index: view["ended_index"].as_u64(),
         outcome: text(&view["state"]),

@@ -38,7 +38,8 @@ where
     // Deeper and deeper, for of those found in one go the checker keeps the last.
     (1..=steps_max).find_map(|steps| {
         let wanted = HasDiscoveries::AnyOf([property].into());
-        let checker = model().checker().target_max_depth(steps + 2).threads(threads());
+        // One thread: with more a state may be met first on a longer way, and be cut off.
+        let checker = model().checker().target_max_depth(steps + 2);
         let checker = checker.finish_when(wanted).spawn_bfs().join();
         checker.discovery(property).map(stateright::Path::into_actions)
     })
