@@ -509,7 +509,7 @@ impl<'a> Nemesis<'a> {
         let workers = self.cluster.client.try_ask(&Request::get("/v1/workers"), SOON);
         let workers = workers.map_err(NotDone::unclear)?.json()["items"].take();
         let of_host = workers.as_array().into_iter().flatten().filter(|one| one["name"] == *name);
-        self.buried.extend(of_host.map(|one| format!("w{}", one["id"])));
+        self.buried.extend(of_host.map(|one| one["id"].to_string()));
         let process = self.process(host);
         process.power_off();
         let home = process.setup.home.clone();
