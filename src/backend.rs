@@ -308,7 +308,7 @@ fn past(error: quorate_raft::PastError) -> PastError {
     match error {
         Refused::NotKept { .. } => PastError::NotKept(reason),
         Refused::Propose(error) => refused(error).into(),
-        Refused::Storage(_) => StoreError(reason).into(),
+        Refused::Refilling | Refused::Storage(_) => StoreError(reason).into(),
     }
 }
 

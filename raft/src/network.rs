@@ -4,10 +4,13 @@
 //! connection of its own: bulk never stands in the way of a heartbeat. For votes it makes new ones
 //! each time, which share one. Every call has a deadline, which the library leaves to us.
 
+mod line;
+mod message;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
@@ -21,35 +24,24 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
-use tokio::task::JoinSet;
 
 use crate::acknowledged::Acknowledged;
-use crate::codec::{Credentials, Service};
+use crate::codec::Credentials;
 use crate::link::{Link, Pending};
 use crate::machine;
-use crate::node::Inner;
-use crate::peers::{Past, Peers, Standing};
+use crate::peers::Peers;
 use crate::snapshot::{Section, SnapshotFile, sections_for_peer};
 use crate::state_machine::Replica;
 use crate::types::{MemberNode, TypeConfig};
+use line::Line;
 
-/// How long a peer may take to accept a connection.
-const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
-
-/// How long a peer may take to write down who this node is: a second or two on a slow disk.
-const GREET_DEADLINE: Duration = Duration::from_secs(2);
-
-/// Between two times that the others hear up to where this node's log is durable.
-const REMIND_EVERY: Duration = Duration::from_secs(60);
+pub(crate) use line::remind_others;
+pub(crate) use message::{PeerAsk, PeerTold};
 
 /// How long a peer may take to make entries durable before replication to it starts over: far
 /// above a slow disk, as heartbeats do not depend on it.
 const APPEND_DEADLINE: Duration = Duration::from_secs(5);
-
-/// How long a connection may bring no answer before it is given up for a new one.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// How long ago a peer may have said who it is that is asked for a vote: some elections in a row. One
 /// that has forgotten since then what it had must not vote.
@@ -66,62 +58,6 @@ const APPENDS_IN_FLIGHT_MAX: usize = 16;
 
 /// Sections read ahead while a snapshot is sent.
 const SECTIONS_AHEAD: usize = 4;
-
-/// A question to a peer.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-pub(crate) enum PeerAsk {
-    /// Who asks: the first question on each connection.
-    Greet(Standing),
-    /// One of a series, to be handled in order; answered with [`PeerTold::Stream`].
-    Stream(AppendEntriesRequest<TypeConfig>),
-    /// By itself: a heartbeat.
-    Append(AppendEntriesRequest<TypeConfig>),
-    Vote(VoteRequest<TypeConfig>),
-    PreVote(VoteRequest<TypeConfig>),
-    TransferLeader(TransferLeaderRequest<TypeConfig>),
-    /// A piece of a snapshot, in order; the last is answered when all is installed.
-    Snapshot(VoteOf<TypeConfig>, Section),
-    /// What is remembered of it, and is not so. Not answered.
-    Forgot(Past),
-    /// Whether it is still there, while it installs a snapshot.
-    Ping,
-}
-
-impl PeerAsk {
-    /// Whether it is refused by a node without room: what is to be stored, and to lead.
-    pub(crate) fn takes_room(&self, node: u64) -> bool {
-        match self {
-            Self::Stream(request) | Self::Append(request) => !request.entries.is_empty(),
-            Self::Snapshot(..) => true,
-            Self::TransferLeader(request) => *request.to_node_id() == node,
-            // A vote takes a few bytes, which are there.
-            Self::Greet(_) | Self::Vote(_) | Self::PreVote(_) | Self::Forgot(_) | Self::Ping => {
-                false
-            }
-        }
-    }
-}
-
-/// What a peer answers.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-pub(crate) enum PeerTold {
-    /// Who answers, or what is remembered of who asked, and is not so.
-    Greeted(Result<Standing, Past>),
-    Stream(StreamAppendResult<TypeConfig>),
-    Append(AppendEntriesResponse<TypeConfig>),
-    Vote(VoteResponse<TypeConfig>),
-    TransferLeader(TransferLeaderResponse<TypeConfig>),
-    /// More sections, please.
-    More,
-    Installed(SnapshotResponse<TypeConfig>),
-    /// It cannot, and why.
-    Failed(String),
-    /// As `Greeted`, and that who asked is no member as of this committed entry.
-    GreetedAbsent(Standing, u64),
-    Pong,
-}
 
 /// Makes clients for openraft.
 #[derive(Clone, Debug)]
@@ -154,48 +90,6 @@ pub(crate) struct Peer {
     address: String,
     network: Network,
     line: Line,
-}
-
-/// The connection to a peer; opened when needed, and again when it is of no use any more.
-#[derive(Debug)]
-struct Line {
-    link: Option<Link>,
-    /// The next one, if any. To open it takes some round trips, and the library waits for a heartbeat
-    /// no longer than until the next: so this goes on when nobody waits for it, or nodes that are ten
-    /// milliseconds apart would never be connected.
-    opening: JoinSet<Result<Link, String>>,
-    /// How old a link may be.
-    age_max: Duration,
-}
-
-impl Line {
-    fn new(age_max: Duration) -> Self {
-        Self { link: None, opening: JoinSet::new(), age_max }
-    }
-
-    async fn link(&mut self, to: (u64, &str), network: &Network) -> Result<Link, String> {
-        // What nobody waited for: a failure of that time says nothing any more.
-        while let Some(opened) = self.opening.try_join_next() {
-            self.link = opened.ok().and_then(Result::ok).or_else(|| self.link.take());
-        }
-        let link = self.link.take_if(|link| !is_of_use(link) || link.age() > self.age_max);
-        drop(link);
-        if let Some(link) = &self.link {
-            return Ok(link.clone());
-        }
-        if self.opening.is_empty() {
-            let Network { credentials, peers, replica, .. } = network.clone();
-            let (id, address) = to;
-            // It may have moved since this client was made.
-            let address = replica.address_of(id).unwrap_or_else(|| address.to_owned());
-            self.opening.spawn(machine::task(async move {
-                connect(credentials, &peers, &replica, id, &address).await
-            }));
-        }
-        let opened = self.opening.join_next().await.expect("one was spawned");
-        let link = opened.map_err(|error| error.to_string()).flatten()?;
-        Ok(self.link.insert(link).clone())
-    }
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -283,7 +177,9 @@ fn read_ahead(
     machine::blocking_series(SECTIONS_AHEAD, move |give| {
         sections_for_peer(&file, &replica.history, give).inspect_err(|error| {
             // It would be sent again for ever.
-            if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) {
+            let is_wrong =
+                matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof);
+            if is_wrong || error.raw_os_error().is_some() {
                 replica.damage.get_or_init(|| format!("{}: {error}", file.path().display()));
             }
         })
@@ -397,68 +293,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let PeerTold::TransferLeader(response) = told else { return Err(unexpected(&told)) };
         Ok(response)
     }
-}
-
-/// Connects to a node of the group. Afterwards each of the two knows that the other is who it
-/// was, with all that it had.
-async fn connect(
-    own: Credentials,
-    peers: &Arc<Peers>,
-    replica: &Replica,
-    node: u64,
-    address: &str,
-) -> Result<Link, String> {
-    let link = Link::open(address, own, Service::Raft, CONNECT_DEADLINE).await;
-    let link = link.map_err(|error| error.to_string())?;
-    let told = link.call(&PeerAsk::Greet(peers.standing()), GREET_DEADLINE).await;
-    let told = told.map_err(|error| error.to_string())?;
-    let greeted = if let PeerTold::GreetedAbsent(other, entry) = told {
-        if replica.was_member_before(peers.node(), entry) {
-            peers.leave();
-            return Err("this node was removed".to_owned());
-        }
-        // The other has yet to hear that it was let in.
-        Ok(other)
-    } else {
-        let PeerTold::Greeted(greeted) = told else { return Err(unexpected(&told).to_string()) };
-        greeted
-    };
-    let other = greeted.map_err(|past| {
-        peers.recall(&past);
-        "it knows this node as another".to_owned()
-    })?;
-    if other.node != node {
-        return Err(format!("node {} answers where node {node} should", other.node));
-    }
-    match peers.hear(other).await {
-        Ok(()) => Ok(link),
-        Err(past) => {
-            // It stops when it hears this; if it does not hear it, it is told again.
-            drop(link.ask(&PeerAsk::Forgot(past)).await);
-            Err("it has forgotten what it had".to_owned())
-        }
-    }
-}
-
-/// Tells the other voters from time to time up to where the log of this node is durable, as
-/// long as the node is there.
-pub(crate) async fn remind_others(node: Weak<Inner>) {
-    loop {
-        tokio::time::sleep(REMIND_EVERY).await;
-        let Some(inner) = node.upgrade() else { return };
-        for (voter, address) in inner.voters_to_follow() {
-            let Inner { credentials, peers, replica, .. } = &*inner;
-            if let Err(reason) = connect(*credentials, peers, replica, voter, &address).await {
-                tracing::debug!(voter, reason, "it is not reminded of this node");
-            }
-        }
-    }
-}
-
-/// Whether a connection is to be kept. Asked before each use and not when an answer is missed:
-/// the library may be tired of waiting long before that.
-fn is_of_use(link: &Link) -> bool {
-    !link.is_broken() && !link.is_silent(SILENCE_MAX)
 }
 
 /// The answer to one request of a series.

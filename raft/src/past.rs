@@ -46,6 +46,12 @@ pub enum PastError {
     /// Nobody could say what is committed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
+    /// A backup of this node would lack what others have.
+    #[error(
+        "this node has lost finished runs, and has not got them back from the others yet: take \
+         the backup from another node, or later"
+    )]
+    Refilling,
     /// The disk did not give it.
     #[error("the log could not be read: {0}")]
     Storage(#[from] io::Error),
@@ -110,6 +116,11 @@ impl Node {
         }
         if let Some(at) = at {
             check(at, first(&log), last)?;
+        }
+        // What a single node has left is all there is.
+        let has_gaps = replica.history.is_missing_runs().map_err(io::Error::other)?;
+        if has_gaps && !self.inner.peers().is_empty() {
+            return Err(PastError::Refilling);
         }
         Ok(machine::blocking_series(PIECES_AHEAD, move |give| {
             let (meta, state) = match at {

@@ -1,7 +1,7 @@
 //! Getting back the finished runs that this node has lost, from another that has them.
 
 use std::collections::BTreeSet;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -9,7 +9,9 @@ use tokio::time::Instant;
 
 use crate::error::{HistoryError, ProposeError};
 use crate::forward::{Forwarder, Told, What};
+use crate::machine;
 use crate::node::Inner;
+use crate::state_machine::Replica;
 
 /// How long to wait before the next node is asked, and between two looks at whether one must be.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -26,6 +28,8 @@ enum RefillError {
     History(#[from] HistoryError),
     #[error("it has lost runs, too")]
     HasGaps,
+    #[error("a snapshot has come in between")]
+    Overtaken,
     #[error("it answered another question")]
     Unexpected,
 }
@@ -52,7 +56,7 @@ async fn ask_next(inner: &Inner, turn: usize, with_gaps: &mut BTreeSet<String>) 
     peers.retain(|peer| !with_gaps.contains(peer));
     let Some(peer) = turn.checked_rem(peers.len()).map(|at| &peers[at]) else {
         if !std::mem::take(with_gaps).is_empty() {
-            let ended = inner.replica.history.end_refill();
+            let ended = step(inner, |replica| replica.history.end_refill()).await;
             tracing::error!(?ended, "every node has lost finished runs: some may be gone");
         }
         return;
@@ -60,15 +64,15 @@ async fn ask_next(inner: &Inner, turn: usize, with_gaps: &mut BTreeSet<String>) 
     match refill_from(inner, peer).await {
         Ok(()) => tracing::info!(peer, "the history of finished runs is whole again"),
         Err(RefillError::HasGaps) => drop(with_gaps.insert(peer.clone())),
+        Err(RefillError::Overtaken) => with_gaps.clear(),
         Err(error) => tracing::warn!(peer, %error, "the history could not be refilled; going on"),
     }
 }
 
 async fn refill_from(inner: &Inner, peer: &str) -> Result<(), RefillError> {
-    let history = &inner.replica.history;
-    history.begin_refill();
+    step(inner, |replica| replica.history.begin_refill()).await?;
     // A snapshot is in the history a moment before it counts as applied.
-    let applied = history.durable()?.max(*inner.replica.applied.borrow());
+    let applied = inner.replica.history.durable()?.max(*inner.replica.applied.borrow());
     let forwarder = Forwarder::default();
     let (mut after, mut has_gaps) = (None, false);
     loop {
@@ -81,10 +85,23 @@ async fn refill_from(inner: &Inner, peer: &str) -> Result<(), RefillError> {
         };
         let Some(last) = records.last() else { break };
         after = Some(last.id());
-        let live = inner.replica.live_runs();
-        history.refill(records, &live)?;
+        step(inner, |replica| replica.history.refill(records, &replica.live_runs())).await?;
     }
-    if has_gaps { Err(RefillError::HasGaps) } else { Ok(history.end_refill()?) }
+    if has_gaps {
+        return Err(RefillError::HasGaps);
+    }
+    step(inner, |replica| replica.history.end_refill()).await
+}
+
+/// Each step waits for a snapshot that is being installed: where that holds up no heartbeat.
+async fn step(
+    inner: &Inner,
+    take: impl FnOnce(&Replica) -> Result<bool, HistoryError> + Send + 'static,
+) -> Result<(), RefillError> {
+    let replica = Arc::clone(&inner.replica);
+    let taken = machine::blocking(move || take(&replica)).await;
+    let goes_on = taken.map_err(|error| HistoryError(error.to_string()))??;
+    if goes_on { Ok(()) } else { Err(RefillError::Overtaken) }
 }
 
 impl Inner {

@@ -18,7 +18,7 @@ use crate::agreement::kind_of_digests;
 use crate::codec::{self, Connection, FrameError, Hello, Service};
 use crate::error::ProposeError;
 use crate::forward::{Told, What};
-use crate::history::Record;
+use crate::history::{Page, Record};
 use crate::link::{FRAMES_QUEUED_MAX, write_frames};
 use crate::machine;
 use crate::network::{PeerAsk, PeerTold};
@@ -208,7 +208,9 @@ impl PeerSession {
     async fn take_section(&mut self, section: Section) -> io::Result<PeerTold> {
         if matches!(section, Section::Head(_)) {
             let name = format!("incoming-{}", self.inner.next_number());
-            self.incoming = Some(self.inner.replica.snapshots.begin(&name)?);
+            let snapshots = self.inner.replica.snapshots.clone();
+            self.incoming =
+                Some(write_snapshot(&self.inner, move || snapshots.begin(&name)).await?);
         }
         let mut incoming = self.incoming.take().ok_or_else(headless)?;
         let push = move || incoming.push(&section).map(|()| incoming);
@@ -356,11 +358,11 @@ impl Inner {
                 if !self.replica.wait_applied(applied, until).await {
                     return Err(ProposeError::NoLeader { leader: None });
                 }
-                let has_gaps = self.replica.history.is_missing_runs().unwrap_or(true);
-                let told = if has_gaps { Told::Remains } else { Told::Records };
                 let page = self.replica.history.page(after, HISTORY_PAGE_BYTES);
-                let page = page.map(|page| page.into_iter().map(Record::fit_for_a_frame).collect());
-                page.map(told).map_err(|error| ProposeError::Membership(error.0))
+                let Page { records, has_gaps } =
+                    page.map_err(|error| ProposeError::Membership(error.0))?;
+                let records = records.into_iter().map(Record::fit_for_a_frame).collect();
+                Ok(if has_gaps { Told::Remains(records) } else { Told::Records(records) })
             }
         }
     }

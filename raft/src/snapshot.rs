@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use quorate_model::{LogIndex, State, mutant};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
-use crate::history::Record;
+use crate::history::{History, Page, Record};
 use crate::storage::never_again;
 use crate::types::{LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership};
 use crate::wal::disk::{Directory, Disk, DiskFile};
@@ -29,6 +29,9 @@ use crate::wal::disk::{Directory, Disk, DiskFile};
 pub(crate) mod backup;
 #[cfg(test)]
 mod crash;
+mod reader;
+
+pub(crate) use reader::SnapshotReader;
 
 const MAGIC: [u8; 8] = *b"QRTSNAP1";
 
@@ -77,6 +80,14 @@ pub(crate) enum Carried {
     Whole,
     /// What a node has left that has lost runs.
     Remains,
+}
+
+impl Carried {
+    /// What a history has to give.
+    fn of(history: &History) -> io::Result<Self> {
+        let has_gaps = history.is_missing_runs().map_err(io::Error::other)?;
+        Ok(if has_gaps { Self::Remains } else { Self::Whole })
+    }
 }
 
 /// A position in the log.
@@ -338,135 +349,6 @@ impl Write for Sequence {
     }
 }
 
-/// Reads a snapshot from its beginning to its end.
-#[derive(Debug)]
-pub(crate) struct SnapshotReader {
-    file: BufReader<Sequence>,
-    /// The size of the file.
-    bytes: u64,
-    head: Head,
-    /// The section read last, and how much of it is used up.
-    section: Section,
-    used: usize,
-    sections: u64,
-}
-
-impl SnapshotReader {
-    pub(crate) fn open(snapshot: &SnapshotFile) -> io::Result<Self> {
-        let (file, bytes) = (Arc::clone(&snapshot.file), snapshot.bytes()?);
-        let sequence = Sequence { file, offset: 0, end: bytes };
-        let mut file = BufReader::with_capacity(SECTION_BYTES, sequence);
-        let mut magic = [0; MAGIC.len()];
-        file.read_exact(&mut magic)?;
-        let mut format = [0; 4];
-        file.read_exact(&mut format)?;
-        if magic != MAGIC {
-            return Err(broken("it is not a snapshot"));
-        }
-        let format = u32::from_le_bytes(format);
-        if format != FORMAT {
-            return Err(broken(format!("it has format {format}: a newer version wrote it")));
-        }
-        let Section::Head(head) = read_section(&mut file)? else {
-            return Err(broken("it has no head"));
-        };
-        let section = read_section(&mut file)?;
-        Ok(Self { file, bytes, head, section, used: 0, sections: 2 })
-    }
-
-    pub(crate) fn meta(&self) -> io::Result<SnapshotMeta> {
-        self.head.meta()
-    }
-
-    pub(crate) fn history(&self) -> Carried {
-        self.head.history
-    }
-
-    /// The state. First.
-    pub(crate) fn state(&mut self) -> io::Result<State> {
-        let bytes = self.bytes;
-        let state = codec::decode_from(&mut Stream { reader: self, history: false }, bytes)?;
-        while matches!(&self.section, Section::State(piece) if self.used == piece.len()) {
-            self.advance()?;
-        }
-        Ok(state)
-    }
-
-    /// The next record of the history. After the state.
-    pub(crate) fn next_record(&mut self) -> io::Result<Option<Record>> {
-        let bytes = self.bytes;
-        let mut stream = Stream { reader: self, history: true };
-        if stream.fill_buf()?.is_empty() {
-            return Ok(None);
-        }
-        codec::decode_from(&mut stream, bytes).map(Some)
-    }
-
-    /// Passes over the history, and checks that the end is where it should be. Last.
-    pub(crate) fn end(mut self) -> io::Result<()> {
-        while matches!(self.section, Section::History(_)) {
-            self.advance()?;
-        }
-        match self.section {
-            Section::End(sections) if sections + 1 == self.sections => Ok(()),
-            Section::End(_) | Section::Head(_) | Section::State(_) | Section::History(_) => {
-                Err(broken("it does not end where it should"))
-            }
-        }
-    }
-
-    fn advance(&mut self) -> io::Result<()> {
-        self.section = read_section(&mut self.file)?;
-        self.used = 0;
-        self.sections += 1;
-        Ok(())
-    }
-}
-
-/// The bytes of all sections of one kind.
-struct Stream<'a> {
-    reader: &'a mut SnapshotReader,
-    history: bool,
-}
-
-impl BufRead for Stream<'_> {
-    fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        loop {
-            let spent = match (&self.reader.section, self.history) {
-                (Section::State(piece), false) | (Section::History(piece), true) => {
-                    self.reader.used >= piece.len()
-                }
-                (
-                    Section::State(_) | Section::History(_) | Section::Head(_) | Section::End(_),
-                    _,
-                ) => {
-                    return Ok(&[]);
-                }
-            };
-            if !spent {
-                break;
-            }
-            self.reader.advance()?;
-        }
-        match &self.reader.section {
-            Section::State(piece) | Section::History(piece) => Ok(&piece[self.reader.used..]),
-            Section::Head(_) | Section::End(_) => Ok(&[]),
-        }
-    }
-
-    fn consume(&mut self, amount: usize) {
-        self.reader.used += amount;
-    }
-}
-
-impl Read for Stream<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let read = self.fill_buf()?.read(into)?;
-        self.consume(read);
-        Ok(read)
-    }
-}
-
 /// Cuts bytes into sections.
 struct Pieces<F> {
     wrap: fn(Bytes) -> Section,
@@ -504,7 +386,7 @@ impl<F: FnMut(Section) -> io::Result<()>> Write for Pieces<F> {
 /// as it is now, which is at least as far. Blocks.
 pub(crate) fn sections_for_peer(
     snapshot: &SnapshotFile,
-    history: &crate::History,
+    history: &History,
     give: impl FnMut(Section) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut given = 0;
@@ -514,20 +396,20 @@ pub(crate) fn sections_for_peer(
         given += 1;
         give(section)
     };
-    let has_gaps = history.is_missing_runs().map_err(io::Error::other)?;
-    let carried = if has_gaps { Carried::Remains } else { Carried::Whole };
+    let carried = Carried::of(history)?;
     count(Section::Head(Head { history: carried, ..reader.head.clone() }))?;
     while matches!(reader.section, Section::State(_)) {
         count(reader.section.clone())?;
         reader.advance()?;
     }
-    give_history(history, |_| Ok(true), count)?;
+    give_history(history, carried, |_| Ok(true), count)?;
     give(Section::End(given))
 }
 
-/// Gives the sections of what is wanted of the history. Blocks.
+/// Gives the sections of what is wanted of the history, which is as much as was `promised`. Blocks.
 fn give_history(
-    history: &crate::History,
+    history: &History,
+    promised: Carried,
     is_wanted: impl Fn(&Record) -> io::Result<bool>,
     give: impl FnMut(Section) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -535,30 +417,18 @@ fn give_history(
     let mut last = None;
     loop {
         let page = history.page(last, SECTION_BYTES).map_err(io::Error::other)?;
-        let Some(record) = page.last() else { return pieces.finish() };
+        let Page { records, has_gaps } = page;
+        if has_gaps && promised == Carried::Whole {
+            return Err(io::Error::other("a snapshot took the place of the history; try again"));
+        }
+        let Some(record) = records.last() else { return pieces.finish() };
         last = Some(record.id());
-        for record in page {
+        for record in records {
             if is_wanted(&record)? {
                 codec::encode_into(&record, &mut pieces)?;
             }
         }
     }
-}
-
-fn read_section(file: &mut impl Read) -> io::Result<Section> {
-    let mut header = [0; 8];
-    file.read_exact(&mut header)?;
-    let [l0, l1, l2, l3, c0, c1, c2, c3] = header;
-    let bytes = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
-    if bytes > codec::FRAME_BYTES_MAX {
-        return Err(broken("a section is too large"));
-    }
-    let mut payload = vec![0; bytes];
-    file.read_exact(&mut payload)?;
-    if crc32c::crc32c(&payload) != u32::from_le_bytes([c0, c1, c2, c3]) {
-        return Err(broken("the checksum of a section differs"));
-    }
-    codec::decode(&payload).map_err(broken)
 }
 
 fn broken(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {

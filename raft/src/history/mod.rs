@@ -18,36 +18,31 @@
 mod deeds;
 mod index;
 mod store;
+mod transfer;
 mod trees;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_model::plan::Finished;
-use quorate_model::workflow::DefinitionId;
-use quorate_model::{Amendment, Course, Deed, LogIndex, Mark, Retired, Run, RunEnd, RunId, UnixMs};
-use serde::{Deserialize, Serialize};
+use quorate_model::{Amendment, Course, Deed, LogIndex, Mark, Retired, RunEnd, RunId, UnixMs};
 
-use crate::codec;
 use crate::error::HistoryError;
 use crate::machine;
 use index::{Position, run_key};
-use store::ALL;
 use trees::Trees;
 
 pub(crate) use store::SledStore;
 pub use store::{Pair, Range, Store, Tree};
+pub(crate) use transfer::{Page, Record, RecordId};
 
 /// The most runs in one answer of [`History::list`]: the longest page of the API, and the one
 /// behind it that tells that there is more.
 pub const LIST_RUNS_MAX: usize = 1_001;
-
-/// The largest record that is sent by itself: what a frame holds, and a page before it.
-const RECORD_BYTES_MAX: usize = codec::FRAME_BYTES_MAX - 2 * 1024 * 1024;
 
 const DURABLE: &[u8] = b"durable";
 const MISSING: &[u8] = b"missing";
@@ -76,64 +71,12 @@ pub struct History {
     /// Runs that the live state has let go of and sled does not have yet, so that none is
     /// nowhere for a moment.
     staged: Mutex<Vec<Retired>>,
-    /// While runs come in from another node: those that were pruned here meanwhile.
+    /// While runs come in from another node: those that were pruned here meanwhile. Held by whoever
+    /// adds or removes runs: one is several keys, and who tidies up must not meet half of them.
     refill: Mutex<Option<BTreeSet<RunId>>>,
     /// The run that was asked for last, and what it was read from: whoever looks at one asks for
     /// each of its logs, and the largest take long to read.
     latest: Mutex<Option<(Vec<u8>, Retired)>>,
-}
-
-/// A run, a definition or a deed on its way to another node, as sled holds it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Record {
-    Run { id: RunId, value: Vec<u8> },
-    Definition { id: DefinitionId, value: Vec<u8> },
-    Deed { number: u64, value: Vec<u8> },
-}
-
-/// Where a record stands in the order of [`History::page`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum RecordId {
-    Run(RunId),
-    Definition(DefinitionId),
-    Deed(u64),
-}
-
-impl Record {
-    pub(crate) fn id(&self) -> RecordId {
-        match self {
-            Self::Run { id, .. } => RecordId::Run(*id),
-            Self::Definition { id, .. } => RecordId::Definition(*id),
-            Self::Deed { number, .. } => RecordId::Deed(*number),
-        }
-    }
-
-    /// Without its value if that is too large for a frame. Such a run is had by snapshot only.
-    pub(crate) fn fit_for_a_frame(self) -> Self {
-        match self {
-            Self::Run { id, value } if value.len() > RECORD_BYTES_MAX => {
-                tracing::warn!(run = %id, bytes = value.len(), "too large to refill a history with");
-                Self::Run { id, value: Vec::new() }
-            }
-            Self::Run { .. } | Self::Definition { .. } | Self::Deed { .. } => self,
-        }
-    }
-
-    /// The run in it, if it is one.
-    pub(crate) fn run(&self) -> Result<Option<(RunId, Run)>, HistoryError> {
-        match self {
-            Self::Run { id, value } => trees::unpack(value).map(|run| Some((*id, run))),
-            Self::Definition { .. } | Self::Deed { .. } => Ok(None),
-        }
-    }
-
-    fn value(&self) -> &[u8] {
-        match self {
-            Self::Run { value, .. } | Self::Definition { value, .. } | Self::Deed { value, .. } => {
-                value
-            }
-        }
-    }
 }
 
 impl History {
@@ -295,7 +238,7 @@ impl History {
         if staged.is_empty() {
             return Ok(());
         }
-        let trees = self.trees()?;
+        let (trees, _alone) = (self.trees()?, self.pruned());
         for retired in &staged {
             trees.store(retired)?;
         }
@@ -318,7 +261,7 @@ impl History {
     /// Forgets runs.
     pub(crate) fn prune(&self, runs: &[RunId]) -> Result<(), HistoryError> {
         let trees = self.trees()?;
-        let mut refill = self.refill.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refill = self.pruned();
         refill.iter_mut().for_each(|pruned| pruned.extend(runs));
         runs.iter().try_for_each(|&run| trees.prune(run))
     }
@@ -351,121 +294,6 @@ impl History {
         self.trees()?.meta.contains(MISSING)
     }
 
-    /// What comes after `after`, for another node: about `bytes_max` bytes, nothing at the end.
-    /// Runs first, so that the definition of each comes after it, whatever is added meanwhile.
-    pub(crate) fn page(
-        &self,
-        after: Option<RecordId>,
-        bytes_max: usize,
-    ) -> Result<Vec<Record>, HistoryError> {
-        let trees = self.trees()?;
-        let (runs, definitions, deeds) = match after {
-            None => (Some(ALL), Some(ALL), ALL),
-            Some(RecordId::Run(id)) => (Some(index::after(run_key(id))), Some(ALL), ALL),
-            Some(RecordId::Definition(id)) => (None, Some(index::after(id.0.to_be_bytes())), ALL),
-            Some(RecordId::Deed(number)) => (None, None, index::after(deeds::key(number))),
-        };
-        let runs = runs.into_iter().flat_map(|range| trees.runs.range(range));
-        let runs = runs.map(|item| item.map(|(key, value)| index::run_record(&key, &value)));
-        let definitions = definitions.into_iter().flat_map(|range| trees.definitions.range(range));
-        let definitions =
-            definitions.map(|item| item.map(|(key, value)| index::definition_record(&key, &value)));
-        let deeds = trees.deeds.range(deeds);
-        let deeds = deeds.map(|item| item.map(|(key, value)| deeds::record(&key, value)));
-        let mut bytes = 0;
-        let mut page = Vec::new();
-        for record in runs.chain(definitions).chain(deeds) {
-            let Some(record) = record? else { continue };
-            bytes += record.value().len();
-            page.push(record);
-            if bytes >= bytes_max {
-                break;
-            }
-        }
-        Ok(page)
-    }
-
-    /// Replaces everything by what another node exported when it had applied at least
-    /// `index`. Of its runs, those that are `live` at `index` are left to the log.
-    pub(crate) fn replace(
-        &self,
-        records: impl FnMut() -> io::Result<Option<Record>>,
-        live: &BTreeSet<RunId>,
-        index: LogIndex,
-    ) -> Result<(), HistoryError> {
-        let trees = self.trees()?;
-        // If this is cut short, the history must not be taken for whole.
-        trees.meta.clear()?;
-        trees.sync()?;
-        self.staged().clear();
-        trees.clear()?;
-        self.take_in(records, live, index)
-    }
-
-    /// As [`replace`](Self::replace), from a node that has lost runs: what is here stays, as it may
-    /// be the last copy, and the rest is missing here, too.
-    pub(crate) fn merge(
-        &self,
-        records: impl FnMut() -> io::Result<Option<Record>>,
-        live: &BTreeSet<RunId>,
-        index: LogIndex,
-    ) -> Result<(), HistoryError> {
-        let mut refill = self.refill.lock().unwrap_or_else(PoisonError::into_inner);
-        // One that is under way has asked for less than is missing now.
-        *refill = None;
-        self.trees()?.meta.insert(MISSING, Vec::new())?;
-        self.take_in(records, live, index)
-    }
-
-    fn take_in(
-        &self,
-        mut records: impl FnMut() -> io::Result<Option<Record>>,
-        live: &BTreeSet<RunId>,
-        index: LogIndex,
-    ) -> Result<(), HistoryError> {
-        let trees = self.trees()?;
-        while let Some(record) = records().map_err(|error| HistoryError(error.to_string()))? {
-            trees.take_in(record, live)?;
-        }
-        trees.drop_undefined_runs()?;
-        self.checkpoint(index)
-    }
-
-    /// Begins to take in what another node has. That node must have applied as much as this.
-    pub(crate) fn begin_refill(&self) {
-        *self.refill.lock().unwrap_or_else(PoisonError::into_inner) = Some(BTreeSet::new());
-    }
-
-    /// Adds what another node has, except what is `live` here or was pruned meanwhile.
-    pub(crate) fn refill(
-        &self,
-        records: Vec<Record>,
-        live: &BTreeSet<RunId>,
-    ) -> Result<(), HistoryError> {
-        let trees = self.trees()?;
-        let refill = self.refill.lock().unwrap_or_else(PoisonError::into_inner);
-        let none = BTreeSet::new();
-        let pruned = refill.as_ref().unwrap_or(&none);
-        for record in records {
-            let is_pruned = matches!(&record, Record::Run { id, .. } if pruned.contains(id));
-            if !is_pruned {
-                trees.take_in(record, live)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Ends a refill: nothing is missing any more, unless more was lost since it began.
-    pub(crate) fn end_refill(&self) -> Result<(), HistoryError> {
-        let trees = self.trees()?;
-        let mut refill = self.refill.lock().unwrap_or_else(PoisonError::into_inner);
-        if refill.take().is_some() {
-            trees.drop_undefined_runs()?;
-            trees.meta.remove(MISSING)?;
-        }
-        Ok(())
-    }
-
     /// Lets go of the files. Every later call fails.
     pub(crate) fn close(&self) {
         *self.trees.write().unwrap_or_else(PoisonError::into_inner) = None;
@@ -476,7 +304,11 @@ impl History {
         trees.clone().ok_or_else(|| HistoryError("the node has stopped".into()))
     }
 
-    fn staged(&self) -> std::sync::MutexGuard<'_, Vec<Retired>> {
+    fn pruned(&self) -> MutexGuard<'_, Option<BTreeSet<RunId>>> {
+        self.refill.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn staged(&self) -> MutexGuard<'_, Vec<Retired>> {
         self.staged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

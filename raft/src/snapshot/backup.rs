@@ -117,11 +117,13 @@ pub(crate) fn write(
 ) -> io::Result<()> {
     give([&MAGIC[..], &FORMAT.to_le_bytes()].concat().into())?;
     let mut outgoing = Outgoing { give, sections: 0 };
-    outgoing.push(&Section::Head(Head::new(meta, Carried::Whole)))?;
+    let carried = Carried::of(history)?;
+    outgoing.push(&Section::Head(Head::new(meta, carried)))?;
     let mut pieces = Pieces::new(Section::State, |section| outgoing.push(&section));
     codec::encode_into(state, &mut pieces)?;
     pieces.finish()?;
-    give_history(history, |record| is_known(state, record), |section| outgoing.push(&section))?;
+    let is_wanted = |record: &Record| is_known(state, record);
+    give_history(history, carried, is_wanted, |section| outgoing.push(&section))?;
     outgoing.push(&Section::End(outgoing.sections))
 }
 

@@ -9,7 +9,7 @@ use quorate_model::command::{
 };
 use quorate_model::workflow::{Action, Definition, ForEach, TaskDefinition};
 use quorate_model::{Attempt, Command, Json, Retired, RunEnd, RunId, TaskId, UnixMs};
-use quorate_raft::{HistoryQuery, Node, Options, Start};
+use quorate_raft::{HistoryQuery, Node, Options, PastError, Start};
 
 use crate::harness::{
     Cluster, SOON, cancel, has_workflow, propose, put, run_id, start_run, wait_for,
@@ -193,6 +193,8 @@ async fn a_leader_that_has_lost_its_history_does_not_spread_the_loss_by_a_snapsh
     cluster.node(behind).catch_up(SOON).await.unwrap();
     assert_eq!(all(cluster.node(behind)).len(), 3, "it keeps what it had");
     wait_for("what is left", || (all(cluster.node(bereft)).len() == 3).then_some(())).await;
+    let backup = cluster.node(bereft).backup(None, SOON).await;
+    assert!(matches!(backup, Err(PastError::Refilling)), "nor by a backup: {backup:?}");
     cluster.restart(whole).await;
     wait_for("all of it", || cluster.nodes().all(|node| all(node) == before).then_some(())).await;
 }
@@ -218,6 +220,26 @@ async fn a_leader_whose_snapshot_is_damaged_stops_once_it_is_to_send_it() {
     cluster.restart(leader).await;
     let index = cluster.node(leader).catch_up(SOON).await.unwrap();
     cluster.assert_equal_at(index).await;
+}
+
+/// It would be sent for ever, and nobody would know why the node stays behind.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_cannot_write_the_snapshot_that_it_is_sent_stops() {
+    let mut cluster = Cluster::of_three_with(snapshots_often).await;
+    cluster.stop(2).await;
+    for number in [0, 1] {
+        purge_log(cluster.node(number)).await;
+    }
+    for number in [0, 1] {
+        cluster.kill(number);
+    }
+    cluster.restart(2).await;
+    std::fs::rename(cluster.path(2).join("snapshots"), cluster.path(2).join("away")).unwrap();
+    for number in [0, 1] {
+        cluster.restart(number).await;
+    }
+    let said = tokio::time::timeout(SOON, cluster.node(2).stopped()).await.unwrap();
+    assert!(said.contains("writing a snapshot of another node failed"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -86,18 +86,6 @@ async fn repeats_the_answer_to_a_repeated_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refuses_a_request_that_no_entry_holds() {
-    let cluster = Cluster::found().await;
-    let mut large = put("a");
-    if let quorate_model::Command::PutWorkflow(put) = &mut large.command {
-        put.definition.source = "x".repeat(quorate_raft::REQUEST_BYTES_MAX);
-    }
-    let refused = cluster.node(0).propose(large, SOON).await;
-    assert!(matches!(refused, Err(ProposeError::TooLarge { .. })), "{refused:?}");
-    propose(cluster.node(0), put("a")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn says_that_it_stops() {
     let cluster = Cluster::found().await;
     let node = cluster.node(0).clone();

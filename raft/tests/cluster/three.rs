@@ -1,8 +1,11 @@
 //! Three voters, all well.
 
-use quorate_raft::ProposeError;
+use quorate_model::Command;
+use quorate_raft::{ProposeError, REQUEST_BYTES_MAX};
 
-use crate::harness::{Cluster, SOON, has_workflow, propose, put, put_keyed, wait_for};
+use crate::harness::{
+    Cluster, SOON, has_workflow, propose, propose_surely, put, put_keyed, wait_for,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn takes_proposals_on_every_node() {
@@ -52,4 +55,25 @@ async fn hands_leadership_over_and_goes_on() {
     }
     let nobody = cluster.node(0).transfer_leadership(Some(99), SOON).await;
     assert_eq!(nobody, Err(ProposeError::Membership("node 99 is not a voter".into())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicates_the_largest_request_and_refuses_one_byte_more() {
+    let cluster = Cluster::of_three().await;
+    let node = cluster.node(cluster.leader().await);
+    let with_source = |bytes: usize| {
+        let mut request = put("a");
+        if let Command::PutWorkflow(put) = &mut request.command {
+            put.definition.source = "x".repeat(bytes);
+        }
+        request
+    };
+    let excess = async |source| match node.propose(with_source(source), SOON).await {
+        Err(ProposeError::TooLarge { bytes, bytes_max }) => bytes - bytes_max,
+        other => panic!("{other:?}"),
+    };
+    let fits = REQUEST_BYTES_MAX - usize::try_from(excess(REQUEST_BYTES_MAX).await).unwrap();
+    assert_eq!(excess(fits + 1).await, 1);
+    let committed = propose_surely(node, with_source(fits)).await;
+    cluster.assert_equal_at(committed.index).await;
 }

@@ -1,0 +1,156 @@
+//! Reading a snapshot: every section by its checksum, and the last by how many there were.
+
+use std::io::{self, BufRead, BufReader, Read};
+use std::sync::Arc;
+
+use quorate_model::State;
+
+use super::{Carried, FORMAT, Head, MAGIC, SECTION_BYTES, Section, Sequence, SnapshotFile, broken};
+use crate::codec;
+use crate::history::Record;
+use crate::types::SnapshotMeta;
+
+/// Reads a snapshot from its beginning to its end.
+#[derive(Debug)]
+pub(crate) struct SnapshotReader {
+    file: BufReader<Sequence>,
+    /// The size of the file.
+    pub(super) bytes: u64,
+    pub(super) head: Head,
+    /// The section read last, and how much of it is used up.
+    pub(super) section: Section,
+    used: usize,
+    sections: u64,
+}
+
+impl SnapshotReader {
+    pub(crate) fn open(snapshot: &SnapshotFile) -> io::Result<Self> {
+        let (file, bytes) = (Arc::clone(&snapshot.file), snapshot.bytes()?);
+        let sequence = Sequence { file, offset: 0, end: bytes };
+        let mut file = BufReader::with_capacity(SECTION_BYTES, sequence);
+        let mut magic = [0; MAGIC.len()];
+        file.read_exact(&mut magic)?;
+        let mut format = [0; 4];
+        file.read_exact(&mut format)?;
+        if magic != MAGIC {
+            return Err(broken("it is not a snapshot"));
+        }
+        let format = u32::from_le_bytes(format);
+        if format != FORMAT {
+            return Err(broken(format!("it has format {format}: a newer version wrote it")));
+        }
+        let Section::Head(head) = read_section(&mut file)? else {
+            return Err(broken("it has no head"));
+        };
+        let section = read_section(&mut file)?;
+        Ok(Self { file, bytes, head, section, used: 0, sections: 2 })
+    }
+
+    pub(crate) fn meta(&self) -> io::Result<SnapshotMeta> {
+        self.head.meta()
+    }
+
+    pub(crate) fn history(&self) -> Carried {
+        self.head.history
+    }
+
+    /// The state. First.
+    pub(crate) fn state(&mut self) -> io::Result<State> {
+        let bytes = self.bytes;
+        let state = codec::decode_from(&mut Stream { reader: self, history: false }, bytes)?;
+        while matches!(&self.section, Section::State(piece) if self.used == piece.len()) {
+            self.advance()?;
+        }
+        Ok(state)
+    }
+
+    /// The next record of the history. After the state.
+    pub(crate) fn next_record(&mut self) -> io::Result<Option<Record>> {
+        let bytes = self.bytes;
+        let mut stream = Stream { reader: self, history: true };
+        if stream.fill_buf()?.is_empty() {
+            return Ok(None);
+        }
+        codec::decode_from(&mut stream, bytes).map(Some)
+    }
+
+    /// Passes over the history, and checks that the end is where it should be. Last.
+    pub(crate) fn end(mut self) -> io::Result<()> {
+        while matches!(self.section, Section::History(_)) {
+            self.advance()?;
+        }
+        match self.section {
+            Section::End(sections) if sections + 1 == self.sections => Ok(()),
+            Section::End(_) | Section::Head(_) | Section::State(_) | Section::History(_) => {
+                Err(broken("it does not end where it should"))
+            }
+        }
+    }
+
+    pub(super) fn advance(&mut self) -> io::Result<()> {
+        self.section = read_section(&mut self.file)?;
+        self.used = 0;
+        self.sections += 1;
+        Ok(())
+    }
+}
+
+/// The bytes of all sections of one kind.
+struct Stream<'a> {
+    reader: &'a mut SnapshotReader,
+    history: bool,
+}
+
+impl BufRead for Stream<'_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        loop {
+            let spent = match (&self.reader.section, self.history) {
+                (Section::State(piece), false) | (Section::History(piece), true) => {
+                    self.reader.used >= piece.len()
+                }
+                (
+                    Section::State(_) | Section::History(_) | Section::Head(_) | Section::End(_),
+                    _,
+                ) => {
+                    return Ok(&[]);
+                }
+            };
+            if !spent {
+                break;
+            }
+            self.reader.advance()?;
+        }
+        match &self.reader.section {
+            Section::State(piece) | Section::History(piece) => Ok(&piece[self.reader.used..]),
+            Section::Head(_) | Section::End(_) => Ok(&[]),
+        }
+    }
+
+    fn consume(&mut self, amount: usize) {
+        self.reader.used += amount;
+    }
+}
+
+impl Read for Stream<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let read = self.fill_buf()?.read(into)?;
+        self.consume(read);
+        Ok(read)
+    }
+}
+
+fn read_section(file: &mut impl Read) -> io::Result<Section> {
+    let mut header = [0; 8];
+    file.read_exact(&mut header)?;
+    let [l0, l1, l2, l3, c0, c1, c2, c3] = header;
+    let bytes = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
+    if bytes > codec::FRAME_BYTES_MAX {
+        return Err(broken("a section is too large"));
+    }
+    let mut payload = vec![0; bytes];
+    file.read_exact(&mut payload)?;
+    if crc32c::crc32c(&payload) != u32::from_le_bytes([c0, c1, c2, c3]) {
+        return Err(broken("the checksum of a section differs"));
+    }
+    codec::decode(&payload).map_err(broken)
+}
