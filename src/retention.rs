@@ -81,17 +81,18 @@ pub(crate) async fn keep_tidy(kept: Weak<impl Kept>, retention: Retention) {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Measured {
     changed: SystemTime,
+    id: RunId,
     path: PathBuf,
     bytes: u64,
 }
 
 fn sweep(kept: &impl Kept, retention: Retention, now: SystemTime) -> io::Result<()> {
     let entries = fs::read_dir(kept.folder())?.flatten();
-    let idle = entries.filter(|entry| {
-        let run = entry.file_name().to_str().and_then(|name| name.parse::<RunId>().ok());
-        run.is_some_and(|run| !kept.is_in_use(run))
+    let idle = entries.filter_map(|entry| {
+        let run = entry.file_name().to_str()?.parse().ok().filter(|&run| !kept.is_in_use(run))?;
+        measure(run, entry.path()).ok()
     });
-    let runs: BTreeSet<Measured> = idle.filter_map(|entry| measure(entry.path()).ok()).collect();
+    let runs: BTreeSet<Measured> = idle.collect();
     let Retention { age_max, bytes_max, runs_max } = retention;
     let mut bytes: u64 = runs.iter().map(|run| run.bytes).sum();
     let mut left = runs.len();
@@ -99,6 +100,10 @@ fn sweep(kept: &impl Kept, retention: Retention, now: SystemTime) -> io::Result<
         let age = now.duration_since(run.changed).unwrap_or_default();
         if age <= age_max && bytes <= bytes_max && left <= runs_max {
             break;
+        }
+        // To measure all of them has taken a while.
+        if kept.is_in_use(run.id) {
+            continue;
         }
         tracing::info!(path = %run.path.display(), ?age, bytes = run.bytes, "removing old output");
         fs::remove_dir_all(&run.path)?;
@@ -108,11 +113,11 @@ fn sweep(kept: &impl Kept, retention: Retention, now: SystemTime) -> io::Result<
     Ok(())
 }
 
-fn measure(path: PathBuf) -> io::Result<Measured> {
+fn measure(id: RunId, path: PathBuf) -> io::Result<Measured> {
     let changed = fs::metadata(&path)?.modified()?;
     let mut bytes = 0;
     let changed = walk(&path, &mut bytes)?.max(changed);
-    Ok(Measured { changed, path, bytes })
+    Ok(Measured { changed, id, path, bytes })
 }
 
 /// Adds up the sizes of all files below, and finds when the youngest was changed.

@@ -36,11 +36,11 @@ mod tests;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
-use quorate_model::DurationMs;
+use quorate_model::{Containment, DurationMs};
 use quorate_raft::machine;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -192,13 +192,13 @@ impl Worker {
         let (outbox, journal) = Outbox::open(&dir).map_err(failed)?;
         let (standing, outbox, counters) = (Arc::default(), Arc::new(outbox), Arc::default());
         let logs = Arc::new(Logs::new(attempts.clone()));
-        machine::spawn(keep_tidy(Arc::downgrade(&logs), retention));
         let env = BaseEnv::of_this_process();
         let kinds = task::Kinds::new(env.path(), kinds);
         let workspaces = Arc::new(Workspaces::new(dir.clone()));
         let host = Host { attempts, workspaces, env, kinds, logs: Arc::clone(&logs) };
         let (wishes, wished) = mpsc::channel(WISHES_MAX);
         let (ready, containment) = watch::channel(None);
+        machine::spawn(keep_logs_tidy(Arc::downgrade(&logs), retention, containment.clone()));
         let (leaving, is_leaving) = watch::channel(false);
         let (farewell, is_farewell) = watch::channel(false);
         let (told, lack) = watch::channel(None);
@@ -242,6 +242,17 @@ impl Worker {
         let (agent, kill_after) = (Some(agent), Duration::from_millis(kill_after.0));
         let probe = Probe { standing, outbox, counters, slots, lack, logs };
         Ok(WorkerHandle { wishes, leaving, farewell, session, copier, agent, probe, kill_after })
+    }
+}
+
+/// Once the keeper is ready: before it has told what runs, the log of a quiet task looks like an old one.
+async fn keep_logs_tidy(
+    logs: Weak<Logs>,
+    retention: Retention,
+    mut containment: watch::Receiver<Option<Containment>>,
+) {
+    if containment.wait_for(Option::is_some).await.is_ok() {
+        keep_tidy(logs, retention).await;
     }
 }
 

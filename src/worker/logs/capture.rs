@@ -112,12 +112,17 @@ impl Capture {
             let text = line.strip_suffix(b"\n").unwrap_or(&line);
             let mut fields = text.splitn(4, |&byte| byte == b' ').skip(1);
             let (name, piece, text) = (fields.next(), fields.next(), fields.next());
-            if text.is_some_and(|text| text.starts_with(FULL.as_bytes())) {
-                // The rest of a line that was begun is dropped: what comes next is an output.
+            let text = text.unwrap_or_default();
+            if name == Some(b"stderr") && text.starts_with(FULL.as_bytes()) {
+                self.log.state = Writing::Full;
                 self.stdout.carried.clear();
             }
             let stream = if name == Some(b"stdout") { &mut self.stdout } else { &mut self.stderr };
-            stream.carried.extend_from_slice(text.unwrap_or_default());
+            if self.log.state == Writing::Full {
+                // The rest of a line that was begun may have been dropped.
+                stream.carried.clear();
+            }
+            stream.carried.extend_from_slice(text);
             stream.carried.truncate(LINE_BYTES_MAX + 1);
             stream.is_split = piece == Some(b"P");
             if !stream.is_split {
@@ -128,8 +133,9 @@ impl Capture {
             }
             line.clear();
         }
-        if self.log.bytes >= LOG_BYTES_MAX {
+        if self.log.state == Writing::Full || self.log.bytes >= LOG_BYTES_MAX {
             self.log.state = Writing::Full;
+            self.stdout.begin_again();
         }
         self.log.follow.grown(self.log.bytes);
     }
@@ -212,6 +218,16 @@ impl Stream {
     fn new(name: &'static str, pipe: pipe::Receiver, masked: Masked) -> Self {
         let (begun, carried) = (Vec::new(), Vec::new());
         Self { name, pipe: Some(pipe), begun, is_split: false, carried, masked }
+    }
+
+    /// A full log is sure to keep only outputs that are whole: so the beginning of what may be one is
+    /// written once more, with its rest.
+    fn begin_again(&mut self) {
+        let carried = std::mem::take(&mut self.carried);
+        if carried.iter().zip(LINE_PREFIX).all(|(is, wanted)| is == wanted) {
+            self.begun = carried;
+        }
+        self.is_split = false;
     }
 
     /// Turns what was read into lines of the log.
@@ -442,6 +458,27 @@ mod tests {
             self
         }
 
+        /// The same where the first had no time to write down the end of a full log.
+        fn killed(mut self) -> Self {
+            self.capture.log.end.clear();
+            self.handed_over()
+        }
+
+        async fn prints(&mut self, text: &str) {
+            self.stdout.as_ref().unwrap().write_all(text.as_bytes()).unwrap();
+            self.capture.stdout.pipe.as_ref().unwrap().readable().await.unwrap();
+            self.capture.read(true, &mut vec![0; READ_BYTES]).unwrap();
+        }
+
+        /// What it has put out, once both pipes are closed.
+        async fn outputs(mut self) -> String {
+            drop((self.stdout.take(), self.stderr.take()));
+            self.capture.pump().await;
+            let outputs = std::mem::take(&mut self.capture.outputs);
+            let outputs = outputs.finish(&self.dir.path().join("output")).unwrap();
+            outputs.unwrap().as_str().to_owned()
+        }
+
         fn unused(place: &Place) -> Capture {
             let receiver = || {
                 let (read, _) = std::io::pipe().unwrap();
@@ -505,14 +542,10 @@ mod tests {
 
     #[tokio::test]
     async fn takes_outputs_from_stdout_only() {
-        let mut script = script();
+        let script = script();
         script.stdout.as_ref().unwrap().write_all(b"::output a=1\nx ::output b=2\n").unwrap();
         script.stderr.as_ref().unwrap().write_all(b"::output c=3\n").unwrap();
-        drop((script.stdout.take(), script.stderr.take()));
-        script.capture.pump().await;
-        let outputs = std::mem::take(&mut script.capture.outputs);
-        let outputs = outputs.finish(&script.dir.path().join("output")).unwrap();
-        assert_eq!(outputs.unwrap().as_str(), r#"{"a":"1"}"#);
+        assert_eq!(script.outputs().await, r#"{"a":"1"}"#);
     }
 
     #[tokio::test]
@@ -538,25 +571,36 @@ mod tests {
         assert_eq!(of("stdout "), ["F ::output a=1", "P ::output b", "F =2", "F ::output c=3"]);
     }
 
-    /// Though the log is full, and what was read of the end is lost with the agent.
+    /// A log that got full between two pieces of a long line.
+    async fn full() -> Script {
+        let mut script = script();
+        script.prints("first\n").await;
+        script.capture.log.bytes = LOG_BYTES_MAX - LINE_BYTES_MAX as u64 - 500;
+        script.prints(&format!("{}\n", "x".repeat(LINE_BYTES_MAX + 1_000))).await;
+        script
+    }
+
     #[tokio::test]
     async fn outputs_beyond_the_limit_are_known_to_the_next_agent() {
-        let mut script = script();
-        let long = "x".repeat(LINE_BYTES_MAX + 1_000);
-        for printed in ["first", &long, "more\n::output a=1"] {
-            writeln!(script.stdout.as_ref().unwrap(), "{printed}").unwrap();
-            let _ = tokio::time::timeout(Duration::from_millis(50), script.capture.pump()).await;
-            // The limit falls between two pieces of the long line.
-            let log = &mut script.capture.log;
-            log.bytes = log.bytes.max(LOG_BYTES_MAX - LINE_BYTES_MAX as u64 - 500);
-        }
-        script.capture.log.end.clear();
+        let mut script = full().await;
+        script.prints("more\n::output a=1\n").await;
+        assert_eq!(script.killed().outputs().await, r#"{"a":"1"}"#);
+    }
+
+    #[tokio::test]
+    async fn the_first_output_after_a_restart_is_no_rest_of_a_line_that_was_dropped() {
+        let mut script = full().await.killed();
+        script.prints("::output a=1\n").await;
+        assert_eq!(script.outputs().await, r#"{"a":"1"}"#);
+    }
+
+    #[tokio::test]
+    async fn an_output_that_two_agents_have_read_half_of_is_whole_for_the_third() {
+        let mut script = full().await;
+        script.prints("::output b=12").await;
         let mut script = script.handed_over();
-        drop((script.stdout.take(), script.stderr.take()));
-        script.capture.pump().await;
-        let outputs = std::mem::take(&mut script.capture.outputs);
-        let outputs = outputs.finish(&script.dir.path().join("output")).unwrap();
-        assert_eq!(outputs.unwrap().as_str(), r#"{"a":"1"}"#);
+        script.prints("34\n::output c=3\n").await;
+        assert_eq!(script.killed().outputs().await, r#"{"b":"1234","c":"3"}"#);
     }
 
     #[tokio::test]

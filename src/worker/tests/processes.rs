@@ -1,7 +1,8 @@
 //! Processes that die, or stop, at the wrong moment.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -21,6 +22,9 @@ const LEASE: DurationMs = DurationMs(2_000);
 
 /// What a machine that is busy with other tests may take on top of a deadline.
 const MARGIN: Duration = Duration::from_secs(1);
+
+/// The user, and the group, that may do nothing.
+const NOBODY: u32 = 65_534;
 
 /// Runs a worker in `dir` that has one task to do, under a leader that always says yes: what
 /// the file `script` in there says.
@@ -56,19 +60,38 @@ impl WorkerProcess {
     /// Its task has a child, and a daemon that has nothing to do with it any more: neither
     /// group, nor session, nor environment. All ignore SIGTERM.
     async fn stubborn(containment: Containment) -> Self {
+        Self::stubborn_as(None, containment).await
+    }
+
+    /// The same, run by another user than the one of the tests.
+    async fn stubborn_as(user: Option<u32>, containment: Containment) -> Self {
         let token = token();
         let daemon = format!("setsid env -i /bin/sh -c \"trap '' TERM; exec sleep {token}\" &");
         let script = format!("trap '' TERM\nsleep {token} &\n{daemon}\nsleep {token}");
-        Self::start(&script, token, 3, containment).await
+        Self::start_as(user, &script, token, 3, containment).await
     }
 
     async fn start(script: &str, token: String, count: usize, containment: Containment) -> Self {
+        Self::start_as(None, script, token, count, containment).await
+    }
+
+    async fn start_as(
+        user: Option<u32>,
+        script: &str,
+        token: String,
+        count: usize,
+        containment: Containment,
+    ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("script"), script).unwrap();
         let program = this_program("worker::tests::worker_process");
         let mut command = Command::new(program.path);
         command.args(program.arguments).arg("--worker").arg(dir.path());
         command.arg("--contain").arg(containment.text());
+        if let Some(user) = user {
+            chown(dir.path(), Some(user), Some(user)).unwrap();
+            command.uid(user).gid(user).current_dir(dir.path());
+        }
         let child = command.stdout(Stdio::null()).spawn().unwrap();
         let process = Self { dir, child, token };
         let what = format!("its task runs in {}", containment.text());
@@ -83,8 +106,7 @@ impl WorkerProcess {
 
     /// Whether its task is in a control group of the keeper; says so if not.
     fn has_group(&self) -> bool {
-        let group = |pid| fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-        let has_one = self.sleepers().iter().all(|pid| group(pid).contains("/quorate-keeper-"));
+        let has_one = self.sleepers().into_iter().all(is_in_group);
         if !has_one {
             skip("this machine grants no control groups");
         }
@@ -125,10 +147,13 @@ impl WorkerProcess {
         keeper_in(&self.dir.path().join("worker"))
     }
 
-    /// The worker that comes after it, in this process.
+    /// The worker that comes after it, in this process. It has no room for old logs, so that it is seen
+    /// if it takes the log of what goes on for one.
     async fn next(&self) -> (WorkerHandle, Line) {
         let (servers, mut lines) = lines();
-        let worker = Worker::start(options(self.dir.path().join("worker"), servers)).unwrap();
+        let mut options = options(self.dir.path().join("worker"), servers);
+        options.retention.bytes_max = 0;
+        let worker = Worker::start(options).unwrap();
         let line = tokio::time::timeout(PATIENCE, lines.recv()).await.unwrap().unwrap();
         (worker, line)
     }
@@ -139,6 +164,12 @@ impl Drop for WorkerProcess {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Whether a process is in the control group of a keeper.
+fn is_in_group(pid: u32) -> bool {
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup"));
+    groups.is_ok_and(|groups| groups.contains("/quorate-keeper-"))
 }
 
 /// The children of a process, whichever of its threads has them.
@@ -289,11 +320,45 @@ async fn a_stopped_agent_does_not_keep_its_tasks_alive() {
 #[tokio::test]
 async fn with_everything_stopped_the_kernel_ends_the_tasks_when_the_lease_ends() {
     let process = WorkerProcess::stubborn(Containment::Pidns).await;
-    for pid in process.everything() {
+    stop(process.everything());
+    process.assert_ends_with_its_lease().await;
+}
+
+/// The same for a worker that is not root, and so needs a user namespace first.
+#[tokio::test]
+async fn the_kernel_ends_the_tasks_of_a_worker_without_privileges_too() {
+    let user = (sys::user_and_group().0 == 0).then_some(NOBODY);
+    let mut tried = Command::new("unshare");
+    if let Some(user) = user {
+        tried.uid(user).gid(user);
+    }
+    let tried = tried.args(["--user", "--pid", "--fork", "true"]).output();
+    if !tried.is_ok_and(|tried| tried.status.success()) {
+        return skip("this machine grants namespaces to root only");
+    }
+    let process = WorkerProcess::stubborn_as(user, Containment::Pidns).await;
+    let users = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/user")).unwrap();
+    assert_ne!(users(process.sleepers()[0]), users(process.keeper()));
+    stop(process.everything());
+    process.assert_ends_with_its_lease().await;
+}
+
+/// The same in a control group, where the watcher must be left to see the keeper die.
+#[tokio::test]
+async fn with_all_but_the_watcher_stopped_a_control_group_ends_with_the_lease() {
+    let process = WorkerProcess::stubborn(Containment::Cgroup).await;
+    if !process.has_group() {
+        return;
+    }
+    let within = process.everything().into_iter().filter(|&pid| is_in_group(pid));
+    stop([process.child.id(), process.keeper()].into_iter().chain(within));
+    process.assert_ends_with_its_lease().await;
+}
+
+fn stop(pids: impl IntoIterator<Item = u32>) {
+    for pid in pids {
         assert!(sys::signal_process(pid, libc::SIGSTOP).unwrap());
     }
-    process.assert_ends_with_its_lease().await;
-    process.signal(libc::SIGCONT);
 }
 
 /// The same where they are frozen as a container is that somebody pauses: no signal but SIGKILL
