@@ -107,6 +107,11 @@ impl Machines {
         self.lock().elapsed = elapsed;
     }
 
+    /// What a wall clock shows that is right, since the Unix epoch.
+    pub(super) fn true_time(&self) -> Duration {
+        EPOCH + self.elapsed()
+    }
+
     pub(super) fn elapsed(&self) -> Duration {
         turmoil::sim_elapsed().unwrap_or_else(|| self.lock().elapsed)
     }
@@ -186,7 +191,7 @@ impl Machine for Machines {
     }
 
     fn wall_clock(&self) -> Duration {
-        let true_time = EPOCH + self.elapsed();
+        let true_time = self.true_time();
         let ahead_s = self.on_this(|hardware| hardware.wall_ahead_s);
         Duration::from_secs(true_time.as_secs().saturating_add_signed(ahead_s))
             + Duration::from_nanos(true_time.subsec_nanos().into())

@@ -1,6 +1,8 @@
 //! What goes on in every cluster whoever asks: a schedule that comes each second, and a pool with a
 //! single slot.
 
+use std::time::Duration;
+
 use quorate_model::command::{PutWorkflow, SetPool};
 use quorate_model::workflow::{Action, Definition, ScheduleDefinition, TaskDefinition, Timing};
 use quorate_model::{Command, DurationMs, Name, Request, State};
@@ -49,4 +51,10 @@ pub(super) fn instants(state: &State) -> Option<(u64, u64)> {
     let counts = schedule.counts;
     let decided = counts.fired + counts.skipped + counts.missed;
     Some(((schedule.cursor.0 / PERIOD.0).wrapping_sub(decided), decided))
+}
+
+/// Whether every instant is decided that has come by a time since the Unix epoch.
+pub(super) fn is_up_to(state: &State, due: Duration) -> bool {
+    let schedule = state.schedule(&METRONOME.parse().expect("this is a name"));
+    schedule.is_none_or(|schedule| Duration::from_millis(schedule.cursor.after(PERIOD).0) > due)
 }

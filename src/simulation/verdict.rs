@@ -13,6 +13,7 @@ use super::dice::Dice;
 use super::faults::Nemesis;
 use super::invariants::Invariants;
 use super::machines::Machines;
+use super::routine;
 use super::trace::Trace;
 
 /// How long anything may go wrong, in milliseconds.
@@ -102,6 +103,13 @@ impl Run {
         self.wait(cluster, STALL_MAX, "every run on every node", |cluster| {
             let (runs, nodes) = (cluster.oracle.acknowledged(), cluster.masters.members());
             nodes.iter().all(|node| runs.iter().all(|&run| knows(node, run)))
+        })?;
+        let due = cluster.machines.true_time();
+        self.wait(cluster, STALL_MAX, "the decision of every instant so far", |cluster| {
+            let nodes = cluster.masters.members();
+            // One whose clock was put right believes that only after minutes.
+            nodes.iter().any(|node| node.clock_leap().is_some())
+                || nodes.iter().any(|node| node.with_state(|state| routine::is_up_to(state, due)))
         })?;
         nemesis.cripple(cluster);
         let mut left = cluster.oracle.acknowledged();

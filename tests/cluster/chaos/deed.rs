@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::plan::{Kind, Planned};
+use super::plan::{Fault, Kind, Planned};
 
 /// What came of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +26,14 @@ pub(super) struct Deed {
     pub(super) outcome: Outcome,
     /// Whether the node that led was hit.
     pub(super) hit_leader: bool,
+}
+
+impl Deed {
+    /// Whether a node may have believed since then that it is later than it is.
+    pub(super) fn put_a_clock_on(&self) -> bool {
+        matches!(self.planned.fault, Fault::ClockJump(_, 1.., _))
+            && !matches!(self.outcome, Outcome::Skipped(_))
+    }
 }
 
 impl fmt::Display for Deed {

@@ -127,12 +127,12 @@ impl Stage {
     #[track_caller]
     fn clear(&mut self, deeds: &[Deed], looks: Seen) -> (History, Proofs) {
         let Self { cluster, metronome, .. } = self;
-        metronome.stop(cluster);
+        let due_to = metronome.stop(cluster);
         // Whatever goes on for ever is for the judge.
         cluster.comes_to_rest();
         let mut history = cluster.history();
-        let clocks = deeds.iter().any(|deed| matches!(deed.planned.fault.kind(), Kind::Clock));
-        history.beat = Some(Beat { may_pass: clocks, ..metronome.told(cluster) });
+        let clocks = deeds.iter().any(Deed::put_a_clock_on);
+        history.beat = Some(Beat { may_pass: clocks, ..metronome.told(cluster, due_to) });
         (history.observations, history.accesses) = (looks.tasks, looks.accesses);
         if clocks {
             // Entries bear the time of the leader, and no later one goes back: once a clock was

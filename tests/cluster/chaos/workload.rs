@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::harness::client::Client;
 use crate::harness::seed::Seed;
+use crate::harness::wait::within;
 use crate::harness::{Cluster, Request, Response};
 use crate::judge::{ALONE, Access, Beat, Found, ONCE, Observation};
 use crate::load::submit_on;
@@ -159,10 +160,13 @@ impl Metronome {
     /// Until the first, in seconds: the schedule must be there by then.
     const AHEAD: u64 = 20;
 
+    /// How long it may take to make up for what it has missed: a node that began with its clock put
+    /// back hears from the others within a minute that it is right now.
+    const LATE_MAX: Duration = Duration::from_secs(90);
+
     #[track_caller]
     pub(super) fn start(cluster: &Cluster) -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later").as_secs();
-        let first = (now + Self::AHEAD).next_multiple_of(Self::EVERY);
+        let first = (unix_seconds() + Self::AHEAD).next_multiple_of(Self::EVERY);
         let workflow = cluster.client.workflow(&task("beat", &[], 1));
         let (every, start) = (Self::EVERY, Time(UnixMs(first * 1_000)));
         let schedule = json!({"cron": format!("*/{every} * * * * *"), "start": start});
@@ -173,21 +177,29 @@ impl Metronome {
         Self { workflow: workflow.name, first }
     }
 
-    /// Lets it come no more.
+    /// Lets it come no more, once it has had time for the instants so far. Answers the last of them.
     #[track_caller]
-    pub(super) fn stop(&self, cluster: &Cluster) {
+    pub(super) fn stop(&self, cluster: &Cluster) -> u64 {
+        let due_to = unix_seconds() / Self::EVERY * Self::EVERY;
+        // If it does not get there, that is for the judge.
+        within(Self::LATE_MAX, || {
+            let decided_to = seconds(&self.view(cluster)["decided_to"]);
+            (due_to < self.first || due_to <= decided_to).then_some(())
+        });
         let pause = Request::post(format!("/v1/schedules/{}/pause", self.workflow));
         assert!(cluster.client.ask(&pause.json(&json!({}))).is_ok());
+        due_to
+    }
+
+    #[track_caller]
+    fn view(&self, cluster: &Cluster) -> Value {
+        cluster.client.get(&format!("/v1/schedules/{}", self.workflow))
     }
 
     /// What became of it.
     #[track_caller]
-    pub(super) fn told(&self, cluster: &Cluster) -> Beat {
-        let seconds = |time: &Value| {
-            let time = time.as_str().and_then(|text| text.parse::<Time>().ok());
-            time.expect("it is a time").0.0 / 1_000
-        };
-        let view = cluster.client.get(&format!("/v1/schedules/{}", self.workflow));
+    pub(super) fn told(&self, cluster: &Cluster, due_to: u64) -> Beat {
+        let view = self.view(cluster);
         let count = |what: &str| view[what].as_u64().expect("it is counted");
         let runs = cluster.client.list(&format!("/v1/runs?workflow={}", self.workflow));
         let run = |run: &Value| {
@@ -197,6 +209,7 @@ impl Metronome {
         Beat {
             every: Self::EVERY,
             first: self.first,
+            due_to,
             decided_to: seconds(&view["decided_to"]),
             fired: count("fired"),
             passed: count("skipped") + count("missed"),
@@ -204,6 +217,16 @@ impl Metronome {
             runs: runs.iter().map(run).collect(),
         }
     }
+}
+
+fn unix_seconds() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later").as_secs()
+}
+
+/// A time of the API, in seconds since the Unix epoch.
+fn seconds(time: &Value) -> u64 {
+    let time = time.as_str().and_then(|text| text.parse::<Time>().ok());
+    time.expect("it is a time").0.0 / 1_000
 }
 
 /// What was seen by looking on.

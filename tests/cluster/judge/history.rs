@@ -177,13 +177,15 @@ pub(crate) struct Beat {
     pub(crate) every: u64,
     /// The first instant, in seconds since the Unix epoch.
     pub(crate) first: u64,
+    /// Every instant up to here had come by the clock of the test, and the cluster was given time.
+    pub(crate) due_to: u64,
     /// Every instant up to here is said to be decided.
     pub(crate) decided_to: u64,
     /// How many are said to have started a run.
     pub(crate) fired: u64,
     /// How many are said to have started none, for a reason.
     pub(crate) passed: u64,
-    /// Whether clocks were put on: then more may have gone by at once than is made up for.
+    /// Whether a clock was put on: if it was believed, more may have gone by than is made up for.
     pub(crate) may_pass: bool,
     /// The runs that there are, each with its instant.
     pub(crate) runs: BTreeMap<String, u64>,

@@ -289,7 +289,9 @@ fn progress(state: &str, attempts: u32) -> Option<Progress<'_>> {
 /// J7: each instant of a schedule has one decision, and one run if that was to begin one.
 fn instants_are_decided_once(history: &History) -> Vec<String> {
     let Some(beat) = &history.beat else { return Vec::new() };
-    let came = beat.decided_to.checked_sub(beat.first).map_or(0, |span| span / beat.every + 1);
+    let up_to = |time: u64| time.checked_sub(beat.first).map_or(0, |span| span / beat.every + 1);
+    // Not by the word of the cluster alone: a schedule that stands still has decided all it knows of.
+    let came = up_to(beat.decided_to.max(beat.due_to));
     let mut broken = Vec::new();
     if beat.fired + beat.passed != came {
         broken.push(format!(
@@ -297,7 +299,8 @@ fn instants_are_decided_once(history: &History) -> Vec<String> {
             beat.fired, beat.passed
         ));
     }
-    if beat.passed > 0 && !beat.may_pass {
+    let early = came - up_to(beat.due_to);
+    if beat.passed > if beat.may_pass { early } else { 0 } {
         broken
             .push(format!("J7: {} instants began no run, though all are made up for", beat.passed));
     }

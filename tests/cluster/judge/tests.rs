@@ -59,6 +59,7 @@ fn good() -> History {
         beat: Some(Beat {
             every: 2,
             first: 100,
+            due_to: 103,
             decided_to: 105,
             fired: 2,
             passed: 1,
@@ -393,6 +394,16 @@ fn finds_an_instant_that_nobody_decided() {
     broken("J7", |h| beat(h).decided_to = 106);
     broken("J7", |h| beat(h).passed = 0);
     broken("J7", |h| beat(h).may_pass = false);
+}
+
+#[test]
+fn finds_a_schedule_that_has_stood_still() {
+    broken("J7", |h| beat(h).due_to = 200);
+}
+
+#[test]
+fn lets_no_instant_pass_for_a_clock_that_nobody_believed() {
+    broken("J7", |h| beat(h).due_to = 105);
 }
 
 #[test]
