@@ -326,7 +326,7 @@ fn every_instant_comes_to_what_another_program_expects() {
     let said = String::from_utf8_lossy(&verdict.stdout);
     assert!(
         verdict.status.success(),
-        "{repeat}\n{said}{}",
+        "J7: {repeat}\n{said}{}",
         String::from_utf8_lossy(&verdict.stderr)
     );
     assert!(!format!(" {said}").contains(" 0 "), "not all of it has happened: {repeat}, {said}");

@@ -29,10 +29,10 @@ fn a_rolling_restart_begins_no_task_again() {
     for run in &runs {
         assert_eq!(cluster.client.await_end(run), "succeeded");
     }
+    assert_right(&cluster, vec![]);
     for run in cluster.runs() {
         assert!(run.tasks.values().all(|task| task.attempts.len() == 1), "{run:?}");
     }
-    assert_right(&cluster, vec![]);
 }
 
 /// T14, where the servers are the workers too: their tasks go on without them.
@@ -53,10 +53,10 @@ fn an_upgrade_of_every_node_under_load_kills_nothing_and_runs_nothing_again() {
     for run in &runs {
         assert_eq!(cluster.client.await_end(run), "succeeded");
     }
+    assert_right(&cluster, vec![]);
     for run in cluster.runs() {
         assert!(run.tasks.values().all(|task| task.attempts.len() == 1), "{run:?}");
     }
-    assert_right(&cluster, vec![]);
 }
 
 /// Whether a node says of this one alone that it has been silent for a second.

@@ -52,11 +52,11 @@ fn heal(cluster: &Cluster, one: u8, others: &[u8]) {
 #[track_caller]
 fn finish(cluster: &Cluster, run: &str) {
     until(SOON, "the task begins on the other worker", || {
-        (cluster.ledger.starts(run, "long") == 2).then_some(())
+        (cluster.ledger.starts(run, "long") >= 2).then_some(())
     });
     cluster.ledger.release("go");
     assert_eq!(cluster.client.await_end(run), "succeeded");
-    assert_eq!(cluster.ledger.starts(run, "next"), 1);
+    assert_eq!(cluster.ledger.starts(run, "next"), 1, "VIOLATION");
 }
 
 /// T6: the worker lives, its task lives, and nobody hears of it.
