@@ -78,7 +78,8 @@ impl Case {
         // What ended has an end: nothing is left hanging when the run is over.
         let is_over = tasks.iter().all(|task| task["ended_at"].is_string());
         let (name, expected) = (&self.name, &self.expected);
-        (found != *expected || !is_over).then(|| format!("{name}: {found:?}, not {expected:?}"))
+        (found != *expected || !is_over)
+            .then(|| format!("{name}: {found:?}, not {expected:?}\n{}", client.explain(run)))
     }
 }
 

@@ -1,4 +1,5 @@
 #< apply -f tests/conformance/called/load.yaml
+#> submit --logical-time 2026-11-20
 #> until load running
 #> touch gate
 #> until load succeeded
@@ -9,6 +10,7 @@
 #= either succeeded
 #= never skipped
 #= report succeeded
+# A time of its own: other cases run `called` too, and stop it, and one may begin in the same millisecond.
 name: dependent-on-both
 params: {home: ""}
 env: {HERE: "${{ params.home }}"}
