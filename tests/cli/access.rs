@@ -1,10 +1,11 @@
 //! Who may do what, of a server that is not for development.
 
-use crate::user::{Server, User, one_at_a_time, until};
+use crate::gate::Gate;
+use crate::user::{Server, User, until};
 
 #[test]
 fn a_cluster_lets_in_whoever_has_a_token_and_notes_what_they_do() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     user.types("quorate ls").exits(8).says("admin.token token create");
@@ -29,7 +30,7 @@ fn a_cluster_lets_in_whoever_has_a_token_and_notes_what_they_do() {
 
 #[test]
 fn whoever_logs_in_is_known_from_then_on() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     let login = format!("quorate login prod {}", std::mem::take(&mut user.address));
@@ -45,7 +46,7 @@ fn whoever_logs_in_is_known_from_then_on() {
 
 #[test]
 fn nodes_and_workers_have_the_key_of_their_cluster() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);
     let at = |name: &str| user.home.path().join(name).display().to_string();

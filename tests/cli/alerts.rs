@@ -5,15 +5,16 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::gate::Gate;
 use super::site::{Site, ok};
-use super::user::{Server, User, one_at_a_time, until};
+use super::user::{Server, User, until};
 
 /// Less than a channel that does not answer is waited for, which is 20 s.
 const SOON: Duration = Duration::from_secs(15);
 
 #[test]
 fn people_are_told_what_has_happened() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let scripts = user.home.path().join("scripts");
     std::fs::create_dir(&scripts).unwrap();
@@ -90,7 +91,7 @@ fn people_are_told_what_has_happened() {
 
 #[test]
 fn each_service_is_sent_what_it_takes_and_heard_when_it_refuses() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let site = Site::start(|asked| match asked.path.as_str() {

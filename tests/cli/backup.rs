@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use crate::user::{Server, User, one_at_a_time};
+use crate::gate::Gate;
+use crate::user::{Server, User};
 
 #[test]
 fn a_cluster_begins_anew_with_its_backup_and_goes_on_from_what_is_left() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
     user.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);

@@ -1,6 +1,7 @@
 //! What people do to runs: they pause them, have them go on, stop them.
 
-use crate::user::{Server, User, one_at_a_time, signal, until};
+use crate::gate::Gate;
+use crate::user::{Server, User, signal, until};
 
 /// A run as the API has it.
 fn run(user: &User, id: &str) -> serde_json::Value {
@@ -10,7 +11,7 @@ fn run(user: &User, id: &str) -> serde_json::Value {
 
 #[test]
 fn a_run_is_paused_between_two_tasks_and_goes_on() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let (begun, end) = (user.home.path().join("begun"), user.home.path().join("end"));
@@ -42,7 +43,7 @@ fn a_run_is_paused_between_two_tasks_and_goes_on() {
 
 #[test]
 fn a_workflow_is_paused_with_all_its_runs() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("quick.yaml", "name: quick\nrun: 'true'\n");
@@ -59,7 +60,7 @@ fn a_workflow_is_paused_with_all_its_runs() {
 
 #[test]
 fn a_run_is_done_again_from_where_it_failed() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let mended = user.home.path().join("mended");
@@ -101,7 +102,7 @@ outputs: {{rows: "${{{{ tasks.tell.outputs.rows }}}}"}}
 
 #[test]
 fn all_that_is_wrong_with_parameters_is_said_at_once() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "params: {day: {type: date}, n: 1}\nrun: 'true'\n";
@@ -116,7 +117,7 @@ fn all_that_is_wrong_with_parameters_is_said_at_once() {
 
 #[test]
 fn of_a_task_that_never_began_one_asks_why_and_not_for_its_log() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "tasks: [{id: far, run: 'true', group: nowhere, dispatch_timeout: 100ms}]\n";
@@ -128,7 +129,7 @@ fn of_a_task_that_never_began_one_asks_why_and_not_for_its_log() {
 
 #[test]
 fn of_a_task_for_each_item_those_that_failed_are_done_again() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let folder = user.home.path().display();
@@ -154,7 +155,7 @@ tasks:
 
 #[test]
 fn tasks_end_by_the_word_of_a_person_whatever_they_do() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let begun = user.home.path().join("begun");
@@ -181,7 +182,7 @@ const TOLD: [&str; 2] = ["press Ctrl-C again now to cancel it", "asked the clust
 
 #[test]
 fn ctrl_c_lets_go_of_a_run_then_cancels_it_then_waits_no_longer() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let begun = user.home.path().join("begun");
@@ -207,7 +208,7 @@ fn ctrl_c_lets_go_of_a_run_then_cancels_it_then_waits_no_longer() {
 
 #[test]
 fn a_server_that_is_stopped_twice_does_not_wait_for_its_tasks() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let mut server = Server::start_with(&mut user, &["--lease", "1s"]);
     let (begun, asked) = (user.home.path().join("begun"), user.home.path().join("asked"));

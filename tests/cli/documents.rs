@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::book::{blocks, filled};
-use crate::user::{Ran, Running, User, one_at_a_time, until};
+use crate::gate::Gate;
+use crate::user::{Ran, Running, User, until};
 
 const README: &str = include_str!("../../README.md");
 const OPERATIONS: &str = include_str!("../../OPERATIONS.md");
@@ -159,7 +160,7 @@ impl Stranger {
 
 #[test]
 fn the_documents_lead_from_the_first_run_to_a_cluster_that_begins_anew() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut stranger = Stranger::new();
     stranger.begins_alone();
     stranger.fails_and_tries_again();

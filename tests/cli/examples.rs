@@ -6,7 +6,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::user::{Server, User, one_at_a_time, until};
+use super::gate::Gate;
+use super::user::{Server, User, until};
 
 /// Submits an example, and compares how its run and its tasks end: `task state` in order.
 #[track_caller]
@@ -25,7 +26,7 @@ fn ends(user: &User, line: &str, code: i32, expected: &str) {
 
 #[test]
 fn what_can_be_copied_does_what_it_says() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let folder = |name| user.home.path().join(name).display().to_string();
@@ -83,7 +84,7 @@ fn what_can_be_copied_does_what_it_says() {
 
 #[test]
 fn branches_are_taken_by_what_was_found() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     ends(
@@ -113,7 +114,7 @@ fn branches_are_taken_by_what_was_found() {
 
 #[test]
 fn failures_that_are_provided_for_do_not_fail_the_run() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     ends(
@@ -135,7 +136,7 @@ fn failures_that_are_provided_for_do_not_fail_the_run() {
 
 #[test]
 fn a_person_is_asked_and_answers() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let question = |user: &User| user.types("quorate get task/@last/sign_off -o json").exits(0).out;
@@ -164,7 +165,7 @@ fn a_person_is_asked_and_answers() {
 
 #[test]
 fn a_secret_is_told_to_the_task_that_asks_for_it_alone() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let file = "secrets.quorate.yaml";
@@ -190,7 +191,7 @@ fn a_secret_is_told_to_the_task_that_asks_for_it_alone() {
 /// They would go on for ever.
 #[test]
 fn workflows_that_begin_each_other_are_stopped() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     for (name, other) in [("ping", "pong"), ("pong", "ping")] {
@@ -208,7 +209,7 @@ fn workflows_that_begin_each_other_are_stopped() {
 
 #[test]
 fn hooks_come_with_the_end() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     ends(
@@ -229,7 +230,7 @@ fn hooks_come_with_the_end() {
 
 #[test]
 fn runs_with_one_key_go_one_after_another() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let submit = |words: &str| {
@@ -253,7 +254,7 @@ fn runs_with_one_key_go_one_after_another() {
 
 #[test]
 fn tasks_share_a_pool_and_say_what_they_wait_for() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     user.types("quorate submit examples/pools.quorate.yaml").exits(1).says("quorate pool set");
@@ -271,7 +272,7 @@ fn tasks_share_a_pool_and_say_what_they_wait_for() {
 
 #[test]
 fn a_task_for_each_item_and_a_workflow_within_another() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     ends(&user, "map.quorate.yaml", 0, "find succeeded, report succeeded, total succeeded");
@@ -307,7 +308,7 @@ fn a_task_for_each_item_and_a_workflow_within_another() {
 
 #[test]
 fn what_waits_goes_on_when_it_is_there() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let inbox = user.home.path().join("inbox");
@@ -338,7 +339,7 @@ fn what_waits_goes_on_when_it_is_there() {
 
 #[test]
 fn what_happens_starts_a_run_once() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
     days_are_left_out(&user);

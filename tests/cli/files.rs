@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use super::user::{Server, User, one_at_a_time};
+use super::gate::Gate;
+use super::user::{Server, User};
 
 #[test]
 fn begins_a_file_that_runs_as_it_is() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let user = User::new();
     let file = user.home.path().join("words.quorate.yaml");
     let line = format!("quorate init {}", file.display());
@@ -23,7 +24,7 @@ fn begins_a_file_that_runs_as_it_is() {
 
 #[test]
 fn tasks_in_sequence_come_one_after_another() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let user = User::new();
     let ran = user.types("quorate run examples/sequential.quorate.yaml").exits(0);
     let at = |text: &str| ran.err.find(text).expect("it is said");
@@ -38,7 +39,7 @@ fn tasks_in_sequence_come_one_after_another() {
 fn the_largest_workflow_runs() {
     use std::fmt::Write as _;
 
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let user = User::new();
     let mut text = "name: large\ntasks:\n- {id: first, run: 'true'}\n".to_owned();
     let middle: Vec<String> = (2..10_000).map(|at| format!("t{at}")).collect();
@@ -93,7 +94,7 @@ fn draws_a_file_in_each_language() {
 
 #[test]
 fn tells_what_differs_by_meaning_and_by_exit_code() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let one = "name: twice\ntasks:\n  - {id: a, run: echo a, timeout: 60s}\n";

@@ -10,6 +10,9 @@ mod control;
 mod documents;
 mod examples;
 mod files;
+#[allow(dead_code, reason = "none of these only waits")]
+#[path = "../cluster/harness/gate.rs"]
+mod gate;
 #[path = "../api/mask.rs"]
 mod mask;
 mod monitoring;
@@ -27,7 +30,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use user::{Running, Server, User, one_at_a_time, until};
+use gate::Gate;
+use user::{Running, Server, User, until};
 
 /// Compares with a file in `tests/cli`. `UPDATE_GOLDENFILES=1` writes it; read the diff.
 #[track_caller]
@@ -188,7 +192,7 @@ fn a_reader_that_goes_away_is_no_error() {
 
 #[test]
 fn runs_a_file_without_a_server() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let user = User::new();
     let hello = user.types("quorate run examples/hello.quorate.yaml").exits(0);
     hello.says("✓ main  succeeded").says("hello succeeded in").prints("main | Hello from run ");
@@ -208,7 +212,7 @@ fn runs_a_file_without_a_server() {
 
 #[test]
 fn a_run_is_about_the_day_that_it_is_told() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let user = User::new();
     user.types("quorate run examples/dates.quorate.yaml --logical-time 2028-02-29 -p region=us")
         .exits(0)
@@ -236,7 +240,7 @@ fn a_run_is_about_the_day_that_it_is_told() {
 /// The table in `raft/expression/README.md`.
 #[test]
 fn the_nearer_word_wins() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let user = User::new();
     let text = r#"
 params: {of_file: file, given: file, twice: file, made: "${{ params.given }} made", var: "${{ vars.b }}"}
@@ -265,7 +269,7 @@ outputs:
 
 #[test]
 fn what_is_set_by_name_reaches_the_tasks_that_ask_for_it() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "\
@@ -292,7 +296,7 @@ tasks: [{id: a, run: 'echo $HOST'}]
 
 #[test]
 fn exits_as_the_run_did() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let user = User::new();
     let failing = user.file("failing.yaml", "run: echo no luck; exit 7\n");
     user.types(&format!("quorate run {failing}"))
@@ -312,7 +316,7 @@ fn exits_as_the_run_did() {
 
 #[test]
 fn cancels_a_run_of_its_own_on_ctrl_c() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let user = User::new();
     let flag = user.home.path().join("begun");
     let text = format!("tasks: [{{id: a, run: 'touch {}; exec sleep 60'}}]\n", flag.display());
@@ -326,7 +330,7 @@ fn cancels_a_run_of_its_own_on_ctrl_c() {
 
 #[test]
 fn submits_waits_and_tells() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let run = user
@@ -373,7 +377,7 @@ fn submits_waits_and_tells() {
 
 #[test]
 fn refusals_of_the_server_have_codes_and_a_next_step() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     user.types("quorate describe").exits(6).says("no run was started from here");
@@ -395,7 +399,7 @@ fn refusals_of_the_server_have_codes_and_a_next_step() {
 
 #[test]
 fn lets_go_of_a_run_on_ctrl_c_and_comes_back() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let flag = user.home.path().join("begun");
@@ -420,7 +424,7 @@ fn reads_a_workflow_from_standard_input() {
 
 #[test]
 fn the_demo_holds_and_leaves_nothing_behind() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::alone();
     let user = User::new();
     let demo = user.types("quorate demo").exits(0);
     let demo = demo.says("kill -9 ").says("ms after the kill").says("crates succeeded");
@@ -431,7 +435,7 @@ fn the_demo_holds_and_leaves_nothing_behind() {
 
 #[test]
 fn the_demo_leaves_its_servers_up_and_says_how_to_stop_them() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::alone();
     let mut user = User::new();
     let demo = user.types("quorate demo --keep").exits(0).err;
     let line = |begin: &str| demo.lines().find_map(|line| line.trim().strip_prefix(begin));

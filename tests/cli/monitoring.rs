@@ -5,10 +5,11 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use crate::assert_golden;
-use crate::user::{Server, User, one_at_a_time};
+use crate::gate::Gate;
+use crate::user::{Server, User};
 
 /// What a node tells at `/metrics`.
-fn metrics(server: &Server) -> String {
+pub(crate) fn metrics(server: &Server) -> String {
     let address = server.url.trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).unwrap();
     let request = format!("GET /metrics HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
@@ -43,7 +44,7 @@ on, are of the worker in the node's own process.
 
 #[test]
 fn a_machine_is_looked_at_and_the_node_on_it() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let data = user.home.path().display().to_string();
     let line = format!("quorate doctor --data {data}/new --listen");
@@ -64,7 +65,7 @@ fn a_machine_is_looked_at_and_the_node_on_it() {
 
 #[test]
 fn alerts_and_the_dashboard_ask_for_metrics_that_there_are() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let metrics = metrics(&server);

@@ -3,7 +3,8 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
-use crate::user::{Running, Server, User, missing, one_at_a_time, until};
+use crate::gate::Gate;
+use crate::user::{Running, Server, User, missing, until};
 
 /// Begins a colour, or ends it.
 const ESCAPE: char = '\x1b';
@@ -37,7 +38,7 @@ fn colours_come_where_they_are_wanted() {
 
 #[test]
 fn a_terminal_has_colours_unless_somebody_minds() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let user = User::new();
     let is_coloured = |variable: &str| {
         let mut command = std::process::Command::new("script");
@@ -65,7 +66,7 @@ fn a_terminal_has_colours_unless_somebody_minds() {
 
 #[test]
 fn every_form_of_output_and_the_past() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let run = user.types("quorate submit examples/hello.quorate.yaml --wait -q").exits(0).word();
@@ -115,7 +116,7 @@ fn every_form_of_output_and_the_past() {
 
 #[test]
 fn a_list_that_is_watched_tells_what_is_new() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     user.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);

@@ -4,7 +4,8 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use super::user::{Running, Server, User, one_at_a_time, until};
+use super::gate::Gate;
+use super::user::{Running, Server, User, until};
 
 #[test]
 fn tells_when_a_pattern_comes_without_a_server() {
@@ -54,7 +55,7 @@ fn tells_when_a_pattern_comes_without_a_server() {
 
 #[test]
 fn a_workflow_runs_by_itself_and_says_why() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "name: beat\nschedule: \"@every 1s\"\n\
@@ -115,7 +116,7 @@ fn a_workflow_runs_by_itself_and_says_why() {
 
 #[test]
 fn a_workflow_runs_for_the_past() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let line = "quorate submit examples/schedule.quorate.yaml -p days=7 --wait";
@@ -168,7 +169,7 @@ fn a_workflow_runs_for_the_past() {
 
 #[test]
 fn what_is_of_today_goes_before_a_backfill_that_has_begun() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let go = user.home.path().join("go");

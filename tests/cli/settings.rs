@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::user::{Server, User, one_at_a_time, until};
+use crate::gate::Gate;
+use crate::user::{Server, User, until};
 
 #[test]
 fn a_server_is_as_its_file_says_unless_a_flag_says_otherwise() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let data = user.home.path().join("told");
     let file = format!(

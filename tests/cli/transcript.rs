@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::assert_golden;
+use crate::gate::Gate;
 use crate::mask::mask;
-use crate::user::{Ran, Server, User, one_at_a_time};
+use crate::user::{Ran, Server, User};
 
 const TYPED: &str = include_str!("typed");
 
@@ -64,7 +65,7 @@ fn told(ran: &Ran, home: &str, hides: &str) -> String {
 
 #[test]
 fn every_verb_says_what_is_written_down() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     FILES.iter().for_each(|(name, text)| drop(user.file(name, text)));
     let server = Server::start(&mut user);

@@ -4,7 +4,6 @@ use std::fs;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -13,13 +12,6 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Between two looks at whether something has happened.
 const POLL: Duration = Duration::from_millis(5);
-
-/// Tests that start servers go one after the other: their clocks are real.
-static SERVERS: Mutex<()> = Mutex::new(());
-
-pub(crate) fn one_at_a_time() -> MutexGuard<'static, ()> {
-    SERVERS.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Says what a test cannot do without, and fails it where it must run.
 #[track_caller]

@@ -2,7 +2,9 @@
 
 use std::process::Command;
 
-use crate::user::{Running, Server, User, missing, one_at_a_time, skipped, until};
+use crate::gate::Gate;
+use crate::monitoring::metrics;
+use crate::user::{Running, Server, User, missing, skipped, until};
 
 /// A second worker, called `hand`, the only one with a label `gpu`.
 fn begin_worker(user: &User, server: &Server) -> Running {
@@ -17,7 +19,7 @@ fn begin_worker(user: &User, server: &Server) -> Running {
 
 #[test]
 fn a_worker_joins_and_leaves() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let worker = begin_worker(&user, &server);
@@ -42,7 +44,7 @@ fn task(user: &User, id: &str) -> serde_json::Value {
 
 #[test]
 fn what_must_not_happen_twice_is_held_when_its_worker_is_lost() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--lease", "1s"]);
     let worker = begin_worker(&user, &server);
@@ -72,7 +74,7 @@ fn what_must_not_happen_twice_is_held_when_its_worker_is_lost() {
 
 #[test]
 fn a_drained_worker_finishes_what_it_has_and_gets_no_more() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let worker = begin_worker(&user, &server);
@@ -107,7 +109,7 @@ fn a_drained_worker_finishes_what_it_has_and_gets_no_more() {
 
 #[test]
 fn what_is_given_to_a_worker_that_stops_goes_elsewhere_at_once() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let worker = begin_worker(&user, &server);
@@ -150,7 +152,7 @@ fn faketime() -> Option<std::path::PathBuf> {
 #[test]
 fn a_worker_whose_clock_is_off_by_two_percent_is_quarantined_and_a_good_one_is_not() {
     let Some(library) = faketime() else { return };
-    let _gate = one_at_a_time();
+    let _gate = Gate::alone();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let folder = user.home.path().join("worker");
@@ -173,7 +175,7 @@ fn a_worker_whose_clock_is_off_by_two_percent_is_quarantined_and_a_good_one_is_n
 /// Where the kernel lends no PID namespaces a worker steps down by itself, and its word for it is true.
 #[test]
 fn a_worker_that_gets_no_namespaces_says_by_what_it_holds_tasks_together() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let none = "echo 0 > /proc/sys/user/max_pid_namespaces";
     let within = |script: &str| {
@@ -187,12 +189,16 @@ fn a_worker_that_gets_no_namespaces_says_by_what_it_holds_tasks_together() {
     }
     let mut command = within(&format!("{none}; exec \"$0\" \"$@\""));
     command.args([env!("CARGO_BIN_EXE_quorate"), "server", "--dev", "--listen", "127.0.0.1:0"]);
-    command.arg("--data").arg(user.home.path().join("data"));
-    let _server = Server::of(&mut user, &mut command);
+    command.args(["--name", "dev", "--data"]).arg(user.home.path().join("data"));
+    let server = Server::of(&mut user, &mut command);
     let told = until("its worker is there", || {
         let told = user.types("quorate ls workers -o json").exits(0).out;
         told.contains("containment").then_some(told)
     });
-    assert!(told.contains("\"cgroup\"") || told.contains("\"pgroup\""), "{told}");
+    let had = ["cgroup", "pgroup"].into_iter().find(|word| told.contains(&format!("\"{word}\"")));
+    let had = had.expect(&told);
+    user.types("quorate get worker/dev").exits(0).prints(had);
+    let counted = format!("quorate_worker_containment{{containment=\"{had}\"}} 1");
+    until("it is counted", || metrics(&server).contains(&counted).then_some(()));
     user.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);
 }

@@ -1,10 +1,11 @@
 //! Workflows that come, change, come back and go, and what their runs print.
 
-use crate::user::{Running, Server, User, one_at_a_time};
+use crate::gate::Gate;
+use crate::user::{Running, Server, User};
 
 #[test]
 fn a_workflow_is_tried_out_changed_restored_and_deleted() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let old = user.file("w.yaml", "name: w\ntasks: [{id: only, run: echo old}]\n");

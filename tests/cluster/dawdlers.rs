@@ -6,7 +6,8 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use crate::harness::{Cluster, Options, Request, skip};
+use crate::harness::cluster::folder;
+use crate::harness::{Cluster, Gate, Options, Request, skip};
 
 /// Connections that a node has at once, as `src/server.rs` says.
 const CONNECTIONS_MAX: usize = 8_192;
@@ -47,7 +48,8 @@ fn who_takes_too_long_is_hung_up_on_and_the_node_goes_on() {
     if !may_open_enough() {
         return skip("this process may not have 16,384 open files");
     }
-    let cluster = Cluster::start(1, &Options { workers: false, ..Options::default() });
+    let options = Options { workers: false, ..Options::default() };
+    let cluster = Cluster::start_in(Gate::idle(), folder(), 1, &options);
     let node = cluster.nodes[0].address();
     let head = format!("POST /v1/runs HTTP/1.1\r\nhost: {node}\r\ncontent-length: 100\r\n\r\n");
     let body = begin(node, &(head + "run:"));

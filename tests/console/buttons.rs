@@ -5,7 +5,8 @@ use serde_json::json;
 
 use super::{PAGES, SHOWN, sit_down, store_waits, two_more};
 use crate::browser::Browser;
-use crate::user::{Server, User, one_at_a_time};
+use crate::gate::Gate;
+use crate::user::{Server, User};
 
 /// Where things stand, as the head of a page has it.
 const FACTS: &str = "document.querySelector('.facts').innerText";
@@ -90,7 +91,7 @@ fn what_is_at_work_is_drawn_anew_though_nothing_happens() {
 /// A browser sends what it knows of a host to each of its ports.
 #[test]
 fn who_has_signed_in_goes_on_at_another_node_of_the_host() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return };
     let mut user = User::new();
     let (server, token) = Server::strict(&mut user);

@@ -6,18 +6,21 @@
 
 mod browser;
 mod buttons;
+#[allow(dead_code, reason = "a browser takes all of the machine")]
+#[path = "../cluster/harness/gate.rs"]
+mod gate;
 #[allow(dead_code, reason = "a terminal is good for more than these tests do at it")]
 #[path = "../cli/user.rs"]
 mod user;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::MutexGuard;
 
 use browser::{Browser, ENTER, TAB};
+use gate::Gate;
 use regex::Regex;
 use serde_json::json;
-use user::{Running, Server, User, one_at_a_time, signal};
+use user::{Running, Server, User, signal};
 
 /// Two tasks, of which the first waits for a file.
 const WAITS: &str = "\
@@ -132,8 +135,8 @@ const MOVED_MAX: f64 = 0.01;
 const SAID: &str = "document.querySelector('#quorum small').innerText";
 
 /// A browser and a server, and nobody else at them; nothing where there is no browser.
-fn sit_down() -> Option<(MutexGuard<'static, ()>, Browser, User, Server)> {
-    let gate = one_at_a_time();
+fn sit_down() -> Option<(Gate, Browser, User, Server)> {
+    let gate = Gate::alone();
     let browser = Browser::start()?;
     let mut user = User::new();
     let server = Server::start(&mut user);
@@ -510,8 +513,9 @@ fn pages_do_without_scripts_and_without_room_and_outlast_their_server() {
     browser.open(&format!("{}/workflows/etl", server.url));
     browser.click("a[href='/workflows/etl/run']");
     browser.click("button.main");
+    // The click may be through before the browser has begun to leave the page.
+    user::until("the run is shown", || browser.url().contains("/runs/").then_some(()));
     assert!(browser.text("h1").starts_with("etl"), "{}", browser.text("h1"));
-    assert!(browser.url().contains("/runs/"), "{}", browser.url());
     // Each is there to be pressed only while the other is seen.
     browser.click("[name=theme][value=light]");
     browser.click("[data-theme=light] [name=theme][value=dark]");
@@ -529,7 +533,7 @@ fn pages_do_without_scripts_and_without_room_and_outlast_their_server() {
 
 #[test]
 fn who_has_a_token_signs_in_and_gives_one_to_somebody_else() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return };
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);

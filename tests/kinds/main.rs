@@ -5,6 +5,9 @@
 
 mod database;
 mod fence;
+#[allow(dead_code, reason = "none of these takes all of the machine")]
+#[path = "../cluster/harness/gate.rs"]
+mod gate;
 mod http;
 mod job;
 mod site;

@@ -19,8 +19,9 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
+use crate::gate::Gate;
 use crate::site::{Site, ok};
-use crate::user::{Ran, Server, User, missing, one_at_a_time, until};
+use crate::user::{Ran, Server, User, missing, until};
 
 /// Of a certificate for `localhost`, and its key. Good for a hundred years, and for nothing else.
 fn file(name: &str) -> PathBuf {
@@ -122,7 +123,7 @@ async fn take_mail(stream: impl AsyncRead + AsyncWrite + Unpin) -> String {
 
 #[test]
 fn a_mail_goes_through_tls_with_a_name_and_a_password() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let (mail, mails) = mpsc::channel();
     let port = serve([file("cert.pem"), file("key.pem")], false, Some(mail)).port();
@@ -184,7 +185,7 @@ openssl x509 -req -in wish.pem -CA ca.pem -CAkey ca-key.pem -set_serial 1 -days 
 
 #[test]
 fn people_are_told_of_a_certificate_while_they_can_be() {
-    let _gate = one_at_a_time();
+    let _gate = Gate::one();
     let mut user = User::new();
     let own = |name: &str| user.home.path().join(name);
     let mut make = Command::new("sh");

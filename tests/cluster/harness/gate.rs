@@ -23,6 +23,11 @@ impl Gate {
         Self::take(1)
     }
 
+    /// For what only waits, and so is in nobody's way.
+    pub(crate) fn idle() -> Self {
+        Self::take(0)
+    }
+
     /// Waits until nothing else runs.
     pub(crate) fn alone() -> Self {
         Self::take(CLUSTERS_MAX)
