@@ -113,7 +113,9 @@ impl Capture {
             let mut fields = text.splitn(4, |&byte| byte == b' ').skip(1);
             let (name, piece, text) = (fields.next(), fields.next(), fields.next());
             let text = text.unwrap_or_default();
-            if name == Some(b"stderr") && text.starts_with(FULL.as_bytes()) {
+            // A task may say the same, as when it shows the log of another.
+            let is_near_limit = self.log.bytes + LINE_BYTES_MAX as u64 >= LOG_BYTES_MAX;
+            if is_near_limit && name == Some(b"stderr") && text.starts_with(FULL.as_bytes()) {
                 self.log.state = Writing::Full;
                 self.stdout.carried.clear();
             }
@@ -574,8 +576,9 @@ mod tests {
     /// A log that got full between two pieces of a long line.
     async fn full() -> Script {
         let mut script = script();
-        script.prints("first\n").await;
-        script.capture.log.bytes = LOG_BYTES_MAX - LINE_BYTES_MAX as u64 - 500;
+        let mut before = vec![b' '; usize::try_from(LOG_BYTES_MAX).unwrap() - LINE_BYTES_MAX - 500];
+        before.push(b'\n');
+        script.capture.log.append(&before);
         script.prints(&format!("{}\n", "x".repeat(LINE_BYTES_MAX + 1_000))).await;
         script
     }
@@ -601,6 +604,15 @@ mod tests {
         let mut script = script.handed_over();
         script.prints("34\n::output c=3\n").await;
         assert_eq!(script.killed().outputs().await, r#"{"b":"1234","c":"3"}"#);
+    }
+
+    #[tokio::test]
+    async fn a_task_cannot_make_its_log_full_by_saying_so() {
+        let mut script = script();
+        script.capture.log.append(format!("now stderr F {FULL} all bounds\n").as_bytes());
+        let mut script = script.handed_over();
+        script.prints("more\n").await;
+        assert_eq!(script.end().await[1..], ["stdout F more"]);
     }
 
     #[tokio::test]
