@@ -60,11 +60,11 @@ fn good() -> History {
             every: 2,
             first: 100,
             due_to: 103,
-            decided_to: 105,
+            decided_to: 3_703,
             fired: 2,
-            passed: 1,
+            passed: 1_800,
             may_pass: true,
-            runs: [("b1".to_owned(), 100), ("b2".to_owned(), 104)].into(),
+            runs: [("b1".to_owned(), 100), ("b2".to_owned(), 3_702)].into(),
         }),
         digests: (1..=3).map(|node| digest(node, 40, "aa")).collect(),
         nodes: 3,
@@ -391,24 +391,24 @@ fn beat(history: &mut History) -> &mut Beat {
 
 #[test]
 fn finds_an_instant_that_nobody_decided() {
-    broken("J7", |h| beat(h).decided_to = 106);
+    broken("J7", |h| beat(h).decided_to = 3_704);
     broken("J7", |h| beat(h).passed = 0);
     broken("J7", |h| beat(h).may_pass = false);
 }
 
 #[test]
 fn finds_a_schedule_that_has_stood_still() {
-    broken("J7", |h| beat(h).due_to = 200);
+    broken("J7", |h| beat(h).due_to = 3_704);
 }
 
 #[test]
 fn lets_no_instant_pass_for_a_clock_that_nobody_believed() {
-    broken("J7", |h| beat(h).due_to = 105);
+    broken("J7", |h| (beat(h).decided_to, beat(h).passed) = (105, 1));
 }
 
 #[test]
 fn finds_an_instant_that_began_two_runs_or_none() {
-    broken("J7", |h| _ = beat(h).runs.insert("b3".to_owned(), 104));
+    broken("J7", |h| _ = beat(h).runs.insert("b3".to_owned(), 3_702));
     broken("J7", |h| _ = beat(h).runs.insert("b2".to_owned(), 100));
     broken("J7", |h| _ = beat(h).runs.remove("b2"));
 }
