@@ -49,7 +49,8 @@ pub enum PastError {
     /// A backup of this node would lack what others have.
     #[error(
         "this node has lost finished runs, and has not got them back from the others yet: take \
-         the backup from another node, or later"
+         the backup from another node, or later; a member that is gone for good is waited for until \
+         it is removed"
     )]
     Refilling,
     /// The disk did not give it.
