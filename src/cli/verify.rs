@@ -81,6 +81,8 @@ struct Replicas {
     agreed: usize,
     /// Entries after which more than one gave it.
     compared: usize,
+    /// Those that never gave one.
+    silent: Vec<String>,
     /// Entries after which they differ.
     faults: Vec<String>,
 }
@@ -213,7 +215,10 @@ async fn ask(global: &Global, servers: &[String]) -> anyhow::Result<Replicas> {
 }
 
 fn compare(servers: &[String], seen: &BTreeMap<u64, BTreeMap<usize, String>>) -> Replicas {
-    let mut replicas = Replicas { asked: servers.len(), ..Replicas::default() };
+    let is_silent = |number: &usize| seen.values().all(|hashes| !hashes.contains_key(number));
+    let silent = (0..servers.len()).filter(is_silent).map(|number| servers[number].clone());
+    let mut replicas =
+        Replicas { asked: servers.len(), silent: silent.collect(), ..Replicas::default() };
     for (&index, hashes) in seen {
         if hashes.len() >= replicas.agreed {
             (replicas.index, replicas.agreed) = (index, hashes.len());
@@ -256,6 +261,9 @@ fn print(out: &mut dyn Write, args: &OutputArgs, report: &Report) -> io::Result<
         writeln!(out, "{BOLD}Replicas{PLAIN}")?;
         writeln!(out, "{agreed:>10}  of {asked} servers gave their state after entry {index}")?;
         writeln!(out, "{compared:>10}  entries after which states could be compared")?;
+        for server in &replicas.silent {
+            writeln!(out, "{YELLOW}?{PLAIN} {server} has not answered; --server names the others")?;
+        }
         faults.extend(&replicas.faults);
     }
     for fault in faults.iter().take(FAULTS_SHOWN) {
@@ -309,6 +317,7 @@ mod tests {
     fn one_that_differs_refutes_even_if_others_are_silent() {
         let replicas = seen(&[(7, 0, "a"), (7, 1, "b")]);
         assert_eq!(replicas.faults.len(), 1);
+        assert_eq!(replicas.silent, ["http://n2"]);
         assert_eq!(judge(None, Some(&replicas)), Verdict::Refuted);
     }
 
