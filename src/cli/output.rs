@@ -9,7 +9,6 @@ use std::io::{self, Write};
 use std::str::FromStr;
 
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
-use minijinja::Environment;
 use minijinja::value::Serde;
 use serde::Serialize;
 
@@ -106,7 +105,7 @@ impl FromStr for Format {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text.split_once('=') {
             Some(("template", template)) => {
-                let sound = Environment::new().template_from_str(template).map(drop);
+                let sound = quorate_expression::check_jinja(template);
                 sound.map_err(|error| format!("{error:#}"))?;
                 Ok(Self::Template(template.to_owned()))
             }
@@ -331,7 +330,7 @@ fn print_yaml(out: &mut dyn Write, body: &impl Serialize) -> io::Result<()> {
 
 /// A field that there is not is nothing: some have one only once they have ended.
 fn print_by(out: &mut dyn Write, template: &str, body: &impl Serialize) -> io::Result<()> {
-    let line = Environment::new().render_str(template, Serde(body)).map_err(io::Error::other)?;
+    let line = quorate_expression::render_jinja(template, Serde(body)).map_err(io::Error::other)?;
     writeln!(out, "{line}")
 }
 

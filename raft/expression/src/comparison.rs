@@ -116,7 +116,7 @@ fn comparisons(expression: &str) -> Vec<Comparison> {
     let mut found = Vec::new();
     for at in 0..words.all.len() {
         let comparison = || {
-            let sign = words.side(at).filter(|_| words.may_begin(at))?;
+            let sign = words.may_begin(at).then(|| words.side(at))??;
             let Word::Comparison(how) = words.word(sign)? else { return None };
             let end = words.side(sign + 1).filter(|&end| words.may_end(end))?;
             let is_plain = !words.compares(at..sign) && !words.compares(sign + 1..end);

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use minijinja::value::{Enumerator, Object, Serde, Value as Item};
 use serde_json::{Value, json};
@@ -14,6 +14,9 @@ use crate::time::Zone;
 pub(crate) const OUTCOME: &str = "@outcome";
 pub(crate) const ZONE: &str = "@zone";
 
+/// Longer keys are not cached if they have no value: a template can make up any number of them.
+const MISSING_KEY_BYTES_MAX: usize = 256;
+
 /// The names that an expression may look up, with their values. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Context {
@@ -23,7 +26,7 @@ pub struct Context {
 /// Values that are looked up one by one, by key: there may be too many to lay out first, as
 /// with the tasks of a DAG of ten thousand.
 pub trait Lookup: fmt::Debug + Send + Sync + 'static {
-    /// The value under a key, if there is one.
+    /// Returns the value for a key, if there is one. The [`Context`] caches the answer.
     fn get(&self, key: &str) -> Option<Value>;
 }
 
@@ -87,7 +90,7 @@ impl Context {
 
     /// Sets a name to values that are looked up one by one.
     pub fn set_lookup(&mut self, name: &'static str, values: Arc<dyn Lookup>) {
-        self.insert(name, Item::from_object(LookedUp(values)));
+        self.insert(name, Item::from_object(LookedUp { values, cache: Mutex::default() }));
     }
 
     /// Says how the predecessors ended. Without it, `success()` and `failure()` are errors.
@@ -118,11 +121,25 @@ impl Object for Names {
 }
 
 #[derive(Debug)]
-struct LookedUp(Arc<dyn Lookup>);
+struct LookedUp {
+    values: Arc<dyn Lookup>,
+    /// A lookup can parse JSON or render a template, but costs the caller only one step. Without
+    /// the cache, a loop would multiply that work and the memory for its results.
+    cache: Mutex<BTreeMap<String, Option<Item>>>,
+}
 
 impl Object for LookedUp {
     fn get_value(self: &Arc<Self>, key: &Item) -> Option<Item> {
-        self.0.get(key.as_str()?).map(|value| Item::from(Serde(value)))
+        let key = key.as_str()?;
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(cached) = cache().get(key) {
+            return cached.clone();
+        }
+        let value = self.values.get(key).map(|value| Item::from(Serde(value)));
+        if value.is_some() || key.len() <= MISSING_KEY_BYTES_MAX {
+            cache().insert(key.to_owned(), value.clone());
+        }
+        value
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {

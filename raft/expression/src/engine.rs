@@ -8,18 +8,12 @@ use minijinja::value::{Value as Item, ValueKind};
 use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior};
 use serde_json::Value;
 
-use crate::{Context, ExpressionError, Piece, comparison, filter, pieces, words};
+use crate::limits::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, RENDERED_BYTES_MAX};
+use crate::sandbox::source::{self, Form, Refusal};
+use crate::{Context, ExpressionError, Piece, comparison, filter, pieces, sandbox, words};
 
-/// What one text may cost: instructions, and 64 bytes handled for each. A loop over a few
-/// thousand items fits; text that doubles itself until the leader is out of memory does not.
-pub const FUEL: u64 = 100_000;
-
-/// What the expressions of one text may add to it, in bytes: it travels through the log.
-pub const RENDERED_BYTES_MAX: usize = 256 * 1024;
-
-/// A condition, or what stands between `${{` and `}}` where that is the whole text, in bytes.
-/// Far beyond what a person can follow.
-pub const EXPRESSION_BYTES_MAX: usize = 16 * 1024;
+/// Bytes kept of an error message. It can quote the template or a value, and is written to the log.
+const REASON_BYTES_MAX: usize = 4 * 1024;
 
 /// Names shown of those a text looks up; more do not help to find the mistake.
 const NAMES_SHOWN_MAX: usize = 10;
@@ -73,8 +67,9 @@ fn has_statement(text: &str) -> bool {
 /// If it cannot be read, refers to what is not there, or costs or comes to too much.
 pub fn render(text: &str, context: &Context) -> Result<String, ExpressionError> {
     let rendered = if is_template(text) {
-        let fair = comparison::fair_text(text);
-        let rendered = ENGINE.render_str(&fair, context.item());
+        let source =
+            source::prepare_rewritten(text, Form::Template(&ENGINE), comparison::fair_text);
+        let rendered = sandbox::render(&ENGINE, &source.map_err(too_deep)?, context.item());
         rendered.map_err(|error| failed(&error, context, || names(text)))?
     } else {
         text.to_owned()
@@ -147,11 +142,8 @@ pub fn references(text: &str) -> Result<BTreeSet<String>, SyntaxError> {
         if let Some(plain) = paths(text) {
             names.extend(plain);
         } else if is_template(text) {
-            let template = ENGINE.template_from_str(text).map_err(|error| {
-                let SyntaxError { reason, line } = syntax(&error);
-                SyntaxError { reason, line: line + lines }
-            })?;
-            names.extend(without_functions(template.undeclared_variables(true)));
+            let found = undeclared(text, Form::Template(&ENGINE));
+            names.extend(found.map_err(|error| SyntaxError { line: error.line + lines, ..error })?);
         }
         lines += text.matches('\n').count();
     }
@@ -169,7 +161,8 @@ fn paths(text: &str) -> Option<Vec<String>> {
             name.starts_with(|c: char| c.is_ascii_alphabetic())
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
-        (is_closed && CONTEXT.contains(&root) && path.split('.').all(is_name))
+        let is_shallow = path.matches('.').count() <= EXPRESSION_DEPTH_MAX;
+        (is_closed && is_shallow && CONTEXT.contains(&root) && path.split('.').all(is_name))
             .then(|| path.to_owned())
     };
     if text.contains("${%") || text.contains("${{#") {
@@ -188,8 +181,18 @@ pub fn references_of_condition(text: &str) -> Result<BTreeSet<String>, SyntaxErr
     if text.len() > EXPRESSION_BYTES_MAX {
         return Err(SyntaxError { reason: too_long(text), line: 1 });
     }
-    let expression = ENGINE.compile_expression(text).map_err(|error| syntax(&error))?;
-    Ok(without_functions(expression.undeclared_variables(true)))
+    undeclared(text, Form::Expression)
+}
+
+/// Compiles a source and returns the names that it looks up.
+fn undeclared(text: &str, form: Form<'_>) -> Result<BTreeSet<String>, SyntaxError> {
+    let source = source::prepare(text, form)
+        .map_err(|Refusal { line }| SyntaxError { reason: Refusal::reason(), line })?;
+    let names = sandbox::without_panic(|| match form {
+        Form::Template(_) => Ok(ENGINE.template_from_str(&source)?.undeclared_variables(true)),
+        Form::Expression => Ok(ENGINE.compile_expression(&source)?.undeclared_variables(true)),
+    });
+    names.map(without_functions).map_err(|error| syntax(&error))
 }
 
 /// What stands between `${{` and `}}`, if that is all there is.
@@ -205,10 +208,10 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
         return Err(ExpressionError::Failed { reason: too_long(expression) });
     }
     let names = || references_of_condition(expression).unwrap_or_default();
-    let fair = comparison::fair(expression);
+    let source = source::prepare_rewritten(expression, Form::Expression, comparison::fair);
     let failed = |error: &Error| failed(error, context, names);
-    let compiled = ENGINE.compile_expression(&fair).map_err(|error| failed(&error))?;
-    let value = compiled.eval(context.item()).map_err(|error| failed(&error))?;
+    let value = sandbox::evaluate(&ENGINE, &source.map_err(too_deep)?, context.item());
+    let value = value.map_err(|error| failed(&error))?;
     if value.is_undefined() {
         return Err(failed(&Error::from(ErrorKind::UndefinedError)));
     }
@@ -218,6 +221,10 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
 fn too_long(expression: &str) -> String {
     let bytes = expression.len();
     format!("the expression takes {bytes} bytes; {EXPRESSION_BYTES_MAX} is the most")
+}
+
+fn too_deep(refusal: Refusal) -> ExpressionError {
+    failed_at(Refusal::reason(), refusal.line)
 }
 
 fn bounded(bytes: usize) -> Result<(), ExpressionError> {
@@ -241,6 +248,9 @@ fn syntax(error: &Error) -> SyntaxError {
 }
 
 fn words(error: &Error) -> String {
+    if error.kind() == ErrorKind::OutOfFuel {
+        return format!("template exceeds the limit of {FUEL} steps; move the work into a script");
+    }
     error.detail().map_or_else(|| error.kind().to_string(), str::to_owned)
 }
 
@@ -258,7 +268,15 @@ fn failed(
         let names: Vec<&str> = names.iter().map(String::as_str).take(NAMES_SHOWN_MAX).collect();
         reason = format!("{reason} among {}{}", names.join(", "), why.unwrap_or_default());
     }
-    if let Some(line) = error.line().filter(|&line| line > 1) {
+    failed_at(reason, error.line().unwrap_or(1))
+}
+
+fn failed_at(mut reason: String, line: usize) -> ExpressionError {
+    if reason.len() > REASON_BYTES_MAX {
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        reason.push('…');
+    }
+    if line > 1 {
         reason = format!("{reason} (line {line})");
     }
     ExpressionError::Failed { reason }
@@ -274,7 +292,7 @@ fn without_outputs(name: &str, context: &Context) -> Option<String> {
 }
 
 fn engine() -> Environment<'static> {
-    let mut engine = Environment::new();
+    let mut engine = sandbox::engine();
     let syntax = SyntaxConfig::builder()
         .block_delimiters("${%", "%}")
         .variable_delimiters(OPEN, CLOSE)
@@ -285,7 +303,7 @@ fn engine() -> Environment<'static> {
         .expect("the delimiters differ");
     engine.set_syntax(syntax);
     engine.set_undefined_behavior(UndefinedBehavior::Strict);
-    engine.set_fuel(Some(FUEL));
+    engine.set_fuel(Some(sandbox::ENGINE_FUEL));
     engine.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
     filter::add(&mut engine);
     comparison::add(&mut engine);

@@ -7,7 +7,7 @@ use minijinja::{Environment, Error, ErrorKind, Output, State};
 
 use crate::calendar;
 use crate::context::OUTCOME;
-use crate::engine::RENDERED_BYTES_MAX;
+use crate::limits::RENDERED_BYTES_MAX;
 
 /// Every filter that there is.
 pub const FILTERS: &[&str] = &[

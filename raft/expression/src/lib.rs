@@ -15,7 +15,9 @@ mod cron;
 mod days;
 mod engine;
 mod filter;
+mod limits;
 mod pattern;
+mod sandbox;
 mod secret;
 mod shell;
 mod time;
@@ -26,11 +28,16 @@ pub use context::{Context, Lookup, Outcome, RunFacts};
 pub use cron::{ClockChange, Cron, CronError, Dialect, Repeated};
 pub use days::{DaySet, DaysError, WorkingDays};
 pub use engine::{
-    EXPRESSION_BYTES_MAX, FUEL, RENDERED_BYTES_MAX, SyntaxError, evaluate, evaluate_condition,
-    is_template, references, references_of_condition, render,
+    SyntaxError, evaluate, evaluate_condition, is_template, references, references_of_condition,
+    render,
 };
 pub use filter::FILTERS;
+pub use limits::{
+    EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, ITEM_VISITS_MAX, RENDERED_BYTES_MAX,
+    TASK_FUEL_MAX, VALUE_BYTES_MAX, VALUE_DEPTH_MAX, fuel_used, with_task_fuel,
+};
 pub use pattern::check_format;
+pub use sandbox::{check_jinja, render_jinja};
 pub use secret::{Piece, literal, pieces, pieces_with, secrets};
 pub use time::{ZONE_DEFAULT, Zone, read_date, read_date_time};
 pub use window::{WINDOWS, Window};
