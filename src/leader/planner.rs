@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Request, plan};
-use quorate_raft::Node;
+use quorate_model::Request;
+use quorate_model::plan::Draft;
+use quorate_raft::{Node, machine};
 use tokio_util::sync::CancellationToken;
 
 use super::{Sessions, children, propose, waits};
@@ -20,11 +21,8 @@ pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: Ca
         applied.borrow_and_update();
         arrivals.borrow_and_update();
         let with_room = sessions.with_room();
-        let planned = node.with_state(|state| {
-            let planned = plan::decisions(state, &with_room).into_iter();
-            let planned = planned.map(|command| children::complete(state, command));
-            planned.map(|command| waits::with_condition(state, command)).collect::<Vec<_>>()
-        });
+        let draft = node.with_state(|state| Draft::new(state, &with_room));
+        let planned = evaluate(draft).await;
         let commands = waits::look_back(&node, planned).await;
         let commands = children::go_on(&node, commands).await;
         if commands.is_empty() {
@@ -45,4 +43,15 @@ pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: Ca
             return;
         }
     }
+}
+
+/// Evaluates the templates of a draft on a blocking thread, where they delay no heartbeat.
+async fn evaluate(draft: Draft) -> Vec<waits::Planned> {
+    let has_templates = draft.has_templates();
+    let evaluate = move || {
+        draft.evaluate(|state, command| {
+            waits::with_condition(state, children::complete(state, command))
+        })
+    };
+    if has_templates { machine::blocking(evaluate).await.unwrap_or_default() } else { evaluate() }
 }

@@ -9,11 +9,11 @@ use quorate_api::spec;
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::Given;
 use quorate_model::plan::{
-    Fire, Step, Variables, due_backfills, due_schedules, due_triggers, steps, turns,
+    Budget, Fire, Step, Variables, due_backfills, due_schedules, due_triggers, steps, turns,
 };
 use quorate_model::workflow::Definition;
 use quorate_model::{Json, Name, Request, RunId, SettingKind, Settings, UnixMs};
-use quorate_raft::Node;
+use quorate_raft::{Node, machine};
 use tokio_util::sync::CancellationToken;
 
 use super::propose;
@@ -41,12 +41,20 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
             let (schedules, backfills) = (due_schedules(state, now), due_backfills(state));
             (schedules, backfills, due_triggers(state), vars, state.next_schedule())
         });
-        let mut commands = turns(&schedules, now, &|fire| complete(&fire.into(), &vars));
-        // What is shared has to be copied when it changes.
-        drop(schedules);
-        commands.extend(due.into_iter().map(|due| triggers::fire(&node, due, &vars)));
-        commands.extend(steps(&backfills, &|step| complete(&step.into(), &vars)));
-        drop(backfills);
+        let is_idle = schedules.is_empty() && backfills.is_empty() && due.is_empty();
+        let planner = node.clone();
+        let plan = move || {
+            let mut commands = turns(&schedules, now, &|fire| complete(&fire.into(), &vars));
+            // While a schedule is shared, apply has to copy it to change it.
+            drop(schedules);
+            let budget = Budget::new();
+            let due = due.into_iter().take_while(|_| budget.has_fuel());
+            commands.extend(due.map(|due| triggers::fire(&planner, due, &vars)));
+            commands.extend(steps(&backfills, &|step| complete(&step.into(), &vars)));
+            commands
+        };
+        let commands =
+            if is_idle { plan() } else { machine::blocking(plan).await.unwrap_or_default() };
         if commands.is_empty() {
             let wait = next.map_or(SLEEP_MAX, |due| Duration::from_millis(due.since(now).0));
             tokio::select! {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_expression::{Context, RunFacts, Zone, evaluate};
+use quorate_expression::{Context, RunFacts, Zone, evaluate, with_task_fuel};
 use quorate_model::command::Given;
 use quorate_model::plan::{Variables, concurrency_key};
 use quorate_model::workflow::{Definition, Param, ParamKind};
@@ -33,7 +33,7 @@ pub fn given_to_run(
     context.set_lookup("vars", Arc::new(vars));
     // Not its version: one that comes along gets it from the log.
     context.set("workflow", &json!({"name": workflow, "labels": definition.labels}));
-    let params = resolve_params(definition, given, context.clone())?;
+    let params = with_task_fuel(|| resolve_params(definition, given, context.clone()))?;
     let concurrency_key = concurrency_key(definition, &params, context).map_err(|error| {
         vec![Diagnostic::new(Severity::Error, Code::BadValue, error.to_string())]
     })?;

@@ -35,7 +35,7 @@ pub(super) fn told(wait: &Wait) -> Value {
         let key = if needs_all { "all" } else { "any" };
         json!({key: parts})
     };
-    let mut told = wait.fold(wait.terms().map(term), join).unwrap_or_default();
+    let mut told = wait.fold_shallow(wait.terms().map(term), join).unwrap_or_default();
     if let Some(timeout) = wait.timeout {
         told["timeout"] = json!(text(timeout));
         told["on_timeout"] = json!(wait.on_timeout);

@@ -401,6 +401,22 @@ impl State {
         &self.stored(id).definition
     }
 
+    /// Copies some runs and workflows with their definitions, and the settings. The copy is only
+    /// for reading: it has no indexes, so it does not satisfy the invariants.
+    pub(crate) fn excerpt(&self, runs: &BTreeSet<RunId>, workflows: &BTreeSet<&Name>) -> Self {
+        let mut excerpt = Self { now: self.now, applied: self.applied, ..Self::default() };
+        let run = |id: &RunId| Some((*id, Arc::clone(self.runs.get(id)?)));
+        excerpt.runs.extend(runs.iter().filter_map(run));
+        let workflow = |&name: &&Name| Some((name.clone(), self.workflows.get(name)?.clone()));
+        excerpt.workflows.extend(workflows.iter().filter_map(workflow));
+        let versions = excerpt.workflows.values().flat_map(|found| found.versions.values());
+        let used = excerpt.runs.values().map(|run| run.definition);
+        let used = used.chain(versions.map(|version| version.definition));
+        excerpt.definitions.extend(used.map(|id| (id, self.stored(id).clone())));
+        excerpt.settings.clone_from(&self.settings);
+        excerpt
+    }
+
     /// A task of a live run.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{BYTES_ENOUGH, enough};
+use super::{BYTES_ENOUGH, Budget, enough};
 use crate::command::{AdvanceBackfill, Given};
 use crate::workflow::{Definition, Wait};
 use crate::{Backfill, BackfillId, Command, Name, PastInstant, RunId, State};
@@ -85,11 +85,12 @@ pub fn steps(
     due: &[DueBackfill],
     complete: &dyn Fn(&Step<'_>) -> Result<Given, String>,
 ) -> Vec<Command> {
+    let budget = &Budget::new();
     let steps = due.iter().flat_map(|one| {
         let Backfill { begun, parallel, live, instants, .. } = &*one.backfill;
         let room = (*parallel as usize).saturating_sub(live.len());
         let next = (*begun..).zip(instants.iter().skip(*begun as usize)).take(room);
-        next.map(move |(position, &instant)| {
+        next.take_while(|_| budget.has_fuel()).map(move |(position, &instant)| {
             let run = one.backfill.run(one.id, position);
             let gone = || format!("version {} is kept no longer", one.backfill.version);
             let definition = one.definition.as_deref().ok_or_else(gone);

@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::expression::{Rendering, TemplateError};
-use super::placement::assignments;
-use super::preemption::preemptions;
-use super::{BYTES_ENOUGH, child, enough, wait};
+use super::{Draft, child, wait};
 use crate::command::{
-    AskPerson, ChildWork, FailTask, PassTask, SkipTask, StartChild, TakeBranch, TakeOutputs,
+    AskPerson, ChildWork, PassTask, SkipTask, StartChild, TakeBranch, TakeOutputs,
 };
 use crate::workflow::{Action, Switch};
 use crate::{Attempt, Command, Json, State, TaskId, WorkerId};
@@ -22,19 +20,12 @@ const CONDITION_SHOWN_MAX: usize = 200;
 /// which ready task goes to which of the `connected` workers, and what makes way for others.
 #[must_use]
 pub fn decisions(state: &State, connected: &BTreeSet<WorkerId>) -> Vec<Command> {
-    let mut rendering = Rendering::default();
-    let decided = state.deciding().take(DECISIONS_MAX).map(|task| {
-        let failed =
-            |error: TemplateError| Command::FailTask(FailTask { task, reason: error.to_string() });
-        decide(state, &mut rendering, task).unwrap_or_else(failed)
-    });
-    let assigned = assignments(state, connected);
-    let preempted = preemptions(state, connected, &assigned);
-    enough(decided, BYTES_ENOUGH, bytes).chain(assigned).chain(preempted).collect()
+    let planned = Draft::new(state, connected).evaluate(|_, command| (command, ()));
+    planned.into_iter().map(|(command, ())| command).collect()
 }
 
 /// What a decision takes in the log that can take much.
-fn bytes(decided: &Command) -> u64 {
+pub(super) fn bytes(decided: &Command) -> u64 {
     let size = |json: &Json| json.as_str().len() as u64;
     if let Command::StartChild(StartChild { work, .. }) = decided {
         match work {
@@ -52,7 +43,7 @@ fn bytes(decided: &Command) -> u64 {
     }
 }
 
-fn decide(
+pub(super) fn decide(
     state: &State,
     rendering: &mut Rendering,
     task: TaskId,

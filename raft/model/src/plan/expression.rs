@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use quorate_expression::{
     Context, ExpressionError, Lookup, Outcome, Piece, RENDERED_BYTES_MAX, RunFacts, ZONE_DEFAULT,
-    Zone, is_template, literal, pieces_with,
+    Zone, is_template, literal, pieces_with, with_task_fuel,
 };
 use serde_json::{Value, json};
 
@@ -47,35 +47,50 @@ fn is_marked(json: &str) -> bool {
     ["${{", "${%"].iter().any(|mark| json.contains(mark))
 }
 
+/// The part of an assignment that has to be rendered.
+#[derive(Debug)]
+pub(super) enum Unrendered {
+    /// The parameters and environment in the task's definition.
+    Work,
+    /// The sensors that a wait task still has to poll.
+    Looks(Value),
+}
+
+impl Unrendered {
+    /// Returns `None` if the worker can use the definition as it is. Evaluates no template.
+    pub(super) fn of(state: &State, id: TaskId) -> Option<Self> {
+        let Scope { definition, task, item, .. } = Scope::of(state, id)?;
+        match &task.action {
+            Action::Work { params, .. } => {
+                let mut texts = definition.env.values().chain(task.env.values());
+                // The definition of a `for_each` run does not contain the work of its items.
+                let is_needed = item.is_some()
+                    || definition.environment.is_some()
+                    || task.environment.is_some()
+                    || texts.any(|text| is_template(text))
+                    || is_marked(params.as_str());
+                is_needed.then_some(Self::Work)
+            }
+            Action::Wait(said) => wait::looks(state, id, said).map(Self::Looks),
+            Action::Noop | Action::Switch(_) | Action::Approval(_) | Action::Workflow(_) => None,
+        }
+    }
+}
+
 impl Rendering {
-    /// What a worker is told in place of the definition; `None` if nothing in it is a template.
+    /// Renders what the worker receives in place of the task's definition.
     pub(super) fn task(
         &mut self,
         state: &State,
         id: TaskId,
+        unrendered: Unrendered,
     ) -> Result<Option<Rendered>, TemplateError> {
         let Some(scope) = Scope::of(state, id) else { return Ok(None) };
         let Scope { definition, task, .. } = scope;
-        let mut texts = definition.env.values().chain(task.env.values()).map(String::as_str);
-        let (kind, mut params) = match &task.action {
-            Action::Work { kind, params } => {
-                // Of a task that is done for each item, the definition of its run says nothing of
-                // this.
-                let is_told = scope.item.is_some()
-                    || definition.environment.is_some()
-                    || task.environment.is_some();
-                if !is_told && !texts.any(is_template) && !is_marked(params.as_str()) {
-                    return Ok(None);
-                }
-                (kind.as_str(), params.value())
-            }
-            Action::Wait(said) => match wait::looks(state, id, said) {
-                Some(params) => (LOOK, params),
-                None => return Ok(None),
-            },
-            Action::Noop | Action::Switch(_) | Action::Approval(_) | Action::Workflow(_) => {
-                return Ok(None);
-            }
+        let (kind, mut params) = match (unrendered, &task.action) {
+            (Unrendered::Looks(params), _) => (LOOK, params),
+            (Unrendered::Work, Action::Work { kind, params }) => (kind.as_str(), params.value()),
+            (Unrendered::Work, _) => return Ok(None),
         };
         let mut pass = self.pass(state, &scope)?;
         let env = pass.env(state, definition, task)?;
@@ -224,7 +239,8 @@ pub fn render_outputs(definition: &Arc<Definition>, id: RunId, run: &Arc<Run>) -
         .filter_map(|(name, value)| Some((name.to_string(), Value::String(value.ok()?))));
     let bytes =
         |(name, value): &(String, Value)| (name.len() + value.as_str().map_or(0, str::len)) as u64;
-    Json::new(&Value::Object(enough(outputs, RENDERED_BYTES_MAX as u64, bytes).collect()))
+    let outputs = with_task_fuel(|| enough(outputs, RENDERED_BYTES_MAX as u64, bytes).collect());
+    Json::new(&Value::Object(outputs))
 }
 
 /// Why a run that has ended lacks some of its outputs, by their names.
@@ -236,7 +252,7 @@ pub fn missing_outputs(
 ) -> BTreeMap<Name, String> {
     let missing = outputs_of(definition, id, run)
         .filter_map(|(name, value)| Some((name.clone(), value.err()?.reason.to_string())));
-    missing.collect()
+    with_task_fuel(|| missing.collect())
 }
 
 fn outputs_of<'a>(

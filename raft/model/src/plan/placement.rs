@@ -3,10 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, btree_set};
 
-use super::BYTES_ENOUGH;
-use super::expression::Rendering;
+use super::expression::Unrendered;
 use super::preemption::is_making_room;
-use crate::command::{AssignTask, FailTask};
+use crate::command::AssignTask;
 use crate::workflow::{Action, Demand, PoolShare, Resources};
 use crate::{Command, Name, Place, Rendered, State, TaskId, Worker, WorkerId, mutant};
 
@@ -24,14 +23,11 @@ const LINES_MAX: usize = 10_000;
 /// meanwhile need not wait for the past.
 pub(super) fn assignments(state: &State, connected: &BTreeSet<WorkerId>) -> Vec<Command> {
     let mut free = Free::new(state, connected);
-    let mut rendering = Rendering::default();
-    let mut rendered_bytes = 0;
     let mut commands = Vec::new();
     let makes_room = is_making_room(state);
     let mut heads = if free.workers.is_empty() { Heads::default() } else { Heads::new(state) };
     while let Some((place, demand, line)) = heads.pop() {
-        let enough = commands.len() >= ASSIGNMENTS_MAX || rendered_bytes >= BYTES_ENOUGH;
-        if enough || free.workers.is_empty() {
+        if commands.len() >= ASSIGNMENTS_MAX || free.workers.is_empty() {
             break;
         }
         let task = place.task;
@@ -43,18 +39,12 @@ pub(super) fn assignments(state: &State, connected: &BTreeSet<WorkerId>) -> Vec<
         // Room only shrinks: where there is none for the first of a line, there is none for it. And
         // behind the least urgent that there are come no others.
         let Some((worker, holder)) = free.pick(state, demand, spared) else { continue };
-        let command = match rendering.task(state, task) {
-            // The clock says in a moment that there is nothing to look for any more.
-            Ok(None) if is_wait(state, task) => None,
-            Ok(rendered) => {
-                free.take(worker, demand);
-                rendered_bytes += rendered.as_ref().map_or(0, bytes);
-                let epoch = holder.epoch();
-                Some(Command::AssignTask(AssignTask { task, worker, epoch, rendered }))
-            }
-            Err(error) => Some(Command::FailTask(FailTask { task, reason: error.to_string() })),
-        };
-        commands.extend(command);
+        // The clock says in a moment that there is nothing to look for any more.
+        if !is_wait(state, task) || Unrendered::of(state, task).is_some() {
+            free.take(worker, demand);
+            let epoch = holder.epoch();
+            commands.push(Command::AssignTask(AssignTask { task, worker, epoch, rendered: None }));
+        }
         heads.go_on(demand, line);
     }
     commands
@@ -91,7 +81,7 @@ fn is_wait(state: &State, task: TaskId) -> bool {
     state.task_definition(task).is_ok_and(|said| matches!(said.action, Action::Wait(_)))
 }
 
-fn bytes(rendered: &Rendered) -> u64 {
+pub(super) fn bytes(rendered: &Rendered) -> u64 {
     let env = rendered.env.iter().map(|(name, value)| name.len() + value.len());
     (rendered.params.as_str().len() + env.sum::<usize>()) as u64
 }

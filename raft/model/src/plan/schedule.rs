@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{BYTES_ENOUGH, Ticks, enough};
+use super::{BYTES_ENOUGH, Budget, Ticks, enough};
 use crate::command::{AdvanceSchedule, Given, Turn};
 use crate::schedule::ON_TIME_WITHIN;
 use crate::workflow::{CatchUp, CatchUpMode, Definition, ScheduleDefinition};
@@ -67,7 +67,9 @@ pub fn turns(
     now: UnixMs,
     complete: &dyn Fn(&Fire<'_>) -> Result<Given, String>,
 ) -> Vec<Command> {
-    let turns = due.iter().flat_map(|one| one.turns(now, TURNS_MAX, PASSED_MAX, complete));
+    let budget = Budget::new();
+    let due = due.iter().take_while(|_| budget.has_fuel());
+    let turns = due.flat_map(|one| one.turns(now, TURNS_MAX, PASSED_MAX, complete));
     let turns = turns.take(TURNS_MAX);
     let turns = enough(turns, BYTES_ENOUGH, |turn| match &turn.turn {
         Turn::Fire { given, .. } => given.bytes(),
@@ -233,10 +235,11 @@ impl DueSchedule {
             let passes = coming.passes(at).or_else(left_out);
             passes.or_else(|| self.has_had(&ticks, at)).or_else(|| policy.pass(upcoming(at)))
         };
-        let (mut turns, mut passed) = (Vec::new(), 0);
+        let (mut turns, mut passed, budget) = (Vec::new(), 0, Budget::new());
         while let Some(Upcoming { at, due }) = next.filter(|next| next.due <= now)
             && turns.len() < turns_max
             && passed < passed_max
+            && budget.has_fuel()
         {
             let (turn, last) = match pass(at) {
                 None => (self.fire(said, &ticks, at, complete), at),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_expression::Context;
+use quorate_expression::{Context, with_task_fuel};
 use serde_json::{Value, json};
 
 use super::expression::{Pass, TemplateError, render_outputs};
@@ -50,7 +50,7 @@ impl FoundTrigger {
         let mut params = self.said().map_or_else(|| json!({}), |said| said.params.value());
         let mut context = Context::default();
         context.set("event", event);
-        Pass::new(context).value("params", &mut params)?;
+        with_task_fuel(|| Pass::new(context).value("params", &mut params))?;
         Ok(params)
     }
 }

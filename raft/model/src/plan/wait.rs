@@ -85,7 +85,7 @@ pub(super) fn looks(state: &State, task: TaskId, wait: &Wait) -> Option<Value> {
         let key = if needs_all { "all" } else { "any" };
         if parts.is_empty() { json!(needs_all) } else { json!({key: parts}) }
     };
-    let mut condition = wait.fold(parts, join).filter(|whole| !whole.is_boolean())?;
+    let mut condition = wait.fold_shallow(parts, join).filter(|whole| !whole.is_boolean())?;
     let (mut looks, mut responses) = (Vec::new(), Vec::new());
     take_out(&mut condition, &mut looks);
     for look in &mut looks {

@@ -157,6 +157,28 @@ impl Wait {
         let whole = found.pop()?;
         found.is_empty().then_some(whole)
     }
+
+    /// Like [`fold`](Self::fold), for a `join` that builds a tree.
+    ///
+    /// A stored condition can wrap one part in any number of `all` and `any`. Beyond a depth that
+    /// no valid file reaches, such wrappers are skipped: they do not change the meaning, and the
+    /// tree would be too deep to serialize or drop.
+    pub fn fold_shallow<T>(
+        &self,
+        terms: impl IntoIterator<Item = T>,
+        join: impl Fn(bool, Vec<T>) -> T,
+    ) -> Option<T> {
+        const WRAPPERS_MAX: usize = 32;
+        let join = |needs_all, parts: Vec<(T, usize)>| {
+            let depth = parts.iter().map(|(_, depth)| *depth).max().unwrap_or(0);
+            let mut parts: Vec<T> = parts.into_iter().map(|(part, _)| part).collect();
+            if parts.len() == 1 && depth >= WRAPPERS_MAX {
+                return (parts.remove(0), depth);
+            }
+            (join(needs_all, parts), depth + 1)
+        };
+        self.fold(terms.into_iter().map(|term| (term, 0)), join).map(|(whole, _)| whole)
+    }
 }
 
 /// Checks what a task says of waiting.

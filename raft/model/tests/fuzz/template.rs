@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use quorate_expression::{RENDERED_BYTES_MAX, is_template};
+use quorate_expression::{FUEL, RENDERED_BYTES_MAX, is_template};
 use quorate_fuzz::Fuzz;
 use quorate_model::command::{RegisterWorker, StartRun, WorkflowSource};
-use quorate_model::plan::decisions;
-use quorate_model::workflow::{Definition, Resources};
+use quorate_model::plan::{Draft, PASS_FUEL, decisions};
+use quorate_model::workflow::{Definition, Node, Resources, Term, Wait};
 use quorate_model::{
     Command, Containment, DurationMs, Entry, Json, LogIndex, RunId, State, UnixMs, WorkerId,
 };
@@ -91,5 +91,64 @@ fn env<'a>(assigned: &'a Command, name: &str) -> &'a str {
 fn no_template_panics_or_reads_what_a_param_says() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/fuzz/template");
     let demanded = &["a text", "a reason; well formed", "a reason; not well formed"];
-    Fuzz { corpus, seeds: Vec::new(), demanded }.run(render);
+    let seeds = deep_templates().map(String::into_bytes).into();
+    on_server_stack(move || Fuzz { corpus, seeds, demanded }.run(render));
+}
+
+/// Runs a test on a stack of the size that the server's threads have.
+fn on_server_stack(test: impl FnOnce() + Send + 'static) {
+    let thread = std::thread::Builder::new().stack_size(2 * 1024 * 1024).spawn(test);
+    thread.expect("a thread starts").join().expect("the test passes");
+}
+
+/// Templates that exceed a limit on depth: in a value, and in the syntax.
+fn deep_templates() -> [String; 3] {
+    let value = "${% set s = namespace(v=0) %}${% for _ in range(9500) %}${% set s.v = (s.v,) %}\
+                 ${% endfor %}${{ s.v }}";
+    let (filters, signs) = ("|e".repeat(12_000), "-".repeat(24_000));
+    [value.to_owned(), format!("${{{{ ds{filters} }}}}"), format!("${{{{ {signs}1 }}}}")]
+}
+
+/// Apply does not parse templates, so the state can hold one that validation rejects.
+#[test]
+fn a_stored_run_with_a_deep_template_fails_its_task() {
+    on_server_stack(|| {
+        for template in deep_templates() {
+            let state = with_run(definition(&template), "");
+            let planned = decisions(&state, &state.workers().keys().copied().collect());
+            let [Command::FailTask(failed), Command::AssignTask(_)] = planned.as_slice() else {
+                panic!("only the first task fails: {planned:?}")
+            };
+            assert!(failed.reason.contains(" limit of "), "{}", failed.reason);
+        }
+    });
+}
+
+#[test]
+fn a_stored_wait_with_a_deep_condition_folds_to_a_shallow_tree() {
+    let mut condition = vec![Node::Term(Term::For(DurationMs(1)))];
+    condition.resize(100_000, Node::All(1));
+    let wait = Wait { condition, timeout: None, on_timeout: Default::default(), is_patient: false };
+    assert_eq!(wait.fold_shallow([0], |_, depths| depths[0] + 1), Some(32));
+}
+
+#[test]
+fn a_pass_leaves_tasks_beyond_its_budget_for_the_next() {
+    let costly = |at| {
+        let mut task = notation::task(&format!("t{at}"), Vec::new()).expect("a name");
+        task.when = Some("('x' * 3000000) | length > 0".to_owned());
+        task
+    };
+    let tasks = usize::try_from(3 * PASS_FUEL / FUEL).expect("a small number");
+    let mut state = with_run(notation::of_tasks((0..tasks).map(costly).collect()), "");
+    let mut passes = 0;
+    while state.deciding().next().is_some() {
+        let planned = Draft::new(&state, &[].into()).evaluate(|_, command| (command, ()));
+        assert!((1..tasks).contains(&planned.len()), "{} decisions", planned.len());
+        assert!(planned.iter().all(|(command, ())| matches!(command, Command::PassTask(_))));
+        let requests = planned.into_iter().map(|(command, ())| command.into()).collect();
+        passes += 1;
+        state.apply(LogIndex(2 + passes), Entry { proposed_at: UnixMs(0), requests });
+    }
+    assert!(passes > 1);
 }

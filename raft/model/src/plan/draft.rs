@@ -1,0 +1,149 @@
+//! Splits a planning pass in two, so that the leader evaluates no template under the state lock.
+//!
+//! [`Draft::new`] picks the tasks and workers. [`Draft::evaluate`] then runs the templates against
+//! an excerpt of the state. If the state has changed in between, apply rejects the stale commands.
+
+use std::collections::BTreeSet;
+
+use quorate_expression::with_task_fuel;
+
+use super::decision::{self, DECISIONS_MAX};
+use super::expression::{Rendering, Scope, TemplateError, Unrendered};
+use super::placement::{self, assignments};
+use super::preemption::preemptions;
+use super::{BYTES_ENOUGH, Budget, enough};
+use crate::command::{AssignTask, FailTask};
+use crate::workflow::Action;
+use crate::{Command, Name, RunId, State, TaskId, WorkerId};
+
+/// A planning pass whose templates are not evaluated yet.
+#[derive(Debug)]
+pub struct Draft {
+    /// The runs, workflows and settings that the templates can read.
+    excerpt: State,
+    deciding: Vec<TaskId>,
+    /// Assignments, each with the templates that it still needs.
+    assigned: Vec<(Command, Option<Unrendered>)>,
+    preempted: Vec<Command>,
+}
+
+impl Draft {
+    /// Picks the tasks to decide, to assign to the `connected` workers and to preempt.
+    #[must_use]
+    pub fn new(state: &State, connected: &BTreeSet<WorkerId>) -> Self {
+        let deciding: Vec<TaskId> = state.deciding().take(DECISIONS_MAX).collect();
+        let assigned = assignments(state, connected);
+        let preempted = preemptions(state, connected, &assigned);
+        let mut needed = Needed::default();
+        deciding.iter().for_each(|&task| needed.add_deciding(state, task));
+        let with_templates = |command: Command| {
+            let Command::AssignTask(AssignTask { task, .. }) = command else {
+                return (command, None);
+            };
+            let unrendered = Unrendered::of(state, task);
+            if unrendered.is_some() {
+                needed.add_run(state, task.run);
+            }
+            (command, unrendered)
+        };
+        let assigned = assigned.into_iter().map(with_templates).collect();
+        let excerpt = state.excerpt(&needed.runs, &needed.workflows);
+        Self { excerpt, deciding, assigned, preempted }
+    }
+
+    /// Whether [`evaluate`](Self::evaluate) may run a template, and so may take a while.
+    #[must_use]
+    pub fn has_templates(&self) -> bool {
+        !self.excerpt.runs().is_empty()
+    }
+
+    /// Evaluates the templates and returns the commands to propose.
+    ///
+    /// `complete` maps each command, and its templates count against the same budget. The state
+    /// that it receives holds only the runs of the tasks to decide and the workflows that they call.
+    ///
+    /// Decisions and assignments each get [`PASS_FUEL`](super::PASS_FUEL), so neither starves the
+    /// other. Tasks beyond the budget are left for the next pass.
+    pub fn evaluate<T>(
+        self,
+        complete: impl Fn(&State, Command) -> (Command, T),
+    ) -> Vec<(Command, T)> {
+        let Self { excerpt: state, deciding, assigned, preempted } = self;
+        let mut rendering = Rendering::default();
+
+        let budget = Budget::new();
+        let decided = deciding.into_iter().take_while(|_| budget.has_fuel()).map(|task| {
+            with_task_fuel(|| {
+                let decided = decision::decide(&state, &mut rendering, task);
+                complete(&state, decided.unwrap_or_else(|error| failure(task, &error)))
+            })
+        });
+        let mut planned: Vec<_> =
+            enough(decided, BYTES_ENOUGH, |(command, _)| decision::bytes(command)).collect();
+
+        let (budget, mut bytes, mut is_as_drafted) = (Budget::new(), 0, true);
+        for (mut command, unrendered) in assigned {
+            if bytes >= BYTES_ENOUGH || !budget.has_fuel() {
+                is_as_drafted = false;
+                break;
+            }
+            if let (Command::AssignTask(assign), Some(unrendered)) = (&mut command, unrendered) {
+                match with_task_fuel(|| rendering.task(&state, assign.task, unrendered)) {
+                    Ok(rendered) => {
+                        bytes += rendered.as_ref().map_or(0, placement::bytes);
+                        assign.rendered = rendered;
+                    }
+                    Err(error) => {
+                        is_as_drafted = false;
+                        command = failure(assign.task, &error);
+                    }
+                }
+            }
+            planned.push(complete(&state, command));
+        }
+        // The preemptions assume that every assignment takes its slot. The next pass plans them again.
+        if is_as_drafted {
+            planned.extend(preempted.into_iter().map(|command| complete(&state, command)));
+        }
+        planned
+    }
+}
+
+fn failure(task: TaskId, error: &TemplateError) -> Command {
+    Command::FailTask(FailTask { task, reason: error.to_string() })
+}
+
+/// The parts of the state that belong in the excerpt.
+#[derive(Default)]
+struct Needed<'s> {
+    runs: BTreeSet<RunId>,
+    workflows: BTreeSet<&'s Name>,
+}
+
+impl<'s> Needed<'s> {
+    /// Adds a run and its ancestors, which supply items and variables.
+    fn add_run(&mut self, state: &State, run: RunId) {
+        let mut next = Some(run);
+        while let Some(run) = next.filter(|&run| self.runs.insert(run)) {
+            next = state.runs().get(&run).and_then(|run| Some(run.parent.as_ref()?.task.run));
+        }
+    }
+
+    fn add_deciding(&mut self, state: &'s State, task: TaskId) {
+        self.add_run(state, task.run);
+        if let Some(child) = state.task(task).ok().and_then(|task| task.child()) {
+            self.add_run(state, child.run);
+        }
+        // These differ for an item of `for_each`.
+        let scoped = Scope::of(state, task).map(|scope| scope.task);
+        for definition in state.task_definition(task).ok().into_iter().chain(scoped) {
+            match &definition.action {
+                Action::Workflow(call) => self.workflows.extend([&call.workflow]),
+                Action::Wait(wait) => {
+                    self.workflows.extend(wait.dependencies().map(|runs| &runs.workflow));
+                }
+                Action::Work { .. } | Action::Noop | Action::Switch(_) | Action::Approval(_) => {}
+            }
+        }
+    }
+}
