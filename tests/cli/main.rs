@@ -13,6 +13,7 @@ mod files;
 #[allow(dead_code, reason = "none of these only waits")]
 #[path = "../cluster/harness/gate.rs"]
 mod gate;
+mod limits;
 #[path = "../api/mask.rs"]
 mod mask;
 mod monitoring;

@@ -19,6 +19,10 @@ pub const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Mappings and lists within each other. A workflow needs six.
 pub const DEPTH_MAX: usize = 32;
 
+/// Maximum nesting once aliases are expanded. An anchor can contain aliases, so a chain of them
+/// nests deeper than the text does.
+pub const ALIASED_DEPTH_MAX: usize = 2 * DEPTH_MAX;
+
 /// Keys, values, lists and mappings, aliases counted as what they stand for: ten thousand
 /// tasks of twenty each, and fifty thousand edges.
 pub const NODES_MAX: usize = 250_000;
@@ -312,7 +316,7 @@ impl<'t> Builder<'t> {
             return Err(refusal(Code::Syntax, "an alias within what it stands for", place.span));
         };
         let node = Node { value: found.value.clone(), place };
-        weigh(&node, &mut self.nodes, &mut self.aliased_bytes, place.span)?;
+        weigh(&node, self.open.len(), &mut self.nodes, &mut self.aliased_bytes, place.span)?;
         self.add(node, 0)
     }
 
@@ -350,6 +354,7 @@ impl<'t> Builder<'t> {
 /// Counts what an alias adds, and stops when it is too much.
 fn weigh(
     node: &Node<'_>,
+    depth: usize,
     nodes: &mut usize,
     bytes: &mut usize,
     at: Span,
@@ -360,14 +365,19 @@ fn weigh(
     }
     match &node.value {
         Value::Scalar(scalar) => *bytes += scalar.text.len(),
+        Value::List(_) | Value::Map(_) if depth >= ALIASED_DEPTH_MAX => {
+            let message =
+                format!("aliases expand beyond the nesting limit of {ALIASED_DEPTH_MAX} levels");
+            return Err(refusal(Code::Limit, message, at));
+        }
         Value::List(items) => {
-            items.iter().try_for_each(|item| weigh(item, nodes, bytes, at))?;
+            items.iter().try_for_each(|item| weigh(item, depth + 1, nodes, bytes, at))?;
         }
         Value::Map(entries) => {
             for (key, value) in entries.iter() {
                 *nodes += 1;
                 *bytes += key.text.len();
-                weigh(value, nodes, bytes, at)?;
+                weigh(value, depth + 1, nodes, bytes, at)?;
             }
         }
     }

@@ -54,7 +54,7 @@ use quorate_model::workflow::Definition;
 
 pub use arguments::{coerce, coerce_all, given_to_run, resolve_params};
 pub use diagnostic::{Code, Diagnostic, Label, Severity, Span, one_line};
-pub use document::{DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};
+pub use document::{ALIASED_DEPTH_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};
 pub use duration::DURATION_MAX;
 pub use event::{Event, run_of_event};
 pub use format::format;

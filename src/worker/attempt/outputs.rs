@@ -27,6 +27,10 @@ pub(crate) const LINE_PREFIX: &[u8] = b"::output ";
 /// The file may be larger than what it says, by blanks and delimiters, but not by much.
 const FILE_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
+/// Maximum nesting of a JSON output. `for_each` and API responses wrap outputs in further levels,
+/// and JSON beyond 128 levels cannot be read back.
+pub(crate) const OUTPUT_DEPTH_MAX: usize = 100;
+
 /// Outputs, while they are gathered.
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
@@ -114,6 +118,12 @@ impl Outputs {
 
     fn insert(&mut self, key: &str, value: Value) -> Result<(), String> {
         key.parse::<Name>().map_err(|error| format!("an output has a bad name: {error}"))?;
+        if depth(&value) > OUTPUT_DEPTH_MAX {
+            return Err(format!(
+                "output {key:?} exceeds the nesting limit of {OUTPUT_DEPTH_MAX} levels; use an \
+                 artifact"
+            ));
+        }
         // An estimate, to bound the memory of a task that prints outputs for ever.
         let more = key.len() + value.as_str().map_or(0, str::len);
         self.bytes = self.bytes.saturating_add(more);
@@ -123,6 +133,15 @@ impl Outputs {
         }
         self.values.insert(key.to_owned(), value);
         Ok(())
+    }
+}
+
+/// The JSON parser stops at 128 levels, which bounds this recursion.
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 0,
     }
 }
 
@@ -193,6 +212,15 @@ mod tests {
         assert_eq!(of_file(lines), Ok(Some(expected.to_owned())));
         let json = r#" {"n": 3, "list": [1, "x"]}"#;
         assert_eq!(of_file(json), Ok(Some(r#"{"list":[1,"x"],"n":3}"#.to_owned())));
+    }
+
+    #[test]
+    fn rejects_deeply_nested_json() {
+        let nested = |levels| format!("{{\"a\":{}{}}}", "[".repeat(levels), "]".repeat(levels));
+        assert_eq!(of_file(&nested(OUTPUT_DEPTH_MAX)), Ok(Some(nested(OUTPUT_DEPTH_MAX))));
+        let reason = of_file(&nested(OUTPUT_DEPTH_MAX + 1)).unwrap_err();
+        assert!(reason.contains("nesting limit of 100 levels"), "{reason}");
+        assert!(of_file(&nested(50_000)).unwrap_err().contains("recursion limit"));
     }
 
     #[test]

@@ -18,7 +18,11 @@ pub(super) fn is_pattern(path: &str) -> bool {
 pub(super) fn find(root: &Path, pattern: &str, files_max: usize) -> Result<Vec<String>, String> {
     let parts: Vec<&str> = pattern.split('/').collect();
     let mut found = Vec::new();
-    walk(root, "", &parts, BTreeSet::from([0]), files_max, &mut found);
+    // A work list instead of recursion: a task can create directories thousands of levels deep.
+    let mut pending = vec![(String::new(), BTreeSet::from([0]))];
+    while let Some((at, places)) = pending.pop().filter(|_| found.len() <= files_max) {
+        pending.extend(walk(root, &at, &parts, places, files_max, &mut found));
+    }
     found.sort_unstable();
     match found.len() {
         0 => Err(format!("no file matches {pattern:?}")),
@@ -53,7 +57,8 @@ fn walk(
     mut places: BTreeSet<usize>,
     files_max: usize,
     found: &mut Vec<String>,
-) {
+) -> Vec<(String, BTreeSet<usize>)> {
+    let mut below = Vec::new();
     for (place, part) in parts.iter().enumerate() {
         // It may stand for no folder at all.
         if *part == "**" && places.contains(&place) {
@@ -66,7 +71,7 @@ fn walk(
         // A name that looks like a pattern could be taken for one later.
         let Some(name) = name.to_str().filter(|name| !is_pattern(name)) else { continue };
         if found.len() > files_max {
-            return;
+            break;
         }
         let fits = |place: &usize| parts.get(*place).is_some_and(|part| matches(part, name));
         let fitting: BTreeSet<usize> = places.iter().copied().filter(fits).collect();
@@ -75,12 +80,13 @@ fn walk(
             let next = |place| if parts[place] == "**" { place } else { place + 1 };
             let places: BTreeSet<usize> = fitting.into_iter().map(next).collect();
             if places.iter().any(|&place| place < parts.len()) {
-                walk(root, &path, parts, places, files_max, found);
+                below.push((path, places));
             }
         } else if fitting.contains(&(parts.len() - 1)) && kind.is_ok_and(|kind| kind.is_file()) {
             found.push(path);
         }
     }
+    below
 }
 
 /// Whether a pattern without a slash matches all of a name.
@@ -153,6 +159,18 @@ mod tests {
         assert_eq!(find("**/*.csv", 3).unwrap().len(), 3);
         assert!(find("**/*.csv", 2).unwrap_err().contains("more than 2"));
         assert!(find("*.json", 9).unwrap_err().contains("no file matches"));
+    }
+
+    #[test]
+    fn deep_directories_need_no_stack() {
+        let root = tempfile::tempdir().unwrap();
+        let folders = ["d"; 400].join("/");
+        fs::create_dir_all(root.path().join(&folders)).unwrap();
+        fs::write(root.path().join(&folders).join("a.csv"), "").unwrap();
+        let path = root.path().to_owned();
+        let small = std::thread::Builder::new().stack_size(64 * 1024);
+        let found = small.spawn(move || find(&path, "**/*.csv", 9)).unwrap().join().unwrap();
+        assert_eq!(found.unwrap(), [format!("{folders}/a.csv")]);
     }
 
     #[test]
