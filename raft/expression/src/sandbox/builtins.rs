@@ -63,7 +63,7 @@ fn assign(
     namespace: ValueOrKwargs,
 ) -> Result<Vec<Item>, Error> {
     let checker = Checker::of(state);
-    let (value, of_value) = checker.stored(&value)?;
+    let (value, of_value) = checker.stored(&value.into_value())?;
     checker.stored(&namespace)?.1.add(of_value)?;
     Ok(vec![namespace.into_value(), value])
 }
@@ -78,7 +78,7 @@ fn changed(
     let checker = Checker::of(state);
     let (arguments, extent) = checker.stored(&Item::from(arguments.into_values()))?;
     checker.visit(extent.bytes / COMPARED_BYTES_PER_VISIT)?;
-    receiver.call_method(state, "changed", &[Item::from(arguments.to_string())])
+    receiver.into_value().call_method(state, "changed", &[Item::from(arguments.to_string())])
 }
 
 /// Counts the work of a comparison, which ends with the smaller operand at the latest.
@@ -175,7 +175,7 @@ fn namespace(state: &mut State<'_, '_>, initial: Option<ValueOrKwargs>) -> Resul
 }
 
 /// The built-in `debug` prints every variable, without a limit on the total.
-fn debug(state: &State<'_, '_>, arguments: Rest<Item>) -> Result<String, Error> {
+fn debug(state: &State<'_, '_>, Rest(arguments): Rest<Item>) -> Result<String, Error> {
     struct Bounded(String);
     impl fmt::Write for Bounded {
         fn write_str(&mut self, text: &str) -> fmt::Result {
@@ -184,7 +184,7 @@ fn debug(state: &State<'_, '_>, arguments: Rest<Item>) -> Result<String, Error> 
         }
     }
     let mut out = Bounded(String::new());
-    let written = match arguments.0.as_slice() {
+    let written = match arguments.as_slice() {
         [] => write!(out, "{state:#?}"),
         [one] => write!(out, "{one:#?}"),
         several => write!(out, "{several:#?}"),
