@@ -4,11 +4,10 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use clap::CommandFactory as _;
 
 use super::exit::{EXIT_CODES, Exit, Failure};
 use super::output::{OutputArgs, print_id};
-use super::{Cli, Global, connect, manual, reference, stdout};
+use super::{Global, connect, env_vars, manual, reference, stdout, usage};
 use crate::config::SETTINGS;
 
 /// What templates can look up and do.
@@ -17,10 +16,10 @@ const EXPRESSIONS: &str = include_str!("../../raft/expression/README.md");
 /// What to do with the nodes of a cluster; at hand when nothing else is.
 const OPERATIONS: &str = include_str!("../../OPERATIONS.md");
 
-/// What `quorate version` is told.
+/// Arguments of `quorate version`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct VersionArgs {
-    /// Ask the server as well
+    /// Also print the server's version
     #[arg(long)]
     server: bool,
     #[command(flatten)]
@@ -31,7 +30,7 @@ pub(super) struct VersionArgs {
 ///
 /// # Errors
 ///
-/// If the server does not answer, or stdout cannot be written.
+/// If the server is unreachable, or stdout cannot be written.
 pub(super) async fn version(global: &Global, args: VersionArgs) -> anyhow::Result<Exit> {
     let (client, mut out) = (env!("CARGO_PKG_VERSION"), stdout());
     let server = match args.server {
@@ -51,85 +50,73 @@ pub(super) async fn version(global: &Global, args: VersionArgs) -> anyhow::Resul
     Ok(Exit::Done)
 }
 
-/// What `quorate man` is told.
+/// Arguments of `quorate man`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ManArgs {
-    /// Folder for the pages, as /usr/local/share/man/man1
+    /// Output directory, such as /usr/local/share/man/man1
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 
-/// What `quorate help` is told.
+/// Arguments of `quorate help`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct HelpArgs {
-    /// A verb, or exit-codes, env, config, file, expressions or operations
+    /// Command, or one of the topics: file, expressions, config, env, exit-codes, operations
     topic: Vec<String>,
 }
 
-/// The variables that the client and the server read.
-const ENV: &str = "\
-QUORATE_ADDR       nodes to talk to, separated by commas; as --address
-QUORATE_CONTEXT    a cluster by its name; as --context
-QUORATE_TOKEN      who asks; as --token
-NO_COLOR           no colours
-CLICOLOR_FORCE     colours even where there is no terminal
-XDG_STATE_HOME     where the run that @last means is remembered
-XDG_CONFIG_HOME    where names of clusters are kept
+/// How the CLI is configured. Shared with the generated reference page.
+pub(super) const CLIENT_CONFIG: &str = "\
+A context is a named cluster: its addresses and, optionally, a token. `quorate config set`
+and `quorate login` save contexts in `~/.config/quorate/config.toml`; see
+`quorate config --help`. The CLI selects the cluster from the first of these that is set:
 
-Of a server, in place of the flag of the same name:
-QUORATE_DEV  QUORATE_DATA  QUORATE_LISTEN  QUORATE_ADVERTISE  QUORATE_JOIN
-QUORATE_NAME  QUORATE_LABELS  QUORATE_SLOTS  QUORATE_CPU  QUORATE_MEMORY
-QUORATE_WORKER  QUORATE_CONTAINMENT  QUORATE_LEASE  QUORATE_ELECTION_TIMEOUT
-QUORATE_CLUSTER_KEY  QUORATE_SECRET_KEYS  QUORATE_TOKENS  QUORATE_INSECURE  QUORATE_ALERT_SCRIPTS
-QUORATE_LEARNER
-QUORATE_SECRET_KEY the keys for secrets themselves, in place of a file; separated by commas
-QUORATE_LOG        what to log, as in info or quorate=debug,warn
-
-Of a task, set by Quorate:
-QUORATE_OUTPUT           file to write outputs to, as NAME=VALUE
-QUORATE_RUN_ID  QUORATE_TASK  QUORATE_ATTEMPT
-QUORATE_FENCING_TOKEN    grows with every attempt; hand it to systems that can refuse old ones
-QUORATE_IDEMPOTENCY_KEY  the same for all attempts of a task
+1. `--address` or `--context`
+2. `QUORATE_ADDR`
+3. `QUORATE_CONTEXT`
+4. The current context, set by `quorate config use NAME`
+5. `http://127.0.0.1:8780`
 ";
 
-/// The settings of a client and of a server, with their defaults.
-const CONFIG: &str = "\
-Of whoever types: names of clusters, as `quorate config set NAME URL` writes them to config.toml in
-~/.config/quorate, and `quorate login NAME` with a token. What says which cluster is meant, the
-first that does: --address or --context, QUORATE_ADDR, QUORATE_CONTEXT, `quorate config use NAME`,
-or else this machine.
-
-Of a server: flags over QUORATE_* over a file, `quorate server --config FILE`, over defaults. The
-file is TOML:
-
+/// How a server is configured. Shared with the generated reference page.
+pub(super) const SERVER_CONFIG: &str = "\
+A server takes each setting from the first of these that has it: a flag, a `QUORATE_*`
+environment variable, the TOML file given with `quorate server --config FILE`, the default.
+In an environment variable, separate list items with commas.
 ";
 
-/// Writes manual pages.
+/// Writes man pages.
 ///
 /// # Errors
 ///
-/// If the folder cannot be written to.
+/// If the directory cannot be written.
 pub(super) fn man(args: &ManArgs) -> anyhow::Result<Exit> {
-    let failed = || format!("writing to {}", args.folder.display());
+    let failed = || format!("could not write to {}", args.folder.display());
     std::fs::create_dir_all(&args.folder).with_context(failed)?;
-    let command = Cli::command().after_long_help(format!("Exit codes:\n\n{EXIT_CODES}"));
+    let command = usage::command();
+    let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let command = command.after_long_help(format!("{examples}\n\nExit codes:\n\n{EXIT_CODES}"));
     clap_mangen::generate_to(command, &args.folder).with_context(failed)?;
     Ok(Exit::Done)
 }
 
-/// Explains.
+/// Prints the help of a command or a topic.
 ///
 /// # Errors
 ///
-/// If there is no such verb or topic.
+/// If there is no such command or topic.
 pub(super) fn help(args: &HelpArgs) -> anyhow::Result<Exit> {
     let mut out = stdout();
     match args.topic.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["exit-codes"] => out.write_all(EXIT_CODES.as_bytes())?,
-        ["env"] => out.write_all(ENV.as_bytes())?,
+        ["env"] => out.write_all(env_vars::text().as_bytes())?,
         ["file"] => out.write_all(reference::text().as_bytes())?,
-        ["config"] => write!(out, "{CONFIG}{SETTINGS}")?,
+        ["config"] => {
+            write!(out, "CLIENT\n{CLIENT_CONFIG}\nSERVER\n{SERVER_CONFIG}\n{SETTINGS}")?;
+        }
         ["expressions"] => out.write_all(manual::text(EXPRESSIONS).as_bytes())?,
         ["operations"] => out.write_all(manual::text(OPERATIONS).as_bytes())?,
+        [] => write!(out, "{}", command(&[])?.render_help().ansi())?,
         ref verbs => write!(out, "{}", command(verbs)?.render_long_help().ansi())?,
     }
     out.flush()?;
@@ -137,12 +124,12 @@ pub(super) fn help(args: &HelpArgs) -> anyhow::Result<Exit> {
 }
 
 fn command(verbs: &[&str]) -> anyhow::Result<clap::Command> {
-    let mut command = Cli::command();
+    let mut command = usage::command();
     command.build();
     for verb in verbs {
         let Some(found) = command.find_subcommand(verb) else {
-            let failure = Failure::new(Exit::Usage, format!("there is no verb {verb:?}"));
-            return Err(failure.hint("quorate help lists them, and topics at its end").into());
+            let failure = Failure::new(Exit::Usage, format!("unknown command or topic {verb:?}"));
+            return Err(failure.hint("list commands and topics with `quorate help`").into());
         };
         command = found.clone();
     }

@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use clap::Parser as _;
 use quorate_api::Gate;
 use quorate_raft::unpack;
 use tokio::net::TcpListener;
@@ -42,7 +41,7 @@ pub(super) struct AtArgs {
 pub(super) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
     let AtArgs { entry, line } = args;
     let words = std::iter::once("quorate".to_owned()).chain(line);
-    let Cli { global: mut inner, verb } = Cli::try_parse_from(words).unwrap_or_else(|e| e.exit());
+    let Cli { global: mut inner, verb } = super::parse(words).unwrap_or_else(|e| e.exit());
     if !looks(&verb) {
         let failure = Failure::new(Exit::Usage, "the past can only be looked at");
         return Err(failure.hint("with ls, get, describe, why, schedule, pool, variable").into());

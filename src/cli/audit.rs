@@ -74,7 +74,7 @@ impl Item for DeedView {
             self.verb.clone().into(),
             self.subject.clone().into(),
             Cell::maybe(self.workflow.as_ref()),
-            self.at.to_string().into(),
+            super::local_time::show(self.at).into(),
         ]
     }
 }

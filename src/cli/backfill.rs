@@ -1,25 +1,22 @@
-//! `backfill`: runs for instants that are long past.
+//! `backfill`: runs a workflow for past scheduled times.
 
 use std::io::Write as _;
 
 use quorate_api::client::{BackfillWish, Order};
-use quorate_api::view::BackfillView;
+use quorate_api::view::{BackfillView, InstantView};
 use quorate_model::{BackfillId, ScheduleId};
+use serde::Serialize;
 use serde_json::Value;
 
 use super::control::WhyArgs;
 use super::exit::Exit;
-use super::output::{Cell, Item, OutputArgs, print_id, print_one};
-use super::schedule::{print_instants, print_page};
-use super::{Global, connect, stdout};
+use super::output::{Cell, Item, OutputArgs, counted, print_id, print_list, print_one};
+use super::schedule::{print_page, widened};
+use super::{Global, connect, local_time, say, stdout};
 
-/// What `quorate backfill` is told.
+/// Arguments of `quorate backfill`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    after_help = "As in `quorate backfill etl --from 2026-11-01 --to 2026-11-07`; and, for what failed \
-                  of it, `quorate backfill --failed-of ID`."
-)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(super) struct BackfillArgs {
     #[command(subcommand)]
     verb: Option<BackfillVerb>,
@@ -27,19 +24,19 @@ pub(super) struct BackfillArgs {
     start: StartArgs,
 }
 
-/// What can be done to backfills that there are.
+/// Subcommands for existing backfills.
 #[derive(Clone, Debug, clap::Subcommand)]
 enum BackfillVerb {
-    /// List backfills, the newest first
+    /// List backfills, newest first
     #[command(visible_alias = "list")]
     Ls(LsArgs),
-    /// Print one
+    /// Show a backfill
     Get(OneArgs),
-    /// Start nothing more of it until it is resumed; what runs goes on
+    /// Pause a backfill; its active runs continue
     Pause(SteerArgs),
-    /// Have it go on
+    /// Resume a paused backfill
     Resume(SteerArgs),
-    /// Start nothing more of it, and cancel its runs
+    /// Cancel a backfill and its active runs
     Cancel(SteerArgs),
 }
 
@@ -51,7 +48,7 @@ struct LsArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 struct OneArgs {
-    /// Its id
+    /// Backfill ID
     backfill: BackfillId,
     #[command(flatten)]
     output: OutputArgs,
@@ -59,7 +56,7 @@ struct OneArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 struct SteerArgs {
-    /// Its id
+    /// Backfill ID
     backfill: BackfillId,
     #[command(flatten)]
     why: WhyArgs,
@@ -69,22 +66,22 @@ struct SteerArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 struct StartArgs {
-    /// Whose instants: WORKFLOW, or WORKFLOW:NAME
+    /// Schedule to backfill: WORKFLOW or WORKFLOW:NAME
     #[arg(required_unless_present = "failed_of")]
     schedule: Option<ScheduleId>,
-    /// From when on, as 2026-11-01 or 2026-11-01T09:30
+    /// Start of the range in the schedule's time zone, such as 2026-11-01 or 2026-11-01T09:30
     #[arg(long, value_name = "TIME", required_unless_present_any = ["at", "failed_of"])]
     from: Option<String>,
-    /// Up to when; a day is meant whole [default: now]
+    /// End of the range; a date includes the whole day [default: now]
     #[arg(long, value_name = "TIME", requires = "from")]
     to: Option<String>,
-    /// This instant, or those of this day; repeat for more
+    /// One scheduled time, or all scheduled times of a date (repeatable)
     #[arg(long, value_name = "TIME", conflicts_with = "from")]
     at: Vec<String>,
-    /// The instants whose run did not succeed in another backfill
+    /// Rerun the logical dates that did not succeed in this backfill
     #[arg(long, value_name = "ID", conflicts_with_all = ["schedule", "from", "at"])]
     failed_of: Option<BackfillId>,
-    /// How many runs there may be at once
+    /// Maximum number of concurrent runs
     #[arg(
         long,
         alias = "max-parallel",
@@ -93,16 +90,16 @@ struct StartArgs {
         value_parser = clap::value_parser!(u32).range(1..)
     )]
     parallel: u32,
-    /// Then also the workflows that wait for runs of this one, each for its own instants
+    /// Then backfill the workflows that depend on this one, each on its own schedule
     #[arg(long)]
     dependents: bool,
-    /// The latest instant first
+    /// Run the latest logical date first
     #[arg(long)]
     descending: bool,
-    /// Parameter of the runs; repeat for more
+    /// Set a parameter for every run (repeatable)
     #[arg(short = 'p', long = "param", value_name = "NAME=VALUE", value_parser = super::key_value)]
     params: Vec<(String, String)>,
-    /// Only tell the instants
+    /// List the logical dates without starting any runs
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -111,11 +108,11 @@ struct StartArgs {
     output: OutputArgs,
 }
 
-/// Starts a backfill, or does what a verb says.
+/// Starts a backfill, or runs a subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such schedule or backfill, or the cluster does not answer.
+/// If the schedule or backfill does not exist, or the cluster is unreachable.
 pub(super) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Result<Exit> {
     let (verb, SteerArgs { backfill, why, output }) = match args.verb {
         None => return start(global, args.start).await,
@@ -127,6 +124,9 @@ pub(super) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Res
             let mut out = stdout();
             print_one(&mut out, &output, &found, connect::now_ms())?;
             out.flush()?;
+            if output.is_for_people() {
+                report_failed_dates(&found);
+            }
             return Ok(Exit::Done);
         }
         Some(BackfillVerb::Pause(args)) => ("pause", args),
@@ -159,13 +159,54 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
     };
     let client = connect::client(global).await?;
     if args.dry_run {
-        return print_instants(&args.output, &client.plan_backfill(&wish).await?);
+        let (mut out, page) = (stdout(), client.plan_backfill(&wish).await?);
+        let rows: Vec<Planned<'_>> = page.items.iter().map(Planned).collect();
+        print_list(&mut out, &widened(&args.output, &page), &rows, &page, connect::now_ms())?;
+        out.flush()?;
+        return Ok(Exit::Done);
     }
     let accepted = client.backfill(&wish).await?;
     let mut out = stdout();
     print_id(&mut out, &args.output, "backfill", &accepted.id, &accepted)?;
     out.flush()?;
+    // The backfill has started, so failing to read it back must not fail the command.
+    if args.output.is_for_people()
+        && let Ok(view) = client.backfill_of(accepted.id).await
+    {
+        let (first, last) = (local_time::show(view.first), local_time::show(view.last));
+        let dates = if view.instants == 1 { first } else { format!("{first} to {last}") };
+        let count = counted(view.instants, "logical date");
+        say(format_args!("backfilling {} for {count}: {dates}", view.schedule));
+    }
     Ok(Exit::Done)
+}
+
+fn report_failed_dates(view: &BackfillView) {
+    for &date in &view.failed_instants {
+        say(format_args!("failed logical date: {}", local_time::show(date)));
+    }
+    // The API returns only the first few.
+    if let more @ 1.. = view.failed.saturating_sub(view.failed_instants.len()) {
+        say(format_args!("and {more} more"));
+    }
+}
+
+/// A run that a backfill would start.
+#[derive(Debug, Serialize)]
+struct Planned<'a>(&'a InstantView);
+
+impl Item for Planned<'_> {
+    const KIND: &'static str = InstantView::KIND;
+    const HEADINGS: &'static [&'static str] = &["SCHEDULED TIME", "LOGICAL DATE", "SCHEDULE"];
+    const WIDE: usize = InstantView::WIDE;
+
+    fn id(&self) -> String {
+        self.0.id()
+    }
+
+    fn cells(&self, now_ms: u64) -> Vec<Cell> {
+        self.0.cells(now_ms)
+    }
 }
 
 impl Item for BackfillView {
@@ -176,13 +217,13 @@ impl Item for BackfillView {
         "STATE",
         "SUCCEEDED",
         "FAILED",
-        "LIVE",
-        "INSTANTS",
-        "FIRST",
-        "LAST",
+        "ACTIVE",
+        "TOTAL",
+        "FIRST LOGICAL DATE",
+        "LAST LOGICAL DATE",
         "PARALLEL",
         "BY",
-        "BECAUSE",
+        "REASON",
     ];
     const WIDE: usize = 3;
 
@@ -199,8 +240,8 @@ impl Item for BackfillView {
             self.failed.to_string().into(),
             self.live.to_string().into(),
             self.instants.to_string().into(),
-            self.first.to_string().into(),
-            self.last.to_string().into(),
+            local_time::show(self.first).into(),
+            local_time::show(self.last).into(),
             self.parallel.to_string().into(),
             self.by.clone().into(),
             self.refusal.clone().unwrap_or_else(|| self.reason.clone()).into(),

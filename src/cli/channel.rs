@@ -112,6 +112,7 @@ pub(super) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Resul
 
 fn print(out: &mut dyn std::io::Write, found: &ChannelView) -> std::io::Result<()> {
     let ChannelView { channel, pending, sent, failed, last_sent_at, trouble, .. } = found;
+    let last_sent_at = last_sent_at.map(super::local_time::show);
     let Channel { kind, options, when, every, .. } = &channel.content;
     let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
     field("Channel", format!("{} v{}", channel.name, channel.version))?;

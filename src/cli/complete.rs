@@ -1,11 +1,10 @@
-//! `completion`: what a shell offers at the press of a key, names in the cluster included.
+//! `completion`: shell completion, including names fetched from the cluster.
 
 use std::ffi::OsStr;
 use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use clap::CommandFactory as _;
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate, PathCompleter};
 use quorate_api::client::{Client, Error, RunQuery};
@@ -13,25 +12,25 @@ use tokio::runtime::Builder;
 
 use super::context::Contexts;
 use super::exit::Exit;
-use super::{Cli, Global, connect};
+use super::{Global, connect, usage};
 
-/// The variable by which a shell asks.
+/// The variable that a shell sets to request completions.
 const ASKED: &str = "QUORATE_COMPLETE";
 
-/// How long the cluster may take: whoever presses a key does not wait.
+/// Request timeout. It is short, because the user is waiting at the prompt.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// Runs that are offered, the newest.
+/// How many of the newest runs to offer.
 const RUNS: usize = 50;
 
-/// What `quorate completion` is told.
+/// Arguments of `quorate completion`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CompletionArgs {
-    /// Which shell
+    /// Shell to generate the script for
     shell: clap_complete::Shell,
 }
 
-/// Prints what a shell runs when it starts: it then asks this program for completions.
+/// Prints a script that makes the shell call this program for completions.
 ///
 /// # Errors
 ///
@@ -39,19 +38,19 @@ pub(super) struct CompletionArgs {
 pub(super) fn completion(args: &CompletionArgs) -> anyhow::Result<Exit> {
     let shells = Shells::builtins();
     let name = args.shell.to_string();
-    let shell = shells.completer(&name).context("every shell that can be named is known")?;
+    let shell = shells.completer(&name).context("unsupported shell")?;
     let mut script = Vec::new();
     shell.write_registration(ASKED, "quorate", "quorate", "quorate", &mut script)?;
     std::io::stdout().write_all(&script)?;
     Ok(Exit::Done)
 }
 
-/// Answers a shell that asks, and ends; goes on if none does.
+/// Prints completions and exits if a shell requested them. Otherwise returns.
 pub(super) fn answer() {
-    CompleteEnv::with_factory(|| with_names(Cli::command())).var(ASKED).complete();
+    CompleteEnv::with_factory(|| with_names(usage::command())).var(ASKED).complete();
 }
 
-/// Has the arguments that name something in the cluster offer what there is.
+/// Attaches completers to the arguments that name a cluster resource.
 fn with_names(command: clap::Command) -> clap::Command {
     let (is_retry, is_graph) = (command.get_name() == "retry", command.get_name() == "graph");
     let command = command.mut_args(|arg| {
@@ -80,7 +79,7 @@ fn tasks(typed: &OsStr) -> Vec<CompletionCandidate> {
     offer(typed, "", ask(tasks_of_run))
 }
 
-/// What verbs take that are for runs, workflows and workers alike.
+/// Completes arguments that accept a run, a workflow or a worker.
 fn things(typed: &OsStr) -> Vec<CompletionCandidate> {
     let kinds = [("run/", ask(newest_runs)), ("workflow/", ask(names)), ("worker/", ask(hands))];
     kinds.into_iter().flat_map(|(kind, names)| offer(typed, kind, names)).collect()
@@ -92,7 +91,7 @@ fn workflows_and_files(typed: &OsStr) -> Vec<CompletionCandidate> {
     found
 }
 
-/// What can be drawn: runs, too.
+/// Completes the argument of `graph`, which also accepts runs.
 fn drawn(typed: &OsStr) -> Vec<CompletionCandidate> {
     let mut found = workflows_and_files(typed);
     found.extend(offer(typed, "run/", ask(newest_runs)));
@@ -107,13 +106,13 @@ fn schedules(typed: &OsStr) -> Vec<CompletionCandidate> {
     offer(typed, "", ask(timetable))
 }
 
-/// Those that have a name on this machine.
+/// Completes context names.
 fn clusters(typed: &OsStr) -> Vec<CompletionCandidate> {
     let contexts = Contexts::read().unwrap_or_default();
     offer(typed, "", contexts.names().map(|name| (name.clone(), String::new())).collect())
 }
 
-/// A name, and what helps to tell it from others.
+/// Candidates, each with a description.
 type Names = Vec<(String, String)>;
 
 async fn newest_runs(client: Client) -> Result<Names, Error> {
@@ -124,7 +123,7 @@ async fn newest_runs(client: Client) -> Result<Names, Error> {
     Ok(page.items.into_iter().map(name).collect())
 }
 
-/// The tasks of the run that stands on the line already.
+/// Lists the tasks of the run that is already on the command line.
 async fn tasks_of_run(client: Client) -> Result<Names, Error> {
     let is_run = |word: &String| {
         let is_id = word.len() >= 4 && word.bytes().all(|c| c.is_ascii_hexdigit() || c == b'-');
@@ -151,7 +150,7 @@ async fn timetable(client: Client) -> Result<Names, Error> {
     Ok(schedules.map(|schedule| (schedule.id.to_string(), String::new())).collect())
 }
 
-/// Asks the cluster. Nothing is offered where there is no answer.
+/// Queries the cluster. Any failure yields no candidates.
 fn ask<F: Future<Output = Result<Names, Error>>>(question: fn(Client) -> F) -> Names {
     let answer = || {
         let token = std::env::var("QUORATE_TOKEN").ok().filter(|token| !token.is_empty());

@@ -1,4 +1,4 @@
-//! The way to a cluster, and to the run that is meant.
+//! Selects and connects to a cluster, and resolves run arguments.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -7,34 +7,33 @@ use anyhow::Context as _;
 use quorate_api::client::{self, Client};
 use quorate_model::RunId;
 
-use super::Global;
 use super::context::{Cluster, Contexts};
 use super::exit::{Exit, Failure};
+use super::{Global, last_run};
 use crate::telemetry;
 
-/// Where a server listens unless told otherwise.
+/// The default server address.
 pub(crate) const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8780";
 
-/// What stands for the run that was last started from here.
+/// Refers to the run that this user last started on the cluster.
 const LAST: &str = "@last";
 
-/// How long one call may take with all its retries, unless it is said: several elections, and not yet so long that
-/// one takes the command for dead.
+/// Default timeout of a call, including retries. It covers several elections, but is short enough
+/// that the command does not seem to hang.
 const CALL_MAX: Duration = Duration::from_secs(10);
 
-/// How long a call may take for one who follows a run: a node that is restarted, or a cluster
-/// that has lost its quorum for a while, is waited for.
+/// Timeout of a call while following a run. It outlasts a node restart or a brief loss of quorum.
 const FOLLOW_MAX: Duration = Duration::from_secs(60);
 
-/// How long a server may take to accept a connection.
+/// Timeout for opening a TCP connection.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
-/// A client of the cluster that the flags name.
+/// Returns a client for the selected cluster.
 ///
 /// # Errors
 ///
-/// If an address makes no sense, or nobody listens at any: later a client is patient, but a
-/// server that is not there at all is told at once.
+/// If an address is invalid, or no server is listening. Later calls retry, but a missing server
+/// is reported immediately.
 pub(crate) async fn client(global: &Global) -> anyhow::Result<Client> {
     let client = to(global, addresses(global)?)?.with_deadline(global.timeout.unwrap_or(CALL_MAX));
     let client = client.with_stale(global.stale);
@@ -49,17 +48,16 @@ pub(crate) async fn client(global: &Global) -> anyhow::Result<Client> {
     Err(client::Error::Unreachable { addresses, reason }.into())
 }
 
-/// Where the cluster is that is meant: by a flag, the environment, the context that is in use, or
-/// else on this machine.
+/// Returns the addresses from the flags, the environment, the current context or the default.
 ///
 /// # Errors
 ///
-/// If there is no context of the name that was given, or the file with them cannot be read.
+/// If the named context does not exist, or the config file cannot be read.
 pub(crate) fn addresses(global: &Global) -> anyhow::Result<Vec<String>> {
     Ok(meant(global)?.1.address)
 }
 
-/// The cluster that is meant, and what it is called if that is how it is meant.
+/// Returns the selected cluster, and its context name if a context selected it.
 ///
 /// # Errors
 ///
@@ -74,7 +72,7 @@ fn choose(
     said: &dyn Fn(&str) -> Option<String>,
     contexts: impl FnOnce() -> anyhow::Result<Contexts>,
 ) -> anyhow::Result<(Option<String>, Cluster)> {
-    // A token that is kept with a name is for the nodes of that name, and no others.
+    // A context's token must only be sent to that context's addresses.
     let at = |address| (None, Cluster::at(address));
     if !global.address.is_empty() {
         return Ok(at(global.address.clone()));
@@ -93,12 +91,11 @@ fn choose(
     }
 }
 
-/// A client of these nodes of the cluster that is meant, for whoever the flags say, or what is kept
-/// with its name.
+/// Returns a client for these addresses, with the token from the flags or the selected context.
 ///
 /// # Errors
 ///
-/// If an address or the token makes no sense, or the file with the token cannot be read.
+/// If an address or the token is invalid, or the token file cannot be read.
 pub(crate) fn to(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
     telemetry::tell_requests(global.verbose);
     let client = Client::new(addresses)?;
@@ -116,7 +113,7 @@ pub(crate) fn to(global: &Global, addresses: Vec<String>) -> anyhow::Result<Clie
     Ok(client.with_token(token.trim())?)
 }
 
-/// The same client for one who follows a run.
+/// Returns a copy of the client with the longer timeout for following a run.
 pub(crate) fn patient(client: &Client) -> Client {
     client.clone().with_deadline(FOLLOW_MAX)
 }
@@ -127,68 +124,46 @@ async fn knock(address: &str) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Where a server is, whichever way its address is written.
+/// Extracts `HOST:PORT` from an address, with or without a scheme and a path.
 pub(crate) fn host_and_port(address: &str) -> String {
     let host = address.split("://").last().unwrap_or(address);
     let host = host.split('/').next().unwrap_or(host);
     match host.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => host.to_owned(),
-        // As HTTP has it.
+        // The default HTTP port.
         Some(_) | None => format!("{host}:80"),
     }
 }
 
-/// The run that is meant: by its id, a unique part of it, or `@last`.
+/// Resolves a run ID, a unique part of one, or `@last`.
 ///
 /// # Errors
 ///
-/// If there is none, or more than one.
+/// If no run matches, or several do.
 pub(crate) async fn find_run(client: &Client, text: &str) -> anyhow::Result<RunId> {
-    // As `-o name` prints it.
+    // Accept the output of `-o name`.
     let text = text.strip_prefix("run/").unwrap_or(text);
     if text == LAST {
-        return last_run();
+        return last_run::find(client).await;
     }
     if let Some((kind, name)) = text.split_once('/') {
-        let failure = Failure::new(Exit::Usage, format!("{kind}/{name} is no run"));
+        let failure = Failure::new(Exit::Usage, format!("{kind}/{name} is not a run"));
         let hint = match kind {
-            "workflow" | "worker" => format!("quorate get {kind}/{name}"),
-            _ => "a run and its task are two words: RUN TASK".to_owned(),
+            "workflow" | "worker" => format!("use `quorate get {kind}/{name}`"),
+            _ => "if the command takes a task, pass it separately: RUN TASK".to_owned(),
         };
         return Err(failure.hint(hint).into());
     }
     Ok(client.find_run(text).await?)
 }
 
-/// Whether a word means a run where it could be a file or a workflow as well.
+/// Whether an argument that could also be a file or a workflow refers to a run.
 pub(crate) fn is_run(word: &str) -> bool {
     let is_id = |id: &str| id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
     word == LAST || word.strip_prefix("run/").is_some_and(is_id) || word.parse::<RunId>().is_ok()
 }
 
-/// Has `@last` mean this run. Forgotten without a word if there is nowhere to note it.
-pub(crate) fn remember(run: RunId) {
-    let Some(path) = last_run_path() else { return };
-    if path.parent().is_some_and(|dir| std::fs::create_dir_all(dir).is_ok()) {
-        drop(std::fs::write(path, format!("{run}\n")));
-    }
-}
-
-fn last_run() -> anyhow::Result<RunId> {
-    let nothing = || {
-        let failure = Failure::new(Exit::NotFound, "no run was started from here yet");
-        failure.hint("quorate ls lists the runs of all")
-    };
-    let path = last_run_path().ok_or_else(nothing)?;
-    let text = std::fs::read_to_string(&path).map_err(|_| nothing())?;
-    text.trim().parse().with_context(|| format!("{} holds no run id", path.display()))
-}
-
-fn last_run_path() -> Option<PathBuf> {
-    Some(home("XDG_STATE_HOME", ".local/state")?.join("last-run"))
-}
-
-/// Our folder in the one that a variable names, or else in a folder at home.
+/// Returns Quorate's directory under `$variable`, or under `$HOME/otherwise` if that is unset.
 pub(super) fn home(variable: &str, otherwise: &str) -> Option<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let folder = set(variable).map(PathBuf::from);
@@ -196,7 +171,7 @@ pub(super) fn home(variable: &str, otherwise: &str) -> Option<PathBuf> {
     Some(folder.join("quorate"))
 }
 
-/// The present, in milliseconds since the Unix epoch: for ages.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -207,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearer_word_says_which_cluster_is_meant() {
+    fn flags_override_environment_and_current_context() {
         let contexts = || {
             let text = "context = 'lab'\n[contexts.lab]\naddress = ['l:1']\n\
                         [contexts.prod]\naddress = ['p:1', 'p:2']";
@@ -233,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_door_of_an_address() {
+    fn extracts_host_and_port() {
         assert_eq!(host_and_port("http://10.0.0.1:8780/"), "10.0.0.1:8780");
         assert_eq!(host_and_port("node-1:8780"), "node-1:8780");
         assert_eq!(host_and_port("http://quorate.example/base"), "quorate.example:80");
@@ -242,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_no_file_and_no_workflow() {
+    fn distinguishes_runs_from_files_and_workflows() {
         for run in ["@last", "run/0192", "01a20976-1faa-7267-8deb-ce8eccaa7308"] {
             assert!(is_run(run), "{run}");
         }

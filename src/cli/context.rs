@@ -1,4 +1,4 @@
-//! `config`: clusters by name, in a file of the user.
+//! `config`: manages contexts, the named clusters in the user's config file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -18,115 +18,116 @@ use super::exit::{Exit, Failure};
 use super::output::{Cell, Item, OutputArgs, print_list};
 use super::{Global, say, stdout};
 
-/// What `quorate config` can do.
+/// Subcommands of `quorate config`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum ConfigVerb {
-    /// List the clusters that have a name
-    #[command(visible_alias = "ls")]
+    /// List contexts
+    #[command(visible_alias = "ls", aliases = ["list", "get-contexts"])]
     Contexts(OutputArgs),
-    /// Name a cluster, or say where one is now
+    /// Create or replace a context
     Set(SetArgs),
-    /// Have a cluster meant from now on
+    /// Set the current context
+    #[command(alias = "use-context")]
     Use(NameArgs),
-    /// Forget the name of a cluster
+    /// Delete a context
     Rm(NameArgs),
-    /// Print the addresses that are asked, one per line
+    /// Print the server addresses in use, one per line
     View,
 }
 
-/// What `quorate config set` is told.
+/// Arguments of `quorate config set`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SetArgs {
-    /// What to call it
+    /// Context name
     name: String,
-    /// Its nodes
+    /// Server addresses
     #[arg(value_name = "URL", required = true, value_delimiter = ',')]
     nodes: Vec<String>,
-    /// What prints the token when one is needed, as 'pass show quorate', instead of --token
+    /// Shell command that prints the token, such as 'pass show quorate'; replaces --token
     #[arg(long, value_name = "COMMAND")]
     credential_command: Option<String>,
 }
 
-/// What the verbs are told that only want to know which.
+/// Arguments of the subcommands that take only a context name.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct NameArgs {
-    /// Its name
+    /// Context name
     #[arg(id = "cluster", value_name = "NAME")]
     name: String,
 }
 
-/// The file: `config.toml` in `$XDG_CONFIG_HOME/quorate`, by default under `~/.config`.
+/// The contents of `$XDG_CONFIG_HOME/quorate/config.toml`, by default under `~/.config`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Contexts {
-    /// The one that is meant unless another is named.
+    /// The current context.
     pub(super) context: Option<String>,
     contexts: BTreeMap<String, Cluster>,
 }
 
-/// A cluster that has a name.
+/// The addresses and credentials of a context.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Cluster {
-    /// Its nodes; they are tried in order until one answers.
+    /// Server addresses, tried in order.
     pub(super) address: Vec<String>,
-    /// Who asks it, as `--token` takes it.
+    /// The token, in the syntax of `--token`.
     token: Option<String>,
-    /// What tells that, where it is not to be kept in this file: for a shell.
+    /// A shell command that prints the token, so that it need not be stored in the file.
     credential_command: Option<String>,
 }
 
-/// What the command has told; it may be a person who was asked.
+/// The cached output of the credential command. It runs only once, because it may prompt the user.
 static TOLD: OnceLock<String> = OnceLock::new();
 
 impl Cluster {
-    /// One that has no name, and for now nobody who asks it.
+    /// Creates a cluster without credentials.
     pub(super) fn at(address: Vec<String>) -> Self {
         Self { address, ..Self::default() }
     }
 
-    /// The same, asked by whoever has this token.
+    /// Replaces the token.
     pub(super) fn with(self, token: Option<String>) -> Self {
         Self { token, ..self }
     }
 
-    /// Whether its token is not kept, but told by a command.
+    /// Whether the token comes from a credential command.
     pub(super) fn asks_a_command(&self) -> bool {
         self.credential_command.is_some()
     }
 
-    /// The token that is kept.
+    /// Returns the stored token.
     pub(super) fn kept_token(self) -> Option<String> {
         self.token
     }
 
-    /// Who asks it.
+    /// Returns the token, running the credential command if there is one.
     ///
     /// # Errors
     ///
-    /// If the command that tells it does not.
+    /// If the credential command fails or prints nothing.
     pub(super) fn asker(&self) -> anyhow::Result<Option<String>> {
         let Some(command) = &self.credential_command else { return Ok(self.token.clone()) };
         if let Some(told) = TOLD.get() {
             return Ok(Some(told.clone()));
         }
         let ran = Command::new("sh").args(["-c", command]).stderr(Stdio::inherit()).output();
-        let ran = ran.with_context(|| format!("starting {command:?}"))?;
+        let ran = ran.with_context(|| format!("could not run {command:?}"))?;
         let text = String::from_utf8_lossy(&ran.stdout).trim().to_owned();
         if !ran.status.success() || text.is_empty() {
-            let failure = format!("{command:?} tells no token: {}", ran.status);
-            let hint = "it is the credential_command of the cluster in config.toml";
+            let failure = format!("{command:?} did not return a token ({})", ran.status);
+            let hint = "check the context's credential_command in config.toml";
             return Err(Failure::new(Exit::Denied, failure).hint(hint).into());
         }
         Ok(Some(TOLD.get_or_init(|| text).clone()))
     }
 }
 
-/// Does what a verb says.
+/// Runs a `config` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no cluster of the name, or the file cannot be read or written.
+/// If the context does not exist, or the file cannot be read or written.
 pub(super) fn config(global: &Global, verb: ConfigVerb) -> anyhow::Result<Exit> {
     let mut contexts = Contexts::read()?;
     match verb {
@@ -137,9 +138,9 @@ pub(super) fn config(global: &Global, verb: ConfigVerb) -> anyhow::Result<Exit> 
             out.flush()?;
         }
         ConfigVerb::Set(SetArgs { name, nodes, credential_command }) => {
-            // A bad one is found now, and not when it is needed.
+            // Validate the addresses now rather than on first use.
             Client::new(&nodes)?;
-            // One in the environment is for now; the command is for good.
+            // A credential command takes precedence over a token that is in the environment now.
             let token = global.token.clone().filter(|_| credential_command.is_none());
             let cluster = Cluster { address: nodes, token, credential_command };
             contexts.keep(name, cluster);
@@ -161,7 +162,7 @@ pub(super) fn config(global: &Global, verb: ConfigVerb) -> anyhow::Result<Exit> 
             connect::addresses(global)?.iter().try_for_each(|one| writeln!(out, "{one}"))?;
             out.flush()?;
             if let Some(path) = path() {
-                say(format_args!("names of clusters are in {}", path.display()));
+                say(format_args!("contexts are stored in {}", path.display()));
             }
         }
     }
@@ -173,52 +174,55 @@ fn path() -> Option<PathBuf> {
 }
 
 impl Contexts {
-    /// Reads the file; without one, there are none.
+    /// Reads the file. A missing file means no contexts.
     ///
     /// # Errors
     ///
-    /// If it cannot be read, or is not what it should be.
+    /// If the file is unreadable or invalid.
     pub(super) fn read() -> anyhow::Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
         match fs::read_to_string(&path) {
-            Ok(text) => toml::from_str(&text).with_context(|| format!("in {}", path.display())),
+            Ok(text) => {
+                toml::from_str(&text).with_context(|| format!("invalid {}", path.display()))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(error).with_context(|| format!("reading {}", path.display())),
+            Err(error) => Err(error).with_context(|| format!("could not read {}", path.display())),
         }
     }
 
-    /// The cluster of a name.
+    /// Looks up a context.
     ///
     /// # Errors
     ///
-    /// If there is none.
+    /// If it does not exist.
     pub(super) fn find(&self, name: &str) -> anyhow::Result<&Cluster> {
         self.contexts.get(name).ok_or_else(|| {
-            let failure = Failure::new(Exit::NotFound, format!("no cluster is called {name:?}"));
-            failure.hint(format!("name one: quorate config set {name} http://HOST:PORT")).into()
+            let failure = Failure::new(Exit::NotFound, format!("context {name:?} not found"));
+            failure.hint(format!("create it with `quorate config set {name} URL`")).into()
         })
     }
 
-    /// Gives a cluster a name. The first is the one that is meant, until there is a choice.
+    /// Adds or replaces a context. It becomes the current context if there is none.
     pub(super) fn keep(&mut self, name: String, cluster: Cluster) {
         self.context.get_or_insert_with(|| name.clone());
         self.contexts.insert(name, cluster);
     }
 
-    /// The names that there are.
+    /// Returns the context names.
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.contexts.keys()
     }
 
-    /// Replaces the file, so that it is whole at any time. Nobody else may read it.
+    /// Replaces the file atomically. Only its owner can read it.
     ///
     /// # Errors
     ///
     /// If it cannot be written.
     pub(super) fn write(&self) -> anyhow::Result<()> {
         let path = path().context("neither XDG_CONFIG_HOME nor HOME is set")?;
-        let failed = || format!("writing {}", path.display());
-        fs::create_dir_all(path.parent().context("it is in a folder")?).with_context(failed)?;
+        let failed = || format!("could not write {}", path.display());
+        fs::create_dir_all(path.parent().context("the path has no parent")?)
+            .with_context(failed)?;
         let temporary = path.with_extension("new");
         let mut options = OpenOptions::new();
         let file = options.write(true).create(true).truncate(true).mode(0o600).open(&temporary);
@@ -227,7 +231,7 @@ impl Contexts {
         fs::rename(&temporary, &path).with_context(failed)
     }
 
-    /// As TOML, whose texts can be written as those of JSON are.
+    /// Serializes to TOML, whose string syntax is compatible with JSON's.
     fn text(&self) -> String {
         let quoted = |text: &String| serde_json::Value::from(text.as_str()).to_string();
         let context = self.context.iter().map(|name| format!("context = {}\n", quoted(name)));
@@ -253,7 +257,7 @@ impl Contexts {
     }
 }
 
-/// A cluster as it is listed.
+/// A row of `quorate config contexts`.
 #[derive(Debug, Serialize)]
 struct Row {
     name: String,
@@ -263,7 +267,7 @@ struct Row {
 
 impl Item for Row {
     const KIND: &'static str = "context";
-    const HEADINGS: &'static [&'static str] = &["CONTEXT", "IN USE", "NODES"];
+    const HEADINGS: &'static [&'static str] = &["CONTEXT", "CURRENT", "ADDRESSES"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {

@@ -1,4 +1,4 @@
-//! `describe`: all about a run, a workflow or a worker, for people.
+//! `describe`: shows the details of a run, a workflow or a worker.
 
 use std::io::{self, Write};
 
@@ -15,25 +15,31 @@ use super::connect::{self, now_ms};
 use super::exit::{Exit, Failure};
 use super::output::{BOLD, Cell, OutputArgs, PLAIN, Table, paint, print_list, print_one};
 use super::progress::why;
-use super::rows::state_of;
-use super::{Global, run, span, stdout, worker};
+use super::rows::{TaskRow, state_of};
+use super::worker_names::WorkerNames;
+use super::{Global, local_time, run, span, stdout, worker};
 
-/// What `quorate describe` is told.
+/// Arguments of `quorate describe`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DescribeArgs {
-    /// Id of a run, a unique part of it, or @last; or workflow/NAME or worker/ID
-    #[arg(default_value = "@last")]
+    /// Run ID (or a unique part of it), @last, workflow/NAME or worker/NAME
+    #[arg(value_name = "RESOURCE", default_value = "@last")]
     what: String,
+    /// Name or ID, if the first argument is a kind: run, workflow or worker
+    name: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Tells all about a run, a workflow or a worker.
+/// Shows the details of a run, a workflow or a worker.
 ///
 /// # Errors
 ///
-/// If there is no such run, the cluster does not answer, or stdout cannot be written.
-pub(super) async fn describe(global: &Global, args: DescribeArgs) -> anyhow::Result<Exit> {
+/// If the resource does not exist, the cluster is unreachable, or stdout cannot be written.
+pub(super) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow::Result<Exit> {
+    if let Some(name) = args.name.take() {
+        args.what = format!("{}/{name}", args.what.trim_end_matches('s'));
+    }
     let client = connect::client(global).await?;
     if args.what.starts_with("worker/") {
         return describe_worker(&client, &args).await;
@@ -44,7 +50,7 @@ pub(super) async fn describe(global: &Global, args: DescribeArgs) -> anyhow::Res
     let way_out = elsewhere(&args.what);
     let id = match (connect::find_run(&client, &args.what).await, way_out) {
         (Err(error), Some(way_out)) if args.what.contains('/') || is_no_run(&error) => {
-            let failure = Failure::new(Exit::Usage, format!("{} is no run", args.what));
+            let failure = Failure::new(Exit::Usage, format!("{} is not a run", args.what));
             return Err(failure.hint(way_out).into());
         }
         (found, _) => found?,
@@ -62,11 +68,14 @@ pub(super) async fn describe(global: &Global, args: DescribeArgs) -> anyhow::Res
     } else {
         Vec::new()
     };
-    // A worker that is away takes its artifacts along; the rest is worth telling.
+    // Artifacts are unavailable while their worker is down. Show the rest anyway.
     let artifacts = client.artifacts(id).await.unwrap_or_default();
     let query = RunQuery { retry_of: Some(id), ..RunQuery::default() };
     let again = client.runs(&query).await?.items;
-    print(&mut out, &args.output, &run, &again, &tasks, &artifacts, now_ms())?;
+    let zone = client.version_of(run.workflow.as_str(), run.version).await.map(|one| one.timezone);
+    print_run(&mut out, &run, zone.ok().as_deref(), &again, now_ms())?;
+    let names = WorkerNames::for_tasks(&client, &tasks).await;
+    print_tasks(&mut out, &args.output, &tasks, &names, &artifacts, now_ms())?;
     if !children.is_empty() {
         writeln!(out)?;
         print_list(&mut out, &args.output, &children, &children, now_ms())?;
@@ -76,7 +85,7 @@ pub(super) async fn describe(global: &Global, args: DescribeArgs) -> anyhow::Res
     Ok(Exit::Done)
 }
 
-/// Whether there is no such run, or no run could be called so.
+/// Whether the run does not exist, or the text is not a valid run ID.
 fn is_no_run(error: &anyhow::Error) -> bool {
     match error.downcast_ref() {
         Some(Error::NoSuchRun(_)) => true,
@@ -85,16 +94,16 @@ fn is_no_run(error: &anyhow::Error) -> bool {
     }
 }
 
-/// What tells of a thing that has no description of its own.
+/// Suggests the right command for a resource that `describe` does not support.
 fn elsewhere(what: &str) -> Option<String> {
     if let Some(name) = what.strip_prefix("schedule/") {
         let workflow = name.split(':').next().unwrap_or(name);
         return Some(format!(
-            "say quorate schedule ls {workflow}, or quorate schedule history {name}"
+            "use `quorate schedule ls {workflow}` or `quorate schedule history {name}`"
         ));
     }
     let id: BackfillId = what.strip_prefix("backfill/").unwrap_or(what).parse().ok()?;
-    what.starts_with('b').then(|| format!("say quorate backfill get {id}"))
+    what.starts_with('b').then(|| format!("use `quorate backfill get {id}`"))
 }
 
 async fn describe_workflow(
@@ -125,30 +134,31 @@ fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
     field("Time zone", view.timezone.clone())?;
     if let Some(said) = &view.concurrency {
         let word = serde_json::to_value(said.on_conflict).unwrap_or_default();
-        let key = said.key.as_ref().map(|key| format!(" for each {key}")).unwrap_or_default();
-        field("At once", format!("{}{key}; one more: {}", said.limit, plain(&word)))?;
+        let key = said.key.as_ref().map(|key| format!(" per {key}")).unwrap_or_default();
+        field("Concurrency", format!("{}{key}; on conflict: {}", said.limit, plain(&word)))?;
     }
     for said in &view.schedules {
         let every = said.every.as_ref().map(|every| format!("every {every}"));
-        let at = || said.at.iter().map(Time::to_string).collect::<Vec<_>>().join(", ");
+        let at = || said.at.iter().map(|&at| local_time::show(at)).collect::<Vec<_>>().join(", ");
         let when = said.cron.clone().or(every).unwrap_or_else(at);
-        let days = said.calendar.as_ref().map(|days| format!(", on days of {days}"));
-        let (name, zone) = (&said.name, &said.timezone);
-        field("Schedule", format!("{name}: {when} in {zone}{}", days.unwrap_or_default()))?;
+        let days = said.calendar.as_ref().map(|days| format!(", calendar {days}"));
+        let zone =
+            if said.at.is_empty() { format!(" in {}", said.timezone) } else { String::new() };
+        field("Schedule", format!("{}: {when}{zone}{}", said.name, days.unwrap_or_default()))?;
     }
     for trigger in &view.triggers {
         let refusal =
-            trigger.refusal.as_ref().map(|reason| format!("; the last did not: {reason}"));
-        field("Begins with", format!("{}{}", trigger.when, refusal.unwrap_or_default()))?;
+            trigger.refusal.as_ref().map(|reason| format!("; last event started no run: {reason}"));
+        field("Trigger", format!("{}{}", trigger.when, refusal.unwrap_or_default()))?;
     }
     for AlertRule { when, to } in &view.alerts {
         let when: Vec<&str> = when.iter().map(|kind| kind.text()).collect();
         let to: Vec<&str> = to.iter().map(Name::as_str).collect();
-        let to = if to.is_empty() { "nobody".to_owned() } else { to.join(", ") };
+        let to = if to.is_empty() { "no channels".to_owned() } else { to.join(", ") };
         field("Alerts", format!("{}: {to}", when.join(", ")))?;
     }
     for (name, param) in &view.params {
-        field("Param", format!("{name}: {}", takes(param)))?;
+        field("Parameter", format!("{name}: {}", takes(param)))?;
     }
     for task in &view.tasks {
         let needs: Vec<String> = task.needs.iter().map(ToString::to_string).collect();
@@ -162,7 +172,7 @@ fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
     Ok(())
 }
 
-/// What values a parameter takes, in words.
+/// Describes the type and constraints of a parameter.
 fn takes(param: &ParamView) -> String {
     let ParamView {
         kind,
@@ -181,10 +191,10 @@ fn takes(param: &ParamView) -> String {
         Some(plain(&kind)),
         (!choices.is_empty()).then(|| format!("one of {}", choices.join(", "))),
         pattern.as_ref().map(|pattern| format!("matches {pattern}")),
-        min.as_ref().map(|min| format!("from {}", plain(min))),
-        max.as_ref().map(|max| format!("to {}", plain(max))),
-        min_length.map(|min| format!("length from {min}")),
-        max_length.map(|max| format!("length to {max}")),
+        min.as_ref().map(|min| format!("min {}", plain(min))),
+        max.as_ref().map(|max| format!("max {}", plain(max))),
+        min_length.map(|min| format!("min length {min}")),
+        max_length.map(|max| format!("max length {max}")),
         Some(match default {
             Some(default) => format!("default {}", plain(default)),
             None => "required".to_owned(),
@@ -206,10 +216,16 @@ async fn describe_worker(client: &Client, args: &DescribeArgs) -> anyhow::Result
     Ok(Exit::Done)
 }
 
+/// Formats a time together with its age.
+fn time_and_age(at: Time, now_ms: u64) -> String {
+    format!("{} ({} ago)", local_time::show(at), span::show(now_ms.saturating_sub(at.0.0)))
+}
+
 fn print_worker(out: &mut dyn Write, view: &WorkerView, now_ms: u64) -> io::Result<()> {
-    let ago = |at: Time| format!("{at} ({} ago)", span::show(now_ms.saturating_sub(at.0.0)));
+    let ago = |at: Time| time_and_age(at, now_ms);
     let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<13}{PLAIN}{value}");
-    field("Worker", format!("{} {}", view.id, view.name))?;
+    field("Worker", view.name.to_string())?;
+    field("ID", view.id.to_string())?;
     let state = state_of(view);
     field("State", format!("{}{state}{PLAIN}", paint(state)))?;
     if let Some(why) = &view.ineligible {
@@ -223,7 +239,7 @@ fn print_worker(out: &mut dyn Write, view: &WorkerView, now_ms: u64) -> io::Resu
     }
     field("Containment", view.containment.text().to_owned())?;
     field("Running", format!("{} of {} slots", view.running, view.slots))?;
-    field("Taken", format!("{} of {}", view.taken, view.resources))?;
+    field("Reserved", format!("{} of {}", view.taken, view.resources))?;
     for run in &view.runs {
         field("Run", run.to_string())?;
     }
@@ -235,20 +251,17 @@ fn print_worker(out: &mut dyn Write, view: &WorkerView, now_ms: u64) -> io::Resu
     view.gone_at.map_or(Ok(()), |at| field("Gone", ago(at)))
 }
 
-/// Writes it all.
-fn print(
+fn print_tasks(
     out: &mut dyn Write,
     args: &OutputArgs,
-    run: &RunView,
-    again: &[RunView],
     tasks: &[TaskView],
+    names: &WorkerNames,
     artifacts: &[ArtifactView],
     now_ms: u64,
 ) -> io::Result<()> {
-    print_run(out, run, again, now_ms)?;
     writeln!(out)?;
-    print_list(out, args, tasks, &tasks, now_ms)?;
-    print_attempts(out, tasks)?;
+    print_list(out, args, &TaskRow::all(tasks, names), &tasks, now_ms)?;
+    print_attempts(out, tasks, names)?;
     if !artifacts.is_empty() {
         writeln!(out)?;
         print_list(out, args, artifacts, &artifacts, now_ms)?;
@@ -256,14 +269,30 @@ fn print(
     Ok(())
 }
 
-fn print_run(out: &mut dyn Write, run: &RunView, again: &[RunView], now_ms: u64) -> io::Result<()> {
-    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
+/// Formats the logical date. Templates evaluate it in the workflow's zone, where it may fall on
+/// another day, so that time is shown too if it differs.
+fn logical_date(run: &RunView, workflow_zone: Option<&str>) -> String {
+    let local = local_time::show(run.logical_time);
+    match workflow_zone.and_then(|zone| local_time::in_other_zone(run.logical_time, zone)) {
+        Some(there) => format!("{local} (workflow time: {there})"),
+        None => local,
+    }
+}
+
+fn print_run(
+    out: &mut dyn Write,
+    run: &RunView,
+    workflow_zone: Option<&str>,
+    again: &[RunView],
+    now_ms: u64,
+) -> io::Result<()> {
+    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<14}{PLAIN}{value}");
     field("Run", run.id.to_string())?;
     field("Workflow", format!("{} v{}", run.workflow, run.version))?;
     let state = run.state.text();
     field("State", format!("{}{state}{PLAIN}", paint(state)))?;
     if let Some(what) = &run.waits_for {
-        field("Waits for", what.clone())?;
+        field("Waiting for", what.clone())?;
     }
     if let Some(reason) = &run.reason {
         field("Reason", reason.clone())?;
@@ -273,32 +302,34 @@ fn print_run(out: &mut dyn Write, run: &RunView, again: &[RunView], now_ms: u64)
         field("Retry of", format!("{of}{by} {reason}").trim_end().to_owned())?;
     }
     for later in again {
-        field("Retried", format!("{} {}", later.id, later.state))?;
+        field("Retried as", format!("{} {}", later.id, later.state))?;
     }
     if let Some(ParentView { run, task, .. }) = &run.parent {
-        field("Part of", format!("{run}, task {task}"))?;
+        field("Parent run", format!("{run}, task {task}"))?;
     }
     for InterventionView { act, by, reason, at, .. } in &run.interventions {
         let by = if by.is_empty() { String::new() } else { format!(" by {by}") };
-        field("By hand", format!("{act}{by} at {at} {reason}").trim_end().to_owned())?;
+        let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+        field("Action", format!("{act}{by} at {}{reason}", local_time::show(*at)))?;
     }
     for AlertView { event, at, channel, pending } in &run.alerts {
-        let pending = if *pending { ", which has not taken it yet" } else { "" };
-        field("Told", format!("{} at {at} to {channel}{pending}", event.text()))?;
+        let (at, pending) = (local_time::show(*at), if *pending { " (pending)" } else { "" });
+        field("Alert", format!("{} at {at} to {channel}{pending}", event.text()))?;
     }
-    let age = span::show(now_ms.saturating_sub(run.created_at.0.0));
-    let (created, index) = (run.created_at, run.created_index);
-    field("Created", format!("{created} ({age} ago), entry @{index}"))?;
+    field("Logical date", logical_date(run, workflow_zone))?;
+    if let Some(since) = run.data_since {
+        field("Data since", local_time::show(since))?;
+    }
+    let created = time_and_age(run.created_at, now_ms);
+    field("Created", format!("{created}, log entry @{}", run.created_index))?;
     if let Some(event) = &run.event {
-        field("Begun by", format!("{}: {}", event.trigger, event.id))?;
+        field("Trigger", format!("{}: {}", event.trigger, event.id))?;
     }
     if let Some(schedule) = &run.schedule {
         field("Schedule", schedule.to_string())?;
     }
-    let since = run.data_since.map(|since| format!(", data since {since}"));
-    field("About", format!("{}{}", run.logical_time, since.unwrap_or_default()))?;
     if let Some(took_ms) = run.duration_ms {
-        field("Took", span::show(took_ms))?;
+        field("Duration", span::show(took_ms))?;
     }
     if run.priority != 0 {
         field("Priority", run.priority.to_string())?;
@@ -309,7 +340,7 @@ fn print_run(out: &mut dyn Write, run: &RunView, again: &[RunView], now_ms: u64)
     for (name, value) in &run.vars {
         field("Variable", format!("{name}={}", plain(value)))?;
     }
-    for (heading, values) in [("Param", &run.params), ("Output", &run.outputs)] {
+    for (heading, values) in [("Parameter", &run.params), ("Output", &run.outputs)] {
         for (name, value) in values.iter().filter_map(Value::as_object).flatten() {
             field(heading, format!("{name}={}", plain(value)))?;
         }
@@ -320,14 +351,15 @@ fn print_run(out: &mut dyn Write, run: &RunView, again: &[RunView], now_ms: u64)
     Ok(())
 }
 
-/// A value without quotation marks where it is text.
+/// Formats a JSON value, without quotes if it is a string.
 pub(super) fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Every try of the tasks that needed more than one.
-fn print_attempts(out: &mut dyn Write, tasks: &[TaskView]) -> io::Result<()> {
-    let mut table = Table::new(&["TRY", "STATE", "WORKER", "ASSIGNED", "ENDED", "WHY"], true);
+/// Lists every attempt of the tasks that had more than one.
+fn print_attempts(out: &mut dyn Write, tasks: &[TaskView], names: &WorkerNames) -> io::Result<()> {
+    let mut table =
+        Table::new(&["ATTEMPT", "STATE", "WORKER", "ASSIGNED", "ENDED", "REASON"], true);
     let tried_again: Vec<_> = tasks.iter().filter(|task| task.attempts_begun > 1).collect();
     if tried_again.is_empty() {
         return Ok(());
@@ -337,7 +369,7 @@ fn print_attempts(out: &mut dyn Write, tasks: &[TaskView]) -> io::Result<()> {
             table.push(vec![
                 format!("{} #{}", task.id, attempt.attempt).into(),
                 Cell::state(attempt.state.text()),
-                attempt.worker.to_string().into(),
+                names.of(attempt.worker).into(),
                 format!("@{}", attempt.token).into(),
                 Cell::maybe(attempt.ended_index.map(|index| format!("@{index}"))),
                 why(attempt).unwrap_or_default().into(),

@@ -1,4 +1,4 @@
-//! Live progress on stderr: bars on a terminal, elsewhere a line per change.
+//! Live progress on stderr: progress bars on a terminal, otherwise one line per change.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -12,46 +12,46 @@ use super::output::{BOLD, DIM, PLAIN, counted, paint};
 use super::progress::{Progress, TaskNow};
 use super::span;
 
-/// How often a spinner turns.
+/// Spinner refresh interval.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Running tasks shown at once. More would scroll the terminal; the total tells the rest.
+/// Maximum number of task bars. More would scroll the terminal; the total bar counts the rest.
 const BARS_MAX: usize = 12;
 
-/// Where progress goes.
+/// Renders the progress of a run.
 pub(crate) struct Display {
     began: Instant,
     bars: Option<Bars>,
 }
 
 impl Display {
-    /// A display that fits stderr.
+    /// Creates a display that uses bars if stderr is a terminal.
     pub(crate) fn new() -> Self {
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         let live = std::io::stderr().is_terminal() && !dumb;
         Self { began: Instant::now(), bars: live.then(Bars::new) }
     }
 
-    /// One without bars, beside what is printed: they would run into each other.
+    /// Creates a display without bars, for use while logs are printed to the same terminal.
     pub(crate) fn of_lines() -> Self {
         Self { began: Instant::now(), bars: None }
     }
 
-    /// Tells of a task that changed. On a terminal, one that runs has a bar to tell it.
+    /// Prints a task's change of state, unless its bar already shows it.
     pub(crate) fn tell(&self, task: &TaskNow, progress: &Progress) {
         if self.bars.is_none() || task.state != TaskState::Running {
             self.note(&line(task, progress.id_width));
         }
     }
 
-    /// Shows what goes on.
+    /// Updates the bars.
     pub(crate) fn show(&mut self, progress: &Progress) {
         if let Some(bars) = &mut self.bars {
             bars.show(progress);
         }
     }
 
-    /// Says something beside the tasks, above whatever goes on.
+    /// Prints a timestamped line above the bars.
     pub(crate) fn note(&self, text: &str) {
         let at = self.began.elapsed().as_millis();
         let line =
@@ -62,7 +62,7 @@ impl Display {
         }
     }
 
-    /// Takes the bars away; what was told stays.
+    /// Removes the bars. Printed lines remain.
     pub(crate) fn clear(&mut self) {
         if let Some(bars) = self.bars.take() {
             bars.clear();
@@ -117,7 +117,7 @@ impl Bars {
         let is_first = self.total.length() == Some(0);
         self.total.set_length(counts.all as u64);
         if is_first && counts.all > 0 {
-            // Not before: there would be nothing to count.
+            // Start ticking only once there is something to count.
             self.total.enable_steady_tick(TICK);
         }
         self.total.set_position(counts.ended as u64);
@@ -129,13 +129,13 @@ impl Bars {
             bar.finish_and_clear();
         }
         self.total.finish_and_clear();
-        // A bar that cannot be wiped from the terminal is no reason to fail.
+        // Failing to clear the terminal is harmless.
         let _ = self.all.clear();
     }
 }
 
 fn spinner(all: &MultiProgress, total: &ProgressBar, task: &TaskNow, width: usize) -> ProgressBar {
-    // Backdated, so that a task that was joined late does not look young.
+    // Backdate the bar, because the task may have started before we began to watch.
     let bar = ProgressBar::new_spinner()
         .with_style(style("{spinner} {prefix}  {msg}  {elapsed}"))
         .with_prefix(format!("{:<width$}", task.id))
@@ -152,14 +152,13 @@ fn style(template: &str) -> ProgressStyle {
         .progress_chars("━━─")
 }
 
-/// How a run ended, in one line.
+/// Summarizes a finished run in one line.
 pub(crate) fn summary(run: &RunView) -> String {
     let state = run.state.text();
     let took = run.duration_ms.map(span::show).unwrap_or_default();
     let (well, total) = (run.tasks.succeeded, run.tasks.total);
     let tasks = match (well, total) {
-        (1, 1) => "its one task".to_owned(),
-        (well, total) if well == total => format!("all {total} tasks"),
+        (well, total) if well == total => counted(total, "task"),
         (well, total) => format!("{well} of {} succeeded", counted(total, "task")),
     };
     format!(

@@ -74,7 +74,7 @@ fn print(out: &mut dyn Write, args: &OutputArgs, page: &Page<EntryView>) -> io::
     let all = if args.format == Format::Wide { usize::MAX } else { SAID_MAX };
     let mut table = Table::new(&["ENTRY", "AT", "COMMAND", "SAYS"], !args.no_headers);
     for entry in &page.items {
-        let at = entry.at.map(|at| at.to_string()).unwrap_or_default();
+        let at = entry.at.map(super::local_time::precise).unwrap_or_default();
         let row = |name: &str, says: String| {
             let says: String = says.chars().take(all).collect();
             vec![format!("@{}", entry.index).into(), at.clone().into(), name.into(), says.into()]

@@ -8,6 +8,7 @@ use quorate_api::view::ChangeView;
 
 use super::exit::Exit;
 use super::output::{OutputArgs, PLAIN, paint, print_id};
+use super::worker_names::WorkerNames;
 use super::{Global, connect, entries, stdout};
 
 /// What `quorate events` is told.
@@ -45,11 +46,15 @@ pub(super) async fn events(global: &Global, args: EventsArgs) -> anyhow::Result<
         runs.push(connect::find_run(&client, text).await?);
     }
     let mut changes = client.changes(Watch { runs, workflows, cluster: false, index: from });
+    let mut names = WorkerNames::fetch(&client).await;
     while let Some(change) = changes.next().await {
         let change = change?;
         let mut out = stdout();
         if output.is_for_people() {
-            writeln!(out, "{}", sentence(&change))?;
+            if let ChangeView::Worker { worker: Some(_), .. } = &change {
+                names = WorkerNames::fetch(&client).await;
+            }
+            writeln!(out, "{}", sentence(&change, &names))?;
         } else {
             print_id(&mut out, &output, "event", &change.name(), &change)?;
         }
@@ -58,7 +63,7 @@ pub(super) async fn events(global: &Global, args: EventsArgs) -> anyhow::Result<
     Ok(Exit::Done)
 }
 
-fn sentence(change: &ChangeView) -> String {
+fn sentence(change: &ChangeView, names: &WorkerNames) -> String {
     let index = change.index().map(|index| format!("@{index}")).unwrap_or_default();
     let what = match change {
         ChangeView::Run { run, .. } => {
@@ -76,7 +81,7 @@ fn sentence(change: &ChangeView) -> String {
         ChangeView::Worker { id, worker, .. } => {
             let state =
                 worker.as_ref().map_or("is forgotten", |worker| super::rows::state_of(worker));
-            format!("worker {id} {state}")
+            format!("worker {} {state}", names.of(*id))
         }
         ChangeView::Leader { leader: Some(leader), term } => {
             format!("node {leader} leads in term {term}")

@@ -1,4 +1,4 @@
-//! How the process ends: the documented codes, and failures that carry one.
+//! Exit codes and error reporting.
 
 use std::fmt;
 use std::process::ExitCode;
@@ -9,35 +9,35 @@ use quorate_api::error::{Fault, Problem};
 use super::output::{PLAIN, RED};
 use super::say;
 
-/// What the exit code says. Scripts rely on the numbers; they never change their meaning.
+/// An exit code. Scripts rely on the numbers, so their meanings never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// It was done.
+    /// Success.
     Done,
-    /// It could not be done, for none of the reasons below.
+    /// A failure that has no more specific code.
     Error,
-    /// The command line itself is wrong.
+    /// Invalid command line.
     Usage,
-    /// The run that was waited for failed.
+    /// The awaited run failed.
     RunFailed,
-    /// The run that was waited for was cancelled.
+    /// The awaited run was cancelled.
     RunCancelled,
-    /// The run ran out of time, or the wait for it did.
+    /// The run or the wait timed out.
     TimedOut,
-    /// There is no such run, task, workflow or file on the server.
+    /// The resource does not exist on the server.
     NotFound,
-    /// It contradicts what is already there.
+    /// The request conflicts with the current state.
     Conflict,
-    /// The server does not know the caller, or does not let them.
+    /// Authentication or authorization failed.
     Denied,
-    /// No server could be reached, or the cluster has no leader.
+    /// No server is reachable, or the cluster has no leader.
     Unreachable,
-    /// A node stopped because its storage failed or cannot be trusted; starting it again helps
-    /// only once that is looked at.
+    /// A node stopped because its storage failed or cannot be trusted. Restarting it does not
+    /// help until the storage is repaired.
     StorageFailed,
     /// Ctrl-C.
     Interrupted,
-    /// As a task of the run that was waited for.
+    /// The exit code of a task in the awaited run.
     OfTask(u8),
 }
 
@@ -61,29 +61,29 @@ impl Exit {
     }
 }
 
-/// What says with which code those exit who waited for a run.
+/// Where the exit code comes from after waiting for a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum ExitCodeOf {
-    /// What became of it, as `quorate help exit-codes` has it
+    /// The result of the run; see `quorate help exit-codes`
     #[default]
     Run,
-    /// The first task that failed, if its program ended with a code
+    /// The exit code of the first failed task, if it has one
     Task,
 }
 
 /// The table of `quorate help exit-codes`.
 pub(crate) const EXIT_CODES: &str = "\
-  0  done; with --wait: the run succeeded
+  0  success; with --wait, the run succeeded
   1  error
-  2  the command line is wrong
+  2  invalid command line
   3  the run failed
   4  the run was cancelled
-  5  the run, or the wait for it, ran out of time
+  5  the run or the wait timed out
   6  not found
-  7  conflict with what is already there
-  8  not allowed
-  9  no server could be reached, or the cluster has no leader
- 10  the node's storage failed, or is not what the node left: see its log
+  7  conflict with the current state
+  8  not authenticated, or permission denied
+  9  no server is reachable, or the cluster has no leader
+ 10  the node's storage failed or was modified; see its log
 130  interrupted
 ";
 
@@ -93,7 +93,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// A failure with a code of its own and the next command to type.
+/// An error with its own exit code and an optional hint.
 #[derive(Debug)]
 pub(crate) struct Failure {
     exit: Exit,
@@ -102,12 +102,12 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// A failure in the words of `message`: lower case, no full stop.
+    /// Creates a failure. `message` starts in lower case and has no final full stop.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: message.into(), hint: None }
     }
 
-    /// Adds what to do about it.
+    /// Adds a suggested fix.
     #[must_use]
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
@@ -123,43 +123,56 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Tells the user about `error` on stderr; answers the code to exit with.
+/// Prints `error` to stderr and returns the exit code.
 ///
-/// A reader of stdout that went away is no error: `quorate ls | head` has done its work.
+/// A closed stdout, as in `quorate ls | head`, is not an error.
 pub(crate) fn report(error: &anyhow::Error) -> Exit {
     if is_broken_pipe(error) {
         return Exit::Done;
     }
-    say(format_args!("{RED}error:{PLAIN} {error:#}"));
-    if let Some(failure) = error.downcast_ref::<Failure>() {
-        say_hint(failure.hint.as_deref());
-        return failure.exit;
-    }
-    let Some(error) = error.downcast_ref::<client::Error>() else { return Exit::Error };
-    if let client::Error::Problem(problem) = error {
-        problem.errors.iter().for_each(say_fault);
-    }
-    say_hint(hint(error).as_deref());
-    exit_of(error)
-}
-
-fn say_hint(hint: Option<&str>) {
-    if let Some(hint) = hint {
-        say(format_args!("  {hint}"));
+    say(format_args!("{RED}error:{PLAIN} {}", render(error)));
+    match (error.downcast_ref::<Failure>(), error.downcast_ref::<client::Error>()) {
+        (Some(failure), _) => failure.exit,
+        (None, Some(error)) => exit_of(error),
+        (None, None) => Exit::Error,
     }
 }
 
-fn say_fault(fault: &Fault) {
-    let place = match (fault.line, fault.column, &fault.pointer) {
-        (Some(line), Some(column), _) => format!("{line}:{column}: "),
-        (_, _, Some(pointer)) if !pointer.is_empty() => format!("{pointer}: "),
-        _ => String::new(),
+/// Formats an error with its causes, validation details and hint, each only once.
+fn render(error: &anyhow::Error) -> String {
+    let mut text = error.to_string();
+    // Many errors already include their source in their own message.
+    for cause in error.chain().skip(1).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    let from_client = error.downcast_ref::<client::Error>();
+    let faults = from_client.and_then(client::Error::problem).map(|problem| &problem.errors);
+    let details: Vec<_> = faults.into_iter().flatten().flat_map(|one| detail(one, &text)).collect();
+    let hint = match error.downcast_ref::<Failure>() {
+        Some(failure) => failure.hint.clone(),
+        None => from_client.and_then(hint),
     };
-    say(format_args!("  {place}{}", fault.message));
-    say_hint(fault.help.as_ref().map(|help| format!("  {help}")).as_deref());
+    let hint = hint.filter(|hint| !text.contains(hint)).map(|hint| format!("hint: {hint}"));
+    std::iter::once(text).chain(details).chain(hint).collect::<Vec<_>>().join("\n")
 }
 
-/// The code for a refusal or a failure of the way.
+/// Returns the lines that a validation error adds to `headline`, which often quotes it already.
+fn detail(fault: &Fault, headline: &str) -> impl Iterator<Item = String> + use<> {
+    let message = Some(&fault.message).filter(|message| !headline.contains(*message));
+    let line = match (message, fault.line.zip(fault.column), &fault.pointer) {
+        (Some(message), Some((line, column)), _) => Some(format!("  {line}:{column}: {message}")),
+        (Some(message), None, Some(at)) if !at.is_empty() => Some(format!("  {at}: {message}")),
+        (Some(message), None, _) => Some(format!("  {message}")),
+        (None, Some((line, column)), _) => Some(format!("  at line {line}, column {column}")),
+        (None, None, _) => None,
+    };
+    let help = fault.help.as_ref().filter(|help| !headline.contains(*help));
+    line.into_iter().chain(help.map(|help| format!("hint: {help}")))
+}
+
+/// Maps an API or transport error to an exit code.
 fn exit_of(error: &client::Error) -> Exit {
     match error {
         client::Error::Unreachable { .. } | client::Error::Unknown { .. } => Exit::Unreachable,
@@ -178,53 +191,51 @@ fn exit_of(error: &client::Error) -> Exit {
     }
 }
 
-/// The next command to type.
+/// Suggests what to do next.
 fn hint(error: &client::Error) -> Option<String> {
     let hint = match error {
         client::Error::Unreachable { .. } => {
-            "start one with `quorate server --dev`, or name another with --address"
+            "start a server with `quorate server --dev`, or select another with --address"
         }
-        client::Error::Unknown { .. } => "repeat it with the same --idempotency-key",
-        client::Error::NoSuchRun(_) => "quorate ls lists the runs",
+        client::Error::Unknown { .. } => "repeat the command with the same --idempotency-key",
+        client::Error::NoSuchRun(_) => "list runs with `quorate ls`",
         client::Error::Ambiguous { found, .. } => {
             let found: Vec<_> = found.iter().map(ToString::to_string).collect();
-            return Some(format!("it could be {}", found.join(" or ")));
+            return Some(format!("matching runs: {}", found.join(", ")));
         }
-        client::Error::BadAddress { .. } => "say --address http://HOST:PORT",
-        client::Error::BadToken => "say --token TOKEN, or --token @FILE",
+        client::Error::BadAddress { .. } => "use --address http://HOST:PORT",
+        client::Error::BadToken => "use --token TOKEN or --token @FILE",
         client::Error::Unexpected { .. } => return None,
         client::Error::Problem(problem) => match problem.code.as_str() {
             "unauthorized" => {
-                "quorate login keeps a token; to make one, on the machine of a node: quorate --token \
-                 @DATA/admin.token token create NAME --role operator"
+                "save a token with `quorate login`; to create one, run this on a node: `quorate \
+                 --token @DATA/admin.token token create NAME --role operator`"
             }
-            "no-such-token" => "quorate token ls lists those there are",
-            "no-such-run" => "quorate ls lists the runs",
-            "no-such-workflow" => "quorate ls workflows lists those there are",
-            "no-such-worker" => "quorate ls workers lists those there are",
-            "no-such-schedule" => {
-                "quorate schedule ls lists them; a workflow has one if its file says `schedule`"
-            }
-            "no-such-entry" => "quorate log tells the last; of what was before, backups do",
-            "no-such-member" => "quorate cluster members lists them",
-            "no-such-task" => return hint_at(problem, "quorate ls tasks RUN lists them"),
+            "no-such-token" => "list tokens with `quorate token ls`",
+            "no-such-run" => "list runs with `quorate ls`",
+            "no-such-workflow" => "list workflows with `quorate ls workflows`",
+            "no-such-worker" => "list workers with `quorate ls workers`",
+            "no-such-schedule" => "list schedules with `quorate schedule ls`",
+            "no-such-entry" => "`quorate log` shows recent entries; older state needs a backup",
+            "no-such-member" => "list nodes with `quorate cluster members`",
+            "no-such-task" => return hint_at(problem, "list tasks with `quorate ls tasks RUN`"),
             "run-goes-on" => {
-                let hint = "quorate retry RUN TASK for one that has failed, or quorate wait RUN";
+                let hint = "use `quorate retry RUN TASK` for a failed task, or `quorate wait RUN`";
                 return hint_at(problem, hint);
             }
-            "nothing-failed" => return hint_at(problem, "quorate retry RUN --all"),
-            "no-leader" => {
-                "more than half of the voters must be up: quorate cluster health tells which are not"
+            "nothing-failed" => {
+                return hint_at(problem, "rerun every task with `quorate retry RUN --all`");
             }
-            "commit-unknown" => "repeat it with the same --idempotency-key",
-            "disk-full" => "quorate cluster status tells how much room its node has",
+            "no-leader" => "a majority of voters must be up; check `quorate cluster health`",
+            "commit-unknown" => "repeat the command with the same --idempotency-key",
+            "disk-full" => "check the node's free space with `quorate cluster status`",
             _ => return None,
         },
     };
     Some(hint.to_owned())
 }
 
-/// A hint that names the run that the problem is about.
+/// Replaces `RUN` in a hint with the ID of the problem's run.
 fn hint_at(problem: &Problem, hint: &str) -> Option<String> {
     problem.run.map(|run| hint.replace("RUN", &run.to_string()))
 }
@@ -242,7 +253,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_that_went_away_is_no_error() {
+    fn a_cause_that_the_message_quotes_is_printed_once() {
+        let error = anyhow::anyhow!("disk full").context("write failed: disk full").context("save");
+        assert_eq!(render(&error), "save: write failed: disk full");
+    }
+
+    #[test]
+    fn validation_details_are_printed_once() {
+        let errors = vec![Fault::at("/a", "too long"), Fault::at("/b", "too short")];
+        let problem = Problem { detail: "field a: too long".into(), errors, ..Problem::default() };
+        let error = client::Error::Problem(Box::new(problem)).into();
+        assert_eq!(render(&error), "field a: too long\n  /b: too short");
+    }
+
+    #[test]
+    fn a_closed_stdout_is_not_an_error() {
         let gone = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
         assert_eq!(report(&anyhow::Error::new(gone).context("writing")), Exit::Done);
     }
@@ -254,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_of_the_server_has_a_code() {
+    fn server_errors_map_to_exit_codes() {
         let exit = |status, code: &str| {
             let problem = Problem { status, code: code.to_owned(), ..Problem::default() };
             exit_of(&client::Error::Problem(Box::new(problem)))

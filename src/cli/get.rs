@@ -1,101 +1,106 @@
-//! `get`: prints one thing by its name.
+//! `get`: shows one resource, or lists all resources of a kind.
 
 use std::io::Write as _;
-use std::str::FromStr;
 
 use clap::ValueEnum;
+use quorate_api::client::Client;
 use quorate_api::view::{Calendar, Environment, Secret, Variable};
 use serde::Serialize;
 
 use super::connect::{self, now_ms};
-use super::exit::Exit;
+use super::exit::{Exit, Failure};
+use super::list::{self, Kind, ListOptions, LsArgs};
 use super::output::{Item, OutputArgs, print_one};
+use super::rows::TaskRow;
+use super::worker_names::WorkerNames;
 use super::{Global, stdout, worker};
 
-/// What `quorate get` is told.
+/// Arguments of `quorate get`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct GetArgs {
-    /// run/ID, task/RUN/ID, or KIND/NAME as `ls -o name` prints workflows, schedules and the like;
-    /// or @last, the run last started from here
-    #[arg(value_name = "KIND/NAME")]
-    what: Thing,
+    /// Kind to list, such as runs or workflows; or one resource, as KIND/NAME, task/RUN/TASK or
+    /// @last
+    #[arg(value_name = "KIND[/NAME]")]
+    what: String,
+    /// Name or ID of the resource; for a task, RUN TASK
+    #[arg(value_name = "NAME", num_args = 0..=2)]
+    names: Vec<String>,
+    #[command(flatten)]
+    options: ListOptions,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Something of a name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Thing {
-    kind: Kind,
-    name: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Kind {
-    Run,
-    Task,
-    Workflow,
-    Worker,
-    Schedule,
-    Backfill,
-    Pool,
-    Channel,
-    Variable,
-    Environment,
-    Secret,
-    Calendar,
-}
-
-impl FromStr for Thing {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if text == "@last" {
-            return Ok(Self { kind: Kind::Run, name: text.to_owned() });
-        }
-        let split = text.split_once('/').filter(|(_, name)| !name.is_empty());
-        let found = split.and_then(|(kind, name)| {
-            let kind = Kind::from_str(kind, false).ok()?;
-            (kind != Kind::Task || name.contains('/')).then_some((kind, name.to_owned()))
-        });
-        let known = Kind::value_variants().iter().filter_map(ValueEnum::to_possible_value);
-        let known: Vec<String> = known.map(|kind| kind.get_name().to_owned()).collect();
-        let (kind, name) = found.ok_or_else(|| {
-            format!("say KIND/NAME, or task/RUN/ID; kinds are {}", known.join(", "))
-        })?;
-        Ok(Self { kind, name })
-    }
-}
-
-/// Prints one thing.
+/// Shows one resource, or lists a kind as `ls` does.
 ///
 /// # Errors
 ///
-/// If there is no such thing, the cluster does not answer, or stdout cannot be written.
+/// If the resource does not exist, the cluster is unreachable, or stdout cannot be written.
 pub(super) async fn get(global: &Global, args: GetArgs) -> anyhow::Result<Exit> {
-    let client = &connect::client(global).await?;
-    let GetArgs { what: Thing { kind, name }, output } = &args;
-    match kind {
-        Kind::Run => print(output, &client.run(connect::find_run(client, name).await?).await?),
-        Kind::Task => {
-            let (run, task) = name.split_once('/').unwrap_or((name, ""));
-            print(output, &client.task(connect::find_run(client, run).await?, task).await?)
+    let GetArgs { what, names, options, output } = args;
+    let what = if what == "@last" { "run/@last" } else { &what };
+    let path = std::iter::once(what).chain(names.iter().map(String::as_str));
+    let path = path.collect::<Vec<_>>().join("/");
+    let (kind, name) = match path.split_once('/') {
+        Some((kind, name)) => (kind_of(kind)?, Some(name)),
+        None => (kind_of(&path)?, None),
+    };
+    // `-o name` prints a run as run/ID.
+    let run = name.map(|name| name.strip_prefix("run/").unwrap_or(name));
+    match name {
+        // An empty name is probably an unset shell variable, so do not list everything.
+        Some("") => Err(Failure::new(Exit::Usage, format!("missing name in {path:?}")).into()),
+        Some(name) if kind != Kind::Tasks || run.is_some_and(|run| run.contains('/')) => {
+            if options.is_filtered() || options.watch {
+                let message = "filters and --watch apply only to lists, such as `quorate get runs`";
+                return Err(Failure::new(Exit::Usage, message).into());
+            }
+            show(&connect::client(global).await?, kind, name, &output).await?;
+            Ok(Exit::Done)
         }
-        Kind::Workflow => print(output, &client.workflow(name).await?),
-        Kind::Worker => print(output, &client.worker(worker::find(client, name).await?).await?),
-        Kind::Schedule => print(output, &client.schedule(&name.parse()?).await?),
-        Kind::Backfill => print(output, &client.backfill_of(name.parse()?).await?),
-        Kind::Pool => print(output, &client.pool(name).await?),
-        Kind::Channel => print(output, &client.channel(name).await?),
-        Kind::Variable => print(output, &client.setting::<Variable>(name).await?),
-        Kind::Environment => print(output, &client.setting::<Environment>(name).await?),
-        Kind::Secret => print(output, &client.setting::<Secret>(name).await?),
-        Kind::Calendar => print(output, &client.setting::<Calendar>(name).await?),
-    }?;
-    Ok(Exit::Done)
+        Some(_) | None => {
+            list::ls(global, LsArgs { kind, run: run.map(str::to_owned), options, output }).await
+        }
+    }
 }
 
-fn print<T: Item + Serialize>(output: &OutputArgs, item: &T) -> std::io::Result<()> {
+fn kind_of(word: &str) -> Result<Kind, Failure> {
+    Kind::from_str(word, false).map_err(|_| {
+        let known = Kind::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+        let known: Vec<String> = known.map(|kind| kind.get_name().to_owned()).collect();
+        Failure::new(Exit::Usage, format!("unknown resource kind {word:?}"))
+            .hint(format!("use KIND or KIND/NAME, where KIND is one of: {}", known.join(", ")))
+    })
+}
+
+async fn show(client: &Client, kind: Kind, name: &str, output: &OutputArgs) -> anyhow::Result<()> {
+    match kind {
+        Kind::Runs => print(output, &client.run(connect::find_run(client, name).await?).await?),
+        Kind::Tasks => {
+            let (run, task) = name.rsplit_once('/').unwrap_or((name, ""));
+            let task = client.task(connect::find_run(client, run).await?, task).await?;
+            let names = WorkerNames::for_tasks(client, std::slice::from_ref(&task)).await;
+            print(output, &TaskRow::new(task, &names))
+        }
+        Kind::Workflows => print(output, &client.workflow(name).await?),
+        Kind::Workers => print(output, &client.worker(worker::find(client, name).await?).await?),
+        Kind::Schedules => print(output, &client.schedule(&name.parse()?).await?),
+        Kind::Backfills => print(output, &client.backfill_of(name.parse()?).await?),
+        Kind::Pools => print(output, &client.pool(name).await?),
+        Kind::Channels => print(output, &client.channel(name).await?),
+        Kind::Variables => print(output, &client.setting::<Variable>(name).await?),
+        Kind::Environments => print(output, &client.setting::<Environment>(name).await?),
+        Kind::Secrets => print(output, &client.setting::<Secret>(name).await?),
+        Kind::Calendars => print(output, &client.setting::<Calendar>(name).await?),
+        Kind::Queue | Kind::Tokens | Kind::Nodes => {
+            let message = format!("this kind can only be listed; omit the name {name:?}");
+            Err(Failure::new(Exit::Usage, message).into())
+        }
+    }
+}
+
+fn print<T: Item + Serialize>(output: &OutputArgs, item: &T) -> anyhow::Result<()> {
     let mut out = stdout();
     print_one(&mut out, output, item, now_ms())?;
-    out.flush()
+    Ok(out.flush()?)
 }

@@ -1,50 +1,61 @@
-//! `ls`: looking things up.
+//! `ls`: lists resources.
 
 use std::time::Duration;
 
 use quorate_api::client::{Client, Error, RunQuery};
 use quorate_api::page::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
 use quorate_api::time::Time;
-use quorate_api::view::RunState;
+use quorate_api::view::{Calendar, Content, Environment, RunState, Secret, SettingView, Variable};
 use quorate_model::UnixMs;
 use serde::Serialize;
 
 use super::connect::{self, now_ms};
 use super::exit::{Exit, Failure};
 use super::output::{Format, Item, OutputArgs};
+use super::rows::TaskRow;
+use super::worker_names::WorkerNames;
 use super::{Global, outlook, relist};
 
-/// What `quorate ls` is told.
+/// Arguments of `quorate ls`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct LsArgs {
-    /// What to list
+    /// Kind of resource to list
     #[arg(value_enum, default_value_t)]
-    kind: Kind,
-    /// With tasks: of which run
+    pub(super) kind: Kind,
+    /// Run whose tasks to list
     #[arg(required_if_eq("kind", "tasks"))]
-    run: Option<String>,
-    /// Runs of this workflow only; repeat for more
+    pub(super) run: Option<String>,
+    #[command(flatten)]
+    pub(super) options: ListOptions,
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
+}
+
+/// List options shared by `ls` and `get`.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct ListOptions {
+    /// List only runs of this workflow (repeatable)
     #[arg(short = 'W', long = "workflow", value_name = "NAME")]
     workflows: Vec<String>,
-    /// Runs in this state only; repeat for more
+    /// List only runs in this state (repeatable)
     #[arg(short, long = "state", value_name = "STATE")]
     states: Vec<RunState>,
-    /// Runs with this label only; repeat for more
+    /// List only runs with this label (repeatable)
     #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = super::key_value)]
     labels: Vec<(String, String)>,
-    /// Runs that wait for a person only
+    /// List only runs that are waiting for a person
     #[arg(long)]
     asking: bool,
-    /// Runs that tasks of this run began, with those that they wait for
+    /// List the child runs that the tasks of this run started
     #[arg(long, value_name = "RUN")]
     of: Option<String>,
-    /// Also runs that tasks of other runs wait for
+    /// Include child runs that a parent task waits for
     #[arg(long)]
     children: bool,
-    /// Runs that are no older than this only
-    #[arg(long, value_name = "SPAN", value_parser = super::span::parse)]
+    /// List only runs created within this duration, such as 12h
+    #[arg(long, value_name = "DURATION", value_parser = super::span::parse)]
     since: Option<Duration>,
-    /// At most so many
+    /// Maximum number of results
     #[arg(
         short = 'n',
         long,
@@ -52,15 +63,23 @@ pub(super) struct LsArgs {
         value_parser = limit
     )]
     limit: usize,
-    /// Go on, and list again whenever something changes; not on a terminal only what did
+    /// Refresh the list on every change; without a terminal, print only changed rows
     #[arg(short, long)]
-    watch: bool,
-    #[command(flatten)]
-    output: OutputArgs,
+    pub(super) watch: bool,
 }
 
+impl ListOptions {
+    /// Whether any run filter is set.
+    pub(super) fn is_filtered(&self) -> bool {
+        let Self { workflows, states, labels, asking, of, children, since, .. } = self;
+        let is_whole = workflows.is_empty() && states.is_empty() && labels.is_empty();
+        !is_whole || *asking || *children || of.is_some() || since.is_some()
+    }
+}
+
+/// A kind of resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-enum Kind {
+pub(super) enum Kind {
     /// Runs, newest first
     #[default]
     #[value(alias = "run")]
@@ -68,92 +87,121 @@ enum Kind {
     /// Stored workflows
     #[value(alias = "workflow")]
     Workflows,
-    /// Workers
     #[value(alias = "worker")]
     Workers,
     /// Tasks of a run
     #[value(alias = "task")]
     Tasks,
-    /// Tasks that wait for a worker, those that come first in front
+    /// Queued tasks, in dispatch order
     Queue,
-    /// When workflows begin by themselves
     #[value(alias = "schedule")]
     Schedules,
-    /// Runs for instants that are past, newest first
+    /// Backfills, newest first
     #[value(alias = "backfill")]
     Backfills,
-    /// Who may ask for something
+    /// API tokens
     #[value(alias = "token")]
     Tokens,
+    #[value(alias = "pool")]
+    Pools,
+    /// Notification channels
+    #[value(alias = "channel")]
+    Channels,
+    #[value(alias = "variable")]
+    Variables,
+    #[value(alias = "environment")]
+    Environments,
+    /// Secrets, without their values
+    #[value(alias = "secret")]
+    Secrets,
+    #[value(alias = "calendar")]
+    Calendars,
+    /// Cluster members
+    #[value(aliases = ["node", "members"])]
+    Nodes,
 }
 
 pub(super) fn limit(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(limit @ 1..=PAGE_LIMIT_MAX) => Ok(limit),
-        Ok(_) | Err(_) => Err(format!("say 1 to {PAGE_LIMIT_MAX}")),
+        Ok(_) | Err(_) => Err(format!("expected a number from 1 to {PAGE_LIMIT_MAX}")),
     }
 }
 
-/// Lists, once or again and again.
+/// Prints a list, and keeps refreshing it with `--watch`.
 ///
 /// # Errors
 ///
-/// If the cluster does not answer, or stdout cannot be written.
+/// If the cluster is unreachable, or stdout cannot be written.
 pub(super) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
-    refuse_filters(&args)?;
-    let client = &connect::client(global).await?;
-    match (args.kind, &args.run) {
-        (Kind::Runs, _) => {
-            let parent = match &args.of {
+    check(&args)?;
+    let (client, limit) = (&connect::client(global).await?, args.options.limit);
+    match args.kind {
+        Kind::Runs => {
+            let parent = match &args.options.of {
                 Some(run) => Some(connect::find_run(client, run).await?),
                 None => None,
             };
-            let query = || RunQuery { parent, ..query(&args, now_ms()) };
+            let query = || RunQuery { parent, ..query(&args.options, now_ms()) };
             show(client, &args, async || client.runs(&query()).await).await
         }
-        // More than the API says of a workflow: for people only.
-        (Kind::Workflows, _)
-            if args.output.is_for_people() && args.output.format == Format::Wide =>
-        {
-            show(client, &args, async || outlook::look(client, args.limit).await).await
+        // The wide table has columns that the API's workflow list lacks.
+        Kind::Workflows if args.output.is_for_people() && args.output.format == Format::Wide => {
+            show(client, &args, async || outlook::look(client, limit).await).await
         }
-        (Kind::Workflows, _) => {
-            show(client, &args, async || client.workflows(None, args.limit).await).await
-        }
-        (Kind::Workers, _) => {
-            show(client, &args, async || client.workers().await.map(Page::whole)).await
-        }
-        (Kind::Queue, _) => show(client, &args, async || client.queue(args.limit).await).await,
-        (Kind::Schedules, _) => {
-            show(client, &args, async || client.schedules(None).await.map(Page::whole)).await
-        }
-        (Kind::Backfills, _) => show(client, &args, async || client.backfills().await).await,
-        (Kind::Tokens, _) => {
-            show(client, &args, async || client.tokens().await.map(Page::whole)).await
-        }
-        (Kind::Tasks, run) => {
-            let run = run.as_deref().expect("clap asks for the run of tasks");
+        Kind::Workflows => show(client, &args, async || client.workflows(None, limit).await).await,
+        Kind::Workers => whole(client, &args, async || client.workers().await).await,
+        Kind::Queue => show(client, &args, async || client.queue(limit).await).await,
+        Kind::Schedules => whole(client, &args, async || client.schedules(None).await).await,
+        Kind::Backfills => show(client, &args, async || client.backfills().await).await,
+        Kind::Tokens => whole(client, &args, async || client.tokens().await).await,
+        Kind::Pools => whole(client, &args, async || client.pools().await).await,
+        Kind::Channels => whole(client, &args, async || client.channels().await).await,
+        Kind::Nodes => whole(client, &args, async || client.members().await).await,
+        Kind::Variables => settings::<Variable>(client, &args).await,
+        Kind::Environments => settings::<Environment>(client, &args).await,
+        Kind::Secrets => settings::<Secret>(client, &args).await,
+        Kind::Calendars => settings::<Calendar>(client, &args).await,
+        Kind::Tasks => {
+            let run = args.run.as_deref().expect("`check` requires a run for tasks");
             let id = connect::find_run(client, run).await?;
-            show(client, &args, async || client.tasks(id).await.map(Page::whole)).await
+            let rows = async || {
+                let tasks = client.tasks(id).await?;
+                Ok(TaskRow::all(&tasks, &WorkerNames::for_tasks(client, &tasks).await))
+            };
+            whole(client, &args, rows).await
         }
     }
 }
 
-/// Refuses what would narrow down another list than this one: who trusts it may delete the rest.
-fn refuse_filters(args: &LsArgs) -> anyhow::Result<()> {
-    let LsArgs { workflows, states, labels, asking, of, children, since, .. } = args;
-    let is_whole = workflows.is_empty() && states.is_empty() && labels.is_empty();
-    let is_narrowed = !is_whole || *asking || *children || of.is_some() || since.is_some();
-    if is_narrowed && args.kind != Kind::Runs {
-        return Err(Failure::new(Exit::Usage, "only a list of runs can be narrowed down").into());
+/// Rejects arguments that do not apply to the kind. Ignoring a filter would be dangerous, because
+/// a script may delete everything that the list returns.
+fn check(args: &LsArgs) -> Result<(), Failure> {
+    if args.options.is_filtered() && args.kind != Kind::Runs {
+        return Err(Failure::new(Exit::Usage, "filters apply only to a list of runs"));
     }
-    match &args.run {
-        Some(name) if args.kind != Kind::Tasks => {
-            let message = format!("{name} belongs to no list but that of tasks");
-            Err(Failure::new(Exit::Usage, message).hint("quorate ls tasks RUN").into())
-        }
-        Some(_) | None => Ok(()),
-    }
+    let message = match (&args.run, args.kind == Kind::Tasks) {
+        (Some(name), false) => format!("unexpected argument {name:?}"),
+        (None, true) => "listing tasks requires a run".to_owned(),
+        (Some(_), true) | (None, false) => return Ok(()),
+    };
+    Err(Failure::new(Exit::Usage, message).hint("list a run's tasks with `quorate ls tasks RUN`"))
+}
+
+async fn settings<T: Content>(client: &Client, args: &LsArgs) -> anyhow::Result<Exit>
+where
+    SettingView<T>: Item,
+{
+    whole(client, args, async || client.settings::<T>().await).await
+}
+
+/// Shows a list that is not paginated.
+async fn whole<T: Item + Serialize>(
+    client: &Client,
+    args: &LsArgs,
+    mut look: impl AsyncFnMut() -> Result<Vec<T>, Error>,
+) -> anyhow::Result<Exit> {
+    show(client, args, async || look().await.map(Page::whole)).await
 }
 
 async fn show<T: Item + Serialize>(
@@ -161,14 +209,14 @@ async fn show<T: Item + Serialize>(
     args: &LsArgs,
     look: impl AsyncFnMut() -> Result<Page<T>, Error>,
 ) -> anyhow::Result<Exit> {
-    if args.watch {
+    if args.options.watch {
         relist::again(client, &args.output, look).await
     } else {
         relist::once(&args.output, look).await
     }
 }
 
-fn query(args: &LsArgs, now_ms: u64) -> RunQuery {
+fn query(args: &ListOptions, now_ms: u64) -> RunQuery {
     let since = |span: Duration| {
         let span_ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         Time(UnixMs(now_ms.saturating_sub(span_ms)))

@@ -1,14 +1,14 @@
-//! Documents of this repository, for a terminal.
+//! Renders Markdown documents as plain text for a terminal.
 
 use std::fmt::Write as _;
 
-/// Columns of the text.
+/// Maximum line width.
 pub(super) const WIDTH: usize = 92;
 
-/// Columns before what is said of something in a table.
+/// Width of a table's first column.
 pub(super) const MARGIN: usize = 18;
 
-/// A document in Markdown as plain text.
+/// Converts Markdown to plain text.
 pub(super) fn text(markdown: &str) -> String {
     let (mut out, mut is_code) = (String::new(), false);
     let mut lines = markdown.lines().peekable();
@@ -20,7 +20,7 @@ pub(super) fn text(markdown: &str) -> String {
         } else if let Some(heading) = line.strip_prefix('#') {
             push(&mut out, &plain(heading.trim_start_matches(['#', ' '])).to_uppercase());
         } else if line.starts_with('|') {
-            // The headings of a table, and the line below them, say little.
+            // Skip a table's header row and its separator.
             let next = lines.peek().is_some_and(|next| next.starts_with("|-"));
             if !next && !line.starts_with("|-") {
                 push_row(&mut out, line);
@@ -33,10 +33,10 @@ pub(super) fn text(markdown: &str) -> String {
 }
 
 fn push(out: &mut String, line: &str) {
-    writeln!(out, "{}", line.trim_end()).expect("a string takes all that is written");
+    writeln!(out, "{}", line.trim_end()).expect("writing to a String cannot fail");
 }
 
-/// The first cell, and beside it the others.
+/// Writes a table row: the first cell on the left, the other cells joined on the right.
 fn push_row(out: &mut String, row: &str) {
     let row = row.replace("\\|", "\u{1}");
     let cells = row.trim_matches('|').split('|').map(|cell| plain(cell.trim()));
@@ -51,7 +51,7 @@ fn push_row(out: &mut String, row: &str) {
     push_wrapped(out, "", &rest, MARGIN);
 }
 
-/// Writes a text beside another, on as many lines as that takes.
+/// Writes `beside`, then `text` wrapped and indented to `margin`.
 pub(super) fn push_wrapped(out: &mut String, beside: &str, text: &str, margin: usize) {
     let mut line = format!("{beside:margin$}");
     if margin > 0 && beside.chars().count() >= margin {
@@ -73,7 +73,7 @@ pub(super) fn push_wrapped(out: &mut String, beside: &str, text: &str, margin: u
     push(out, &line);
 }
 
-/// Without marks, and links without their addresses.
+/// Removes inline formatting and link targets.
 fn plain(text: &str) -> String {
     let text = text.replace('`', "").replace("**", "");
     let (mut out, mut rest) = (String::new(), text.as_str());
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_document_can_be_read_in_a_terminal() {
+    fn renders_markdown_as_plain_text() {
         let markdown = "# One\nSay `a[0]` or [b](c.md).\n\n```sh\nls\n```\n\n\
                         | key | |\n|---|---|\n| `x` | a \\| b |\n";
         let shown = "ONE\nSay a[0] or b.\n\n    ls\n\n  x               a | b\n";

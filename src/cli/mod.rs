@@ -1,7 +1,7 @@
-//! The command line: a file a noun, a function a verb.
+//! The command line interface, with one module per command or resource.
 //!
-//! Data go to stdout, words to stderr. Everything here is a client of the API like any other,
-//! but for the verbs of [`node`], which are the server.
+//! Data goes to stdout and messages go to stderr. Commands are ordinary API clients, except those
+//! in [`node`], which run the server and the worker.
 
 mod about;
 mod amend;
@@ -26,6 +26,7 @@ mod display;
 mod doctor;
 mod document;
 mod entries;
+mod env_vars;
 mod events;
 mod exit;
 mod format;
@@ -33,14 +34,18 @@ mod get;
 mod graph;
 mod health;
 mod init;
+mod last_run;
 mod list;
 mod local;
+mod local_time;
 mod login;
 mod logs;
 mod manual;
 mod node;
 mod outlook;
 mod output;
+#[cfg(test)]
+mod pages;
 mod pool;
 mod progress;
 mod recover;
@@ -61,33 +66,34 @@ mod span;
 mod stored;
 mod token;
 mod top;
+mod usage;
 mod validate;
 mod verify;
 mod watch;
 mod why;
 mod worker;
+mod worker_names;
 mod workflow;
 
+use std::ffi::OsString;
 use std::fmt;
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{ArgAction, ColorChoice, CommandFactory as _, Parser, Subcommand};
+use clap::{ArgAction, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use exit::Exit;
 
-/// A workflow scheduler that needs nothing but itself.
+/// Quorate is a highly available workflow scheduler in a single binary.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate",
     version,
     disable_help_subcommand = true,
     infer_long_args = false,
-    after_help = "Begin with `quorate demo`, or with `quorate run FILE`, which needs no server.\n\
-                  More: `quorate help VERB`, and exit-codes, env, config, file, expressions or\n\
-                  operations in its place."
+    after_help = "Run `quorate help COMMAND` or `quorate help TOPIC` for details."
 )]
 struct Cli {
     #[command(flatten)]
@@ -96,21 +102,20 @@ struct Cli {
     verb: Verb,
 }
 
-/// The flags of every verb.
+/// Options that every command accepts.
 #[derive(Clone, Debug, Default, clap::Args)]
-#[command(next_help_heading = "Everywhere")]
+#[command(next_help_heading = "Global options")]
 struct Global {
-    /// Nodes of the cluster; they are tried in order until one answers
-    /// [env: QUORATE_ADDR] [default: http://127.0.0.1:8780]
+    /// Server addresses, tried in order [env: QUORATE_ADDR] [default: http://127.0.0.1:8780]
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',')]
     address: Vec<String>,
-    /// A cluster by the name that `quorate login` or `config set` gave it [env: QUORATE_CONTEXT]
+    /// Context to use, as saved by `quorate login` or `quorate config set` [env: QUORATE_CONTEXT]
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "address")]
     context: Option<String>,
-    /// Have the node that is asked answer from what it knows, though that may be old
+    /// Read from the contacted node's own state, which may be out of date
     #[arg(long, global = true)]
     stale: bool,
-    /// Who asks: a token, or @FILE that has one
+    /// API token, or @FILE to read it from a file
     #[arg(
         long,
         global = true,
@@ -119,178 +124,184 @@ struct Global {
         value_name = "TOKEN"
     )]
     token: Option<String>,
-    /// How long it may take: for the cluster to answer [default: 10s], or with --wait for the run
-    /// to end
-    #[arg(long, global = true, value_name = "SPAN", value_parser = span::parse)]
+    /// Request timeout [default: 10s]; when waiting for a run, also the maximum wait
+    #[arg(long, global = true, value_name = "DURATION", value_parser = span::parse)]
     timeout: Option<Duration>,
-    /// When to colour
+    /// When to use colour
     #[arg(long, global = true, value_name = "WHEN", default_value_t)]
     color: ColorChoice,
-    /// Tell on stderr what is asked of which node, and how long it took; -vv: also when it begins
+    /// Log each request and its duration to stderr; -vv also logs when it starts
     #[arg(short, long, global = true, action = ArgAction::Count)]
     verbose: u8,
-    /// Do without asking what cannot be undone
+    /// Skip confirmation prompts
     #[arg(short, long, global = true)]
     yes: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Show the whole of it: three nodes, a DAG, the leader killed in the middle
+    /// Run a demo: start three nodes and kill the leader during a run
     Demo(demo::DemoArgs),
-    /// Run a workflow file here and now, without a server
+    /// Run a workflow file locally, without a server
     Run(local::RunArgs),
-    /// Start a node
+    /// Start a server
     Server(node::ServerArgs),
-    /// Start a worker without a vote, or say whether one is given work
+    /// Start a standalone worker, or drain and manage workers
     #[command(alias = "node")]
     Worker(node::WorkerArgs),
-    /// Hold the dead-man's switch of a worker
+    /// Supervise a worker's tasks and kill them when its lease expires
     #[command(hide = true)]
     Keeper(node::KeeperArgs),
-    /// Carry out a task that is no program of somebody else
+    /// Execute a built-in task kind
     #[command(hide = true)]
     Task(node::TaskArgs),
-    /// Start a run of a workflow, by name or from a file
+    /// Start a run of a stored workflow or a file
     #[command(visible_alias = "trigger")]
     Submit(run::SubmitArgs),
-    /// Store workflows, as new versions where they changed
+    /// Create or update workflows from files
     Apply(workflow::ApplyArgs),
-    /// Have an earlier version of a workflow be the newest again
+    /// Roll back a workflow to an earlier version
     Restore(workflow::RestoreArgs),
-    /// Delete workflows, whose runs go on and stay; or runs that have ended: run/ID
+    /// Delete workflows or finished runs
     Delete(amend::DeleteArgs),
-    /// Check workflow files
+    /// Check workflow files for errors
     Validate(validate::ValidateArgs),
-    /// Begin a workflow file
+    /// Create a workflow file from a template
     Init(init::InitArgs),
-    /// Write workflow files in their canonical form
+    /// Format workflow files
     Fmt(format::FmtArgs),
-    /// Tell what differs between two workflows, or a file and what the cluster has
+    /// Compare two workflows, or a file with the stored version
     Diff(diff::DiffArgs),
-    /// Draw the tasks of a workflow, or of a run as it stands
+    /// Draw the task graph of a workflow or a run
     Graph(graph::GraphArgs),
-    /// Print the JSON Schema of workflow files, for editors
+    /// Print the JSON Schema for workflow files
     Schema,
-    /// List runs, workflows, workers, schedules, backfills, tokens, or the tasks of a run
+    /// List runs, tasks, workflows, workers or other resources
     #[command(visible_aliases = ["list", "ps"])]
     Ls(list::LsArgs),
-    /// Print one thing: run/ID, workflow/NAME, schedule/NAME and the like, or task/RUN/ID
+    /// Show one resource, or list the resources of a kind
     Get(get::GetArgs),
-    /// Tell all about a run, a workflow/NAME or a worker/ID
+    /// Show the details of a run, a workflow or a worker
     #[command(visible_alias = "status")]
     Describe(describe::DescribeArgs),
-    /// Say why a run or a task did or did not start, and what it waits for
+    /// Explain why a run or a task is waiting, failed or did not start
     Why(why::WhyArgs),
-    /// Print what tasks wrote
+    /// Print task logs
     Logs(logs::LogsArgs),
-    /// Stop runs
+    /// Cancel runs
     #[command(visible_alias = "stop")]
     Cancel(control::CancelArgs),
-    /// Have nothing more of runs start, or of a workflow: workflow/NAME; what runs goes on
+    /// Pause a run or a workflow; running tasks finish
     Pause(control::PauseArgs),
-    /// Have paused runs go on, or a workflow: workflow/NAME
+    /// Resume a paused run or workflow
     Resume(control::ResumeArgs),
-    /// Say something of runs, or change their labels or their priority
+    /// Add a note to runs, or change their labels or priority
     Amend(amend::AmendArgs),
-    /// Do a run again that is over, or a part of it; or one task of a run that goes on
+    /// Rerun a finished run, or retry a task in an active run
     Retry(retry::RetryArgs),
-    /// Look at schedules, and what became of them
+    /// List, preview, pause and resume schedules
     #[command(subcommand)]
     Schedule(schedule::ScheduleVerb),
-    /// Set the days on which schedules come, or look at them
+    /// Manage calendars, which restrict schedules to certain days
     #[command(subcommand)]
     Calendar(calendar::CalendarVerb),
-    /// Run a workflow for instants that are past
+    /// Run a workflow for past scheduled times
     Backfill(Box<backfill::BackfillArgs>),
-    /// Say what becomes of a task that is held: nobody knows how it ended
+    /// Resolve a held task whose outcome is unknown
     Decide(decision::DecideArgs),
-    /// Have a task not do its work: what needs it is skipped, too, unless its rule says otherwise
+    /// Skip a task; downstream tasks follow their trigger rules
     Skip(decision::TaskArgs),
-    /// Kill a task and not its run: it has failed then, and is not tried again
+    /// Kill a task and fail it without retries
     Kill(decision::TaskArgs),
-    /// Have a task count as done, so that the run goes on
+    /// Mark a task as succeeded so that the run continues
     MarkSuccess(decision::MarkArgs),
-    /// Say yes to a task that asks
+    /// Approve a task that is waiting for approval
     Approve(approval::ApproveArgs),
-    /// Say no to a task that asks: it has failed then
+    /// Reject a task that is waiting for approval, which fails it
     Reject(approval::RejectArgs),
-    /// Wait until runs have ended
+    /// Wait for runs to finish
     Wait(run::WaitArgs),
-    /// Look at pools, whose slots tasks of all workflows share; make, change and delete them
+    /// Manage pools, which limit concurrent tasks across workflows
     #[command(subcommand)]
     Pool(pool::PoolVerb),
-    /// Set variables for all workflows, or look at them
+    /// Manage variables shared by all workflows
     #[command(subcommand)]
     Variable(setting::VariableVerb),
-    /// Set environments that workflows and tasks pick by name, or look at them
+    /// Manage named sets of environment variables
     #[command(subcommand)]
     Environment(setting::EnvironmentVerb),
-    /// Set secrets for the tasks that ask for them, and change their key
+    /// Manage secrets and their encryption keys
     #[command(subcommand)]
     Secret(secret::SecretVerb),
-    /// Give out tokens to those who may ask for something, and take them back
+    /// Create, list and revoke API tokens
     #[command(subcommand)]
     Token(token::TokenVerb),
-    /// Tell what people did, and who
+    /// List audit records
     Audit(audit::AuditArgs),
-    /// Have people and programs told what has happened: by mail, in a chat, by a request
+    /// Manage notification channels (email, chat, webhook)
     #[command(subcommand)]
     Channel(channel::ChannelVerb),
-    /// Look at the cluster, change its members
+    /// Inspect the cluster and manage its members
     #[command(subcommand)]
     Cluster(cluster::ClusterVerb),
-    /// List the nodes of the cluster; short for `cluster members`
+    /// List nodes (same as `cluster members`)
     Peers(output::OutputArgs),
-    /// Watch runs, workers and the cluster, and do something about them
+    /// Monitor and control runs in a live terminal view
     Top(top::TopArgs),
-    /// Print changes as they happen
+    /// Stream events as they happen
     Events(events::EventsArgs),
-    /// Make any request to the API, and print the answer
+    /// Send a request to the REST API
     Api(api::ApiArgs),
-    /// Print entries of the replicated log
+    /// Print entries of the Raft log
     Log(entries::LogArgs),
-    /// Look at the cluster as it was after an entry: quorate at 4711 ls
+    /// Run a read-only command on the state at a past log entry
     At(at::AtArgs),
-    /// Save backups of the cluster, look at them, begin a new one with them
+    /// Save, inspect and restore backups
     #[command(subcommand, visible_alias = "backup")]
     Snapshot(snapshot::SnapshotVerb),
-    /// Go on from one node, when the others that it needs are lost for good
+    /// Recover a cluster from one node after permanent loss of quorum
     Recover(recover::RecoverArgs),
-    /// Check whether this machine is fit for a node, and say what to do
+    /// Check that this machine can run a node
     Doctor(doctor::DoctorArgs),
-    /// Prove or refute that nothing ran twice, on a node's own data
+    /// Check a node's data for duplicate task execution
     Verify(verify::VerifyArgs),
-    /// Name clusters, and choose the one that is meant
+    /// Manage contexts (saved cluster addresses and tokens)
     #[command(subcommand)]
     Config(context::ConfigVerb),
-    /// Show a cluster a token, and keep it with the name of the cluster
+    /// Log in to a cluster and save the token in a context
     Login(login::LoginArgs),
-    /// Print the version, and the server's
+    /// Print the client and server versions
     Version(about::VersionArgs),
-    /// Print the completions of a shell, to be sourced where it starts
+    /// Print a shell completion script
     Completion(complete::CompletionArgs),
-    /// Write manual pages, one for each verb
+    /// Generate man pages
     Man(about::ManArgs),
-    /// Explain a verb, or: exit-codes, env, config, file, expressions, operations
+    /// Show help for a command or a topic
     Help(about::HelpArgs),
 }
 
-/// Reads the command line and does what it says.
+/// Parses the command line and runs the command.
 pub(crate) fn main() -> ExitCode {
     complete::answer();
-    let parsed = Cli::try_parse().map_err(without_hidden);
-    let Cli { global, verb } = parsed.unwrap_or_else(|error| error.exit());
+    let Cli { global, verb } = parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     stream_colours(global.color).write_global();
     if let Verb::Task(args) = &verb {
-        // Its codes are those of a task, and not of this command line.
+        // It exits with the task's code, not with one of the CLI's codes.
         return node::task(args);
     }
     let exit = dispatch(&global, verb).unwrap_or_else(|error| exit::report(&error));
     exit.into()
 }
 
-/// An error that does not propose verbs that are for programs only.
+/// Parses a command line, including the program name. Errors never quote a secret value.
+fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, clap::Error> {
+    let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+    let matches = usage::command().try_get_matches_from(&words);
+    let matches = matches.map_err(|error| secret::redact(without_hidden(error), &words))?;
+    Cli::from_arg_matches(&matches)
+}
+
+/// Removes internal commands from the suggestions of an error.
 fn without_hidden(mut error: clap::Error) -> clap::Error {
     let (cli, kind) = (Cli::command(), ContextKind::SuggestedSubcommand);
     if let Some(ContextValue::Strings(mut names)) = error.remove(kind) {
@@ -304,10 +315,10 @@ fn without_hidden(mut error: clap::Error) -> clap::Error {
 
 fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
     match verb {
-        // Not under tokio: it is to have one thread and little memory.
+        // Runs without tokio, to keep it single-threaded and small.
         Verb::Keeper(args) => Ok(node::keeper(&args)),
-        Verb::Task(_) => unreachable!("it was carried out"),
-        // It forks, and so begins with one thread too.
+        Verb::Task(_) => unreachable!("main handles this command"),
+        // It forks, so it must start single-threaded.
         Verb::Doctor(args) => doctor::doctor(global, &args),
         Verb::Completion(args) => complete::completion(&args),
         Verb::Man(args) => about::man(&args),
@@ -386,26 +397,26 @@ fn stream_colours(choice: ColorChoice) -> anstream::ColorChoice {
     }
 }
 
-/// Says a line on stderr. A stderr that is gone is not worth failing for.
+/// Prints a line to stderr, ignoring write errors.
 fn say(line: impl fmt::Display) {
     let _ = writeln!(anstream::stderr().lock(), "{line}");
 }
 
-/// What whoever types goes by, for those who look later.
+/// The local user name, recorded with manual actions.
 fn user() -> String {
     std::env::var("USER").unwrap_or_default()
 }
 
-/// Where data go. Buffered: flush at the end.
+/// Returns a buffered stdout. The caller must flush it.
 fn stdout() -> impl std::io::Write {
     std::io::BufWriter::new(anstream::stdout())
 }
 
-/// Reads `KEY=VALUE`.
+/// Parses `KEY=VALUE`.
 fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        Some(_) | None => Err(format!("{text:?} is not KEY=VALUE")),
+        Some(_) | None => Err("expected KEY=VALUE".to_owned()),
     }
 }
 
@@ -415,38 +426,38 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        usage::command().debug_assert();
     }
 
     #[test]
-    fn a_slip_of_the_pen_leads_to_no_hidden_verb() {
-        let said = |word| {
-            let error = Cli::try_parse_from(["quorate", word]).unwrap_err();
-            without_hidden(error).to_string()
-        };
+    fn suggestions_omit_hidden_commands() {
+        let said = |word| parse(["quorate", word]).unwrap_err().to_string();
         assert!(!said("keepr").contains("keeper"), "{}", said("keepr"));
         assert!(said("submt").contains("submit"), "{}", said("submt"));
     }
 
     #[test]
-    fn aliases_lead_to_their_verbs() {
+    fn aliases_resolve_to_their_commands() {
         for (alias, verb) in [
             ("ps", "Ls"),
             ("list", "Ls"),
             ("stop @last", "Cancel"),
             ("trigger hello", "Submit"),
             ("status @last", "Describe"),
+            ("rerun @last", "Retry"),
+            ("secrets list", "Secret(Ls"),
+            ("pool delete p", "Pool(Rm"),
         ] {
             let words = format!("quorate {alias}");
-            let cli = Cli::try_parse_from(words.split(' ')).unwrap();
+            let cli = parse(words.split(' ')).unwrap();
             assert!(format!("{:?}", cli.verb).starts_with(verb), "{alias}");
         }
     }
 
     #[test]
-    fn several_addresses_are_taken_anywhere_on_the_line() {
+    fn addresses_accumulate_across_flags() {
         let line = "quorate ls --address http://a:1,http://b:2 --address http://c:3";
-        let cli = Cli::try_parse_from(line.split(' ')).unwrap();
+        let cli = parse(line.split(' ')).unwrap();
         assert_eq!(cli.global.address, ["http://a:1", "http://b:2", "http://c:3"]);
     }
 }

@@ -1,4 +1,4 @@
-//! `ls workflows -o wide`: how each workflow fared last, and when it begins by itself.
+//! `ls workflows -o wide`: adds each workflow's last run and next scheduled time.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,14 @@ use quorate_api::view::{InstantView, RunView, WorkflowSummary};
 use quorate_model::Name;
 use serde::Serialize;
 
+use super::local_time;
 use super::output::{Cell, Item};
 use super::rows::age;
 
-/// Workflows whose runs are asked for at once.
+/// Maximum number of concurrent requests for last runs.
 const AT_ONCE: usize = 8;
 
-/// A workflow with what it did and will do.
+/// A workflow with its last run and next scheduled time.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Outlook {
     workflow: WorkflowSummary,
@@ -23,11 +24,11 @@ pub(super) struct Outlook {
     next: Option<InstantView>,
 }
 
-/// The first so many workflows.
+/// Fetches the first `limit` workflows.
 ///
 /// # Errors
 ///
-/// If the cluster does not answer.
+/// If the cluster is unreachable.
 pub(super) async fn look(client: &Client, limit: usize) -> Result<Page<Outlook>, Error> {
     let Page { items, next_page_token, total } = client.workflows(None, limit).await?;
     let mut coming = BTreeMap::<Name, InstantView>::new();
@@ -59,7 +60,7 @@ impl Item for Outlook {
         "DESCRIPTION",
         "LABELS",
         "LAST RUN",
-        "AGO",
+        "RUN AGE",
         "NEXT",
     ];
     const WIDE: usize = 0;
@@ -75,7 +76,7 @@ impl Item for Outlook {
         cells.extend([
             last.as_ref().map_or_else(nothing, |run| Cell::state(run.state.text())),
             last.as_ref().map_or_else(nothing, |run| age(run.created_at, now_ms)),
-            Cell::maybe(next.as_ref().map(|next| &next.local)),
+            Cell::maybe(next.as_ref().map(|next| local_time::show(next.at))),
         ]);
         cells
     }

@@ -1,7 +1,7 @@
-//! What goes to stdout: tables, JSON, names. And the colours of both streams.
+//! Output formats (tables, JSON, YAML, names, templates) and colours.
 //!
-//! Colours are written always and taken out by the stream where they are not wanted: no
-//! terminal, `NO_COLOR`, `--color never`.
+//! Colour codes are always written. The stream strips them when there is no terminal, or with
+//! `NO_COLOR` or `--color never`.
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -11,23 +11,24 @@ use std::str::FromStr;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use minijinja::value::Serde;
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr as _;
 
-/// Failed.
+/// Failure.
 pub(crate) const RED: Paint = Paint("\x1b[31m");
-/// Done.
+/// Success.
 pub(crate) const GREEN: Paint = Paint("\x1b[32m");
-/// Waits or was lost; look at it.
+/// Needs attention.
 pub(crate) const YELLOW: Paint = Paint("\x1b[33m");
-/// Under way.
+/// In progress.
 pub(crate) const BLUE: Paint = Paint("\x1b[34m");
-/// Of lesser weight.
+/// Secondary text.
 pub(crate) const DIM: Paint = Paint("\x1b[2m");
-/// Of greater weight.
+/// Emphasis.
 pub(crate) const BOLD: Paint = Paint("\x1b[1m");
-/// Back to normal.
+/// Resets the style.
 pub(crate) const PLAIN: Paint = Paint("\x1b[0m");
 
-/// A change of colour or weight.
+/// An ANSI style sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Paint(&'static str);
 
@@ -51,7 +52,7 @@ pub(crate) fn paint(state: &str) -> Paint {
     }
 }
 
-/// Bytes for people: to a tenth of a unit that is neither large nor small for them.
+/// Formats a byte count in KiB, MiB or GiB, with one decimal.
 pub(crate) fn size(bytes: u64) -> String {
     let (unit, name) = match bytes {
         0..0x10_0000 => (1 << 10, "KiB"),
@@ -61,7 +62,7 @@ pub(crate) fn size(bytes: u64) -> String {
     format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit)
 }
 
-/// So many of something: `1 task`, `2 tasks`.
+/// Formats a count with its noun: `1 task`, `2 tasks`.
 pub(crate) fn counted(count: impl TryInto<u64>, what: &str) -> String {
     match count.try_into().unwrap_or(u64::MAX) {
         1 => format!("1 {what}"),
@@ -69,7 +70,7 @@ pub(crate) fn counted(count: impl TryInto<u64>, what: &str) -> String {
     }
 }
 
-/// How data are printed.
+/// An output format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Format {
     /// Aligned columns.
@@ -77,27 +78,27 @@ pub(crate) enum Format {
     Table,
     /// More columns.
     Wide,
-    /// What the API answered, unedited.
+    /// The API response as JSON.
     Json,
     /// One JSON document per line.
     Jsonl,
-    /// The same as YAML.
+    /// The API response as YAML.
     Yaml,
     /// `kind/name`, one per line.
     Name,
-    /// A line for each thing, by a template over its JSON.
+    /// One line per item, rendered by a template over its JSON.
     Template(String),
 }
 
-/// The formats as they are typed, for help and completions.
+/// Format names and descriptions, for help and completion.
 const FORMATS: [(&str, &str); 7] = [
     ("table", "Aligned columns"),
     ("wide", "More columns"),
-    ("json", "What the API answered, unedited"),
+    ("json", "The API response as JSON"),
     ("jsonl", "One JSON document per line"),
-    ("yaml", "What the API answered, as YAML"),
+    ("yaml", "The API response as YAML"),
     ("name", "KIND/NAME, one per line"),
-    ("template=TEXT", "A line for each, as '{{ id }} {{ state }}': fields as in json"),
+    ("template=TEXT", "One line per item from its JSON fields, such as '{{ id }} {{ state }}'"),
 ];
 
 impl FromStr for Format {
@@ -116,13 +117,13 @@ impl FromStr for Format {
                 "jsonl" => Ok(Self::Jsonl),
                 "yaml" => Ok(Self::Yaml),
                 "name" => Ok(Self::Name),
-                _ => Err(format!("say one of {}", FORMATS.map(|(name, _)| name).join(", "))),
+                _ => Err(format!("expected one of {}", FORMATS.map(|(name, _)| name).join(", "))),
             },
         }
     }
 }
 
-/// Reads a format, and tells which there are.
+/// Parses a format and lists the possible values for help.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FormatParser;
 
@@ -145,10 +146,10 @@ impl TypedValueParser for FormatParser {
     }
 }
 
-/// The flags of every verb that prints data.
+/// Options of every command that prints data.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct OutputArgs {
-    /// How to print
+    /// Output format
     #[arg(
         short = 'o',
         long = "output",
@@ -157,37 +158,37 @@ pub(crate) struct OutputArgs {
         default_value = "table"
     )]
     pub(crate) format: Format,
-    /// Print ids only
+    /// Print only IDs
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Leave out the line of headings
+    /// Omit the header row
     #[arg(long)]
     pub(crate) no_headers: bool,
 }
 
 impl OutputArgs {
-    /// Whether it is people who read it, and not a program.
+    /// Whether the output is human-readable.
     pub(crate) fn is_for_people(&self) -> bool {
         !self.quiet && matches!(self.format, Format::Table | Format::Wide)
     }
 
-    /// Whether all that is known of a thing is asked for, and not only which it is.
+    /// Whether the output is the full machine-readable object, not just its ID.
     pub(crate) fn is_for_programs(&self) -> bool {
         !self.quiet && !matches!(self.format, Format::Table | Format::Wide | Format::Name)
     }
 }
 
-/// One thing to print, in every form it may be asked for in.
+/// A resource that can be printed in every output format.
 pub(crate) trait Item {
-    /// `run`, as in `run/0192…`.
+    /// The prefix in `-o name` output, such as `run`.
     const KIND: &'static str;
-    /// The headings, the wide ones last.
+    /// Column headings, with the wide-only columns last.
     const HEADINGS: &'static [&'static str];
-    /// How many of the headings only a wide table has.
+    /// The number of wide-only columns.
     const WIDE: usize;
-    /// What to refer to it by.
+    /// The identifier that commands accept.
     fn id(&self) -> String;
-    /// A cell for each heading. `now_ms`: the time that ages are counted to.
+    /// Returns one cell per heading. Ages are relative to `now_ms`.
     fn cells(&self, now_ms: u64) -> Vec<Cell>;
 }
 
@@ -210,13 +211,13 @@ impl Cell {
         Self { text: state.to_owned(), paint: Some(paint(state)) }
     }
 
-    /// Something that may not be there.
+    /// An optional value, shown as `-` if absent.
     pub(crate) fn maybe<T: fmt::Display>(value: Option<T>) -> Self {
         value.map_or_else(|| "-".to_owned(), |value| value.to_string()).into()
     }
 }
 
-/// Prints a list; `body` is what the API said.
+/// Prints a list. `body` is the API response, used for JSON and YAML.
 ///
 /// # Errors
 ///
@@ -246,7 +247,7 @@ pub(crate) fn print_list<T: Item + Serialize>(
     }
 }
 
-/// Prints one thing, as [`print_list`] would a list of one; as JSON it is not a list.
+/// Prints one item like [`print_list`], but as an object in JSON and YAML.
 ///
 /// # Errors
 ///
@@ -260,7 +261,7 @@ pub(crate) fn print_one<T: Item + Serialize>(
     print_list(out, args, std::slice::from_ref(item), item, now_ms)
 }
 
-/// Prints the answer to a change: the id of what was changed, or `body` where all is wanted.
+/// Prints the result of a write: the resource's ID, or `body` in machine-readable formats.
 ///
 /// # Errors
 ///
@@ -282,7 +283,8 @@ pub(crate) fn print_id(
     }
 }
 
-/// Tells programs of a change that the API answers with nothing. People are told on the side.
+/// Prints a machine-readable result for a write that has no response body. Prints nothing in
+/// table formats, where the caller reports on stderr instead.
 ///
 /// # Errors
 ///
@@ -313,7 +315,7 @@ fn print_table<T: Item>(
     table.print(out)
 }
 
-/// Prints a JSON document to be read by people and programs alike.
+/// Prints indented JSON.
 ///
 /// # Errors
 ///
@@ -328,13 +330,13 @@ fn print_yaml(out: &mut dyn Write, body: &impl Serialize) -> io::Result<()> {
     out.write_all(text.as_bytes())
 }
 
-/// A field that there is not is nothing: some have one only once they have ended.
+/// A missing field renders as empty, because some fields exist only on finished items.
 fn print_by(out: &mut dyn Write, template: &str, body: &impl Serialize) -> io::Result<()> {
     let line = quorate_expression::render_jinja(template, Serde(body)).map_err(io::Error::other)?;
     writeln!(out, "{line}")
 }
 
-/// Prints a JSON document in a line.
+/// Prints JSON on one line.
 ///
 /// # Errors
 ///
@@ -344,8 +346,8 @@ pub(crate) fn print_line(out: &mut dyn Write, body: &impl Serialize) -> io::Resu
     writeln!(out)
 }
 
-/// Columns without borders: two spaces apart, each as wide as its widest cell, no space at
-/// the end of a line.
+/// A borderless table. Columns are two spaces apart and aligned by display width, and lines have
+/// no trailing spaces.
 #[derive(Debug)]
 pub(crate) struct Table {
     columns: usize,
@@ -353,7 +355,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// A table with these columns, and a line of headings if asked for.
+    /// Creates a table, with or without a header row.
     pub(crate) fn new(headings: &[&str], with_headings: bool) -> Self {
         let heading = |text: &&str| Cell { text: (*text).to_owned(), paint: Some(DIM) };
         let rows =
@@ -361,13 +363,13 @@ impl Table {
         Self { columns: headings.len(), rows }
     }
 
-    /// Adds a row. Cells past the last column are left out.
+    /// Adds a row. Extra cells are dropped.
     pub(crate) fn push(&mut self, mut cells: Vec<Cell>) {
         cells.truncate(self.columns);
         self.rows.push(cells);
     }
 
-    /// Writes it out.
+    /// Prints the table.
     ///
     /// # Errors
     ///
@@ -376,7 +378,7 @@ impl Table {
         let mut widths = vec![0; self.columns];
         for row in &self.rows {
             for (width, cell) in widths.iter_mut().zip(row) {
-                *width = cell.text.chars().count().max(*width);
+                *width = cell.text.width().max(*width);
             }
         }
         self.rows.iter().try_for_each(|row| print_row(out, row, &widths))
@@ -391,7 +393,7 @@ fn print_row(out: &mut dyn Write, row: &[Cell], widths: &[usize]) -> io::Result<
             None => out.write_all(cell.text.as_bytes())?,
         }
         if column < last {
-            let pad = width - cell.text.chars().count() + 2;
+            let pad = width - cell.text.width() + 2;
             write!(out, "{:pad$}", "")?;
         }
     }
@@ -409,7 +411,16 @@ mod tests {
     }
 
     #[test]
-    fn columns_line_up_and_lines_have_no_tail() {
+    fn wide_and_combining_characters_align() {
+        let mut table = Table::new(&["NAME", "STATE"], false);
+        for name in ["每日销售", "cafe\u{301}", "sales"] {
+            table.push(vec![name.into(), "ok".into()]);
+        }
+        assert_eq!(shown(&table), "每日销售  ok\ncafe\u{301}      ok\nsales     ok\n");
+    }
+
+    #[test]
+    fn columns_align_without_trailing_spaces() {
         let mut table = Table::new(&["ID", "STATE", "NOTE"], false);
         table.push(vec!["a".into(), "running".into(), "".into()]);
         table.push(vec!["größer".into(), "ok".into(), "late".into()]);
@@ -417,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_in_units_that_people_compare() {
+    fn sizes_use_binary_units() {
         assert_eq!(size(0), "0.0 KiB");
         assert_eq!(size((1 << 20) - 1), "1023.9 KiB");
         assert_eq!(size(57 << 20), "57.0 MiB");
@@ -425,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_makes_a_line_of_each() {
+    fn a_template_renders_one_line_per_item() {
         let args = |text: &str| OutputArgs { format: text.parse().unwrap(), ..Default::default() };
         let mut out = Vec::new();
         let body = serde_json::json!({ "id": 7, "tags": ["a", "b"] });
@@ -438,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn colour_takes_no_room() {
+    fn colour_codes_have_no_width() {
         let mut table = Table::new(&["STATE", "ID"], false);
         table.push(vec![Cell::state("failed"), "a".into()]);
         table.push(vec![Cell::state("succeeded"), "b".into()]);

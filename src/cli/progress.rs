@@ -1,5 +1,4 @@
-//! What a watched run has come to, and what changed since the last look. No terminal, no
-//! network: fed with what the API says, asked for what to show.
+//! Tracks the task states of a followed run and detects changes worth reporting. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,29 +8,29 @@ use quorate_model::WorkerId;
 
 use super::span;
 
-/// A task as of now.
+/// The current state of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TaskNow {
-    /// Its id in the workflow.
+    /// The task ID.
     pub(crate) id: String,
-    /// Where it stands.
+    /// The task state.
     pub(crate) state: TaskState,
-    /// It waits for a person.
+    /// Whether the task is held for a manual decision.
     pub(crate) held: bool,
-    /// It is queued, and will be until somebody does something about what it waits for.
+    /// Whether the task is blocked until someone intervenes.
     pub(crate) stuck: bool,
-    /// The latest try, from 1; 0 before the first.
+    /// The latest attempt number, or 0 before the first attempt.
     pub(crate) attempt: u32,
-    /// Who has, or had, that try.
+    /// The worker of the latest attempt.
     pub(crate) worker: Option<String>,
-    /// How long it has run: the task if it has ended, else the latest try.
+    /// The duration of a finished task, or the elapsed time of the latest attempt.
     pub(crate) took_ms: Option<u64>,
-    /// Why it did not go well, for people.
+    /// A human-readable reason for a failure or a wait.
     pub(crate) note: Option<String>,
 }
 
 impl TaskNow {
-    /// As the API has it, and as `workers` names them.
+    /// Converts an API view. `workers` maps IDs to display names.
     pub(crate) fn new(task: &TaskView, workers: &BTreeMap<WorkerId, String>, now_ms: u64) -> Self {
         let latest = task.attempts.last();
         let name = |id: WorkerId| workers.get(&id).cloned().unwrap_or_else(|| id.to_string());
@@ -54,12 +53,12 @@ impl TaskNow {
         }
     }
 
-    /// Whether nothing follows.
+    /// Whether the task has reached its final state.
     pub(crate) fn is_over(&self) -> bool {
         self.state.is_final() && !self.held
     }
 
-    /// A mark that tells the state without its colour.
+    /// Returns a symbol that shows the state without colour.
     pub(crate) fn mark(&self) -> char {
         match self.state {
             _ if self.held => '?',
@@ -76,7 +75,7 @@ impl TaskNow {
         }
     }
 
-    /// The state with what belongs to it: `running #2 on w7`, `succeeded 1.2s`.
+    /// Describes the state, such as `running #2 on node-1` or `succeeded 1.2s`.
     pub(crate) fn sentence(&self) -> String {
         let mut sentence = self.state.text().replace('_', " ");
         let fails =
@@ -93,7 +92,7 @@ impl TaskNow {
             }
             _ => {}
         }
-        // What succeeded without an attempt has something else to tell, as a switch.
+        // A task that succeeded without an attempt, such as a switch, has a useful note.
         let tells = self.state != TaskState::Succeeded || self.attempt == 0;
         if let Some(note) = self.note.as_ref().filter(|_| tells) {
             write_to(&mut sentence, format_args!(": {note}"));
@@ -103,33 +102,33 @@ impl TaskNow {
 }
 
 fn write_to(text: &mut String, more: std::fmt::Arguments<'_>) {
-    text.write_fmt(more).expect("a string takes all that is written");
+    text.write_fmt(more).expect("writing to a String cannot fail");
 }
 
-/// What a task asks a person, while it does.
+/// Returns the question of a task that is waiting for approval.
 pub(crate) fn asks(task: &TaskView) -> Option<String> {
     task.question.clone().filter(|_| task.state == TaskState::Asking)
 }
 
-/// What a task that is held waits for.
+/// Describes what a held task is waiting for.
 pub(crate) fn held(task: &TaskView) -> Option<String> {
     let what = task.waits_for.as_ref().filter(|_| task.held)?;
-    Some(format!("its outcome is unknown; waits for {what}"))
+    Some(format!("outcome unknown; waiting for {what}"))
 }
 
-/// What a task waits for that will not come by itself.
+/// Describes what a blocked task is waiting for.
 pub(crate) fn stuck(task: &TaskView) -> Option<String> {
     let what = task.waits_for.as_ref().filter(|_| task.stuck)?;
-    Some(format!("waits for {what}"))
+    Some(format!("waiting for {what}"))
 }
 
-/// Why an attempt did not end well, for people.
+/// Describes why an attempt did not succeed.
 pub(crate) fn why(attempt: &AttemptView) -> Option<String> {
     let AttemptView { state, exit_code, signal, reason, .. } = attempt;
     match (state, exit_code, signal, reason) {
-        (AttemptState::Lost, ..) => Some("its worker was lost".to_owned()),
-        (AttemptState::Returned, ..) => Some("its worker handed it back".to_owned()),
-        (AttemptState::Preempted, ..) => Some("it made way for what is more urgent".to_owned()),
+        (AttemptState::Lost, ..) => Some("worker lost".to_owned()),
+        (AttemptState::Returned, ..) => Some("returned by its worker before starting".to_owned()),
+        (AttemptState::Preempted, ..) => Some("preempted by higher-priority work".to_owned()),
         (AttemptState::Failed, _, _, Some(reason)) => Some(reason.clone()),
         (AttemptState::Failed, Some(code), ..) => Some(format!("exit code {code}")),
         (AttemptState::Failed, _, Some(signal), _) => Some(format!("signal {signal}")),
@@ -138,16 +137,16 @@ pub(crate) fn why(attempt: &AttemptView) -> Option<String> {
     }
 }
 
-/// How many tasks are where.
+/// Task counts by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// All of them.
+    /// All tasks.
     pub(crate) all: usize,
-    /// Those for which nothing changes any more.
+    /// Tasks in a final state.
     pub(crate) ended: usize,
-    /// Those that some worker has.
+    /// Running tasks.
     pub(crate) running: usize,
-    /// Those that ended other than well.
+    /// Tasks that failed, timed out, were lost or had an upstream failure.
     pub(crate) failed: usize,
 }
 
@@ -155,14 +154,14 @@ pub(crate) struct Counts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     tasks: BTreeMap<u32, TaskNow>,
-    /// The length of the longest task id, in characters.
+    /// The length of the longest task ID, in characters.
     pub(crate) id_width: usize,
 }
 
 impl Progress {
-    /// Takes a look at one task. Answers whether someone who watches wants to hear of it.
+    /// Records a task's state and returns whether the change is worth reporting.
     ///
-    /// A look that is older than the last one, as another node may give it, changes nothing.
+    /// Ignores a state older than the recorded one, which a lagging node may return.
     pub(crate) fn see(&mut self, position: u32, task: TaskNow) -> bool {
         let before = self.tasks.get(&position);
         if before.is_some_and(|before| is_older(&task, before)) {
@@ -174,12 +173,12 @@ impl Progress {
         news
     }
 
-    /// The tasks that some worker has.
+    /// Returns the running tasks.
     pub(crate) fn running(&self) -> impl Iterator<Item = &TaskNow> {
         self.tasks.values().filter(|task| task.state == TaskState::Running)
     }
 
-    /// Where they all are.
+    /// Counts the tasks by state.
     pub(crate) fn counts(&self) -> Counts {
         let count =
             |wanted: fn(&TaskNow) -> bool| self.tasks.values().filter(|task| wanted(task)).count();
@@ -199,7 +198,7 @@ fn is_older(now: &TaskNow, before: &TaskNow) -> bool {
 fn is_news(before: Option<&TaskNow>, now: &TaskNow) -> bool {
     let moved =
         before.is_none_or(|before| before.state != now.state || before.attempt != now.attempt);
-    // That a task waits is news only where it had a worker and lost it.
+    // Report waiting only if the task was running before, which means it lost its worker.
     let waits = matches!(now.state, TaskState::Waiting | TaskState::Queued);
     let is_stuck = now.stuck && before.is_none_or(|before| !before.stuck);
     is_stuck || moved && (!waits || before.is_some_and(|before| before.state == TaskState::Running))
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_each_change_once() {
+    fn reports_each_change_once() {
         let mut progress = Progress::default();
         assert!(!progress.see(0, task(TaskState::Waiting, 0)));
         assert!(!progress.see(0, task(TaskState::Queued, 0)));
@@ -227,25 +226,25 @@ mod tests {
     }
 
     #[test]
-    fn a_second_attempt_is_news() {
+    fn reports_a_second_attempt() {
         let mut progress = Progress::default();
         progress.see(0, task(TaskState::Running, 1));
         assert!(progress.see(0, task(TaskState::Running, 2)));
     }
 
     #[test]
-    fn a_lost_worker_is_news() {
+    fn reports_a_lost_worker() {
         let mut progress = Progress::default();
         progress.see(0, task(TaskState::Running, 1));
-        let note = Some("its worker was lost".to_owned());
+        let note = Some("worker lost".to_owned());
         let lost = TaskNow { note, ..task(TaskState::Queued, 1) };
-        assert_eq!(lost.sentence(), "queued #1: its worker was lost");
+        assert_eq!(lost.sentence(), "queued #1: worker lost");
         assert!(progress.see(0, lost.clone()));
         assert!(!progress.see(0, lost));
     }
 
     #[test]
-    fn an_older_look_takes_nothing_back() {
+    fn ignores_outdated_states() {
         let mut progress = Progress::default();
         progress.see(0, task(TaskState::Succeeded, 2));
         assert!(!progress.see(0, task(TaskState::Running, 1)));
@@ -254,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_is_not_over() {
+    fn a_held_task_is_not_finished() {
         let mut progress = Progress::default();
         progress.see(0, task(TaskState::Running, 1));
         let note = Some("waits for a person".to_owned());
@@ -266,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sentence_says_what_matters() {
+    fn describes_state_attempt_and_reason() {
         let ended = TaskNow { took_ms: Some(1_250), ..task(TaskState::Succeeded, 1) };
         assert_eq!(ended.sentence(), "succeeded 1.2s");
         let worker = Some("node-2".to_owned());

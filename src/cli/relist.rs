@@ -1,4 +1,4 @@
-//! Lists, once or again whenever something changes.
+//! Prints a list once, or again after every change.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _};
@@ -15,17 +15,17 @@ use super::exit::Exit;
 use super::output::{Item, OutputArgs, print_list};
 use super::{say, stdout};
 
-/// Changes come in bursts: what follows one within this time is shown with it.
+/// Changes arrive in bursts. Those within this window cause a single refresh.
 const BURST: Duration = Duration::from_millis(200);
 
-/// Puts the cursor where the screen begins, and clears what is below.
+/// Moves the cursor to the top left and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Prints a list.
 ///
 /// # Errors
 ///
-/// If the cluster does not answer, or stdout cannot be written.
+/// If the cluster is unreachable, or stdout cannot be written.
 pub(super) async fn once<T: Item + Serialize>(
     output: &OutputArgs,
     look: impl AsyncFnOnce() -> Result<Page<T>, Error>,
@@ -34,17 +34,17 @@ pub(super) async fn once<T: Item + Serialize>(
     print_list(&mut out, output, &page.items, &page, now_ms())?;
     out.flush()?;
     if page.next_page_token.is_some() {
-        say(format_args!("there are more; for up to {PAGE_LIMIT_MAX} say --limit"));
+        say(format_args!("more results exist; raise --limit (at most {PAGE_LIMIT_MAX})"));
     }
     Ok(Exit::Done)
 }
 
-/// Prints a list, and goes on until somebody ends it: on a terminal all of it after each change,
-/// elsewhere what is new or has changed.
+/// Prints a list until interrupted. A terminal gets the whole list after each change; a pipe gets
+/// only new and changed rows.
 ///
 /// # Errors
 ///
-/// If the cluster does not answer for long, or stdout cannot be written.
+/// If the cluster stays unreachable, or stdout cannot be written.
 pub(super) async fn again<T: Item + Serialize>(
     client: &Client,
     output: &OutputArgs,
@@ -53,7 +53,7 @@ pub(super) async fn again<T: Item + Serialize>(
     let is_screen = std::io::stdout().is_terminal() && output.is_for_people();
     let mut output = output.clone();
     let mut seen = BTreeMap::new();
-    // Before the first look, so that nothing falls in between.
+    // Subscribe before the first read, so that no change is missed.
     let mut changes = client.changes(Watch::default());
     loop {
         let mut page = look().await?;
@@ -79,7 +79,7 @@ pub(super) async fn again<T: Item + Serialize>(
     }
 }
 
-/// What was not there before, or is not as it was.
+/// Returns the items that are new or changed since the last call.
 fn news<T: Item + Serialize>(
     seen: &mut BTreeMap<String, Value>,
     items: Vec<T>,

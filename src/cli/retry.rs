@@ -1,6 +1,6 @@
-//! `retry`: a run that is over is done again, whole or in part; a task of one that goes on, too.
+//! `retry`: reruns all or part of a finished run, or retries a task in an active run.
 
-use quorate_api::client::{Part, Retry};
+use quorate_api::client::{Error, Part, Retry};
 use serde_json::{Map, Value};
 
 use super::control::WhyArgs;
@@ -9,18 +9,18 @@ use super::output::OutputArgs;
 use super::run::{StayArgs, show_preview, stay, text_of};
 use super::{Global, connect, decision};
 
-/// What `quorate retry` is told.
+/// Arguments of `quorate retry`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RetryArgs {
-    /// Id of a run, a unique part of it, or @last
+    /// Run ID, a unique part of it, or @last
     run: String,
-    /// A task of it that has failed while the run goes on: it is tried again there
+    /// Failed task to retry in an active run; for a finished run, use --only
     #[arg(conflicts_with_all = ["PartArgs", "params", "wait", "idempotency_key"])]
     task: Option<String>,
     #[command(flatten)]
     part: PartArgs,
-    /// Parameter that is to be another than then; @FILE reads the value from a file; repeat for
-    /// more. What is not done again keeps what it did with those of then
+    /// Override a parameter (repeatable); @FILE reads the value from a file. Tasks that are not
+    /// rerun keep their earlier results
     #[arg(
         short = 'p',
         long = "param",
@@ -39,16 +39,16 @@ pub(super) struct RetryArgs {
 #[derive(Clone, Debug, clap::Args)]
 #[group(multiple = false)]
 struct PartArgs {
-    /// What failed or was cancelled, and all that comes after it: the default
+    /// Rerun failed and cancelled tasks and their downstream tasks (default)
     #[arg(long)]
     failed: bool,
-    /// All of it
+    /// Rerun every task
     #[arg(long)]
     all: bool,
-    /// This task, whatever came before it, and all that comes after it
+    /// Rerun this task and its downstream tasks, whatever the upstream results
     #[arg(long, value_name = "TASK")]
     from: Option<String>,
-    /// This task alone, whatever came before it
+    /// Rerun only this task, whatever the upstream results
     #[arg(long, value_name = "TASK")]
     only: Option<String>,
 }
@@ -64,22 +64,28 @@ impl PartArgs {
     }
 }
 
-/// Starts a run that does again what another did not bring to a good end, or more of it; or has one
-/// task tried again of a run that goes on.
+/// Starts a new run that repeats part of a finished run, or retries a task in an active run.
 ///
 /// # Errors
 ///
-/// If there is no such run, or nothing to do again.
+/// If the run does not exist, or there is nothing to retry.
 pub(super) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Exit> {
     let RetryArgs { run, task, part, params, stay: how, why, output } = args;
     if let Some(task) = task {
         if how.dry_run {
-            let message = format!("{task} would be tried again in the run itself, if that goes on");
+            let message = "--dry-run cannot preview a retry within an active run";
             let hint =
-                format!("to see a new run of it: quorate retry {run} --only {task} --dry-run");
+                format!("preview a new run with `quorate retry {run} --only {task} --dry-run`");
             return Err(Failure::new(Exit::Usage, message).hint(hint).into());
         }
-        return decision::retry(global, run, task, why.words().reason, output).await;
+        let retried =
+            decision::retry(global, run.clone(), task.clone(), why.words().reason, output);
+        return match retried.await {
+            Err(error) => {
+                Err(finished(global, &run, &task, &error).await.map_or(error, Into::into))
+            }
+            done => done,
+        };
     }
     let value = |(name, text): (String, String)| {
         let text = text_of(&name, &text)?;
@@ -94,4 +100,22 @@ pub(super) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Ex
         return show_preview(&output, &client.preview_retry(id, &retry).await?);
     }
     stay(global, &client, client.retry(id, &retry), async |_| (), &how, &output).await
+}
+
+/// Returns a clearer error if a task retry was rejected because its run has finished.
+///
+/// The error code does not tell: the server may report the task as ended rather than the run.
+async fn finished(
+    global: &Global,
+    run: &str,
+    task: &str,
+    error: &anyhow::Error,
+) -> Option<Failure> {
+    error.downcast_ref::<Error>().filter(|error| error.status() == Some(409))?;
+    let client = connect::client(global).await.ok()?;
+    let id = connect::find_run(&client, run).await.ok()?;
+    client.run(id).await.ok()?.state.is_final().then(|| {
+        Failure::new(Exit::Conflict, format!("cannot retry task {task}: run {id} has finished"))
+            .hint(format!("rerun the task in a new run with `quorate retry {id} --only {task}`"))
+    })
 }

@@ -1,4 +1,4 @@
-//! The rows of tables: what a line says of a run, a task, a workflow, a worker or a member.
+//! Table columns for runs, tasks, workflows, workers and cluster members.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -8,15 +8,26 @@ use quorate_api::view::{
     ArtifactView, HolderView, MemberView, PauseView, PoolView, Put, QueuedView, RunView, TaskState,
     TaskView, WorkerState, WorkerView, WorkflowSummary, WorkflowView,
 };
+use serde::Serialize;
 
 use super::output::{Cell, Item};
 use super::progress::{asks, held, stuck, why};
-use super::span;
+use super::worker_names::WorkerNames;
+use super::{local_time, span};
 
 impl Item for RunView {
     const KIND: &'static str = "run";
     const HEADINGS: &'static [&'static str] = &[
-        "RUN", "WORKFLOW", "STATE", "TASKS", "AGE", "TOOK", "VERSION", "TRIGGER", "CREATED",
+        "RUN",
+        "WORKFLOW",
+        "STATE",
+        "TASKS",
+        "AGE",
+        "DURATION",
+        "LOGICAL DATE",
+        "VERSION",
+        "TRIGGER",
+        "CREATED",
         "LABELS",
     ];
     const WIDE: usize = 4;
@@ -39,48 +50,70 @@ impl Item for RunView {
             format!("{}/{}", self.tasks.ended(), self.tasks.total).into(),
             age(self.created_at, now_ms),
             took(self.duration_ms, Some(self.created_at), now_ms),
+            local_time::show(self.logical_time).into(),
             format!("v{}", self.version).into(),
             self.trigger.clone().into(),
-            self.created_at.to_string().into(),
+            local_time::show(self.created_at).into(),
             labels(&self.labels),
         ]
     }
 }
 
-impl Item for TaskView {
+/// A task with the display name of its latest worker. Serializes as the task alone.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
+pub(super) struct TaskRow {
+    task: TaskView,
+    #[serde(skip)]
+    worker: Option<String>,
+}
+
+impl TaskRow {
+    pub(super) fn new(task: TaskView, names: &WorkerNames) -> Self {
+        Self { worker: task.attempts.last().map(|attempt| names.of(attempt.worker)), task }
+    }
+
+    pub(super) fn all(tasks: &[TaskView], names: &WorkerNames) -> Vec<Self> {
+        tasks.iter().map(|task| Self::new(task.clone(), names)).collect()
+    }
+}
+
+impl Item for TaskRow {
     const KIND: &'static str = "task";
     const HEADINGS: &'static [&'static str] =
-        &["TASK", "STATE", "TRIES", "TOOK", "WORKER", "NOTE", "KIND", "NEEDS", "TOKEN"];
+        &["TASK", "STATE", "ATTEMPTS", "DURATION", "WORKER", "NOTE", "KIND", "NEEDS", "TOKEN"];
     const WIDE: usize = 3;
 
     fn id(&self) -> String {
-        self.id.to_string()
+        self.task.id.to_string()
     }
 
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
-        let latest = self.attempts.last();
-        // What looks for something has tried, and waits all the same: its failure says nothing.
-        let failure = latest.filter(|_| self.state != TaskState::Waiting).and_then(why);
-        let note = self
+        let Self { task, worker } = self;
+        let latest = task.attempts.last();
+        // A waiting sensor has failed polls. They are normal, so do not show them.
+        let failure = latest.filter(|_| task.state != TaskState::Waiting).and_then(why);
+        let note = task
             .note
             .clone()
-            .or_else(|| asks(self))
-            .or_else(|| held(self))
-            .or_else(|| stuck(self))
+            .or_else(|| asks(task))
+            .or_else(|| held(task))
+            .or_else(|| stuck(task))
             .or(failure);
-        let note = note.or_else(|| self.late_at.map(|at| format!("late since {at}")));
+        let late = || task.late_at.map(|at| format!("late since {}", local_time::show(at)));
+        let note = note.or_else(late);
         let note =
-            if self.is_handled { note.map(|note| format!("{note} (handled)")) } else { note };
-        let note = note.or_else(|| self.waits_for.as_ref().map(|what| format!("waits for {what}")));
+            if task.is_handled { note.map(|note| format!("{note} (handled)")) } else { note };
+        let waiting = || task.waits_for.as_ref().map(|what| format!("waiting for {what}"));
         vec![
             self.id().into(),
-            Cell::state(if self.stopping { "stopping" } else { self.state.text() }),
-            self.attempts_begun.to_string().into(),
-            took(self.duration_ms, self.started_at, now_ms),
-            Cell::maybe(latest.map(|attempt| attempt.worker)),
-            note.unwrap_or_default().into(),
-            self.kind.to_string().into(),
-            join(&self.needs).into(),
+            Cell::state(if task.stopping { "stopping" } else { task.state.text() }),
+            task.attempts_begun.to_string().into(),
+            took(task.duration_ms, task.started_at, now_ms),
+            Cell::maybe(worker.as_ref()),
+            note.or_else(waiting).unwrap_or_default().into(),
+            task.kind.to_string().into(),
+            join(&task.needs).into(),
             Cell::maybe(latest.map(|attempt| attempt.token)),
         ]
     }
@@ -150,7 +183,7 @@ impl Item for WorkerView {
     const KIND: &'static str = "worker";
     const HEADINGS: &'static [&'static str] = &[
         "WORKER",
-        "NAME",
+        "ID",
         "STATE",
         "RUNNING",
         "SLOTS",
@@ -169,8 +202,8 @@ impl Item for WorkerView {
 
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
         vec![
-            self.id().into(),
             self.name.to_string().into(),
+            self.id().into(),
             Cell::state(state_of(self)),
             self.running.to_string().into(),
             self.slots.to_string().into(),
@@ -184,7 +217,7 @@ impl Item for WorkerView {
     }
 }
 
-/// How a worker is, in a word.
+/// Returns a worker's status as one word.
 pub(super) fn state_of(worker: &WorkerView) -> &'static str {
     match worker.state {
         WorkerState::Live if worker.quarantine.is_some() => "quarantined",
@@ -221,7 +254,7 @@ impl Item for MemberView {
 
 impl Item for PoolView {
     const KIND: &'static str = "pool";
-    const HEADINGS: &'static [&'static str] = &["POOL", "SLOTS", "TAKEN", "UPDATED"];
+    const HEADINGS: &'static [&'static str] = &["POOL", "SLOTS", "USED", "UPDATED"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -236,7 +269,7 @@ impl Item for PoolView {
 
 impl Item for QueuedView {
     const KIND: &'static str = "task";
-    const HEADINGS: &'static [&'static str] = &["TASK", "WORKFLOW", "RUN", "FOR", "WAITS FOR"];
+    const HEADINGS: &'static [&'static str] = &["TASK", "WORKFLOW", "RUN", "AGE", "WAITING FOR"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -291,13 +324,12 @@ pub(super) fn age(since: Time, now_ms: u64) -> Cell {
     span::show(now_ms.saturating_sub(since.0.0)).into()
 }
 
-/// How long something took, or has taken so far if it has begun.
+/// The final duration, or the elapsed time if still running.
 fn took(ended_ms: Option<u64>, began: Option<Time>, now_ms: u64) -> Cell {
     let so_far = began.map(|began| now_ms.saturating_sub(began.0.0));
     Cell::maybe(ended_ms.or(so_far).map(span::show))
 }
 
-/// Whether the runs of a workflow start anything.
 fn activity(pause: Option<&PauseView>) -> Cell {
     Cell::state(if pause.is_some() { "paused" } else { "active" })
 }
@@ -327,34 +359,39 @@ mod tests {
     use super::super::output::{Format, OutputArgs, print_list};
     use super::*;
 
-    /// Views as the API would send them.
+    /// Sample API responses.
     const VIEWS: &str = include_str!("../../tests/cli/views.json");
 
-    /// What ages are counted to: a little after the last instant in the views.
+    /// The current time for ages: shortly after the last timestamp in the samples.
     const NOW: &str = "2026-11-23T12:00:00Z";
 
-    fn transcript<T: Item + serde::Serialize + DeserializeOwned>(
-        views: &Value,
-        of: &str,
-    ) -> String {
-        let items: Vec<T> = serde_json::from_value(views[of].clone()).unwrap();
+    fn items<T: DeserializeOwned>(views: &Value, of: &str) -> Vec<T> {
+        serde_json::from_value(views[of].clone()).unwrap()
+    }
+
+    fn transcript<T: Item + Serialize + DeserializeOwned>(views: &Value, of: &str) -> String {
+        tables(&items::<T>(views, of), of)
+    }
+
+    fn tables<T: Item + Serialize>(items: &[T], of: &str) -> String {
         let now_ms = NOW.parse::<Time>().unwrap().0.0;
         let mut out = Vec::new();
         for format in [Format::Table, Format::Wide, Format::Name] {
             out.extend(format!("# {of}, {format:?}\n").bytes());
             let args = OutputArgs { format, ..OutputArgs::default() };
-            print_list(&mut out, &args, &items, &items, now_ms).unwrap();
+            print_list(&mut out, &args, items, &items, now_ms).unwrap();
         }
         let plain = anstream::adapter::strip_bytes(&out).into_vec();
         String::from_utf8(plain).unwrap() + "\n"
     }
 
     #[test]
-    fn tables_look_as_they_did() {
+    fn tables_match_the_golden_file() {
         let views: Value = serde_json::from_str(VIEWS).unwrap();
+        let names = WorkerNames::new(&items(&views, "workers"));
         let shown = [
             transcript::<RunView>(&views, "runs"),
-            transcript::<TaskView>(&views, "tasks"),
+            tables(&TaskRow::all(&items(&views, "tasks"), &names), "tasks"),
             transcript::<WorkflowSummary>(&views, "workflows"),
             transcript::<Put>(&views, "put"),
             transcript::<WorkerView>(&views, "workers"),

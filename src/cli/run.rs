@@ -1,4 +1,4 @@
-//! `submit` and `wait`: a run is started, and followed to its end.
+//! `submit` and `wait`: start a run and follow it until it finishes.
 
 use std::io::Write as _;
 use std::str::FromStr;
@@ -17,44 +17,43 @@ use super::connect::{self, now_ms};
 use super::display::{self, Display};
 use super::exit::{Exit, ExitCodeOf, Failure};
 use super::output::{OutputArgs, print_id, print_list, print_one};
+use super::rows::TaskRow;
 use super::signals::Interrupts;
 use super::watch::Follow;
-use super::{Global, document, logs, say, schedule, stdout, workflow};
+use super::worker_names::WorkerNames;
+use super::{Global, document, last_run, logs, say, schedule, stdout, workflow};
 
-/// After a first Ctrl-C, a second within this time cancels the run.
+/// A second Ctrl-C within this time cancels the run.
 const CANCEL_WINDOW: Duration = Duration::from_secs(2);
 
-/// How long one look waits for a run to change.
+/// How long one long poll waits for a run to change.
 const LOOK_WAIT: Duration = Duration::from_secs(10);
 
-/// What `quorate submit` is told.
+/// Arguments of `quorate submit`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(
-    after_help = "As in `quorate submit etl -p day=2026-11-20 --wait`. For a run that begins later, \
-                  have its file say when, and `quorate apply` it: schedule: {at: 2026-12-24T18:00}"
-)]
+#[command(after_help = "To start a run later, add `schedule: {at: 2026-12-24T18:00}` to the file \
+                        and use `quorate apply`.")]
 pub(super) struct SubmitArgs {
     /// Name of a stored workflow, or a file (- for standard input)
     workflow: String,
     #[command(flatten)]
     params: ParamArgs,
-    /// Version of a stored workflow [default: the newest]
+    /// Version of the stored workflow [default: the newest]
     #[arg(long, value_name = "N")]
     version: Option<u32>,
-    /// Label for the run; repeat for more
+    /// Add a label to the run (repeatable)
     #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = super::key_value)]
     labels: Vec<(String, String)>,
-    /// Its ready tasks come before those of runs with a lesser one, -1000 to 1000 [default: that
-    /// of the workflow]
+    /// Priority from -1000 to 1000; higher is dispatched first [default: the workflow's priority]
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
-    /// What is to be known of the run, for those who look later
+    /// Note to record with the run
     #[arg(short = 'm', long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     note: String,
-    /// Begin with this task; what does not come after it is left out, as if it were disabled
+    /// Run only this task and its downstream tasks; treat the others as disabled
     #[arg(long, value_name = "TASK")]
     from: Option<String>,
-    /// Go as far as this task; what it does not need is left out
+    /// Run only this task and its upstream tasks
     #[arg(long, value_name = "TASK")]
     until: Option<String>,
     #[command(flatten)]
@@ -63,22 +62,22 @@ pub(super) struct SubmitArgs {
     output: OutputArgs,
 }
 
-/// How one stays with a run that begins.
+/// Options for previewing or following a new run.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct StayArgs {
-    /// Check everything and show how the run would begin, without starting it
+    /// Validate and preview the run without starting it
     #[arg(long, conflicts_with = "wait")]
     pub(super) dry_run: bool,
-    /// Wait until the run has ended, show progress, and exit as the run did
+    /// Show progress until the run finishes, and exit with its result
     #[arg(short, long)]
     wait: bool,
-    /// The same, and print what its tasks write
+    /// Like --wait, but stream the task logs
     #[arg(long, conflicts_with_all = ["dry_run", "wait"])]
     watch: bool,
-    /// With --wait or --watch: whose exit code to exit with when the run has failed
+    /// With --wait or --watch, where the exit code of a failed run comes from
     #[arg(long, value_name = "OF", value_enum, default_value_t)]
     exit_code: ExitCodeOf,
-    /// Make a repeat of this very command harmless for a day
+    /// Key that makes the command safe to repeat for 24 hours
     #[arg(long, value_name = "KEY")]
     pub(super) idempotency_key: Option<String>,
 }
@@ -86,7 +85,7 @@ pub(super) struct StayArgs {
 /// The parameters of a run.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ParamArgs {
-    /// Parameter of the run; @FILE reads the value from a file; repeat for more
+    /// Set a parameter (repeatable); @FILE reads the value from a file
     #[arg(
         short = 'p',
         long = "param",
@@ -94,26 +93,26 @@ pub(super) struct ParamArgs {
         value_parser = super::key_value
     )]
     params: Vec<(String, String)>,
-    /// Variable for this run alone, looked up as vars.NAME; repeat for more
+    /// Set a variable for this run only, available as vars.NAME (repeatable)
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = super::key_value)]
     vars: Vec<(String, String)>,
-    /// What the run takes for now, as 2026-11-20 or 2026-11-20T09:30 [default: now]
+    /// Logical date of the run, such as 2026-11-20 or 2026-11-20T09:30 [default: now]
     #[arg(long, value_name = "TIME")]
     pub(super) logical_time: Option<String>,
 }
 
 impl ParamArgs {
-    /// The variables: texts, all of them.
+    /// Returns the variables. All values are strings.
     pub(super) fn vars(&self) -> Map<String, Value> {
         let vars = self.vars.iter().cloned();
         vars.map(|(name, text)| (name, Value::String(text))).collect()
     }
 
-    /// The values, by the types that the workflow declares.
+    /// Converts the parameter values to the types that the workflow declares.
     ///
     /// # Errors
     ///
-    /// If a value is of another type, a parameter not declared, or a file not to be read.
+    /// If a value has the wrong type, a parameter is not declared, or a file cannot be read.
     pub(super) fn read(
         &self,
         more: &[(String, String)],
@@ -133,12 +132,12 @@ impl ParamArgs {
                 None => format!("\n  {message}"),
             });
             let told: String = told.collect();
-            Failure::new(Exit::Usage, format!("several parameters are wrong:{told}")).into()
+            Failure::new(Exit::Usage, format!("invalid parameters:{told}")).into()
         })
     }
 }
 
-/// What a parameter is given: the text itself, or what is in the file that it names.
+/// Returns a parameter's value, reading it from a file for `@FILE`.
 pub(super) fn text_of(name: &str, text: &str) -> anyhow::Result<String> {
     match text.strip_prefix('@') {
         Some(file) => std::fs::read_to_string(file)
@@ -151,7 +150,7 @@ pub(super) fn text_of(name: &str, text: &str) -> anyhow::Result<String> {
 ///
 /// # Errors
 ///
-/// If it can't be started, or, with `--wait`, followed.
+/// If the run cannot be started or, with `--wait`, followed.
 pub(super) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (start, file) = start(&client, &args).await?;
@@ -159,7 +158,7 @@ pub(super) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
         Some(parsed) => workflow::find(&client, &parsed.name).await?,
         None => None,
     };
-    // A file that says something new is a new version, and may come by itself from now on.
+    // A changed file becomes a new version, and its schedules take effect.
     let is_new = |version| before.as_ref().is_none_or(|before| before.version != version);
     if args.stay.dry_run {
         let preview = client.preview(&start).await?;
@@ -170,7 +169,7 @@ pub(super) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
     }
     let tell = async |started: &Started| {
         if let Some(parsed) = file.as_ref().filter(|_| is_new(started.version)) {
-            // The run has begun: what cannot be told about the rest must not hide that.
+            // The run has started, so a failure to print these notes must not fail the command.
             schedule::tell_next(&client, parsed, before.as_ref()).await.ok();
             schedule::tell_left(&client, &parsed.name).await.ok();
         }
@@ -178,30 +177,30 @@ pub(super) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
     stay(global, &client, client.start(&start), tell, &args.stay, &args.output).await
 }
 
-/// Shows how a run would begin.
+/// Prints the result of a dry run.
 pub(super) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Result<Exit> {
     let Preview { run, tasks, warnings } = preview;
     let mut out = stdout();
-    print_list(&mut out, output, tasks, preview, now_ms())?;
+    print_list(&mut out, output, &TaskRow::all(tasks, &WorkerNames::default()), preview, now_ms())?;
     out.flush()?;
     warn(warnings);
     let (all, left) = (run.tasks.total, run.tasks.total - run.tasks.ended());
     let (workflow, version) = (&run.workflow, run.version);
-    say(format_args!("{workflow} v{version}: {left} of {all} tasks to do; nothing was started"));
+    say(format_args!("dry run: {workflow} v{version} would run {left} of {all} tasks"));
     Ok(Exit::Done)
 }
 
-/// Those about a place in the file were shown with it.
+/// Skips warnings that have a file position, because parsing the file already printed them.
 fn warn(warnings: &[Fault]) {
     for Fault { message, help, .. } in warnings.iter().filter(|fault| fault.line.is_none()) {
         say(format_args!("warning: {message}"));
         if let Some(help) = help {
-            say(format_args!("  {help}"));
+            say(format_args!("hint: {help}"));
         }
     }
 }
 
-/// Has a run begin, tells what else there is to tell then, and stays with it if asked to.
+/// Starts a run, calls `tell` to print notes about it, and follows it if requested.
 pub(super) async fn stay(
     global: &Global,
     client: &Client,
@@ -210,10 +209,10 @@ pub(super) async fn stay(
     args: &StayArgs,
     output: &OutputArgs,
 ) -> anyhow::Result<Exit> {
-    // From here on Ctrl-C is not the end: the run would go on unseen.
+    // Catch Ctrl-C before starting, or the run could continue without the user seeing its ID.
     let mut interrupts = args.wait.then(Interrupts::new).transpose()?;
     let started = start.await?;
-    connect::remember(started.id);
+    last_run::remember(client, started.id).await;
     warn(&started.warnings);
     if !(args.watch || args.wait && output.is_for_programs()) {
         let mut out = stdout();
@@ -231,7 +230,7 @@ pub(super) async fn stay(
     }
     let Some(interrupts) = &mut interrupts else {
         let Started { id, workflow, version, .. } = started;
-        say(format_args!("{workflow} v{version} submitted; to follow it: quorate wait {id}"));
+        say(format_args!("submitted {workflow} v{version}; follow it with `quorate wait {id}`"));
         return Ok(Exit::Done);
     };
     let Some(run) = follow(client, started.id, global.timeout, interrupts).await? else {
@@ -245,7 +244,7 @@ pub(super) async fn stay(
     exit_as(client, &run, args.exit_code).await
 }
 
-/// What is to be started; with the file, if it is one.
+/// Builds the start request. Also returns the parsed workflow if it came from a file.
 async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Option<Parsed>)> {
     let (what, parsed) = if document::is_file(&args.workflow) {
         let document = document::read(&args.workflow)?;
@@ -259,9 +258,9 @@ async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Opt
             None => client.workflow(&name).await?,
         };
         let parsed = spec::parse(&stored.source, Some(&name)).map_err(|_| {
-            let text = format!("{name} is not valid for this client as it is stored");
+            let text = format!("this client cannot parse the stored workflow {name}");
             let hint = format!(
-                "use one as new as the server, or mend it: quorate get workflow/{name} -o yaml"
+                "upgrade the client, or check the source with `quorate get workflow/{name} -o yaml`"
             );
             Failure::new(Exit::Error, text).hint(hint)
         })?;
@@ -284,11 +283,11 @@ async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Opt
     Ok((start, is_file.then_some(parsed)))
 }
 
-/// Follows a run to its end with live progress. `None` if the user let go of it.
+/// Shows live progress until a run finishes. Returns `None` if the user detaches.
 ///
 /// # Errors
 ///
-/// If the cluster cannot be reached for long, or the time is up.
+/// If the cluster stays unreachable, or the timeout expires.
 async fn follow(
     client: &Client,
     id: RunId,
@@ -321,39 +320,39 @@ async fn follow(
     Ok(Some(follow.run().clone()))
 }
 
-/// After a first Ctrl-C. Answers whether a second one had the run cancelled, and none came while
-/// that was asked for.
+/// Handles the first Ctrl-C. Returns whether a second one cancelled the run and the user is still
+/// waiting for it.
 async fn let_go(
     client: &Client,
     id: RunId,
     display: &Display,
     interrupts: &mut Interrupts,
 ) -> anyhow::Result<bool> {
-    display.note(&format!("the run goes on without you; to come back: quorate wait {id}"));
+    display.note(&format!("the run continues; reattach with `quorate wait {id}`"));
     display.note("press Ctrl-C again now to cancel it");
     if tokio::time::timeout(CANCEL_WINDOW, interrupts.next()).await.is_err() {
         return Ok(false);
     }
-    let reason = "interrupted by the one who waited for it".to_owned();
+    let reason = "cancelled with Ctrl-C".to_owned();
     let words = Words { by: super::user(), reason };
     tokio::select! {
         cancelled = client.cancel(id, &words, None) => { cancelled?; }
         () = interrupts.next() => return Ok(false),
     }
-    display.note("asked the cluster to cancel it; press Ctrl-C again not to wait for that");
+    display.note("cancellation requested; press Ctrl-C again to stop waiting");
     Ok(true)
 }
 
 fn still_runs(id: RunId) -> Failure {
-    let failure = Failure::new(Exit::TimedOut, format!("run {id} still runs"));
-    failure.hint(format!("wait on: quorate wait {id}; stop it: quorate cancel {id}"))
+    let failure = Failure::new(Exit::TimedOut, format!("timed out waiting for run {id}"));
+    failure.hint(format!("keep waiting with `quorate wait {id}`, or `quorate cancel {id}`"))
 }
 
-/// After a failure, the commands that tell more, and the one that goes on from there.
+/// Suggests commands to investigate and retry a failed run.
 pub(super) async fn hint_at_logs(client: &Client, run: &RunView) {
     for name in &run.failed_tasks {
         let task = client.task(run.id, name.as_str()).await;
-        // What never began has written nothing.
+        // A task that never started has no log.
         let has_begun = task.is_ok_and(|task| !task.attempts.is_empty() || !task.runs.is_empty());
         let id = run.id;
         if has_begun {
@@ -363,11 +362,11 @@ pub(super) async fn hint_at_logs(client: &Client, run: &RunView) {
         }
     }
     if run.state == RunState::Failed {
-        say(format_args!("  do again what failed: quorate retry {}", run.id));
+        say(format_args!("  rerun the failed tasks: quorate retry {}", run.id));
     }
 }
 
-/// The code to exit with for those who waited for a run, and may want that of its task.
+/// Returns the exit code for a finished run, honouring `--exit-code`.
 pub(super) async fn exit_as(
     client: &Client,
     run: &RunView,
@@ -383,37 +382,37 @@ pub(super) async fn exit_as(
     Ok(exit_of(run))
 }
 
-/// The code to exit with for those who waited for a run.
+/// Maps a run's state to an exit code.
 pub(super) fn exit_of(run: &RunView) -> Exit {
     match run.state {
         RunState::Succeeded => Exit::Done,
         RunState::Failed => Exit::RunFailed,
         RunState::Cancelled => Exit::RunCancelled,
         RunState::TimedOut => Exit::TimedOut,
-        // Who waited has given up before the end.
+        // The user stopped waiting before the run finished.
         RunState::Queued | RunState::Running | RunState::Paused => Exit::Interrupted,
     }
 }
 
-/// What `quorate wait` is told.
+/// Arguments of `quorate wait`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct WaitArgs {
-    /// Ids of runs, unique parts of them, or @last
+    /// Run IDs, unique parts of them, or @last
     #[arg(required = true)]
     runs: Vec<String>,
-    /// Only until they are in this state, as running or paused, or have ended
+    /// Also stop waiting when a run reaches this state, such as running or paused
     #[arg(long = "for", value_name = "STATE", value_parser = state)]
     state: Option<RunState>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// A state, also as `state=running`.
+/// Parses `running` or `state=running`.
 fn state(text: &str) -> Result<RunState, <RunState as FromStr>::Err> {
     text.strip_prefix("state=").unwrap_or(text).parse()
 }
 
-/// Waits until a run is in a state, or has ended without. `None` if the user let go of it.
+/// Waits until a run reaches `state` or finishes. Returns `None` if the user interrupts.
 async fn reach(
     client: &Client,
     id: RunId,
@@ -437,11 +436,11 @@ async fn reach(
     }
 }
 
-/// Waits until runs have ended, and exits as the first of them did that did not succeed.
+/// Waits for runs to finish. The first unsuccessful run determines the exit code.
 ///
 /// # Errors
 ///
-/// If there is no such run, the time is up, or nobody answers.
+/// If a run does not exist, the timeout expires, or the cluster is unreachable.
 pub(super) async fn wait(global: &Global, args: WaitArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut interrupts = Interrupts::new()?;

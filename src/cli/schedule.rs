@@ -1,4 +1,4 @@
-//! `schedule`: when runs begin by themselves, and what became of it.
+//! `schedule`: lists, previews and controls schedules.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -21,74 +21,74 @@ use super::connect::{self, now_ms};
 use super::control::WhyArgs;
 use super::exit::{Exit, Failure};
 use super::output::{BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_id, print_list};
-use super::{Global, calendar, document, say, stdout};
+use super::{Global, calendar, document, last_run, local_time, say, stdout};
 
-/// What `quorate schedule` can do.
+/// Subcommands of `quorate schedule`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum ScheduleVerb {
     /// List schedules
     #[command(visible_alias = "list")]
     Ls(LsArgs),
-    /// Tell when a schedule comes next, one of the cluster, of a file, or a pattern
+    /// Show the next scheduled times of a schedule, a workflow file or a cron expression
     Next(NextArgs),
-    /// Have a schedule start nothing until it is resumed
+    /// Pause a schedule
     Pause(PauseArgs),
-    /// Have a schedule go on, and tell what it makes up for
+    /// Resume a schedule and report its catch-up runs
     Resume(ResumeArgs),
-    /// Start a run now and about now, with the parameters that a schedule gives
+    /// Start a run now, with the schedule's parameters and the current time as logical date
     Trigger(OneArgs),
-    /// Tell what became of the latest instants of a schedule
+    /// Show the outcome of recent scheduled times
     History(OneArgs),
 }
 
-/// What `quorate schedule ls` is told.
+/// Arguments of `quorate schedule ls`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct LsArgs {
-    /// Only those of this workflow
+    /// List only the schedules of this workflow
     workflow: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate schedule next` is told.
+/// Arguments of `quorate schedule next`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct NextArgs {
     /// WORKFLOW, WORKFLOW:NAME, or a workflow file
     #[arg(required_unless_present = "cron", conflicts_with = "cron")]
     schedule: Option<String>,
-    /// A pattern, as `0 2 * * *`; needs no server
+    /// Cron expression, such as `0 2 * * *`; needs no server
     #[arg(long, value_name = "PATTERN")]
     cron: Option<String>,
-    /// The workflow that the pattern is for, where H stands in it: each has numbers of its own
+    /// Workflow name that determines the value of H in the cron expression
     #[arg(long, value_name = "NAME", requires = "cron")]
     workflow: Option<String>,
-    /// Where the times of day of the pattern are
+    /// Time zone of the cron expression
     #[arg(long, value_name = "ZONE", requires = "cron")]
     timezone: Option<String>,
-    /// Whose words the pattern is in: posix or quartz
+    /// Cron dialect: posix or quartz
     #[arg(long, requires = "cron")]
     dialect: Option<String>,
-    /// What becomes of times that clocks skip or show twice: shift, skip, first, last, both
+    /// How to treat times that daylight saving skips or repeats: shift, skip, first, last, both
     #[arg(long, value_name = "WORD", value_delimiter = ',', requires = "cron")]
     dst: Vec<String>,
-    /// From when on, as 2027-03-27 or 2027-03-27T09:30; now, if it is not said
+    /// Start time, such as 2027-03-27 or 2027-03-27T09:30 [default: now]
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
-    /// A calendar that a workflow file names, as `quorate calendar get NAME -o json` prints it;
-    /// repeat for more [default: those of the cluster]
+    /// Calendar for the workflow file, as printed by `quorate calendar get NAME -o json`
+    /// (repeatable) [default: the cluster's calendars]
     #[arg(long, value_name = "FILE", conflicts_with = "cron")]
     calendar: Vec<String>,
-    /// How many
+    /// Number of times to show
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1000))]
     count: u16,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate schedule pause` is told.
+/// Arguments of `quorate schedule pause`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PauseArgs {
-    /// WORKFLOW, or WORKFLOW:NAME
+    /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
     #[command(flatten)]
     why: WhyArgs,
@@ -96,32 +96,32 @@ pub(super) struct PauseArgs {
     output: OutputArgs,
 }
 
-/// What `quorate schedule resume` is told.
+/// Arguments of `quorate schedule resume`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ResumeArgs {
-    /// WORKFLOW, or WORKFLOW:NAME
+    /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
-    /// Only tell what it would make up for
+    /// Report the catch-up runs without resuming
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What the verbs are told that only want to know which schedule.
+/// Arguments of the subcommands that take only a schedule.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct OneArgs {
-    /// WORKFLOW, or WORKFLOW:NAME
+    /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Does what a verb says.
+/// Runs a `schedule` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such schedule, or the cluster does not answer.
+/// If the schedule does not exist, or the cluster is unreachable.
 pub(super) async fn schedule(global: &Global, verb: ScheduleVerb) -> anyhow::Result<Exit> {
     match verb {
         ScheduleVerb::Ls(args) => {
@@ -136,8 +136,9 @@ pub(super) async fn schedule(global: &Global, verb: ScheduleVerb) -> anyhow::Res
         }
         ScheduleVerb::Resume(args) => resume(global, args).await,
         ScheduleVerb::Trigger(OneArgs { schedule, output }) => {
-            let started = connect::client(global).await?.trigger_schedule(&schedule).await?;
-            connect::remember(started.id);
+            let client = connect::client(global).await?;
+            let started = client.trigger_schedule(&schedule).await?;
+            last_run::remember(&client, started.id).await;
             answer(&output, "run", &started.id, &started)
         }
         ScheduleVerb::History(OneArgs { schedule, output }) => {
@@ -168,7 +169,7 @@ fn answer(
     Ok(Exit::Done)
 }
 
-/// Says what a schedule makes up for before it goes on.
+/// Reports a schedule's catch-up runs, then resumes it.
 async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     let ResumeArgs { schedule, dry_run, output } = args;
     let client = connect::client(global).await?;
@@ -183,7 +184,7 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     answer(&output, "schedule", &schedule, &accepted)
 }
 
-/// Says what the schedules of a workflow make up for before that goes on.
+/// Reports the catch-up runs that resuming a workflow starts.
 pub(super) async fn tell_backlogs(client: &Client, workflow: &str) -> Result<(), Error> {
     for found in client.schedules(Some(workflow)).await? {
         let view = client.schedule(&found.id).await?;
@@ -194,7 +195,7 @@ pub(super) async fn tell_backlogs(client: &Client, workflow: &str) -> Result<(),
     Ok(())
 }
 
-/// What has a schedule go on that was paused so.
+/// Returns the command that undoes a pause of this scope.
 fn way_out(id: &ScheduleId, paused: PauseScope) -> String {
     match paused {
         PauseScope::Schedule => format!("quorate schedule resume {id}"),
@@ -204,22 +205,20 @@ fn way_out(id: &ScheduleId, paused: PauseScope) -> String {
     }
 }
 
-/// Says what a schedule that is paused makes up for: now, or once something is typed that keeps it
-/// paused otherwise.
+/// Reports the catch-up of a paused schedule. `first` is a command that must run before it starts.
 fn tell_backlog(view: &ScheduleView, first: Option<&str>) {
     let (id, Some(backlog)) = (&view.id, view.backlog) else { return };
     let Backlog { starts, leaves_out, more } = backlog;
-    // Nobody counts the instants of years.
+    // The server stops counting when the backlog is very long.
     let count = |count: u64| if more { format!("at least {count}") } else { count.to_string() };
     let (starts, leaves_out) = (count(starts), count(leaves_out));
     match first {
-        None => say(format_args!(
-            "of the instants that came since it was paused, {id} starts {starts} now and leaves \
-             out {leaves_out}"
-        )),
+        None => {
+            say(format_args!("{id} catch-up on resume: {starts} to start, {leaves_out} to skip"))
+        }
         Some(first) => say(format_args!(
-            "{id} starts nothing until you say `{first}`: then {starts} of the instants that came \
-             since it was paused, and leaves out {leaves_out}"
+            "{id} stays paused until you run `{first}`; catch-up then: {starts} to start, \
+             {leaves_out} to skip"
         )),
     }
 }
@@ -232,13 +231,13 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
             let parsed = document::read(file)?.parse()?;
             if parsed.definition.schedules.is_empty() {
                 let failure = Failure::new(Exit::NotFound, format!("{file} has no schedule"));
-                return Err(failure.hint("add, for example, schedule: \"0 2 * * *\"").into());
+                return Err(failure.hint("add one, such as `schedule: \"0 2 * * *\"`").into());
             }
             let calendars = calendar::named(global, &parsed.definition, &args.calendar).await?;
             coming(&parsed, &calendars, &args)?
         }
         (None, Some(name)) if !args.calendar.is_empty() => {
-            let text = format!("--calendar is for a workflow file, and {name} is none");
+            let text = format!("--calendar requires a workflow file, but {name} is not a file");
             return Err(Failure::new(Exit::Usage, text).into());
         }
         (None, name) => {
@@ -247,16 +246,17 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
             let view = client.schedule(&id).await?;
             if let Some(pause) = view.pause {
                 let resume = way_out(&id, pause.scope);
-                say(format_args!("{id} is paused, and starts nothing then until `{resume}`"));
+                say(format_args!("warning: {id} is paused; resume it with `{resume}`"));
             }
             let from = from(&args, Some(&view.timezone))?.map(Time);
             client.next_instants(&id, from, count).await?.items
         }
     };
-    print_instants(&args.output, &Page::whole(instants))
+    let page = Page::whole(instants);
+    print_page(&widened(&args.output, &page), &page)
 }
 
-/// When the schedules of a file come next; each instant with its schedule, if there are several.
+/// Returns a file's next scheduled times, labelled with their schedule if it has several.
 fn coming(
     parsed: &Parsed,
     calendars: &Settings,
@@ -277,36 +277,33 @@ fn coming(
     Ok(instants)
 }
 
-/// From when on instants are wanted, as the clocks of a zone show it.
+/// Parses `--from` in the schedule's time zone.
 fn from(args: &NextArgs, timezone: Option<&str>) -> anyhow::Result<Option<UnixMs>> {
     let Some(text) = &args.from else { return Ok(None) };
     let zone = timezone.and_then(Zone::named).unwrap_or_default();
     let Some(from) = zone.unix_ms(text) else {
-        let failure = Failure::new(Exit::Usage, format!("--from: {text:?} is no point in time"));
-        let hint = "write 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
+        let failure = Failure::new(Exit::Usage, format!("invalid time {text:?} for --from"));
+        let hint = "use 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
         return Err(failure.hint(hint).into());
     };
     Ok(Some(UnixMs(from)))
 }
 
-/// Prints instants; where they are of several schedules, people are told of which.
-pub(super) fn print_instants(
-    output: &OutputArgs,
-    page: &Page<InstantView>,
-) -> anyhow::Result<Exit> {
+/// Switches to the wide table, which names the schedule, if the times belong to several.
+pub(super) fn widened(output: &OutputArgs, page: &Page<InstantView>) -> OutputArgs {
     let mut output = output.clone();
     if output.format == Format::Table && page.items.iter().any(|one| one.schedule.is_some()) {
         output.format = Format::Wide;
     }
-    print_page(&output, page)
+    output
 }
 
-/// A workflow of which nothing is wanted but its schedule: a pattern is read as in a file.
+/// Wraps a cron expression in a minimal workflow, so that it is parsed exactly as in a file.
 fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
     let is_hashed = cron.split(|c: char| !c.is_alphanumeric()).any(|word| word == "H");
     if is_hashed && args.workflow.is_none() {
-        let failure = Failure::new(Exit::Usage, "H is another number for each workflow");
-        return Err(failure.hint("say for which: --workflow NAME").into());
+        let failure = Failure::new(Exit::Usage, "the value of H depends on the workflow name");
+        return Err(failure.hint("add --workflow NAME").into());
     }
     let mut schedule = json!({"cron": cron});
     let words = [("timezone", &args.timezone), ("dialect", &args.dialect)];
@@ -322,12 +319,12 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
     let name = args.workflow.as_deref().unwrap_or("pattern");
     spec::parse(&document, Some(name)).map_err(|found| {
         let first = found.into_iter().find(|found| found.severity == Severity::Error);
-        let Diagnostic { message, help, .. } = first.expect("what is refused has an error");
+        let Diagnostic { message, help, .. } = first.expect("a rejected file has an error");
         Failure::new(Exit::Usage, message).hint(help.unwrap_or_default()).into()
     })
 }
 
-/// Says what a version that was just put makes up for once its schedules go on that are paused.
+/// After storing a version, reports the pending catch-up of its paused schedules.
 pub(super) async fn tell_left(client: &Client, workflow: &Name) -> Result<(), Error> {
     for found in client.schedules(Some(workflow.as_str())).await? {
         let Some(pause) = found.pause else { continue };
@@ -339,8 +336,8 @@ pub(super) async fn tell_left(client: &Client, workflow: &Name) -> Result<(), Er
     Ok(())
 }
 
-/// Says on stderr when the schedules of a file come next, and which come no more that the cluster
-/// had before.
+/// Reports on stderr when a file's schedules run next, which stored schedules it removes, and
+/// which of its references are missing.
 pub(super) async fn tell_next(
     client: &Client,
     parsed: &Parsed,
@@ -350,7 +347,7 @@ pub(super) async fn tell_next(
     for gone in before.iter().flat_map(|before| &before.schedules) {
         if !is_said(&gone.name) {
             let id = ScheduleId { workflow: parsed.name.clone(), name: gone.name.clone() };
-            say(format_args!("{id} comes no more: the file does not have it"));
+            say(format_args!("warning: this file removes schedule {id}, which it does not define"));
         }
     }
     tell_missing_secrets(client, parsed).await?;
@@ -369,31 +366,31 @@ pub(super) async fn tell_next(
         let id = ScheduleId { workflow: parsed.name.clone(), name: coming.schedule };
         if let Some(name) = coming.but_for {
             say(format_args!(
-                "{id} needs the calendar {name}, which is not there: quorate calendar set {name}"
+                "warning: {id} uses missing calendar {name}; run `quorate calendar set {name}`"
             ));
             continue;
         }
         match coming.next.first() {
             Some(next) => {
                 let is_paused = is_held || paused.contains(&id);
-                let comes = if is_paused { "is paused; it would come" } else { "comes" };
-                say(format_args!("{id} {comes} next at {}", next.local));
+                let state = if is_paused { "is paused; it would next run" } else { "next runs" };
+                say(format_args!("{id} {state} at {}", local_time::show(next.at)));
             }
-            None => say(format_args!("{id} comes never again")),
+            None => say(format_args!("warning: {id} has no future scheduled times")),
         }
     }
     Ok(())
 }
 
-/// Says on stderr which requests are refused until somebody sets what they are signed with.
+/// Warns about webhook triggers whose signing secret is not set.
 async fn tell_missing_secrets(client: &Client, parsed: &Parsed) -> Result<(), Error> {
     for said in &parsed.definition.triggers {
         let EventSource::Webhook { secret } = &said.source else { continue };
         match client.setting::<Secret>(secret.as_str()).await {
             Ok(_) => {}
             Err(Error::Problem(problem)) if problem.code == "no-such-setting" => say(format_args!(
-                "trigger {} refuses all requests until there is the secret {secret}: quorate secret \
-                 set {secret}",
+                "warning: trigger {} rejects all requests until you run `quorate secret set \
+                 {secret}`",
                 said.name
             )),
             Err(error) => return Err(error),
@@ -402,7 +399,7 @@ async fn tell_missing_secrets(client: &Client, parsed: &Parsed) -> Result<(), Er
     Ok(())
 }
 
-/// Says on stderr what is waited for that does not come, as things are.
+/// Warns about tasks that wait for a task that the other workflow does not have.
 async fn tell_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Error> {
     for task in &parsed.definition.tasks {
         let Action::Wait(wait) = &task.action else { continue };
@@ -415,7 +412,7 @@ async fn tell_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Erro
             };
             if found.tasks.iter().all(|one| one.id != *awaited) {
                 say(format_args!(
-                    "task {} waits for the task {awaited} of {workflow}, which has none of that name",
+                    "warning: task {} waits for task {awaited} of {workflow}, which does not exist",
                     task.id
                 ));
             }
@@ -424,15 +421,15 @@ async fn tell_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Erro
     Ok(())
 }
 
-/// Tells what became of an instant of a schedule.
+/// Explains the outcome of one scheduled time.
 ///
 /// # Errors
 ///
-/// If the schedule does not come then, or the cluster does not answer.
+/// If it is not a scheduled time of the schedule, or the cluster is unreachable.
 pub(super) async fn why(global: &Global, what: &str, output: &OutputArgs) -> anyhow::Result<Exit> {
     let Some((schedule, instant)) = what.split_once('@') else {
-        let failure = Failure::new(Exit::Usage, format!("{what:?} names no instant"));
-        return Err(failure.hint("say, for example, etl@2026-12-24T18:00").into());
+        let failure = Failure::new(Exit::Usage, format!("missing scheduled time in {what:?}"));
+        return Err(failure.hint("use SCHEDULE@TIME, such as etl@2026-12-24T18:00").into());
     };
     let id: ScheduleId = schedule.parse()?;
     let tick = connect::client(global).await?.tick(&id, instant).await?;
@@ -446,8 +443,8 @@ pub(super) async fn why(global: &Global, what: &str, output: &OutputArgs) -> any
     writeln!(out, "{BOLD}{id}@{instant}{PLAIN} {}{outcome}{PLAIN}", colour(outcome))?;
     for (name, value) in [
         ("Run", run.map(|run| run.to_string())),
-        ("Because", reason.clone()),
-        ("Decided", decided_at.map(|at| at.to_string())),
+        ("Reason", reason.clone()),
+        ("Decided", decided_at.map(local_time::show)),
         ("Entry", tick.index.map(|index| format!("@{index}"))),
     ] {
         if let Some(value) = value {
@@ -462,7 +459,7 @@ pub(super) async fn why(global: &Global, what: &str, output: &OutputArgs) -> any
     Ok(Exit::Done)
 }
 
-/// The colour of what an instant came to: that of the state of a run that came to as much.
+/// Colours an outcome like the equivalent run state.
 fn colour(outcome: &str) -> super::output::Paint {
     paint(match outcome {
         "fired" | "backfilled" => "succeeded",
@@ -483,7 +480,7 @@ impl Item for ScheduleView {
         "SKIPPED",
         "MISSED",
         "CATCHUP",
-        "DECIDED TO",
+        "EVALUATED UNTIL",
     ];
     const WIDE: usize = 2;
 
@@ -498,19 +495,19 @@ impl Item for ScheduleView {
             Cell::state(&self.state),
             self.when.clone().into(),
             self.timezone.clone().into(),
-            Cell::maybe(self.next.as_ref().map(|next| &next.local)),
+            Cell::maybe(self.next.as_ref().map(|next| local_time::show(next.at))),
             self.fired.to_string().into(),
             self.skipped.to_string().into(),
             self.missed.to_string().into(),
             catchup.as_str().unwrap_or_default().into(),
-            self.decided_to.to_string().into(),
+            local_time::show(self.decided_to).into(),
         ]
     }
 }
 
 impl Item for InstantView {
     const KIND: &'static str = "instant";
-    const HEADINGS: &'static [&'static str] = &["LOCAL", "UTC", "SCHEDULE"];
+    const HEADINGS: &'static [&'static str] = &["SCHEDULED TIME", "LOCAL TIME", "SCHEDULE"];
     const WIDE: usize = 1;
 
     fn id(&self) -> String {
@@ -519,14 +516,14 @@ impl Item for InstantView {
 
     fn cells(&self, _: u64) -> Vec<Cell> {
         let schedule = self.schedule.as_ref();
-        vec![self.local.clone().into(), self.at.to_string().into(), Cell::maybe(schedule)]
+        vec![self.local.clone().into(), local_time::show(self.at).into(), Cell::maybe(schedule)]
     }
 }
 
 impl Item for TickView {
     const KIND: &'static str = "instant";
     const HEADINGS: &'static [&'static str] =
-        &["INSTANT", "TO", "COUNT", "OUTCOME", "RUN", "BECAUSE", "DECIDED", "ENTRY"];
+        &["SCHEDULED TIME", "UNTIL", "COUNT", "OUTCOME", "RUN", "REASON", "DECIDED", "ENTRY"];
     const WIDE: usize = 2;
 
     fn id(&self) -> String {
@@ -535,13 +532,13 @@ impl Item for TickView {
 
     fn cells(&self, _: u64) -> Vec<Cell> {
         vec![
-            self.at.local.clone().into(),
-            Cell::maybe(self.to.as_ref().map(|to| &to.local)),
+            local_time::show(self.at.at).into(),
+            Cell::maybe(self.to.as_ref().map(|to| local_time::show(to.at))),
             self.count.to_string().into(),
             self.outcome.clone().into(),
             Cell::maybe(self.run),
             self.reason.clone().unwrap_or_default().into(),
-            Cell::maybe(self.decided_at),
+            Cell::maybe(self.decided_at.map(local_time::show)),
             Cell::maybe(self.index.map(|index| format!("@{index}"))),
         ]
     }

@@ -1,8 +1,10 @@
-//! `secret`: what only tasks learn that ask for it.
+//! `secret`: manages secrets and their encryption keys.
 
+use std::ffi::OsString;
 use std::io::{self, Read as _, Write as _};
 use std::path::PathBuf;
 
+use clap::error::ErrorKind;
 use console::Term;
 use quorate_api::view::{Secret, SecretKeyView, SettingView};
 use serde::Serialize;
@@ -12,60 +14,109 @@ use super::exit::{Exit, Failure};
 use super::output::{Cell, Item, OutputArgs, print_id, print_list};
 use super::rows::age;
 use super::setting::{self, RmArgs, version};
-use super::{Global, block_on, say, stdout};
+use super::{Global, block_on, say, stdout, usage};
 use crate::keyring;
 
-/// What `quorate secret` can do.
+const VALUE_HINT: &str = "the value is never an argument: run `quorate secret set NAME` and enter \
+                          it at the prompt, or pass it on standard input";
+
+/// Subcommands of `quorate secret`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum SecretVerb {
-    /// Set a secret: the value comes from standard input, or is asked for
+    /// Set a secret from standard input or a hidden prompt
     Set(SetArgs),
-    /// List the secrets, without their values
+    /// List secrets, without their values
     Ls(OutputArgs),
     /// Delete secrets
     Rm(RmArgs),
-    /// Put a new key in front of those in a file, for `quorate server --secret-keys`
+    /// Add a new encryption key to a key file for `quorate server --secret-keys`
     NewKey(NewKeyArgs),
-    /// Seal all secrets with the newest key of the node that answers
+    /// Re-encrypt all secrets with the newest key of the contacted node
     Rotate(OutputArgs),
-    /// Tell which nodes have the key of the secrets
+    /// Show which nodes have the current encryption key
     Keys(OutputArgs),
 }
 
-/// What `quorate secret set` is told.
+/// Arguments of `quorate secret set`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SetArgs {
-    /// Its name: that of the variable in the environment of tasks, as PG_URL
+    /// Secret name, which is also its environment variable in tasks, such as PG_URL
     name: String,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate secret new-key` is told.
+/// Arguments of `quorate secret new-key`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct NewKeyArgs {
-    /// Made if it is not there; only its owner may read it
+    /// Key file; if missing, it is created readable only by its owner
     file: PathBuf,
 }
 
-/// Does what a verb says.
+/// Replaces a parse error of `quorate secret` that could quote a secret value.
+///
+/// clap repeats the offending argument in its message and its tips, and stderr often ends up in
+/// CI logs.
+pub(super) fn redact(error: clap::Error, words: &[OsString]) -> clap::Error {
+    let quotes_nothing =
+        [ErrorKind::MissingRequiredArgument, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
+    if !error.use_stderr() || quotes_nothing.contains(&error.kind()) || !may_hold_value(words) {
+        return error;
+    }
+    let message =
+        "invalid arguments for `quorate secret` (not shown, as they may contain a secret)";
+    clap::Error::raw(error.kind(), format!("{message}\nhint: {VALUE_HINT}\n"))
+}
+
+/// Whether the command is `secret`, followed by `set` or by something like `NAME=VALUE`.
+fn may_hold_value(words: &[OsString]) -> bool {
+    let root = usage::command();
+    let takes_value = |word: &str| {
+        let mut options = root.get_arguments().filter(|arg| arg.get_action().takes_values());
+        options.any(|arg| arg.get_long() == word.strip_prefix("--"))
+    };
+    let mut words = words.iter().skip(1).map(|word| word.to_string_lossy());
+    while let Some(word) = words.next() {
+        if takes_value(&word) {
+            words.next();
+        } else if let Some(command) = root.find_subcommand(&*word) {
+            let is_risky = words.any(|word| word == "set" || word.contains('='));
+            return command.get_name() == "secret" && is_risky;
+        }
+    }
+    false
+}
+
+/// Rejects an invalid name without quoting it or sending it to the server: it may be the value.
+fn check_name(name: &str) -> Result<(), Failure> {
+    let is_variable = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        && !name.starts_with(|first: char| first.is_ascii_digit());
+    if is_variable && name.parse::<quorate_model::Name>().is_ok() {
+        return Ok(());
+    }
+    let message = "invalid secret name: use 1 to 128 letters, digits or '_', and do not start \
+                   with a digit";
+    Err(Failure::new(Exit::Usage, message).hint(VALUE_HINT))
+}
+
+/// Runs a `secret` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such secret, or no key.
+/// If the secret does not exist, or the cluster has no encryption key.
 pub(super) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
     match verb {
         SecretVerb::NewKey(args) => {
             let id = keyring::add_key(&args.file)?;
-            let file = args.file.display();
-            say(format_args!("{file} begins with the key {id}; give it to every node, then say"));
-            say(format_args!("quorate secret rotate, if there are secrets already"));
+            say(format_args!("added key {id} to {}", args.file.display()));
+            say("copy the file to every node; if secrets exist, then run `quorate secret rotate`");
             Ok(Exit::Done)
         }
         SecretVerb::Set(args) => {
-            // Before anybody is connected to, who would not wait for a person.
+            check_name(&args.name)?;
+            // Prompt before connecting, so that no timeout runs while the user types.
             let (name, command) = (&args.name, format!("secret set {}", args.name));
-            let value = ask(&format!("value of {name}"), &command)?;
+            let value = ask(&format!("value for {name}"), &command)?;
             block_on(async {
                 let client = connect::client(global).await?;
                 let put = client.put_secret(&args.name, &value, None).await?;
@@ -89,33 +140,33 @@ pub(super) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> 
     }
 }
 
-/// What nobody is to see, never from the command line: others can see that. `command` is what asks.
+/// Reads a sensitive value from a hidden prompt or stdin. Arguments are not an option, because
+/// other users can see them. `command` is the command to suggest in the hint.
 ///
 /// # Errors
 ///
-/// If there is none, or the terminal or standard input cannot be read.
+/// If the value is empty or cannot be read.
 pub(super) fn ask(what: &str, command: &str) -> anyhow::Result<String> {
     let terminal = Term::stderr();
     let mut value = String::new();
     if io::IsTerminal::is_terminal(&io::stdin()) && terminal.is_term() {
-        write!(&terminal, "{what} (not shown): ")?;
+        write!(&terminal, "Enter {what} (hidden): ")?;
         value = terminal.read_secure_line()?;
     } else {
         io::stdin().read_to_string(&mut value)?;
-        // The one that `echo` adds.
+        // Strip the trailing newline that `echo` adds.
         let line = value.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
         value = line.unwrap_or(&value).to_owned();
     }
     if value.is_empty() {
-        let failure = Failure::new(Exit::Usage, format!("there is no {what}"));
-        return Err(failure
-            .hint(format!("say it on standard input: quorate {command} < FILE"))
-            .into());
+        let failure = Failure::new(Exit::Usage, format!("missing {what}"));
+        let hint = format!("pass it on standard input: `quorate {command} < FILE`");
+        return Err(failure.hint(hint).into());
     }
     Ok(value)
 }
 
-/// A node, and whether it could open the secrets.
+/// Whether a node has the key that decrypts the secrets.
 #[derive(Clone, Debug, Serialize)]
 struct NodeKey {
     node: u64,
@@ -124,7 +175,7 @@ struct NodeKey {
     state: &'static str,
 }
 
-/// Asks every node: what one says holds for itself only.
+/// Asks every node, because each knows only its own keys.
 async fn keys(global: &Global, output: OutputArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut found = Vec::new();
@@ -143,13 +194,13 @@ async fn keys(global: &Global, output: OutputArgs) -> anyhow::Result<Exit> {
     print_list(&mut out, &output, &found, &found, now_ms())?;
     out.flush()?;
     if found.iter().any(|node| node.state == "missing") {
-        let failure = Failure::new(Exit::Error, "not every node has the key of the secrets");
-        return Err(failure.hint("start it with the --secret-keys of the others").into());
+        let failure = Failure::new(Exit::Error, "some nodes do not have the encryption key");
+        return Err(failure.hint("restart them with the other nodes' --secret-keys file").into());
     }
     Ok(Exit::Done)
 }
 
-/// How long one node may take to answer.
+/// Timeout for each node.
 const NODE_DEADLINE: std::time::Duration = std::time::Duration::from_secs(3);
 
 impl Item for NodeKey {

@@ -1,4 +1,4 @@
-//! `variable` and `environment`: what is set by name, for all workflows.
+//! `variable` and `environment`: named settings shared by all workflows.
 
 use std::io::Write as _;
 
@@ -17,83 +17,83 @@ use super::output::{Cell, Format, Item, OutputArgs, print_id, print_list, print_
 use super::rows::age;
 use super::{Global, stdout};
 
-/// What `quorate variable` can do.
+/// Subcommands of `quorate variable`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum VariableVerb {
-    /// Set a variable: templates look it up as vars.NAME
+    /// Set a variable, available to templates as vars.NAME
     Set(SetVariableArgs),
     /// Print the value of a variable
     Get(GetArgs),
-    /// List the variables
+    /// List variables
     Ls(OutputArgs),
     /// Delete variables
     Rm(RmArgs),
 }
 
-/// What `quorate environment` can do.
+/// Subcommands of `quorate environment`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum EnvironmentVerb {
-    /// Set variables of an environment; the others that it has stay
+    /// Set variables in an environment, keeping its other variables
     Set(SetEnvironmentArgs),
     /// Print the variables of an environment
     Get(GetArgs),
-    /// List the environments
+    /// List environments
     Ls(OutputArgs),
     /// Delete environments
     Rm(RmArgs),
 }
 
-/// What `quorate variable set` is told.
+/// Arguments of `quorate variable set`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SetVariableArgs {
-    /// Its name: letters, digits and '_'
+    /// Variable name: letters, digits and '_'
     name: String,
-    /// Its value; @FILE reads it from a file
+    /// Value, or @FILE to read it from a file
     value: String,
-    /// The value is JSON, as 3, true or '["eu", "us"]'; a text otherwise
+    /// Parse the value as JSON, such as 3, true or '["eu", "us"]', instead of as a string
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate environment set` is told.
+/// Arguments of `quorate environment set`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SetEnvironmentArgs {
-    /// Its name: a workflow or a task picks it by `environment: NAME`
+    /// Environment name; a workflow or a task selects it with `environment: NAME`
     name: String,
-    /// What to set; values may be templates
+    /// Variables to set; values can be templates
     #[arg(value_name = "NAME=VALUE", value_parser = super::key_value)]
     env: Vec<(String, String)>,
-    /// Variable to take out; repeat for more
+    /// Remove a variable (repeatable)
     #[arg(long, value_name = "NAME")]
     unset: Vec<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `get` is told.
+/// Arguments of a `get` subcommand.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct GetArgs {
-    /// Which
+    /// Name to look up
     pub(super) name: String,
     #[command(flatten)]
     pub(super) output: OutputArgs,
 }
 
-/// What `rm` is told.
+/// Arguments of an `rm` subcommand.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RmArgs {
-    /// Which
+    /// Names to delete
     #[arg(required = true)]
     names: Vec<String>,
 }
 
-/// Does what a verb says of variables.
+/// Runs a `variable` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such variable, or the cluster does not take the value.
+/// If the variable does not exist, or the cluster rejects the value.
 pub(super) async fn variable(global: &Global, verb: VariableVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     match verb {
@@ -108,11 +108,11 @@ pub(super) async fn variable(global: &Global, verb: VariableVerb) -> anyhow::Res
     }
 }
 
-/// Does what a verb says of environments.
+/// Runs an `environment` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such environment, or the cluster does not take what is set.
+/// If the environment does not exist, or the cluster rejects the change.
 pub(super) async fn environment(global: &Global, verb: EnvironmentVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     match verb {
@@ -137,8 +137,9 @@ async fn set_variable(client: &Client, args: SetVariableArgs) -> anyhow::Result<
     };
     let value = if json {
         serde_json::from_str(&text).map_err(|error| {
-            let failure = Failure::new(Exit::Usage, format!("the value is not JSON: {error}"));
-            failure.hint("say it without --json for a text")
+            let failure =
+                Failure::new(Exit::Usage, format!("the value is not valid JSON: {error}"));
+            failure.hint("omit --json to store it as a string")
         })?
     } else {
         Value::String(text)
@@ -148,7 +149,7 @@ async fn set_variable(client: &Client, args: SetVariableArgs) -> anyhow::Result<
     Ok(Exit::Done)
 }
 
-/// Changes some of an environment, unless somebody else has changed it since it was looked at.
+/// Updates an environment. Fails if another client changes it between our read and our write.
 async fn set_environment(client: &Client, args: SetEnvironmentArgs) -> anyhow::Result<Exit> {
     let SetEnvironmentArgs { name, env, unset, output } = args;
     let (mut now, seen) = match client.setting::<Environment>(&name).await {
@@ -163,7 +164,7 @@ async fn set_environment(client: &Client, args: SetEnvironmentArgs) -> anyhow::R
     Ok(Exit::Done)
 }
 
-/// Prints a setting: as text where a table is not much to look at.
+/// Prints a setting, using `text` in place of the default table.
 pub(super) fn print<T>(
     output: &OutputArgs,
     found: &SettingView<T>,
@@ -216,7 +217,7 @@ impl Item for SettingView<Variable> {
 
 impl Item for SettingView<Environment> {
     const KIND: &'static str = "environment";
-    const HEADINGS: &'static [&'static str] = &["ENVIRONMENT", "HAS", "VERSION", "UPDATED"];
+    const HEADINGS: &'static [&'static str] = &["ENVIRONMENT", "VARIABLES", "VERSION", "UPDATED"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {

@@ -180,7 +180,7 @@ fn sentence(backup: &Backup) -> String {
     let Backup { index, at, workflows, runs_live, runs_finished, bytes, .. } = backup;
     format!(
         "all up to entry @{index} of {}: {}, {} live, {runs_finished} finished, {}",
-        Time(*at),
+        super::local_time::show(Time(*at)),
         counted(*workflows, "workflow"),
         counted(*runs_live, "run"),
         size(*bytes)
@@ -195,7 +195,7 @@ fn print(out: &mut dyn Write, args: &OutputArgs, view: &View<'_>) -> io::Result<
     let Backup { secret_key, state_hash, bytes, .. } = view.backup;
     let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
     field("Backup", format!("{}, {}, whole", view.file.display(), size(*bytes)))?;
-    field("Entry", format!("@{index} of {}, term {term}", view.at))?;
+    field("Entry", format!("@{index} of {}, term {term}", super::local_time::show(view.at)))?;
     for (id, address) in members {
         field("Node", format!("{id} at {address}"))?;
     }

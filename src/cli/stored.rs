@@ -1,4 +1,4 @@
-//! A workflow by what is typed for it: a file, or the name of one that the cluster has.
+//! Resolves a workflow argument, which is a file or the name of a stored workflow.
 
 use quorate_api::view::WorkflowView;
 
@@ -9,7 +9,7 @@ use super::{Global, connect, document};
 ///
 /// # Errors
 ///
-/// If it is no workflow, or the cluster does not have it.
+/// If the file is invalid, or the workflow or version does not exist.
 pub(super) async fn workflow(global: &Global, word: &str) -> anyhow::Result<WorkflowView> {
     if document::is_file(word) {
         return Ok(WorkflowView::draft(&document::read(word)?.parse()?));
@@ -18,8 +18,8 @@ pub(super) async fn workflow(global: &Global, word: &str) -> anyhow::Result<Work
     let Some((name, version)) = word.split_once('@') else {
         return Ok(client.workflow(word).await?);
     };
-    let wrong = || Failure::new(Exit::Usage, format!("{version:?} is no version of a workflow"));
-    let hint = "say, for example, etl@3";
+    let wrong = || Failure::new(Exit::Usage, format!("invalid workflow version {version:?}"));
+    let hint = "use NAME@NUMBER, such as etl@3";
     let version = version.trim_start_matches('v').parse().map_err(|_| wrong().hint(hint))?;
     Ok(client.version_of(name, version).await?)
 }

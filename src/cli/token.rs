@@ -99,8 +99,8 @@ impl Item for TokenView {
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
         let patterns: Vec<String> = self.workflows.iter().map(ToString::to_string).collect();
         let workflows = if patterns.is_empty() { "all".to_owned() } else { patterns.join(",") };
-        let expires =
-            if self.expired { Cell::from("expired") } else { Cell::maybe(self.expires_at) };
+        let expires_at = self.expires_at.map(super::local_time::show);
+        let expires = if self.expired { Cell::from("expired") } else { Cell::maybe(expires_at) };
         vec![
             self.id().into(),
             self.role.text().into(),

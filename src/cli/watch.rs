@@ -160,9 +160,7 @@ impl Follow {
 
     /// Workers have names for people. Where there is no answer, the ids have to do.
     async fn learn_workers(&mut self, tasks: &[TaskView]) {
-        for worker in self.client.workers().await.unwrap_or_default() {
-            self.workers.insert(worker.id, worker.name.to_string());
-        }
+        self.workers.extend(super::worker_names::WorkerNames::fetch(&self.client).await);
         for attempt in tasks.iter().flat_map(|task| &task.attempts) {
             self.workers.entry(attempt.worker).or_insert_with(|| attempt.worker.to_string());
         }

@@ -1,6 +1,6 @@
-//! `why`: in one screen, why a task did or did not start, or a run does not get on.
+//! `why`: explains in one screen why a task did or did not start, or why a run is blocked.
 //!
-//! Nothing is guessed: each line is what the log recorded, or what the next decision goes by.
+//! Nothing is guessed: every line comes from the log or from the inputs of the next decision.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -16,23 +16,26 @@ use super::connect;
 use super::exit::{Exit, Failure};
 use super::output::{BOLD, Cell, Item, OutputArgs, PLAIN, Table, print_list, print_one};
 use super::progress::{asks, held, why as why_ended};
-use super::{Global, schedule, stdout};
+use super::worker_names::WorkerNames;
+use super::{Global, local_time, schedule, stdout};
 
-/// Rows of a table: the rest of one screen is for the others.
+/// Maximum rows per table, so that the output fits on one screen.
 const ROWS_MAX: usize = 12;
 
-/// What `quorate why` is told.
+/// Arguments of `quorate why`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct WhyArgs {
-    /// Id of a run, a unique part of it, or @last; and a task of it. Or a schedule and an instant,
-    /// as etl@2026-12-24T18:00
+    /// Run ID (or a unique part of it) or @last, optionally with a task; or SCHEDULE@TIME, such as
+    /// etl@2026-12-24T18:00
     #[arg(value_name = "RUN[/TASK]", default_value = "@last")]
     what: String,
+    /// Task to explain; same as RUN/TASK
+    task: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What is known of a run and of those who could carry it on.
+/// A run, and the cluster state that affects it.
 struct Known {
     run: RunView,
     tasks: Vec<TaskView>,
@@ -41,12 +44,12 @@ struct Known {
     cluster: ClusterView,
 }
 
-/// Why a task is where it is, for programs.
+/// The machine-readable explanation of a task's state.
 #[derive(Debug, Serialize)]
 struct Explained<'a> {
     task: &'a str,
     state: TaskState,
-    /// In the words of the table; empty if there is nothing to explain.
+    /// The reason shown in the table; empty if there is nothing to explain.
     why: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     needs: Vec<Self>,
@@ -54,7 +57,7 @@ struct Explained<'a> {
 
 impl Item for Explained<'_> {
     const KIND: &'static str = "task";
-    const HEADINGS: &'static [&'static str] = &["TASK", "STATE", "WHY"];
+    const HEADINGS: &'static [&'static str] = &["TASK", "STATE", "REASON"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -70,14 +73,17 @@ impl Item for Explained<'_> {
 ///
 /// # Errors
 ///
-/// If there is no such run or task, the cluster does not answer, or stdout cannot be written.
-pub(super) async fn why(global: &Global, args: WhyArgs) -> anyhow::Result<Exit> {
-    // Not @last: an instant of a schedule.
+/// If the run or task does not exist, the cluster is unreachable, or stdout cannot be written.
+pub(super) async fn why(global: &Global, mut args: WhyArgs) -> anyhow::Result<Exit> {
+    if let Some(task) = &args.task {
+        args.what = format!("{}/{task}", args.what);
+    }
+    // `SCHEDULE@TIME`, as opposed to `@last`.
     if args.what.find('@').is_some_and(|at| at > 0) {
         return schedule::why(global, &args.what, &args.output).await;
     }
     let client = connect::client(global).await?;
-    // As `-o name` prints a run.
+    // Accept the output of `-o name`.
     let what = args.what.strip_prefix("run/").unwrap_or(&args.what);
     let (run, task) = match what.split_once('/') {
         Some((run, task)) => (run, Some(task)),
@@ -120,7 +126,7 @@ impl Known {
         let id = self.run.id;
         self.tasks.iter().find(|task| task.id.as_str() == name).ok_or_else(|| {
             let failure = Failure::new(Exit::NotFound, format!("run {id} has no task {name}"));
-            failure.hint(format!("quorate ls tasks {id}"))
+            failure.hint(format!("list tasks with `quorate ls tasks {id}`"))
         })
     }
 
@@ -130,8 +136,7 @@ impl Known {
         Explained { task: task.id.as_str(), state: task.state, why, needs: Vec::new() }
     }
 
-    /// Those tasks that neither succeeded nor run where they are heard of. What others wait for, or
-    /// failed by, comes first.
+    /// Returns the tasks that have not succeeded and are not running normally, root causes first.
     fn open(&self) -> Vec<&TaskView> {
         let is_open = |task: &&TaskView| {
             task.stuck || !matches!(task.state, TaskState::Succeeded | TaskState::Running)
@@ -141,7 +146,7 @@ impl Known {
         open
     }
 
-    /// Those tasks that neither run nor succeeded, each with its reason.
+    /// Prints every open task with its reason.
     fn explain_run(&self, out: &mut dyn Write) -> io::Result<()> {
         let RunView { id, workflow, version, state, reason, .. } = &self.run;
         let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -157,7 +162,7 @@ impl Known {
         print_table(out, Explained::HEADINGS, rows)?;
         self.print_history(out, None)?;
         if let Some(task) = open.first() {
-            writeln!(out, "\nmore about one: quorate why {id}/{}", task.id)?;
+            writeln!(out, "\nfor details on a task: quorate why {id}/{}", task.id)?;
         }
         self.print_leader(out)
     }
@@ -178,25 +183,23 @@ impl Known {
                 self.reason(other).into(),
             ]
         });
-        print_table(out, &["NEEDS", "STATE", "ENTRY", "WHY"], needs)?;
+        print_table(out, &["NEEDS", "STATE", "ENTRY", "REASON"], needs)?;
         if !task.needs.is_empty() {
-            writeln!(out, "by its trigger rule {}", text_of(task.trigger_rule))?;
+            writeln!(out, "trigger rule: {}", text_of(task.trigger_rule))?;
         }
         self.print_history(out, Some(task))?;
         if task.state == TaskState::Queued {
+            let names = WorkerNames::new(&self.workers);
             let live = self.workers.iter().filter(|worker| worker.state == WorkerState::Live);
             let rows = live.map(|worker| {
-                let refusal = refusal(task, worker);
-                let refusal = refusal.unwrap_or_else(|| "it has room".to_owned());
-                vec![worker.id.to_string().into(), worker.name.to_string().into(), refusal.into()]
+                let refusal = refusal(task, worker).unwrap_or_else(|| "available".to_owned());
+                vec![names.of(worker.id).into(), refusal.into()]
             });
             if rows.clone().next().is_none() {
-                writeln!(
-                    out,
-                    "\nno worker is live: start one with quorate worker --server HOST:PORT"
-                )?;
+                let command = "quorate worker --server HOST:PORT";
+                writeln!(out, "\nno live workers; start one with `{command}`")?;
             }
-            print_table(out, &["WORKER", "NAME", "WHY NOT"], rows)?;
+            print_table(out, &["WORKER", "AVAILABILITY"], rows)?;
         }
         if let Some(provision) = self.provision(task) {
             writeln!(out, "\n{provision}")?;
@@ -207,29 +210,29 @@ impl Known {
         self.print_leader(out)
     }
 
-    /// What comes of a task that runs, should its worker be lost: while it is not known whether
-    /// it is, nothing else would say why nothing happens.
+    /// Describes what happens to a running task if its worker is lost. Until the lease expires,
+    /// nothing else explains why the task makes no progress.
     fn provision(&self, task: &TaskView) -> Option<String> {
         let runs = task.state == TaskState::Running && !task.stuck;
         let latest = task.attempts.last().filter(|_| runs)?;
         let worker = self.workers.iter().find(|worker| worker.id == latest.worker)?;
         let then = match (task.on_master_loss, task.on_lost) {
-            (OnMasterLoss::Continue, _) => "it goes on there, and begins nowhere else",
-            (OnMasterLoss::Stop, OnLost::Retry) => "it is tried elsewhere",
-            (OnMasterLoss::Stop, OnLost::Fail) => "it ends as lost",
-            (OnMasterLoss::Stop, OnLost::Hold) => "it waits for a person to decide",
+            (OnMasterLoss::Continue, _) => "the task continues there and starts nowhere else",
+            (OnMasterLoss::Stop, OnLost::Retry) => "the task is retried elsewhere",
+            (OnMasterLoss::Stop, OnLost::Fail) => "the task ends as lost",
+            (OnMasterLoss::Stop, OnLost::Hold) => "the task is held for a manual decision",
         };
-        let (id, name, lease) = (worker.id, &worker.name, &worker.lease);
-        Some(format!("worker {id} ({name}) has it; once that is not heard for {lease}, {then}"))
+        let (name, lease) = (WorkerNames::new(&self.workers).of(worker.id), &worker.lease);
+        Some(format!("running on {name}; if that worker is unreachable for {lease}, {then}"))
     }
 
-    /// Why a task is where it is, in a few words; empty if there is nothing to explain.
+    /// Explains a task's state briefly. Empty if there is nothing to explain.
     fn reason(&self, task: &TaskView) -> String {
         if task.state == TaskState::UpstreamFailed {
             let causes: Vec<String> = self.causes(task).into_iter().collect();
             return causes.join("; ");
         }
-        let waits = task.waits_for.as_ref().map(|what| format!("waits for {what}"));
+        let waits = task.waits_for.as_ref().map(|what| format!("waiting for {what}"));
         let ended = || {
             let last = task.attempts.last().filter(|_| task.state != TaskState::Succeeded);
             last.and_then(why_ended)
@@ -238,7 +241,7 @@ impl Known {
         note.or(waits).or_else(ended).unwrap_or_default()
     }
 
-    /// The failures at which a chain of tasks that never started begins.
+    /// Finds the upstream failures that kept a task from starting.
     fn causes(&self, task: &TaskView) -> BTreeSet<String> {
         let (mut causes, mut seen) = (BTreeSet::new(), BTreeSet::new());
         let mut open = vec![task];
@@ -256,15 +259,15 @@ impl Known {
         causes
     }
 
-    /// The entry by which something last happened to a task.
+    /// Returns the log index of a task's latest `event`.
     fn entry_of(&self, task: &TaskView, event: Transition) -> Option<u64> {
         let of_task = |one: &&TransitionView| one.task.as_ref() == Some(&task.id);
         let last = self.transitions.iter().rev().filter(of_task).find(|one| one.event == event);
         last.map(|one| one.index)
     }
 
-    /// What the log says of a task, and of the run where that concerns it; without a task, of the
-    /// run alone. The last is the last.
+    /// Returns the latest transitions of the run, oldest first. With a task, returns the task's
+    /// transitions and those of the run until the task ended.
     fn latest(&self, task: Option<&TaskView>) -> Vec<&TransitionView> {
         let concerns = |one: &&TransitionView| match (&one.task, task) {
             (Some(id), Some(task)) => *id == task.id,
@@ -279,15 +282,16 @@ impl Known {
     }
 
     fn print_history(&self, out: &mut dyn Write, task: Option<&TaskView>) -> io::Result<()> {
+        let names = WorkerNames::new(&self.workers);
         let rows = self.latest(task).into_iter().map(|one| {
             let leader = one.leader.map(|leader| format!("node {leader}"));
-            let at = one.at.to_string();
-            vec![format!("@{}", one.index).into(), at.into(), Cell::maybe(leader), told(one).into()]
+            let (at, event) = (local_time::precise(one.at), told(one, &names));
+            vec![format!("@{}", one.index).into(), at.into(), Cell::maybe(leader), event.into()]
         });
-        print_table(out, &["ENTRY", "AT", "LED BY", "WHAT"], rows)
+        print_table(out, &["ENTRY", "TIME", "LEADER", "EVENT"], rows)
     }
 
-    /// Who decides what comes next.
+    /// Prints the leader, which an active run depends on.
     fn print_leader(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.run.state.is_final() {
             return Ok(());
@@ -295,20 +299,17 @@ impl Known {
         let ClusterView { leader, term, quorate, applied_index, .. } = &self.cluster;
         match leader {
             Some(leader) if *quorate => {
-                writeln!(
-                    out,
-                    "\nnode {leader} decides, leading in term {term}; seen at @{applied_index}"
-                )
+                writeln!(out, "\nleader: node {leader} (term {term}), as of entry @{applied_index}")
             }
             Some(_) | None => writeln!(
                 out,
-                "\nno leader has a quorum: nothing starts before one has; quorate cluster status"
+                "\nno leader has a quorum, so no task can start; check `quorate cluster status`"
             ),
         }
     }
 }
 
-/// Failures, then what waits for somebody or something of its own, then what waits for others.
+/// Orders failures first, then tasks with their own blocker, then tasks waiting for other tasks.
 fn rank(state: TaskState) -> u8 {
     match state {
         TaskState::Failed | TaskState::TimedOut | TaskState::Lost => 0,
@@ -318,51 +319,51 @@ fn rank(state: TaskState) -> u8 {
     }
 }
 
-/// Why a worker is not given a task; `None` if it could be.
+/// Explains why a worker cannot take a task. Returns `None` if it can.
 fn refusal(task: &TaskView, worker: &WorkerView) -> Option<String> {
     let lacks = task.runs_on.iter().find(|&(name, value)| worker.labels.get(name) != Some(value));
-    let lacks = lacks.map(|(name, value)| format!("it has no label {name}={value}"));
-    let full = || (worker.slots_free == 0).then(|| format!("its {} slots are taken", worker.slots));
+    let lacks = lacks.map(|(name, value)| format!("missing label {name}={value}"));
+    let full = || (worker.slots_free == 0).then(|| format!("no free slots (of {})", worker.slots));
     let free = worker.resources.minus(worker.taken);
-    let small = || (!task.resources.fit_in(free)).then(|| format!("it has {free} left"));
+    let small = || (!task.resources.fit_in(free)).then(|| format!("only {free} free"));
     worker.ineligible.clone().or(lacks).or_else(full).or_else(small)
 }
 
-/// What happened, for people.
-fn told(one: &TransitionView) -> String {
+/// Describes a transition.
+fn told(one: &TransitionView, names: &WorkerNames) -> String {
     let state = words(one.state.as_deref().unwrap_or_default());
     let attempt = one.attempt.unwrap_or_default();
-    let by = one.by.as_deref().filter(|by| !by.is_empty()).unwrap_or("somebody");
+    let by = one.by.as_deref().filter(|by| !by.is_empty()).unwrap_or("someone");
     let comment = one.comment.as_deref().filter(|comment| !comment.is_empty());
     let comment = comment.map(|comment| format!(": {comment}")).unwrap_or_default();
     let child = one.child.map(|child| child.to_string()).unwrap_or_default();
     match one.event {
         Transition::RunCreated if one.by.is_some() => {
-            format!("{by} had an earlier run done again{comment}")
+            format!("{by} retried an earlier run{comment}")
         }
-        Transition::RunCreated => "the run was submitted".to_owned(),
+        Transition::RunCreated => "run submitted".to_owned(),
         Transition::AttemptAssigned => {
-            let worker = one.worker.map(|worker| worker.to_string()).unwrap_or_default();
-            format!("try #{attempt} was given to {worker}")
+            let worker = one.worker.map(|worker| names.of(worker)).unwrap_or_default();
+            format!("attempt #{attempt} assigned to {worker}")
         }
-        Transition::AttemptEnded => format!("try #{attempt} {state}"),
-        Transition::ChildStarted => format!("try #{attempt} is run {child}"),
+        Transition::AttemptEnded => format!("attempt #{attempt} {state}"),
+        Transition::ChildStarted => format!("attempt #{attempt} started run {child}"),
         Transition::ChildEnded => format!("run {child} {state}"),
-        Transition::TaskLate => "its deadline passed".to_owned(),
-        Transition::TaskHeld => "it was held for a person to decide".to_owned(),
+        Transition::TaskLate => "task missed its deadline".to_owned(),
+        Transition::TaskHeld => "task held for a manual decision".to_owned(),
         Transition::TaskDecided => format!("{by} decided: {state}{comment}"),
         Transition::RunPaused => format!("{by} paused the run{comment}"),
         Transition::RunResumed => format!("{by} resumed the run{comment}"),
         Transition::RunCancelled => format!("{by} cancelled the run{comment}"),
         Transition::RunAmended => format!("{by} amended the run{comment}"),
-        Transition::TaskEnded => format!("it ended: {state}"),
-        Transition::TaskReady => "it could start".to_owned(),
-        Transition::RunLate => "the deadline of the run passed".to_owned(),
-        Transition::RunEnded => format!("the run ended: {state}"),
+        Transition::TaskEnded => format!("task finished: {state}"),
+        Transition::TaskReady => "task ready".to_owned(),
+        Transition::RunLate => "run missed its deadline".to_owned(),
+        Transition::RunEnded => format!("run finished: {state}"),
     }
 }
 
-/// A word of the wire as people write it.
+/// Turns an API value such as `timed_out` into words.
 fn words(text: &str) -> String {
     text.replace('_', " ")
 }
@@ -372,7 +373,7 @@ fn text_of(value: impl serde::Serialize) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// A table after an empty line; nothing if it would have no rows.
+/// Prints a blank line and a table, or nothing if there are no rows.
 fn print_table(
     out: &mut dyn Write,
     headings: &[&str],
@@ -398,7 +399,7 @@ mod tests {
 
     use super::*;
 
-    /// A run as the API would tell of it.
+    /// Sample API responses for one run.
     const KNOWN: &str = include_str!("../../tests/cli/why.json");
 
     fn known() -> Known {
@@ -416,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn says_of_each_task_what_it_waits_for_or_failed_by() {
+    fn explains_each_waiting_or_failed_task() {
         let mut known = known();
         let mut out = b"# the run\n".to_vec();
         known.explain_run(&mut out).unwrap();

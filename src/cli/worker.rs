@@ -1,4 +1,4 @@
-//! `worker drain`, `eligible` and `forget`: whether a worker is given work, and known at all.
+//! `worker drain`, `eligible` and `forget`: manage registered workers.
 
 use std::io::Write as _;
 
@@ -8,67 +8,68 @@ use quorate_api::view::WorkerState;
 use quorate_model::WorkerId;
 
 use super::exit::{Exit, Failure};
-use super::output::{OutputArgs, print_done, print_id};
+use super::output::{OutputArgs, counted, print_done, print_id};
+use super::worker_names::WorkerNames;
 use super::{Global, connect, say, stdout};
 
-/// What `quorate worker` can do besides being one.
+/// Subcommands of `quorate worker`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum WorkerVerb {
-    /// Give a worker nothing more; what it runs goes on
+    /// Stop assigning tasks to a worker; running tasks finish
     Drain(DrainArgs),
-    /// Give a worker work again
+    /// Resume assigning tasks to a drained worker
     Eligible(EligibleArgs),
-    /// Forget workers that are gone, and not only after a day; what went on there is lost by it
+    /// Remove gone workers now instead of after a day; tasks still on them count as lost
     Forget(ForgetArgs),
 }
 
-/// What `quorate worker drain` is told.
+/// Arguments of `quorate worker drain`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DrainArgs {
-    /// Name or id of the worker
+    /// Worker name or ID
     worker: String,
-    /// Why, for those who wonder
+    /// Reason to record
     #[arg(long, default_value = "", hide_default_value = true)]
     reason: String,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate worker eligible` is told.
+/// Arguments of `quorate worker eligible`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct EligibleArgs {
-    /// Name or id of the worker
+    /// Worker name or ID
     worker: String,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate worker forget` is told.
+/// Arguments of `quorate worker forget`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ForgetArgs {
-    /// Names or ids of workers
+    /// Worker names or IDs
     #[arg(value_name = "WORKER", required = true)]
     workers: Vec<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Does what a verb says.
+/// Runs a `worker` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such worker, or the cluster does not answer.
+/// If the worker does not exist, or the cluster is unreachable.
 pub(super) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
-    let by = super::user();
+    let (by, names) = (super::user(), WorkerNames::fetch(&client).await);
     let mut out = stdout();
     match verb {
         WorkerVerb::Drain(DrainArgs { worker, reason, output }) => {
             let id = find(&client, &worker).await?;
             let accepted = client.drain(id, &by, &reason).await?;
             print_id(&mut out, &output, "worker", &id, &accepted)?;
-            let running = client.worker(id).await?.running;
-            say(format_args!("{id} is given nothing more; {running} of its tasks go on"));
+            let running = counted(client.worker(id).await?.running, "task");
+            say(format_args!("draining worker {}: {running} still running", names.of(id)));
         }
         WorkerVerb::Eligible(EligibleArgs { worker, output }) => {
             let id = find(&client, &worker).await?;
@@ -76,14 +77,14 @@ pub(super) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<
             print_id(&mut out, &output, "worker", &id, &accepted)?;
             let view = client.worker(id).await?;
             if let Some(why) = view.ineligible {
-                say(format_args!("{id} still is given nothing: {why}"));
+                say(format_args!("warning: worker {} is still ineligible: {why}", names.of(id)));
             }
         }
         WorkerVerb::Forget(ForgetArgs { workers, output }) => {
             for worker in &workers {
                 let id = find(&client, worker).await?;
                 client.forget(id).await?;
-                say(format_args!("{id} is forgotten"));
+                say(format_args!("removed worker {}", names.of(id)));
                 print_done(&mut out, &output, "worker", &id)?;
             }
         }
@@ -92,14 +93,13 @@ pub(super) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<
     Ok(Exit::Done)
 }
 
-/// The worker that is meant: by its id, or by its name if only one has it. Of several, those
-/// that are gone do not count if one is live.
+/// Resolves a worker ID or name. If several workers share the name, live ones take precedence.
 ///
 /// # Errors
 ///
-/// If there is none, or more than one.
+/// If no worker matches, or several do.
 pub(super) async fn find(client: &Client, text: &str) -> anyhow::Result<WorkerId> {
-    // As `-o name` prints it.
+    // Accept the output of `-o name`.
     let text = text.strip_prefix("worker/").unwrap_or(text);
     if let Ok(id) = text.parse() {
         return Ok(id);
@@ -109,11 +109,10 @@ pub(super) async fn find(client: &Client, text: &str) -> anyhow::Result<WorkerId
     if named.iter().any(|worker| worker.state == WorkerState::Live) {
         named.retain(|worker| worker.state == WorkerState::Live);
     }
-    match &named[..] {
-        [worker] => Ok(worker.id),
-        _ => {
-            let message = format!("{} workers are called {text:?}", named.len());
-            bail!(Failure::new(Exit::NotFound, message).hint("quorate ls workers lists them"))
-        }
-    }
+    let message = match &named[..] {
+        [worker] => return Ok(worker.id),
+        [] => format!("worker {text:?} not found"),
+        several => format!("{} workers are named {text:?}; use an ID", several.len()),
+    };
+    bail!(Failure::new(Exit::NotFound, message).hint("list workers with `quorate ls workers`"))
 }

@@ -1,4 +1,4 @@
-//! `apply`, `restore` and `delete`: what workflows the cluster has.
+//! `apply`, `restore` and `delete`: manage stored workflows.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -16,30 +16,33 @@ use super::output::{OutputArgs, print_done, print_list};
 use super::schedule::{tell_left, tell_next};
 use super::{Global, document, say, stdout};
 
-/// What `quorate apply` is told.
+/// Arguments of `quorate apply`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ApplyArgs {
-    /// File, folder of files, or - for standard input; repeat for more
-    #[arg(short, long = "file", value_name = "FILE", required = true)]
+    /// Workflow file, directory of files, or - for standard input
+    #[arg(value_name = "FILE", required_unless_present = "files")]
+    paths: Vec<String>,
+    /// Same as the FILE argument (repeatable)
+    #[arg(short, long = "file", value_name = "FILE")]
     files: Vec<String>,
-    /// Delete all workflows that no file has
+    /// Delete every stored workflow that these files do not define
     #[arg(long)]
     prune: bool,
-    /// Only tell what would come of it
+    /// Show what would change, without changing anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Stores workflows. All files are checked before the first is stored.
+/// Stores workflows. Validates all files before storing any.
 ///
 /// # Errors
 ///
-/// If a file is no workflow, or the cluster does not take it.
+/// If a file is invalid, or the cluster rejects it.
 pub(super) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
     let mut documents = Vec::new();
-    for document in document::read_all(&args.files)? {
+    for document in document::read_all(&[args.files, args.paths].concat())? {
         let parsed = document.parse()?;
         documents.push((parsed, document));
     }
@@ -67,7 +70,7 @@ pub(super) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
-/// What would come of putting a file.
+/// Predicts the result of storing a file.
 fn would_put(before: Option<&WorkflowView>, name: Name, source: &str) -> Put {
     let (version, changed) = match before {
         Some(found) if found.source == source => (found.version, false),
@@ -77,7 +80,7 @@ fn would_put(before: Option<&WorkflowView>, name: Name, source: &str) -> Put {
     Put { name, version, changed, warnings: Vec::new() }
 }
 
-/// A workflow as the cluster has it, if it does.
+/// Returns the stored workflow, if it exists.
 pub(super) async fn find(client: &Client, name: &Name) -> Result<Option<WorkflowView>, Error> {
     match client.workflow(name.as_str()).await {
         Ok(found) => Ok(Some(found)),
@@ -86,7 +89,7 @@ pub(super) async fn find(client: &Client, name: &Name) -> Result<Option<Workflow
     }
 }
 
-/// Deletes every workflow but those that are kept.
+/// Deletes every workflow that is not in `kept`.
 async fn prune(
     global: &Global,
     client: &Client,
@@ -104,47 +107,50 @@ async fn prune(
     }
     others.retain(|name| !kept.contains(name.as_str()));
     if is_dry {
-        others.iter().for_each(|name| say(format_args!("{name} would be deleted")));
+        others.iter().for_each(|name| say(format_args!("would delete workflow {name}")));
         return Ok(());
     }
     if others.is_empty() {
         return Ok(());
     }
-    // What was put is the answer; what is deleted is told on the side.
+    // Stdout holds the applied workflows, so report deletions only on stderr.
     delete_all(global, client, &others, &OutputArgs::default()).await
 }
 
-/// Deletes workflows. Their runs go on, and stay.
+/// Deletes workflows. Their runs continue and are kept.
 pub(super) async fn delete_all(
     global: &Global,
     client: &Client,
     names: &[String],
     output: &OutputArgs,
 ) -> anyhow::Result<()> {
-    confirm(global, &format!("delete {} with all versions and schedules?", names.join(", ")))?;
+    confirm(
+        global,
+        &format!("delete {}, including all versions and schedules?", names.join(", ")),
+    )?;
     let mut out = stdout();
     for name in names {
         let name = name.trim_start_matches("workflow/");
         client.delete_workflow(name, None).await?;
-        say(format_args!("{name} is deleted; its runs stay"));
+        say(format_args!("deleted workflow {name}; its runs are kept"));
         print_done(&mut out, output, "workflow", &name)?;
     }
     Ok(out.flush()?)
 }
 
-/// What `quorate restore` is told.
+/// Arguments of `quorate restore`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RestoreArgs {
-    /// Name of the workflow
+    /// Workflow name
     workflow: String,
-    /// The version that is to be the newest again
+    /// Version to restore; it is stored again as the newest version
     #[arg(value_name = "VERSION")]
     version: Option<u32>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Has an earlier version of a workflow be the newest again.
+/// Stores an earlier version of a workflow as its newest version.
 ///
 /// # Errors
 ///
@@ -152,12 +158,12 @@ pub(super) struct RestoreArgs {
 pub(super) async fn restore(global: &Global, args: RestoreArgs) -> anyhow::Result<Exit> {
     let Some(version) = args.version else {
         let what = &args.workflow;
-        let failure = Failure::new(Exit::Usage, "say which version is to be the newest again");
+        let failure = Failure::new(Exit::Usage, "missing the version to restore");
         return Err(if Path::new(what).is_file() {
             failure
-                .hint(format!("to begin with a backup: quorate snapshot restore {what} --data DIR"))
+                .hint(format!("restore a backup with `quorate snapshot restore {what} --data DIR`"))
         } else {
-            failure.hint(format!("quorate describe workflow/{what} lists them"))
+            failure.hint(format!("`quorate describe workflow/{what}` shows the current version"))
         }
         .into());
     };

@@ -1,17 +1,17 @@
-//! Who may do what, of a server that is not for development.
+//! Authentication and authorization on a server without `--dev`.
 
 use crate::gate::Gate;
 use crate::user::{Server, User, until};
 
 #[test]
-fn a_cluster_lets_in_whoever_has_a_token_and_notes_what_they_do() {
+fn tokens_grant_access_and_actions_are_audited() {
     let _gate = Gate::one();
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     user.types("quorate ls").exits(8).says("admin.token token create");
     user.types(&format!("quorate --token {admin} ls")).exits(0);
 
-    // Whoever lost it has the machine.
+    // Access to the node's disk is enough to recover from a lost token.
     let own = user.home.path().join("strict/admin.token");
     let create = format!("quorate --token @{} token create ci --role author", own.display());
     let ci = user.types(&format!("{create} --workflow hel* --expires 90d")).exits(0).word();
@@ -29,7 +29,7 @@ fn a_cluster_lets_in_whoever_has_a_token_and_notes_what_they_do() {
 }
 
 #[test]
-fn whoever_logs_in_is_known_from_then_on() {
+fn login_saves_the_token() {
     let _gate = Gate::one();
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
@@ -45,7 +45,7 @@ fn whoever_logs_in_is_known_from_then_on() {
 }
 
 #[test]
-fn nodes_and_workers_have_the_key_of_their_cluster() {
+fn joining_requires_the_cluster_key() {
     let _gate = Gate::one();
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);
@@ -59,17 +59,17 @@ fn nodes_and_workers_have_the_key_of_their_cluster() {
     let worker = format!("quorate worker --server {address} --name alone --data {}", at("alone"));
     let others =
         [format!("{join} {key}"), format!("{worker} {key}")].map(|line| user.begins(&line));
-    until("both are let in", || {
+    until("both workers register", || {
         let workers = user.types(&format!("quorate --token {admin} ls workers")).out;
         (workers.contains("two") && workers.contains("alone")).then_some(())
     });
     others.iter().for_each(|other| other.signal("KILL"));
-    // It has a copy of its own from then on.
+    // The node keeps its own copy of the key.
     assert!(user.home.path().join("two/cluster.key").exists());
 }
 
 #[test]
-fn what_is_not_encrypted_stays_on_loopback_unless_one_insists() {
+fn listening_beyond_loopback_requires_insecure() {
     let user = User::new();
     let data = user.home.path().join("open");
     let line = format!("quorate server --dev --listen 0.0.0.0:0 --data {}", data.display());

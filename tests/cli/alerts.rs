@@ -1,4 +1,4 @@
-//! Alerts, as a user meets them: servers of our own are told, and fail, redirect and lie.
+//! Notifications, sent to local mock servers that succeed, fail, redirect or misreport success.
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -9,11 +9,11 @@ use super::gate::Gate;
 use super::site::{Site, ok};
 use super::user::{Server, User, until};
 
-/// Less than a channel that does not answer is waited for, which is 20 s.
+/// Shorter than the 20 s timeout for an unresponsive channel.
 const SOON: Duration = Duration::from_secs(15);
 
 #[test]
-fn people_are_told_what_has_happened() {
+fn channels_deliver_alerts_and_report_failures() {
     let _gate = Gate::one();
     let mut user = User::new();
     let scripts = user.home.path().join("scripts");
@@ -66,14 +66,14 @@ fn people_are_told_what_has_happened() {
     user.types(&format!("quorate apply -f {file}")).exits(0);
     user.types(&format!("quorate submit {file} --wait")).exits(3);
     let begun = Instant::now();
-    let asked = until("it is told", || {
+    let asked = until("the alert arrives", || {
         site.asked().last().filter(|last| last.body.contains("told has failed")).cloned()
     });
     assert!(begun.elapsed() < SOON, "one channel waits for another: {:?}", begun.elapsed());
     let body: Value = serde_json::from_str(&asked.body).unwrap();
     assert_eq!(body["msgtype"], "text", "{body}");
     assert!(asked.headers.contains_key("idempotency-key"));
-    until("it is written down", || {
+    until("the delivery is recorded", || {
         let listed = user.types("quorate channel ls -o json").exits(0).out;
         let listed: Value = serde_json::from_str(&listed).unwrap();
         let items = listed["items"].as_array().unwrap();
@@ -90,7 +90,7 @@ fn people_are_told_what_has_happened() {
 }
 
 #[test]
-fn each_service_is_sent_what_it_takes_and_heard_when_it_refuses() {
+fn each_service_gets_its_format_and_its_errors_are_reported() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -110,7 +110,7 @@ fn each_service_is_sent_what_it_takes_and_heard_when_it_refuses() {
         user.types("quorate channel test one")
     };
     let body = || -> Value {
-        let last = site.asked().pop().expect("it was told");
+        let last = site.asked().pop().expect("a request arrived");
         serde_json::from_str(&last.body).expect("all of them take JSON")
     };
     test("feishu", "/feishu", "secret=s").exits(0);
@@ -122,11 +122,11 @@ fn each_service_is_sent_what_it_takes_and_heard_when_it_refuses() {
     test("pagerduty", "", "key=k").exits(0);
     assert_eq!((&body()["routing_key"], &body()["event_action"]), (&"k".into(), &"trigger".into()));
     test("alertmanager", "", "header.x-scope=ops").exits(0);
-    let last = site.asked().pop().expect("it was told");
+    let last = site.asked().pop().expect("a request arrived");
     assert_eq!(last.headers["x-scope"], "ops");
 }
 
-/// A channel that takes connections and never says a word.
+/// Creates a channel whose server accepts connections and never responds.
 fn set_dead(user: &User) -> TcpListener {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/", silent.local_addr().unwrap());
@@ -134,17 +134,19 @@ fn set_dead(user: &User) -> TcpListener {
     silent
 }
 
-/// With channels of our own.
+/// Runs the alerts example against the mock channels.
 fn the_example_tells_who_is_to_know(user: &User, site: &Site) {
     user.types("quorate submit examples/alerts.quorate.yaml --wait").exits(0);
     user.types("quorate submit examples/alerts.quorate.yaml -p code=3 --wait").exits(3);
     let has_told = |path: &str, text: &str| {
         site.asked().iter().any(|asked| asked.path == path && asked.body.contains(text))
     };
-    until("both are told of the failure", || {
+    until("both channels get the failure", || {
         (has_told("/ops", "alerts has failed") && has_told("/night", "alerts has failed"))
             .then_some(())
     });
-    until("one is told of the success", || has_told("/ops", "alerts has succeeded").then_some(()));
+    until("one channel gets the success", || {
+        has_told("/ops", "alerts has succeeded").then_some(())
+    });
     assert!(!has_told("/night", "alerts has succeeded"));
 }

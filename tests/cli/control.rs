@@ -1,16 +1,16 @@
-//! What people do to runs: they pause them, have them go on, stop them.
+//! Manual control of runs: pause, resume, retry and cancel.
 
 use crate::gate::Gate;
 use crate::user::{Server, User, signal, until};
 
-/// A run as the API has it.
+/// Fetches a run as JSON.
 fn run(user: &User, id: &str) -> serde_json::Value {
     let got = user.types(&format!("quorate get run/{id} -o json")).exits(0).out;
     serde_json::from_str(&got).unwrap()
 }
 
 #[test]
-fn a_run_is_paused_between_two_tasks_and_goes_on() {
+fn a_run_pauses_between_tasks_and_resumes() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -23,16 +23,19 @@ fn a_run_is_paused_between_two_tasks_and_goes_on() {
     );
     let file = user.file("two.yaml", &text);
     user.types(&format!("quorate submit {file}")).exits(0);
-    until("it has begun", || begun.exists().then_some(()));
+    until("the task starts", || begun.exists().then_some(()));
     user.types("quorate pause @last --reason lunch").exits(0);
     std::fs::write(end, "").unwrap();
-    until("the first is through", || {
+    until("the first task succeeds", || {
         (run(&user, "@last")["tasks"]["succeeded"] == 1).then_some(())
     });
     user.types("quorate ls").exits(0).prints("paused");
-    user.types("quorate ls tasks @last").exits(0).prints("waits for its run to be resumed");
+    user.types("quorate ls tasks @last").exits(0).prints("waiting for its run to be resumed");
     user.types("quorate describe @last").exits(0).prints("pause at").prints("lunch");
-    user.types("quorate why").exits(0).prints("waits for its run to be resumed").prints("/second");
+    user.types("quorate why")
+        .exits(0)
+        .prints("waiting for its run to be resumed")
+        .prints("/second");
     user.types("quorate why @last/second").exits(0).prints("paused the run: lunch");
     user.types("quorate why @last/third").exits(6).says("quorate ls tasks");
     user.types("quorate resume @last").exits(0);
@@ -59,7 +62,7 @@ fn a_workflow_is_paused_with_all_its_runs() {
 }
 
 #[test]
-fn a_run_is_done_again_from_where_it_failed() {
+fn retry_reruns_from_the_failed_task() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -79,20 +82,20 @@ outputs: {{rows: "${{{{ tasks.tell.outputs.rows }}}}"}}
         mended.display()
     );
     let file = user.file("nightly.yaml", &text);
-    user.types(&format!("quorate submit {file} --dry-run")).exits(0).says("3 of 3 tasks to do");
+    user.types(&format!("quorate submit {file} --dry-run")).exits(0).says("would run 3 of 3 tasks");
     user.types(&format!("quorate submit {file} --wait")).exits(3).says("quorate retry");
     let earlier = run(&user, "@last")["id"].as_str().unwrap().to_owned();
     std::fs::write(mended, "").unwrap();
     user.types("quorate retry @last --dry-run")
         .exits(0)
         .prints("done by run")
-        .says("2 of 3 tasks to do");
+        .says("would run 2 of 3 tasks");
     user.types("quorate retry @last --wait").exits(0);
     assert_eq!(run(&user, "@last")["outputs"]["rows"], "7");
     let waited = user.types("quorate wait @last -o json").exits(0).out;
     assert_eq!(serde_json::from_str::<serde_json::Value>(&waited).unwrap()["outputs"]["rows"], "7");
     user.types("quorate logs @last extract").exits(0).prints("extracted");
-    user.types("quorate describe @last").exits(0).prints(&format!("Retry of  {earlier}"));
+    user.types("quorate describe @last").exits(0).prints(&format!("Retry of      {earlier}"));
     user.types(&format!("quorate describe {earlier}")).exits(0).prints("Retried");
     user.types("quorate retry @last").exits(7).says("--all");
     user.types("quorate retry @last --only tell --wait").exits(0);
@@ -101,7 +104,7 @@ outputs: {{rows: "${{{{ tasks.tell.outputs.rows }}}}"}}
 }
 
 #[test]
-fn all_that_is_wrong_with_parameters_is_said_at_once() {
+fn all_parameter_errors_are_reported_together() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -116,7 +119,7 @@ fn all_that_is_wrong_with_parameters_is_said_at_once() {
 }
 
 #[test]
-fn of_a_task_that_never_began_one_asks_why_and_not_for_its_log() {
+fn a_task_that_never_started_suggests_why_instead_of_logs() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -128,7 +131,7 @@ fn of_a_task_that_never_began_one_asks_why_and_not_for_its_log() {
 }
 
 #[test]
-fn of_a_task_for_each_item_those_that_failed_are_done_again() {
+fn retry_reruns_only_the_failed_items_of_for_each() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -154,7 +157,7 @@ tasks:
 }
 
 #[test]
-fn tasks_end_by_the_word_of_a_person_whatever_they_do() {
+fn manual_actions_end_tasks_in_any_state() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -167,7 +170,7 @@ fn tasks_end_by_the_word_of_a_person_whatever_they_do() {
     );
     let file = user.file("stuck.yaml", &text);
     user.types(&format!("quorate submit {file}")).exits(0);
-    until("it has begun", || begun.exists().then_some(()));
+    until("the task starts", || begun.exists().then_some(()));
     user.types("quorate mark-success @last stuck -m checked --output-value n=1").exits(0);
     user.types("quorate skip @last late").exits(0);
     user.types("quorate kill @last wrong").exits(0);
@@ -177,11 +180,11 @@ fn tasks_end_by_the_word_of_a_person_whatever_they_do() {
     user.types("quorate kill @last after").exits(7);
 }
 
-/// What somebody is told who waits for a run, after the first Ctrl-C and after the second.
-const TOLD: [&str; 2] = ["press Ctrl-C again now to cancel it", "asked the cluster to cancel it"];
+/// The messages after the first and the second Ctrl-C while waiting for a run.
+const TOLD: [&str; 2] = ["press Ctrl-C again now to cancel it", "cancellation requested"];
 
 #[test]
-fn ctrl_c_lets_go_of_a_run_then_cancels_it_then_waits_no_longer() {
+fn repeated_ctrl_c_detaches_then_cancels_then_stops_waiting() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);

@@ -1,4 +1,4 @@
-//! The examples, each run on a real node, with what becomes of their tasks.
+//! Runs each example on a real node and checks the states of its tasks.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::gate::Gate;
 use super::user::{Server, User, until};
 
-/// Submits an example, and compares how its run and its tasks end: `task state` in order.
+/// Submits an example and checks the exit code and the final `task state` pairs, in order.
 #[track_caller]
 fn ends(user: &User, line: &str, code: i32, expected: &str) {
     user.types(&format!("quorate submit examples/{line} --wait")).exits(code);
@@ -25,7 +25,7 @@ fn ends(user: &User, line: &str, code: i32, expected: &str) {
 }
 
 #[test]
-fn what_can_be_copied_does_what_it_says() {
+fn examples_end_in_the_expected_states() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -83,7 +83,7 @@ fn what_can_be_copied_does_what_it_says() {
 }
 
 #[test]
-fn branches_are_taken_by_what_was_found() {
+fn branches_follow_task_outputs() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -113,7 +113,7 @@ fn branches_are_taken_by_what_was_found() {
 }
 
 #[test]
-fn failures_that_are_provided_for_do_not_fail_the_run() {
+fn handled_failures_do_not_fail_the_run() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -135,7 +135,7 @@ fn failures_that_are_provided_for_do_not_fail_the_run() {
 }
 
 #[test]
-fn a_person_is_asked_and_answers() {
+fn an_approval_is_approved_or_rejected() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -164,7 +164,7 @@ fn a_person_is_asked_and_answers() {
 }
 
 #[test]
-fn a_secret_is_told_to_the_task_that_asks_for_it_alone() {
+fn a_secret_reaches_only_the_task_that_declares_it() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
@@ -185,12 +185,12 @@ fn a_secret_is_told_to_the_task_that_asks_for_it_alone() {
     drop(server);
     let found =
         Command::new("grep").args(["-rl", "correct horse"]).arg(user.home.path()).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&found.stdout), "", "it lies on a disk");
+    assert_eq!(String::from_utf8_lossy(&found.stdout), "", "the secret is on disk in plain text");
 }
 
-/// They would go on for ever.
+/// Without a limit, they would trigger each other forever.
 #[test]
-fn workflows_that_begin_each_other_are_stopped() {
+fn a_trigger_loop_is_stopped() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -204,11 +204,11 @@ fn workflows_that_begin_each_other_are_stopped() {
         let view = user.types(&format!("quorate get workflow/{name} -o json")).exits(0).out;
         view.contains("do workflows begin each other?")
     };
-    until("nothing more begins", || ["ping", "pong"].iter().any(is_told).then_some(()));
+    until("the loop is stopped", || ["ping", "pong"].iter().any(is_told).then_some(()));
 }
 
 #[test]
-fn hooks_come_with_the_end() {
+fn hooks_run_according_to_the_result() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -229,7 +229,7 @@ fn hooks_come_with_the_end() {
 }
 
 #[test]
-fn runs_with_one_key_go_one_after_another() {
+fn runs_with_the_same_concurrency_key_are_serialized() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -271,7 +271,7 @@ fn tasks_share_a_pool_and_say_what_they_wait_for() {
 }
 
 #[test]
-fn a_task_for_each_item_and_a_workflow_within_another() {
+fn for_each_and_sub_workflows_run() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -307,7 +307,7 @@ fn a_task_for_each_item_and_a_workflow_within_another() {
 }
 
 #[test]
-fn what_waits_goes_on_when_it_is_there() {
+fn sensors_continue_once_their_condition_holds() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -324,7 +324,7 @@ fn what_waits_goes_on_when_it_is_there() {
     user.types("quorate apply -f examples/etl.quorate.yaml").exits(0);
     let waiting = user.types(&submit).exits(0).word();
     let tasks = || user.types(&format!("quorate ls tasks {waiting}")).exits(0).out;
-    until("a worker has looked", || tasks().contains("the next look").then_some(()));
+    until("the sensor has polled", || tasks().contains("the next look").then_some(()));
     assert!(tasks().contains("etl to succeed"), "{}", tasks());
     std::fs::create_dir(&inbox).unwrap();
     std::fs::write(inbox.join("a.csv"), "1").unwrap();
@@ -332,13 +332,13 @@ fn what_waits_goes_on_when_it_is_there() {
     user.types(&format!("quorate wait {waiting}")).exits(0);
     user.types(&format!("quorate logs {waiting} load")).exits(0).prints("1 files, the first is /");
 
-    // What was over before is found as well, also once it has left for the history.
+    // A run that finished earlier also satisfies the wait, even after it moved to the history.
     let late = user.types(&submit).exits(0).word();
     user.types(&format!("quorate wait {late}")).exits(0);
 }
 
 #[test]
-fn what_happens_starts_a_run_once() {
+fn each_trigger_event_starts_one_run() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
@@ -351,7 +351,7 @@ fn what_happens_starts_a_run_once() {
     user.types(&format!("quorate apply -f {file}")).exits(0);
     user.types("quorate describe workflow/triggers").exits(0).prints("signed with ORDERS_HOOK");
 
-    // The end of a run, a file, and a request that comes twice.
+    // Three triggers: a finished run, a file, and a webhook request that is sent twice.
     user.types("quorate submit examples/etl.quorate.yaml --wait").exits(0);
     std::fs::write(inbox.join("a.csv"), "1").unwrap();
     user.hears("quorate secret set ORDERS_HOOK", "correct horse\n").exits(0);
@@ -384,7 +384,7 @@ fn what_happens_starts_a_run_once() {
     assert_eq!(told[1..], ["etl of 1 outputs\n", "order 7\n"]);
 }
 
-/// Before a schedule of its example comes, if it is not a moment before half past eight in Paris.
+/// Tests the calendar example. Assumes that its schedule (08:30 in Paris) does not fire meanwhile.
 fn days_are_left_out(user: &User) {
     let file = "examples/calendar.quorate.yaml";
     user.types(&format!("quorate validate {file}")).exits(0).prints("business-days");
@@ -402,7 +402,7 @@ fn days_are_left_out(user: &User) {
     let next = "quorate schedule next opening --from 2026-12-24T12:00:00Z --count 1 -q";
     assert_eq!(user.types(next).exits(0).out, "2026-12-28T08:30:00+01:00\n");
     assert_eq!(user.types(&of_file).exits(0).out, "2026-12-28T08:30:00+01:00\n");
-    user.types(&preview).exits(0).says("opening comes next at");
+    user.types(&preview).exits(0).says("opening next runs at");
     user.types("quorate schedule trigger opening").exits(0);
     user.types("quorate wait @last").exits(0);
     user.types("quorate calendar set business-days --include FIR").exits(1).says("FIR");

@@ -1,4 +1,4 @@
-//! Workflow files at the command line: begun, formatted, drawn, compared.
+//! Commands on workflow files: `init`, `fmt`, `graph` and `diff`.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use super::gate::Gate;
 use super::user::{Server, User};
 
 #[test]
-fn begins_a_file_that_runs_as_it_is() {
+fn init_creates_a_runnable_file() {
     let _gate = Gate::one();
     let user = User::new();
     let file = user.home.path().join("words.quorate.yaml");
@@ -23,18 +23,18 @@ fn begins_a_file_that_runs_as_it_is() {
 }
 
 #[test]
-fn tasks_in_sequence_come_one_after_another() {
+fn sequential_tasks_run_in_order() {
     let _gate = Gate::one();
     let user = User::new();
     let ran = user.types("quorate run examples/sequential.quorate.yaml").exits(0);
-    let at = |text: &str| ran.err.find(text).expect("it is said");
+    let at = |text: &str| ran.err.find(text).expect("progress shows the task");
     assert!(at("✓ pack") < at("✓ check") && at("✓ check") < at("✓ report"), "{ran:#?}");
     user.types("quorate graph examples/sequential.quorate.yaml -o dot")
         .exits(0)
         .prints("\"pack\" -> \"check\";\n  \"check\" -> \"report\";\n}");
 }
 
-/// As many tasks as a file may have, and nearly as many edges.
+/// The maximum number of tasks, and nearly the maximum number of edges.
 #[test]
 fn the_largest_workflow_runs() {
     use std::fmt::Write as _;
@@ -81,7 +81,7 @@ fn formats_in_place_and_says_what_it_changed() {
 }
 
 #[test]
-fn draws_a_file_in_each_language() {
+fn graph_supports_every_format() {
     let user = User::new();
     let etl = "examples/etl.quorate.yaml";
     user.types(&format!("quorate graph {etl}")).exits(0).prints("<svg ").prints("id=\"transform\"");
@@ -93,7 +93,7 @@ fn draws_a_file_in_each_language() {
 }
 
 #[test]
-fn tells_what_differs_by_meaning_and_by_exit_code() {
+fn diff_compares_semantically_and_sets_the_exit_code() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);

@@ -1,6 +1,6 @@
-//! The command line, as a user meets it: the built binary, its two streams and its exit code.
+//! End-to-end tests of the CLI: the built binary, its stdout, its stderr and its exit code.
 
-#![expect(clippy::unwrap_used, reason = "where a test cannot go on, it fails")]
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod access;
 mod alerts;
@@ -10,9 +10,10 @@ mod control;
 mod documents;
 mod examples;
 mod files;
-#[allow(dead_code, reason = "none of these only waits")]
+#[allow(dead_code, reason = "these tests use only part of the module")]
 #[path = "../cluster/harness/gate.rs"]
 mod gate;
+mod interface;
 mod limits;
 #[path = "../api/mask.rs"]
 mod mask;
@@ -46,7 +47,7 @@ fn assert_golden(name: &str, text: &str) {
     assert!(golden == text, "{name} differs: {differs:#?}");
 }
 
-/// Those whose help is golden.
+/// The commands whose help is in `help.golden`.
 const VERBS: [&str; 56] = [
     "demo",
     "run",
@@ -107,16 +108,16 @@ const VERBS: [&str; 56] = [
 ];
 
 #[test]
-fn tells_what_it_can_do() {
+fn help_matches_the_golden_file() {
     let user = User::new();
-    let mut all = String::new();
-    for (number, verb) in VERBS.into_iter().enumerate() {
-        let line = format!("quorate help {verb}");
-        let help = user.types(&line).exits(0);
-        // What is the same for all is told once.
-        let (own, _) = help.out.split_once("\nEverywhere:").unwrap_or((&help.out, ""));
-        let shown = if number == 0 { &help.out } else { own };
-        all.push_str(&format!("$ {line}\n{shown}\n"));
+    let mut all = format!("$ quorate help\n{}\n", user.types("quorate help").exits(0).out);
+    for verb in VERBS {
+        let line = format!("quorate {verb} --help");
+        let help = user.types(&line).exits(0).out;
+        // The top-level help already has the global options.
+        let (own, rest) = help.split_once("\nGlobal options:").unwrap();
+        let (_, examples) = rest.split_once("\nExamples:").unwrap();
+        all.push_str(&format!("$ {line}\n{own}\nExamples:{examples}\n"));
     }
     assert_golden("help.golden", &all);
     user.types("quorate help worker drain").exits(0).prints("--reason");
@@ -127,7 +128,9 @@ fn tells_what_it_can_do() {
     user.types("quorate help config").exits(0).prints("election_timeout = ");
     user.types("quorate help expressions").exits(0).prints("\n  params.NAME ");
     user.types("quorate help operations").exits(0).prints("LOST QUORUM");
-    user.types("quorate help nonsense").exits(2).says("quorate help lists them");
+    user.types("quorate help nonsense")
+        .exits(2)
+        .says("list commands and topics with `quorate help`");
     user.types("quorate version").exits(0).prints(env!("CARGO_PKG_VERSION"));
     user.types("quorate completion bash").exits(0).prints("QUORATE_COMPLETE");
     let pages = user.home.path().join("man1");
@@ -137,13 +140,13 @@ fn tells_what_it_can_do() {
 }
 
 #[test]
-fn refuses_what_is_no_command() {
+fn rejects_invalid_command_lines() {
     let user = User::new();
     user.types("quorate sumbit").exits(2).says("submit");
     user.types("quorate ls tasks").exits(2).says("<RUN>");
     user.types("quorate submit x --timeout 3").exits(2).says("3s or 3m");
     user.types("quorate ls --limit 0").exits(2).says("1 to 1000");
-    user.types("quorate get everything").exits(2).says("say KIND/NAME");
+    user.types("quorate get everything").exits(2).says("use KIND or KIND/NAME");
     user.types("quorate server --lease 5").exits(2).says("10s");
 }
 
@@ -175,14 +178,14 @@ fn checks_files_without_a_server() {
 }
 
 #[test]
-fn says_where_nobody_answers_and_what_to_type() {
+fn an_unreachable_server_error_suggests_a_fix() {
     let user = User::new();
     user.types("quorate ls").exits(9).says("quorate server --dev");
     user.types("quorate ls --address nowhere:what").exits(2).says("--address http://HOST:PORT");
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_error() {
+fn a_closed_stdout_is_not_an_error() {
     let user = User::new();
     let mut command = user.command("quorate completion bash");
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -212,7 +215,7 @@ fn runs_a_file_without_a_server() {
 }
 
 #[test]
-fn a_run_is_about_the_day_that_it_is_told() {
+fn logical_time_sets_the_dates_of_a_run() {
     let _gate = Gate::one();
     let user = User::new();
     user.types("quorate run examples/dates.quorate.yaml --logical-time 2028-02-29 -p region=us")
@@ -238,9 +241,9 @@ fn a_run_is_about_the_day_that_it_is_told() {
         .says("write 2026-11-20");
 }
 
-/// The table in `raft/expression/README.md`.
+/// Checks the precedence table in the expression reference.
 #[test]
-fn the_nearer_word_wins() {
+fn the_most_specific_value_takes_precedence() {
     let _gate = Gate::one();
     let user = User::new();
     let text = r#"
@@ -269,7 +272,7 @@ outputs:
 }
 
 #[test]
-fn what_is_set_by_name_reaches_the_tasks_that_ask_for_it() {
+fn variables_and_environments_reach_tasks() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -296,7 +299,7 @@ tasks: [{id: a, run: 'echo $HOST'}]
 }
 
 #[test]
-fn exits_as_the_run_did() {
+fn the_exit_code_reflects_the_run_result() {
     let _gate = Gate::one();
     let user = User::new();
     let failing = user.file("failing.yaml", "run: echo no luck; exit 7\n");
@@ -316,7 +319,7 @@ fn exits_as_the_run_did() {
 }
 
 #[test]
-fn cancels_a_run_of_its_own_on_ctrl_c() {
+fn ctrl_c_cancels_a_local_run() {
     let _gate = Gate::one();
     let user = User::new();
     let flag = user.home.path().join("begun");
@@ -330,7 +333,7 @@ fn cancels_a_run_of_its_own_on_ctrl_c() {
 }
 
 #[test]
-fn submits_waits_and_tells() {
+fn submits_waits_for_and_inspects_a_run() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
@@ -366,22 +369,22 @@ fn submits_waits_and_tells() {
         .exits(0)
         .prints("Europe/Paris")
         .prints(
-            "day: date; from 2020-01-01; default ${{ run.logical_time | date }}; The day to load.",
+            "day: date; min 2020-01-01; default ${{ run.logical_time | date }}; The day to load.",
         )
         .prints("region: string; one of eu, us; default eu")
         .prints("report: run, after partitions");
     user.types("quorate submit dates --logical-time 2028-02-29 -w").exits(0);
-    user.types("quorate describe").exits(0).prints("2028-02-28T23:00:00.000Z");
+    user.types("quorate describe").exits(0).prints("Logical date  2028-02-28 23:00:00 UTC");
     drop(server);
     user.types("quorate ls").exits(9);
 }
 
 #[test]
-fn refusals_of_the_server_have_codes_and_a_next_step() {
+fn server_errors_have_exit_codes_and_hints() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    user.types("quorate describe").exits(6).says("no run was started from here");
+    user.types("quorate describe").exits(6).says("you have not started a run on this cluster");
     let apply = "quorate apply -f examples/hello.quorate.yaml";
     user.types(apply).exits(0).prints("hello     v1       yes");
     user.types(apply).exits(0).prints("hello     v1       no");
@@ -399,7 +402,7 @@ fn refusals_of_the_server_have_codes_and_a_next_step() {
 }
 
 #[test]
-fn lets_go_of_a_run_on_ctrl_c_and_comes_back() {
+fn ctrl_c_detaches_and_wait_reattaches() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -410,11 +413,11 @@ fn lets_go_of_a_run_on_ctrl_c_and_comes_back() {
     let waiting = user.begins(&format!("quorate submit {long} --wait"));
     until("the task begins", || flag.exists().then_some(()));
     waiting.signal("INT");
-    waiting.ends().exits(130).says("to come back: quorate wait");
-    user.types("quorate wait @last --timeout 100ms").exits(5).says("still runs");
+    waiting.ends().exits(130).says("reattach with `quorate wait");
+    user.types("quorate wait @last --timeout 100ms").exits(5).says("timed out waiting for run");
     user.types("quorate cancel @last --reason enough").exits(0);
     user.types("quorate wait @last").exits(4);
-    user.types("quorate describe @last").exits(0).prints("Reason    enough");
+    user.types("quorate describe @last").exits(0).prints("Reason        enough");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What is seen from outside, and the files that say how to look at it.
+//! Metrics, `doctor`, and the example monitoring configuration.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -8,7 +8,7 @@ use crate::assert_golden;
 use crate::gate::Gate;
 use crate::user::{Server, User};
 
-/// What a node tells at `/metrics`.
+/// Fetches `/metrics`.
 pub(crate) fn metrics(server: &Server) -> String {
     let address = server.url.trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).unwrap();
@@ -19,16 +19,16 @@ pub(crate) fn metrics(server: &Server) -> String {
     answer.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
-/// A line of the table for each metric, in the order in which a node tells them.
+/// Renders the metrics page, with one row per metric in the order of `/metrics`.
 fn table(metrics: &str) -> String {
     let mut table = "\
 # Metrics
 
-Every node tells these at `/metrics`, in the OpenMetrics text format. A counter is asked for by its
-name and `_total`. `quorate_worker_start_seconds` and the last ones, from `quorate_worker_lease_seconds`
-on, are of the worker in the node's own process.
+Every node serves these metrics at `/metrics`, in the OpenMetrics text format. To query a counter,
+add `_total` to its name. `quorate_worker_start_seconds`, and the metrics from
+`quorate_worker_lease_seconds` onwards, describe the node's embedded worker.
 
-| metric | type | |
+| Metric | Type | Description |
 |---|---|---|
 "
     .to_owned();
@@ -43,7 +43,7 @@ on, are of the worker in the node's own process.
 }
 
 #[test]
-fn a_machine_is_looked_at_and_the_node_on_it() {
+fn doctor_checks_the_machine_and_its_node() {
     let _gate = Gate::one();
     let mut user = User::new();
     let data = user.home.path().display().to_string();
@@ -64,7 +64,7 @@ fn a_machine_is_looked_at_and_the_node_on_it() {
 }
 
 #[test]
-fn alerts_and_the_dashboard_ask_for_metrics_that_there_are() {
+fn example_alerts_and_dashboard_use_existing_metrics() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);

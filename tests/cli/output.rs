@@ -1,4 +1,4 @@
-//! What is printed, for people and for programs, and how a cluster is found.
+//! Output formats, colours and cluster selection.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -6,16 +6,15 @@ use std::process::Stdio;
 use crate::gate::Gate;
 use crate::user::{Running, Server, User, missing, until};
 
-/// Begins a colour, or ends it.
+/// Starts an ANSI style sequence.
 const ESCAPE: char = '\x1b';
 
 const NO: &str = "NO_COLOR";
 const FORCE: &str = "CLICOLOR_FORCE";
 
-/// The flag is stronger than the variables, `NO_COLOR` than `CLICOLOR_FORCE`, and each of them than
-/// what a stream is.
+/// Precedence, highest first: `--color`, `NO_COLOR`, `CLICOLOR_FORCE`, terminal detection.
 #[test]
-fn colours_come_where_they_are_wanted() {
+fn colour_settings_follow_their_precedence() {
     let user = User::new();
     for (flag, variables, is_wanted) in [
         ("auto", &[][..], false),
@@ -25,7 +24,7 @@ fn colours_come_where_they_are_wanted() {
         ("always", &[NO], true),
         ("never", &[FORCE], false),
     ] {
-        // What is wrong with a file is for stdout, and that nobody listens for stderr.
+        // The first command writes to stdout and the second to stderr.
         for line in ["quorate validate tests/cli/bad.yaml", "quorate ls"] {
             let mut command = user.command(&format!("{line} --color {flag}"));
             command.env_remove(NO).env_remove(FORCE).envs(variables.iter().map(|name| (name, "1")));
@@ -37,7 +36,7 @@ fn colours_come_where_they_are_wanted() {
 }
 
 #[test]
-fn a_terminal_has_colours_unless_somebody_minds() {
+fn a_terminal_gets_colour_unless_disabled() {
     let _gate = Gate::one();
     let user = User::new();
     let is_coloured = |variable: &str| {
@@ -52,7 +51,7 @@ fn a_terminal_has_colours_unless_somebody_minds() {
     assert_ne!(is_coloured("NOBODY_KNOWS_THIS"), Some(false));
     assert_ne!(is_coloured(NO), Some(true));
 
-    // Of a server, it is its log.
+    // For a server, the option applies to its log.
     let data = user.home.path().join("data").display().to_string();
     let line = format!("quorate server --dev --listen 127.0.0.1:0 --color always --data {data}");
     let (mut server, log) = user.overhears(&line);
@@ -65,7 +64,7 @@ fn a_terminal_has_colours_unless_somebody_minds() {
 }
 
 #[test]
-fn every_form_of_output_and_the_past() {
+fn output_formats_past_state_and_contexts() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -79,7 +78,7 @@ fn every_form_of_output_and_the_past() {
     let line = user.types("quorate get run/@last -o jsonl").exits(0).out;
     assert_eq!(line.lines().count(), 1, "{line}");
 
-    // What the log says, and what was before it said that.
+    // Read the log, then the state before and after one of its entries.
     let log = user.types("quorate log -n 1000").exits(0).prints("StartRun").out;
     let started = log.lines().find(|line| line.contains("StartRun")).unwrap();
     let entry: u64 = started.split(' ').next().unwrap()[1..].parse().unwrap();
@@ -100,7 +99,7 @@ fn every_form_of_output_and_the_past() {
     user.types("quorate api post /v1/workflows/validate -d run:true").exits(0).prints("\"valid\"");
     user.types("quorate api /v1/nothing").exits(6);
 
-    // By name, and what a shell asks.
+    // Contexts and shell completion.
     let address = std::mem::take(&mut user.address);
     user.types(&format!("quorate config set lab {address}")).exits(0);
     user.types("quorate config set prod http://127.0.0.1:1").exits(0);
@@ -115,7 +114,7 @@ fn every_form_of_output_and_the_past() {
 }
 
 #[test]
-fn a_list_that_is_watched_tells_what_is_new() {
+fn a_watched_list_prints_new_rows() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);

@@ -1,4 +1,4 @@
-//! Schedules, as a user meets them.
+//! Schedules and backfills.
 
 use std::process::Stdio;
 
@@ -8,7 +8,7 @@ use super::gate::Gate;
 use super::user::{Running, Server, User, until};
 
 #[test]
-fn tells_when_a_pattern_comes_without_a_server() {
+fn previews_a_cron_expression_without_a_server() {
     let user = User::new();
     let line =
         "quorate schedule next --timezone Europe/Paris --from 2027-03-27T00:00:00Z --count 3 -q";
@@ -37,7 +37,7 @@ fn tells_when_a_pattern_comes_without_a_server() {
         .prints("T02:30:00+0")
         .prints("T07:00:00+0")
         .prints(":weekly");
-    // What a calendar leaves out is not told as if it came.
+    // Days that the calendar excludes are not listed.
     let line = "quorate schedule next examples/calendar.quorate.yaml --count 1 -q \
                 --from 2026-12-24T12:00:00Z --address http://127.0.0.1:1";
     user.types(line).exits(9).says("business-days, so a server has to know its days");
@@ -47,14 +47,14 @@ fn tells_when_a_pattern_comes_without_a_server() {
     assert_eq!(told, "2026-12-27T08:30:00+01:00\n");
     let line = "quorate schedule next --cron @daily --timezone Europe/Paris --count 1 -q --from";
     user.types(&format!("{line} 2027-10-01")).exits(0).prints("2027-10-01T00:00:00+02:00");
-    user.types(&format!("{line} soon")).exits(2).says("no point in time");
+    user.types(&format!("{line} soon")).exits(2).says("invalid time \"soon\"");
     user.types("quorate validate examples/schedule.quorate.yaml")
         .exits(0)
         .prints("schedule weekly");
 }
 
 #[test]
-fn a_workflow_runs_by_itself_and_says_why() {
+fn a_schedule_starts_runs_and_explains_them() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -62,11 +62,11 @@ fn a_workflow_runs_by_itself_and_says_why() {
                 run: echo \"from=$FROM\" >> \"$QUORATE_OUTPUT\"\n\
                 env: {FROM: \"${{ run.data_interval.start }}\"}\noutputs: {from: \"${{ tasks.main.outputs.from }}\"}\n";
     let file = user.file("beat.yaml", text);
-    user.types(&format!("quorate apply -f {file}")).exits(0).says("beat comes next at ");
+    user.types(&format!("quorate apply -f {file}")).exits(0).says("beat next runs at ");
     let json = |user: &User, line: &str| -> Value {
         serde_json::from_str(&user.types(line).exits(0).out).unwrap()
     };
-    let runs = until("it has run by itself", || {
+    let runs = until("a scheduled run succeeds", || {
         let runs = json(&user, "quorate ls runs --state succeeded -o json");
         (!runs["items"].as_array().unwrap().is_empty()).then_some(runs)
     });
@@ -86,28 +86,30 @@ fn a_workflow_runs_by_itself_and_says_why() {
     user.types(&format!("quorate why beat@{instant}")).exits(0).prints("fired").prints("Run");
     user.types("quorate why beat@1999-01-01").exits(6).says("nothing is remembered");
     let edited = user.file("edited.yaml", &text.replace("every 1s", "every 2s"));
-    until("an instant has come meanwhile, and the new version says what becomes of it", || {
+    until("apply reports the catch-up of the paused schedule", || {
         let ran = user.types(&format!("quorate apply -f {edited}")).exits(0);
-        ran.err.contains("beat starts nothing until you say").then_some(())
+        ran.err.contains("beat stays paused until you run").then_some(())
     });
     user.types(&format!("quorate apply -f {file}")).exits(0);
-    user.types("quorate schedule resume beat --dry-run").exits(0).says("starts 0 now");
+    user.types("quorate schedule resume beat --dry-run")
+        .exits(0)
+        .says("catch-up on resume: 0 to start");
     user.types("quorate pause workflow/beat").exits(0);
     let resume = "quorate resume workflow/beat";
     user.types("quorate schedule resume beat --dry-run").exits(0).says(resume);
     let ask = format!("{resume} --dry-run");
-    user.types(&ask).exits(0).says("until you say `quorate schedule resume beat`");
+    user.types(&ask).exits(0).says("until you run `quorate schedule resume beat`");
     user.types("quorate schedule resume beat").exits(0);
     user.types(&format!("quorate apply -f {file} --dry-run")).exits(0).says("beat is paused");
-    user.types(&ask).exits(0).says("beat starts 0 now");
-    user.types(resume).exits(0).says("beat starts 0 now");
+    user.types(&ask).exits(0).says("beat catch-up on resume: 0 to start");
+    user.types(resume).exits(0).says("beat catch-up on resume: 0 to start");
     let without = user.file("without.yaml", "name: beat\nrun: \"true\"\n");
     let ask = format!("quorate apply -f {without} --dry-run");
-    user.types(&ask).exits(0).says("beat comes no more");
+    user.types(&ask).exits(0).says("this file removes schedule beat");
     let waits = "name: waits\ntriggers: {webhook: NOBODY}\ntasks:\n  - {id: a, wait: {workflow: beat, task: b}}\n";
     let waits = user.file("waits.yaml", waits);
     let applied = user.types(&format!("quorate apply -f {waits}")).exits(0);
-    applied.says("the task b of beat, which has none").says("quorate secret set NOBODY");
+    applied.says("task b of beat, which does not exist").says("quorate secret set NOBODY");
     user.types("quorate schedule trigger beat").exits(0);
     user.types("quorate wait @last").exits(0);
     user.types("quorate schedule next beat --count 2").exits(0).prints("Z");
@@ -115,16 +117,16 @@ fn a_workflow_runs_by_itself_and_says_why() {
 }
 
 #[test]
-fn a_workflow_runs_for_the_past() {
+fn a_backfill_runs_past_scheduled_times() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let line = "quorate submit examples/schedule.quorate.yaml -p days=7 --wait";
     let look = "quorate submit examples/schedule.quorate.yaml --dry-run";
-    user.types(look).exits(0).says("daily-sales comes next at ");
-    user.types(line).exits(0).says("daily-sales comes next at ");
+    user.types(look).exits(0).says("daily-sales next runs at ");
+    user.types(line).exits(0).says("daily-sales next runs at ");
     let again = user.types(line).exits(0);
-    assert!(!again.err.contains("comes next"), "nothing is new of it: {again:?}");
+    assert!(!again.err.contains("next runs"), "the version is unchanged: {again:?}");
     user.types("quorate describe @last").exits(0).prints("total=7 days to ");
     let text = "name: past\nschedule: \"0 3 * * *\"\nparams: {day: {type: date, default: \"${{ ds }}\"}}\n\
                 run: '[ \"$DAY\" != 2026-01-02 ] || [ -e go ]'\nenv: {DAY: \"${{ params.day }}\"}\n";
@@ -144,16 +146,16 @@ fn a_workflow_runs_for_the_past() {
         })
     };
     let first = user.types(line).exits(0).word();
-    assert_eq!(until("it is over", || state(&first)), "failed, 2 succeeded");
+    assert_eq!(until("the backfill finishes", || state(&first)), "failed, 2 succeeded");
     std::fs::write(go, "").unwrap();
     let again = user.types(&format!("quorate backfill --failed-of {first}")).exits(0).word();
-    assert_eq!(until("it is over", || state(&again)), "succeeded, 1 succeeded");
+    assert_eq!(until("the backfill finishes", || state(&again)), "succeeded, 1 succeeded");
     user.types("quorate backfill ls").exits(0).prints("failed").prints("succeeded");
     let line = "quorate backfill past --at 2025-03-04 --at 2025-03-06T03:00";
     let some = user.types(line).exits(0).word();
-    assert_eq!(until("it is over", || state(&some)), "succeeded, 2 succeeded");
+    assert_eq!(until("the backfill finishes", || state(&some)), "succeeded, 2 succeeded");
     let ran = user.types("quorate ls --workflow past -o json").exits(0);
-    // The day before it, as in a run that the schedule begins.
+    // The data interval starts one day earlier, as in a scheduled run.
     ran.prints("\"logical_time\": \"2025-03-06T03:00:00.000Z\"")
         .prints("\"data_since\": \"2025-03-05T03:00:00.000Z\"");
     user.types(&format!("quorate backfill cancel {again}")).exits(7);
@@ -168,13 +170,13 @@ fn a_workflow_runs_for_the_past() {
 }
 
 #[test]
-fn what_is_of_today_goes_before_a_backfill_that_has_begun() {
+fn a_current_run_preempts_a_running_backfill() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let go = user.home.path().join("go");
     user.types("quorate pool set press 1").exits(0);
-    // The one has a single place for its runs, the other for its tasks.
+    // One workflow has a concurrency limit of 1; the other uses a pool with one slot.
     for (name, of_workflow, of_task) in
         [("paper", "concurrency: 1\n", ""), ("print", "", "    pool: press\n")]
     {
@@ -188,16 +190,18 @@ fn what_is_of_today_goes_before_a_backfill_that_has_begun() {
         user.types(&format!("quorate apply -f {file}")).exits(0);
         let line = format!("quorate backfill {name} --at 2026-01-01T03:00");
         let backfill = user.types(&line).exits(0).word();
-        let run = until("the past is at work", || {
+        let run = until("the backfill task runs", || {
             let listed = user.types(&format!("quorate ls --workflow {name} -q")).exits(0).out;
             let run = listed.lines().next()?.to_owned();
             let tasks = user.types(&format!("quorate ls tasks {run}")).exits(0).out;
             tasks.contains("running").then_some(run)
         });
         user.types(&format!("quorate submit {name} -p day=today --wait")).exits(0);
-        user.types(&format!("quorate describe {run}")).exits(0).prints("it made way");
+        user.types(&format!("quorate describe {run}"))
+            .exits(0)
+            .prints("preempted by higher-priority work");
         std::fs::write(&go, "").unwrap();
-        until("the past is over", || {
+        until("the backfill succeeds", || {
             let got = user.types(&format!("quorate backfill get {backfill} -o json")).exits(0).out;
             got.contains("\"succeeded\": 1").then_some(())
         });

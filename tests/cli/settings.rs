@@ -1,4 +1,4 @@
-//! A server that is set up by a file.
+//! The server's configuration file.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use crate::gate::Gate;
 use crate::user::{Server, User, until};
 
 #[test]
-fn a_server_is_as_its_file_says_unless_a_flag_says_otherwise() {
+fn flags_override_the_config_file() {
     let _gate = Gate::one();
     let mut user = User::new();
     let data = user.home.path().join("told");
@@ -17,7 +17,7 @@ fn a_server_is_as_its_file_says_unless_a_flag_says_otherwise() {
     let file = user.file("quorate.toml", &file);
     let mut command = user.command(&format!("quorate server --config {file} --slots 5"));
     let _server = Server::of(&mut user, &mut command);
-    let worker = until("its worker is there", || {
+    let worker = until("the worker registers", || {
         let listed = user.types("quorate ls workers -o json").exits(0).out;
         let listed: Value = serde_json::from_str(&listed).unwrap();
         listed["items"].get(0).cloned()
@@ -28,7 +28,7 @@ fn a_server_is_as_its_file_says_unless_a_flag_says_otherwise() {
 }
 
 #[test]
-fn a_file_with_a_slip_starts_nothing() {
+fn an_unknown_config_key_prevents_startup() {
     let user = User::new();
     let file = user.file("quorate.toml", "lisen = \"127.0.0.1:0\"\n");
     user.types(&format!("quorate server --config {file}")).exits(1).says("lisen").says(&file);

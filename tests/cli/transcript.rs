@@ -1,4 +1,4 @@
-//! Every verb, typed once, and all that it says.
+//! Runs every command once and compares its output with a golden transcript.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use crate::user::{Ran, Server, User};
 
 const TYPED: &str = include_str!("typed");
 
-/// Lines of either stream that are written down, and characters of one.
+/// Limits on the recorded lines per stream, and on the characters per line.
 const LINES_MAX: usize = 16;
 const LINE_CHARS_MAX: usize = 160;
 
-/// Verbs that go on for as long as they are let, and the tests that know them.
+/// Long-running commands, each with a string that identifies the test that covers it.
 const ELSEWHERE: [(&str, &str); 4] = [
     ("quorate demo", "the_demo_holds_and_leaves_nothing_behind"),
     ("quorate server", "Server::start"),
@@ -40,8 +40,8 @@ tasks:
     ),
 ];
 
-/// What a command said, without what differs each time. Columns are as wide as what is in them, so
-/// the space between them is masked as well; and what is counted in one goes on while they look.
+/// Returns a command's output with the varying parts masked. That includes column padding, which
+/// depends on the contents, and counts, which change while the cluster runs.
 fn told(ran: &Ran, home: &str, hides: &str) -> String {
     let mut told = String::new();
     let streams = [("", &ran.out, hides.len() < 2), ("! ", &ran.err, hides.is_empty())];
@@ -64,7 +64,7 @@ fn told(ran: &Ran, home: &str, hides: &str) -> String {
 }
 
 #[test]
-fn every_verb_says_what_is_written_down() {
+fn every_command_matches_the_transcript() {
     let _gate = Gate::one();
     let mut user = User::new();
     FILES.iter().for_each(|(name, text)| drop(user.file(name, text)));
@@ -73,7 +73,7 @@ fn every_verb_says_what_is_written_down() {
     let mut names = BTreeMap::from([("home", home.clone()), ("url", server.url.clone())]);
     let mut all = String::new();
     for line in TYPED.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (hides, said) = line.split_at(line.find("quorate").expect("it is typed"));
+        let (hides, said) = line.split_at(line.find("quorate").expect("every line has a command"));
         let (words, name) = match said.split_once(" => ") {
             Some((words, name)) => (words, Some(name)),
             None => (said, None),
@@ -81,7 +81,7 @@ fn every_verb_says_what_is_written_down() {
         let filled = names.iter().fold(words.to_owned(), |text, (name, value)| {
             text.replace(&format!("{{{name}}}"), value)
         });
-        // Of a secret the value comes from there.
+        // `secret set` reads the value from stdin.
         let ran = if words.starts_with("quorate secret set") {
             user.hears(&filled, "not to be seen\n")
         } else {
@@ -93,12 +93,13 @@ fn every_verb_says_what_is_written_down() {
     assert_golden("transcript.golden", &all);
 }
 
-/// The verbs below one, as its help lists them; itself if it can be typed alone.
+/// Lists the runnable commands at and below `of`, according to the help.
 fn verbs(user: &User, of: &str) -> Vec<String> {
-    let help = user.types(&format!("quorate help{}", of.trim_start_matches("quorate"))).exits(0);
-    let listed = help.out.split_once("\nCommands:\n").map_or("", |(_, listed)| listed);
-    let listed = listed.lines().take_while(|line| !line.is_empty());
-    // What goes on in the next line stands further in.
+    let help = user.types(&format!("{of} --help")).exits(0);
+    let sections = help.out.split("\n\n").filter_map(|section| section.split_once('\n'));
+    let sections = sections.filter(|(heading, _)| heading.to_lowercase().ends_with("commands:"));
+    let listed = sections.flat_map(|(_, listed)| listed.lines());
+    // Continuation lines are indented further.
     let listed = listed.filter(|line| !line.starts_with("   "));
     let below: Vec<String> = listed
         .filter_map(|line| line.split_whitespace().next())
@@ -111,7 +112,7 @@ fn verbs(user: &User, of: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_verb_is_without_a_transcript() {
+fn every_command_is_in_the_transcript() {
     let user = User::new();
     let typed = |verb: &String| {
         TYPED.lines().any(|line| {
@@ -130,9 +131,11 @@ fn no_verb_is_without_a_transcript() {
         let found = ELSEWHERE.iter().find(|(known, _)| known == verb);
         found.is_some_and(|(_, test)| tests.iter().any(|text| text.contains(test)))
     };
-    let missing: Vec<String> = verbs(&user, "quorate")
+    let all = verbs(&user, "quorate");
+    assert!(all.len() > 100, "the help lists too few commands: {all:?}");
+    let missing: Vec<String> = all
         .into_iter()
         .filter(|verb| verb != "quorate help" && !typed(verb) && !known(verb))
         .collect();
-    assert!(missing.is_empty(), "type them in tests/cli/typed: {missing:#?}");
+    assert!(missing.is_empty(), "add these to tests/cli/typed: {missing:#?}");
 }

@@ -1,4 +1,4 @@
-//! Somebody at a terminal, and a server for them.
+//! Test harness: a user who runs CLI commands, and a server for them.
 
 use std::fs;
 use std::io::Write as _;
@@ -7,13 +7,13 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The longest that one command may take; most take milliseconds, the demo ten seconds.
+/// Timeout for one command. Most take milliseconds; the demo takes ten seconds.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// Between two looks at whether something has happened.
+/// Polling interval.
 const POLL: Duration = Duration::from_millis(5);
 
-/// Says what a test cannot do without, and fails it where it must run.
+/// Skips a test that needs a missing tool, or fails it if `QUORATE_TESTS_COMPULSORY` is set.
 #[track_caller]
 pub(crate) fn missing<T>(what: &str) -> Option<T> {
     let is_compulsory = std::env::var_os("QUORATE_TESTS_COMPULSORY").is_some();
@@ -22,19 +22,19 @@ pub(crate) fn missing<T>(what: &str) -> Option<T> {
     None
 }
 
-/// Says why a test is left out.
+/// Reports why a test is skipped.
 pub(crate) fn skipped(why: &str) {
-    // Past the test runner, which keeps what a test that passes prints to itself.
+    // Bypass the test runner, which hides the output of passing tests.
     drop(writeln!(std::io::stderr(), "skipped: {why}"));
 }
 
-/// A user with a home of their own.
+/// A user with a temporary home directory.
 pub(crate) struct User {
     pub(crate) home: tempfile::TempDir,
     pub(crate) address: String,
 }
 
-/// What a command came to.
+/// The result of a finished command.
 #[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) code: Option<i32>,
@@ -42,7 +42,7 @@ pub(crate) struct Ran {
     pub(crate) err: String,
 }
 
-/// A command that runs. Killed when dropped, as by a test that fails.
+/// A running command. Dropping it kills the process, so a failed test leaves nothing behind.
 pub(crate) struct Running {
     pub(crate) child: Child,
     pub(crate) streams: Option<[JoinHandle<String>; 2]>,
@@ -61,16 +61,16 @@ impl User {
         for dir in ["state", "tmp"] {
             fs::create_dir(home.path().join(dir)).unwrap();
         }
-        // Nobody listens there: it is the port of a service from 1983.
+        // Nothing listens on port 1.
         Self { home, address: "http://127.0.0.1:1".to_owned() }
     }
 
-    /// Types a command, its words apart by spaces.
+    /// Runs a command line, split at spaces.
     pub(crate) fn types(&self, line: &str) -> Ran {
         self.begins(line).ends()
     }
 
-    /// Types a command that reads what is given to it.
+    /// Runs a command with `text` on stdin.
     pub(crate) fn hears(&self, line: &str, text: &str) -> Ran {
         let mut running = self.begins_with(line, Stdio::piped());
         let mut stdin = running.child.stdin.take().expect("stdin is a pipe");
@@ -87,7 +87,7 @@ impl User {
         Running::of(self.command(line).stdin(stdin))
     }
 
-    /// Begins a command of which one reads what it says while it goes on, in the file that is named.
+    /// Starts a command with stderr redirected to the returned file.
     pub(crate) fn overhears(&self, line: &str) -> (Running, PathBuf) {
         let file = self.home.path().join("said");
         let mut command = self.command(line);
@@ -102,7 +102,7 @@ impl User {
         command
     }
 
-    /// A program that knows no settings and no home but those of this user.
+    /// Returns a command that sees only this user's settings and directories.
     pub(crate) fn program(&self, name: &str) -> Command {
         let mut command = Command::new(name);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
@@ -110,6 +110,7 @@ impl User {
         }
         command
             .env_remove("COLUMNS")
+            .env("TZ", "UTC")
             .env("QUORATE_ADDR", &self.address)
             .env("XDG_STATE_HOME", self.home.path().join("state"))
             .env("XDG_CONFIG_HOME", self.home.path().join("config"))
@@ -204,7 +205,7 @@ impl Ran {
     }
 }
 
-/// A server of one node. Stopped when dropped.
+/// A single-node server. Dropping it kills the process.
 pub(crate) struct Server {
     pub(crate) child: Child,
     pub(crate) url: String,
@@ -227,7 +228,7 @@ impl Server {
         Self::of(user, &mut command)
     }
 
-    /// One that somebody has set up, once it listens.
+    /// Starts a prepared server command and waits until it listens.
     pub(crate) fn of(user: &mut User, command: &mut Command) -> Self {
         let printed = user.home.path().join("server.out");
         let out = fs::File::create(&printed).unwrap();
@@ -242,7 +243,7 @@ impl Server {
 }
 
 impl Server {
-    /// A server that asks for tokens, and the first of them.
+    /// Starts a server that requires tokens, and returns its admin token.
     pub(crate) fn strict(user: &mut User) -> (Self, String) {
         let printed = user.home.path().join("strict.out");
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));

@@ -1,4 +1,4 @@
-//! Workers: they come and go, are drained and lost.
+//! Workers that join, leave, drain and are lost.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use crate::gate::Gate;
 use crate::monitoring::metrics;
 use crate::user::{Running, Server, User, missing, skipped, until};
 
-/// A second worker, called `hand`, the only one with a label `gpu`.
+/// Starts a second worker named `hand`, the only one with the label `gpu`.
 fn begin_worker(user: &User, server: &Server) -> Running {
     let folder = user.home.path().join("worker");
     let line = format!(
@@ -25,7 +25,7 @@ fn a_worker_joins_and_leaves() {
     let worker = begin_worker(&user, &server);
     let state = |wanted: &str| {
         let workers = user.types("quorate ls workers --no-headers").exits(0).out;
-        let hand = workers.lines().find(|line| line.contains(" hand "))?.to_owned();
+        let hand = workers.lines().find(|line| line.starts_with("hand "))?.to_owned();
         hand.contains(wanted).then_some(())
     };
     until("it is live", || state("live"));
@@ -36,14 +36,14 @@ fn a_worker_joins_and_leaves() {
     until("it is gone", || state("gone"));
 }
 
-/// What the task of a run looks like.
+/// Fetches a task of the last run as JSON.
 fn task(user: &User, id: &str) -> serde_json::Value {
     let got = user.types(&format!("quorate get task/@last/{id} -o json")).exits(0).out;
     serde_json::from_str(&got).unwrap()
 }
 
 #[test]
-fn what_must_not_happen_twice_is_held_when_its_worker_is_lost() {
+fn on_lost_hold_holds_a_task_when_its_worker_is_lost() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--lease", "1s"]);
@@ -56,11 +56,11 @@ fn what_must_not_happen_twice_is_held_when_its_worker_is_lost() {
     );
     let file = user.file("pay.yaml", &text);
     user.types(&format!("quorate submit {file}")).exits(0);
-    until("it has begun", || ledger.exists().then_some(()));
+    until("the task starts", || ledger.exists().then_some(()));
     user.types("quorate decide @last pay retry").exits(7);
     worker.signal("KILL");
     until("it is held", || (task(&user, "pay")["held"] == true).then_some(()));
-    user.types("quorate ls tasks @last").exits(0).prints("lost").prints("waits for a person");
+    user.types("quorate ls tasks @last").exits(0).prints("lost").prints("waiting for a person");
     user.types("quorate get run/@last").exits(0).prints("running");
     user.types("quorate decide @last pay failed --output-value paid=7").exits(2);
     user.types("quorate decide @last none failed").exits(6);
@@ -88,8 +88,8 @@ fn a_drained_worker_finishes_what_it_has_and_gets_no_more() {
     let long = user.file("long.yaml", &text);
     let short = user.file("short.yaml", "tasks: [{id: a, runs_on: {gpu: yes}, run: echo here}]\n");
     user.types(&format!("quorate submit {long}")).exits(0);
-    until("it has begun", || begun.exists().then_some(()));
-    user.types("quorate worker drain hand --reason disk").exits(0).says("1 of its tasks go on");
+    until("the task starts", || begun.exists().then_some(()));
+    user.types("quorate worker drain hand --reason disk").exits(0).says("1 task still running");
     user.types("quorate ls workers").exits(0).prints("draining");
     user.types("quorate describe worker/hand").exits(0).prints("drained: disk");
     user.types(&format!("quorate submit {short}")).exits(0);
@@ -108,7 +108,7 @@ fn a_drained_worker_finishes_what_it_has_and_gets_no_more() {
 }
 
 #[test]
-fn what_is_given_to_a_worker_that_stops_goes_elsewhere_at_once() {
+fn tasks_assigned_to_a_stopping_worker_are_reassigned() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
@@ -122,9 +122,9 @@ fn what_is_given_to_a_worker_that_stops_goes_elsewhere_at_once() {
     );
     let long = user.file("long.yaml", &text);
     user.types(&format!("quorate submit {long}")).exits(0);
-    until("it has begun", || begun.exists().then_some(()));
+    until("the task starts", || begun.exists().then_some(()));
     worker.signal("INT");
-    // Work comes in all the while: whatever crosses the word that the worker stops must not
+    // Tasks keep arriving. One that is assigned while the shutdown notice is in flight must not
     // count as lost.
     let many = "tasks:\n".to_owned()
         + &(0..40).map(|at| format!("  - {{id: t{at}, run: 'true'}}\n")).collect::<String>();
@@ -133,7 +133,7 @@ fn what_is_given_to_a_worker_that_stops_goes_elsewhere_at_once() {
     let got = user.types("quorate ls tasks @last -o json").exits(0).out;
     let page: serde_json::Value = serde_json::from_str(&got).unwrap();
     assert!(page["items"].as_array().unwrap().iter().all(|task| task["losses"] == 0), "{page}");
-    until("the log knows", || {
+    until("the shutdown is recorded", || {
         let all = user.types("quorate ls workers -o wide").exits(0).out;
         all.contains("it is stopping").then_some(())
     });
@@ -142,7 +142,7 @@ fn what_is_given_to_a_worker_that_stops_goes_elsewhere_at_once() {
     user.types("quorate ls workers").exits(0).prints("gone");
 }
 
-/// A library that bends the clock of a program.
+/// Finds libfaketime, which skews a process's clock.
 fn faketime() -> Option<std::path::PathBuf> {
     let folders = std::fs::read_dir("/usr/lib").into_iter().flatten();
     let paths = folders.filter_map(|dir| Some(dir.ok()?.path().join("faketime/libfaketime.so.1")));
@@ -162,19 +162,19 @@ fn a_worker_whose_clock_is_off_by_two_percent_is_quarantined_and_a_good_one_is_n
     let worker = Running::of(&mut command);
     let state = |name: &str| {
         let workers = user.types("quorate ls workers --no-headers").exits(0).out;
-        workers.lines().find(|line| line.contains(&format!(" {name} "))).map(str::to_owned)
+        workers.lines().find(|line| line.starts_with(&format!("{name} "))).map(str::to_owned)
     };
     until("it is quarantined", || state("fast").filter(|line| line.contains("quarantined")));
     user.types("quorate describe worker/fast").exits(0).prints("its clock is off by +");
-    assert!(state("dev").is_some_and(|line| line.contains("live")), "the server's own is good");
-    user.types("quorate worker eligible fast").exits(0).says("still is given nothing");
+    assert!(state("dev").is_some_and(|line| line.contains("live")), "the embedded worker is live");
+    user.types("quorate worker eligible fast").exits(0).says("is still ineligible");
     worker.signal("INT");
     worker.ends().exits(0);
 }
 
-/// Where the kernel lends no PID namespaces a worker steps down by itself, and its word for it is true.
+/// Without PID namespaces, a worker falls back to weaker containment and reports which.
 #[test]
-fn a_worker_that_gets_no_namespaces_says_by_what_it_holds_tasks_together() {
+fn a_worker_without_namespaces_reports_its_containment() {
     let _gate = Gate::one();
     let mut user = User::new();
     let none = "echo 0 > /proc/sys/user/max_pid_namespaces";
@@ -184,14 +184,14 @@ fn a_worker_that_gets_no_namespaces_says_by_what_it_holds_tasks_together() {
         command
     };
     if !within(none).output().is_ok_and(|done| done.status.success()) {
-        skipped("this machine lets nobody do without PID namespaces");
+        skipped("PID namespaces cannot be disabled on this machine");
         return;
     }
     let mut command = within(&format!("{none}; exec \"$0\" \"$@\""));
     command.args([env!("CARGO_BIN_EXE_quorate"), "server", "--dev", "--listen", "127.0.0.1:0"]);
     command.args(["--name", "dev", "--data"]).arg(user.home.path().join("data"));
     let server = Server::of(&mut user, &mut command);
-    let told = until("its worker is there", || {
+    let told = until("the worker registers", || {
         let told = user.types("quorate ls workers -o json").exits(0).out;
         told.contains("containment").then_some(told)
     });

@@ -1,10 +1,10 @@
-//! Workflows that come, change, come back and go, and what their runs print.
+//! The life cycle of a stored workflow, and the logs of its runs.
 
 use crate::gate::Gate;
 use crate::user::{Running, Server, User};
 
 #[test]
-fn a_workflow_is_tried_out_changed_restored_and_deleted() {
+fn a_workflow_is_previewed_updated_restored_and_deleted() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -27,9 +27,9 @@ fn a_workflow_is_tried_out_changed_restored_and_deleted() {
     assert_eq!(offered.exits(0).out, "only\tsucceeded\n");
 
     let others = "quorate apply -f examples/hello.quorate.yaml --prune";
-    user.types(&format!("{others} --dry-run")).exits(0).says("w would be deleted");
+    user.types(&format!("{others} --dry-run")).exits(0).says("would delete workflow w");
     user.types("quorate delete w").exits(2).says("--yes");
-    user.types(&format!("{others} --yes")).exits(0).says("w is deleted; its runs stay");
+    user.types(&format!("{others} --yes")).exits(0).says("deleted workflow w; its runs are kept");
     user.types("quorate ls workflows -q").exits(0).prints("hello");
     user.types("quorate delete hello --yes --timeout 20s").exits(0);
     user.types("quorate ls workflows -q").exits(0).prints("");

@@ -11,6 +11,8 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::super::output::{BOLD, DIM, Item, OutputArgs, PLAIN, RED, print_list};
+use super::super::rows::TaskRow;
+use super::super::worker_names::WorkerNames;
 
 /// Lines for workers; the rest is for runs.
 const WORKERS: usize = 8;
@@ -52,6 +54,7 @@ enum Mode {
 pub(super) struct Screen {
     cluster: Option<ClusterView>,
     workers: Vec<WorkerView>,
+    names: WorkerNames,
     runs: Vec<RunView>,
     /// Of the run that is opened.
     pub(super) tasks: Vec<TaskView>,
@@ -89,6 +92,7 @@ impl Screen {
             self.pace = u64::try_from(new * 1_000 / passed_ms).unwrap_or(u64::MAX);
         }
         self.cluster = Some(cluster);
+        self.names = WorkerNames::new(&workers);
         self.workers = workers;
         self.workers.retain(|worker| worker.state == WorkerState::Live);
         self.runs = runs;
@@ -218,7 +222,7 @@ impl Screen {
             self.log[from..].iter().try_for_each(|text| line(out, text))?;
         } else if self.opened().is_some() {
             let chosen = self.tasks.get(self.task).map(|task| task.id.to_string());
-            draw_table(out, &self.tasks, chosen, room, now_ms)?;
+            draw_table(out, &TaskRow::all(&self.tasks, &self.names), chosen, room, now_ms)?;
         } else if self.shows_queue() {
             draw_table(out, &self.queue, None, room, now_ms)?;
         } else {
