@@ -43,7 +43,7 @@ fn task(user: &User, id: &str) -> serde_json::Value {
 }
 
 #[test]
-fn on_lost_hold_holds_a_task_when_its_worker_is_lost() {
+fn what_must_not_happen_twice_is_held_when_its_worker_is_lost() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--lease", "1s"]);
@@ -108,7 +108,7 @@ fn a_drained_worker_finishes_what_it_has_and_gets_no_more() {
 }
 
 #[test]
-fn tasks_assigned_to_a_stopping_worker_are_reassigned() {
+fn what_is_given_to_a_worker_that_stops_goes_elsewhere_at_once() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
