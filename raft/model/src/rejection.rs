@@ -1,4 +1,8 @@
-//! Why commands are refused.
+//! Reasons for rejecting a command.
+//!
+//! The fields of a [`Rejection`] are stored under idempotency keys. Its message is stored too when
+//! a schedule, backfill, trigger or sub-workflow task fails to start a run. Every rejection that
+//! starting a run can return is therefore marked as stored text.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,497 +15,509 @@ use crate::{
     ScheduleId, SettingKind, TOKENS_MAX, TaskId, WorkerId,
 };
 
-/// Why a command was refused. Deterministic, so every node refuses alike.
+/// The reason a command was rejected. Deterministic, so every node rejects in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
-    /// No workflow has this name.
+    /// The workflow does not exist.
+    // Stored text: part of format 1, do not reword.
     #[error("no workflow {workflow}")]
     NoSuchWorkflow {
-        /// As named by the command.
+        /// The workflow name.
         workflow: Name,
     },
-    /// The workflow has no such version, or no longer.
+    /// The workflow version does not exist, or is no longer kept.
+    // Stored text: part of format 1, do not reword.
     #[error("workflow {workflow} has no version {version}")]
     NoSuchVersion {
-        /// As named by the command.
+        /// The workflow name.
         workflow: Name,
-        /// As named by the command.
+        /// The requested version.
         version: u32,
     },
-    /// The workflow has moved on since the caller looked.
+    /// The workflow changed after the caller read it.
     #[error(
-        "workflow {workflow} is at version {current}, not {expected}{}",
+        "workflow {workflow} is at version {current}, but version {expected}{} was expected",
         anew(*current, *expected)
     )]
     VersionMismatch {
-        /// As named by the command.
+        /// The workflow name.
         workflow: Name,
-        /// What the caller took it to be; 0 means that it should not exist.
+        /// The version the caller expected; 0 means that the workflow must not exist.
         expected: u32,
-        /// What it is; 0 means that it does not exist.
+        /// The current version; 0 means that the workflow does not exist.
         current: u32,
     },
-    /// The definition breaks a rule.
+    /// The workflow definition is invalid.
+    // Stored text: part of format 1, do not reword.
     #[error("the workflow is not valid: {0}")]
     BadDefinition(DefinitionError),
     /// The parameters, variables and labels are too large.
+    // Stored text: part of format 1, do not reword.
     #[error("the parameters, variables and labels take {bytes} bytes; {bytes_max} is the most")]
     ParamsTooLarge {
-        /// Their size together.
+        /// Their total size in bytes.
         bytes: u64,
         /// [`PARAMS_BYTES_MAX`](crate::command::PARAMS_BYTES_MAX).
         bytes_max: u64,
     },
-    /// There is a run with this id already.
+    /// A run with this id already exists.
+    // Stored text: part of format 1, do not reword.
     #[error("run {run} exists already")]
     RunExists {
-        /// As named by the command.
+        /// The run id.
         run: RunId,
     },
-    /// The run is unknown, or left the live state after it ended.
-    #[error("no live run {run}")]
+    /// The run is unknown, or has finished and left the live state.
+    #[error("no active run with id {run}")]
     NoSuchRun {
-        /// As named by the command.
+        /// The run id.
         run: RunId,
     },
-    /// The run is over.
-    #[error("run {run} has ended already")]
+    /// The run has finished.
+    #[error("run {run} has already finished")]
     RunEnded {
-        /// As named by the command.
+        /// The run id.
         run: RunId,
     },
-    /// The run is being stopped, and nothing of it starts any more.
+    /// The run is being stopped, so no more of its tasks start.
     #[error("run {run} is being stopped")]
     RunStopping {
-        /// As named by the command.
+        /// The run id.
         run: RunId,
     },
     /// The run is paused.
     #[error("run {run} is paused")]
     RunPaused {
-        /// As named by the command.
+        /// The run id.
         run: RunId,
     },
     /// The run has no task at that position.
-    #[error("no task {task}")]
+    #[error("task {task} not found")]
     NoSuchTask {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
     },
     /// The task is not waiting for a worker.
     #[error("task {task} is {status}, not ready")]
     NotReady {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
-        /// What it is instead.
+        /// The task's current status.
         status: String,
     },
-    /// Nothing is to be decided of the task.
-    #[error("task {task} is {status}, and nothing of it to be decided")]
+    /// The task is not waiting for a decision by the leader.
+    #[error("task {task} is {status}, not waiting for a decision")]
     NotDeciding {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
-        /// What it is instead.
+        /// The task's current status.
         status: String,
     },
-    /// The task is no switch, or has no such arm; or it is one, and must take an arm.
-    #[error("task {task} cannot go on like that")]
+    /// The command does not fit the task: for example, the task is not a switch, has no such arm,
+    /// or is a switch and must take an arm.
+    #[error("the requested branch or action does not apply to task {task}")]
     NoSuchBranch {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
     },
-    /// The attempt was superseded, or has ended already.
-    #[error("task {task} is at attempt {current}; {attempt} is no longer in flight")]
+    /// The attempt was superseded, or has already finished.
+    #[error("attempt {attempt} of task {task} is not running; the latest attempt is {current}")]
     StaleAttempt {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
-        /// As named by the command.
+        /// The attempt named by the command.
         attempt: Attempt,
-        /// The latest there has been.
+        /// The latest attempt.
         current: Attempt,
     },
-    /// The task does not wait to be tried again.
+    /// The task is not waiting to be retried.
     #[error("task {task} is {status}, not held")]
     NotHeld {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
-        /// Its status.
+        /// The task's current status.
         status: String,
     },
-    /// The outputs take more room than there is.
-    #[error("the outputs take {bytes} bytes; {bytes_max} is the most")]
+    /// The outputs exceed the size limit.
+    #[error("the outputs are too large: {bytes} bytes, limit {bytes_max}")]
     OutputsTooLarge {
-        /// How many there are.
+        /// Their size in bytes.
         bytes: u64,
-        /// How many there may be.
+        /// The limit in bytes.
         bytes_max: u64,
     },
-    /// The task was assigned by this very entry before.
-    #[error("task {task} already has the token of this entry")]
+    /// The same log entry has already assigned the task, so the fencing token would not increase.
+    #[error("task {task} was already assigned with the fencing token of this log entry")]
     TokenNotNewer {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
     },
     /// The worker is unknown; it must register without an id.
-    #[error("no worker {worker}")]
+    #[error("worker {worker} not found")]
     NoSuchWorker {
-        /// As named by the command.
+        /// The worker id.
         worker: WorkerId,
     },
     /// The registration was superseded, or its lease has ended.
-    #[error("worker {worker} no longer holds {epoch}")]
+    #[error("worker {worker} no longer holds a lease for epoch {epoch}")]
     StaleEpoch {
-        /// As named by the command.
+        /// The worker id.
         worker: WorkerId,
-        /// As named by the command.
+        /// The epoch named by the command.
         epoch: Epoch,
     },
-    /// The worker was drained, stops, or is in quarantine.
-    #[error("worker {worker} takes nothing more")]
+    /// The worker is drained, shutting down or quarantined.
+    #[error("worker {worker} is not accepting tasks: it is drained, shutting down or quarantined")]
     Ineligible {
-        /// As named by the command.
+        /// The worker id.
         worker: WorkerId,
     },
-    /// The worker runs as many tasks as it has slots.
+    /// All slots of the worker are in use.
     #[error("worker {worker} has no free slot")]
     NoFreeSlot {
-        /// As named by the command.
+        /// The worker id.
         worker: WorkerId,
     },
-    /// The worker lacks a label that the task asks for.
-    #[error("worker {worker} lacks a label that task {task} asks for")]
+    /// The worker lacks a label that the task requires.
+    #[error("worker {worker} lacks a label that task {task} requires")]
     LabelsDiffer {
-        /// As named by the command.
+        /// The worker id.
         worker: WorkerId,
-        /// As named by the command.
+        /// The task.
         task: TaskId,
     },
-    /// The registration makes no sense.
-    #[error("a worker needs 1 to {SLOTS_MAX} slots, not {slots}")]
+    /// The worker registered with an invalid number of slots.
+    #[error("a worker must have 1 to {SLOTS_MAX} slots, not {slots}")]
     BadSlots {
-        /// As named by the command.
+        /// The requested number of slots.
         slots: u32,
     },
-    /// The idempotency key came before, with another request.
-    #[error("idempotency key {key:?} was used for a different request; take a new key")]
+    /// The idempotency key was already used for a different request.
+    #[error("idempotency key {key:?} was already used for a different request; use a new key")]
     KeyReused {
-        /// As named by the request.
+        /// The idempotency key.
         key: String,
     },
-    /// The idempotency key breaks a rule.
-    #[error("an idempotency key has 1 to {bytes_max} bytes")]
+    /// The idempotency key is empty or too long.
+    #[error("an idempotency key must be 1 to {bytes_max} bytes long")]
     BadKey {
         /// [`KEY_BYTES_MAX`](crate::KEY_BYTES_MAX).
         bytes_max: u32,
     },
-    /// As many runs of the workflow go as may, and it is to skip others.
+    /// The workflow is at its concurrency limit and is configured to skip new runs.
+    // Stored text: part of format 1, do not reword.
     #[error(
         "run {run} of workflow {workflow} is under way, and {limit} at once is the most: wait for \
          it, or cancel it"
     )]
     RunSkipped {
-        /// As named by the command.
+        /// The workflow name.
         workflow: Name,
-        /// The oldest that is in the way.
+        /// The oldest run that counts against the limit.
         run: RunId,
-        /// How many may go.
+        /// The concurrency limit.
         limit: u32,
     },
-    /// The event has begun a run of the workflow.
+    /// The event has already started a run of the workflow.
     #[error(
-        "trigger {trigger} of workflow {workflow} has begun a run with this event before: another one \
-         has another id, or something new in its body where that is all that is signed"
+        "trigger {trigger} of workflow {workflow} already started a run for this event; send a new \
+         event id, or a different body if only the body is signed"
     )]
     EventRepeated {
-        /// As named by the command.
+        /// The workflow name.
         workflow: Name,
-        /// As named by the command.
+        /// The trigger name.
         trigger: Name,
     },
-    /// Instants of an earlier version are undecided, which went by the calendar.
+    /// An earlier version of a schedule uses the calendar and still has unprocessed scheduled
+    /// times.
     #[error(
-        "{schedule} went by the calendar {calendar} when instants came that are undecided: resume \
-         it if it is paused, and try again"
+        "schedule {schedule} still has unprocessed scheduled times that use calendar {calendar}; \
+         resume the schedule if it is paused, then try again"
     )]
     CalendarNeeded {
-        /// As named by the command.
+        /// The calendar name.
         calendar: Name,
-        /// What rests.
+        /// The schedule with unprocessed times.
         schedule: ScheduleId,
     },
-    /// More than [`QUEUED_RUNS_MAX`](crate::QUEUED_RUNS_MAX) would wait.
+    /// The queue already holds [`QUEUED_RUNS_MAX`](crate::QUEUED_RUNS_MAX) runs.
+    // Stored text: part of format 1, do not reword.
     #[error("{queued_max} runs of workflow {workflow} wait already, the most: cancel some")]
     QueueFull {
-        /// As named by the command.
+        /// The workflow name.
         workflow: Name,
-        /// How many may wait.
+        /// The maximum number of queued runs.
         queued_max: u64,
     },
-    /// No pool has this name.
-    #[error("no pool {pool}")]
+    /// The pool does not exist.
+    #[error("pool {pool} not found")]
     NoSuchPool {
-        /// As named by the command or the task.
+        /// The pool named by the command or the task.
         pool: Name,
     },
-    /// The pool has fewer free slots than the task takes.
-    #[error("pool {pool} has no room for task {task}")]
+    /// The pool has fewer free slots than the task needs.
+    #[error("pool {pool} does not have enough free slots for task {task}")]
     PoolTaken {
-        /// The pool of the task.
+        /// The task's pool.
         pool: Name,
-        /// As named by the command.
+        /// The task.
         task: TaskId,
     },
-    /// Tasks run on slots of the pool.
-    #[error("tasks run on pool {pool}: set its slots to 0, and delete it when they have ended")]
+    /// Running tasks hold slots of the pool.
+    #[error("pool {pool} is in use; set its slots to 0 and delete it after its tasks finish")]
     PoolInUse {
-        /// As named by the command.
+        /// The pool name.
         pool: Name,
     },
-    /// More slots than a pool may have.
-    #[error("a pool has 0 to {POOL_SLOTS_MAX} slots, not {slots}")]
+    /// The pool size exceeds the limit.
+    #[error("a pool must have 0 to {POOL_SLOTS_MAX} slots, not {slots}")]
     BadPool {
-        /// As named by the command.
+        /// The requested number of slots.
         slots: u32,
     },
-    /// The worker has not as much left as the task takes.
-    #[error("worker {worker} has not the cores or the memory left that task {task} takes")]
+    /// The worker does not have enough free resources for the task.
+    #[error("worker {worker} does not have enough free CPU or memory for task {task}")]
     ResourcesTaken {
-        /// As named by the command.
+        /// The worker id.
         worker: WorkerId,
-        /// As named by the command.
+        /// The task.
         task: TaskId,
     },
-    /// The task is over, and stays as it ended.
-    #[error("task {task} has ended already: {status}")]
+    /// The task has finished, and its result cannot change.
+    #[error("task {task} has already finished: {status}")]
     TaskEnded {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
-        /// How it ended.
+        /// The task's final status.
         status: String,
     },
-    /// A run cannot have this task behind it, or begin with it.
+    /// The task cannot be marked as already finished in a new run, or be its first task.
+    // Stored text: part of format 1, do not reword.
     #[error("the task at position {position} cannot be what the run has behind it or begins with")]
     BadHeadStart {
-        /// As named by the command.
+        /// The task's position in the definition.
         position: u32,
     },
-    /// The newest version of the workflow has no such schedule.
-    #[error("no schedule {schedule}")]
+    /// The latest version of the workflow has no such schedule.
+    #[error("schedule {schedule} not found")]
     NoSuchSchedule {
-        /// As named by the command.
+        /// The schedule.
         schedule: ScheduleId,
     },
-    /// There is no such backfill, or no longer.
-    #[error("no backfill {backfill}")]
+    /// The backfill does not exist, or is no longer kept.
+    #[error("backfill {backfill} not found")]
     NoSuchBackfill {
-        /// As named by the command.
+        /// The backfill id.
         backfill: BackfillId,
     },
-    /// Nothing of the backfill happens any more.
-    #[error("backfill {backfill} is over")]
+    /// The backfill has finished or was cancelled.
+    #[error("backfill {backfill} has already finished or was cancelled")]
     BackfillOver {
-        /// As named by the command.
+        /// The backfill id.
         backfill: BackfillId,
     },
-    /// The leader looked at a backfill that has changed since.
-    #[error("backfill {backfill} is no longer where it was")]
+    /// The backfill changed after the leader read it.
+    #[error("backfill {backfill} changed after this command was prepared")]
     BackfillMovedOn {
-        /// As named by the command.
+        /// The backfill id.
         backfill: BackfillId,
     },
-    /// It asks for nothing, or for too much.
+    /// The backfill is empty or exceeds a limit.
     #[error(
-        "a backfill has 1 to {BACKFILL_INSTANTS_MAX} instants, 1 to {PARALLEL_MAX} runs at once and \
-         at most {DEPENDENTS_MAX} dependents, not {instants}, {parallel} and {dependents}: split it"
+        "invalid backfill: {instants} scheduled times (allowed: 1 to {BACKFILL_INSTANTS_MAX}), \
+         {parallel} parallel runs (allowed: 1 to {PARALLEL_MAX}), {dependents} dependents \
+         (allowed: up to {DEPENDENTS_MAX}); split the backfill if it is too large"
     )]
     BadBackfill {
-        /// How many instants.
+        /// The number of scheduled times.
         instants: u64,
-        /// How many runs at once.
+        /// The number of parallel runs.
         parallel: u32,
-        /// How many others that come along.
+        /// The number of dependent schedules.
         dependents: u64,
     },
-    /// As many as there may be are not over.
-    #[error("{BACKFILLS_MAX} backfills are not over; wait for one, or cancel one")]
+    /// The limit on unfinished backfills is reached.
+    #[error("too many unfinished backfills (limit {BACKFILLS_MAX}); wait for one or cancel one")]
     TooManyBackfills,
-    /// The leader looked at a schedule that has changed since, or that rests.
-    #[error("schedule {schedule} is no longer where it was")]
+    /// The schedule changed after the leader read it, or is paused.
+    #[error("schedule {schedule} changed after this command was prepared")]
     ScheduleMovedOn {
-        /// As named by the command.
+        /// The schedule.
         schedule: ScheduleId,
     },
-    /// The run would be within too many others.
-    #[error("the run of task {task} would be within more than {NESTING_MAX} others")]
+    /// The child run would exceed the nesting limit.
+    #[error("the run of task {task} would be nested more than {NESTING_MAX} levels deep")]
     NestedTooDeep {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
     },
-    /// More items than a task can be done for, or larger ones.
+    /// The task's `for_each` list has too many items, or is too large.
     #[error(
-        "task {task} has too many items; {ITEMS_MAX} of {ITEMS_BYTES_MAX} bytes together is the most"
+        "task {task} has too many items; the limit is {ITEMS_MAX} items and {ITEMS_BYTES_MAX} \
+         bytes in total"
     )]
     TooManyItems {
-        /// As named by the command.
+        /// The task.
         task: TaskId,
     },
-    /// Nothing of that kind has this name.
-    #[error("no {kind} {name}")]
+    /// The setting does not exist.
+    #[error("{kind} {name} not found")]
     NoSuchSetting {
-        /// What it would be.
+        /// The kind of setting.
         kind: SettingKind,
-        /// As named by the command.
+        /// The setting name.
         name: Name,
     },
-    /// It has changed since the caller looked.
+    /// The setting changed after the caller read it.
     #[error(
-        "the {kind} {name} is at version {current}, not {expected}{}",
+        "{kind} {name} is at version {current}, but version {expected}{} was expected",
         anew(*current, *expected)
     )]
     SettingMismatch {
-        /// What it is.
+        /// The kind of setting.
         kind: SettingKind,
-        /// As named by the command.
+        /// The setting name.
         name: Name,
-        /// What the caller took it to be; 0 means that it should not exist.
+        /// The version the caller expected; 0 means that the setting must not exist.
         expected: u32,
-        /// What it is; 0 means that it does not exist.
+        /// The current version; 0 means that the setting does not exist.
         current: u32,
     },
     /// The value is too large.
-    #[error("the {kind} {name} takes {bytes} bytes; {bytes_max} is the most")]
+    #[error("{kind} {name} is too large: {bytes} bytes, limit {bytes_max}")]
     SettingTooLarge {
-        /// What it is.
+        /// The kind of setting.
         kind: SettingKind,
-        /// As named by the command.
+        /// The setting name.
         name: Name,
-        /// Its size.
+        /// The size of the value in bytes.
         bytes: u64,
         /// [`SETTING_BYTES_MAX`](crate::SETTING_BYTES_MAX).
         bytes_max: u64,
     },
-    /// The secrets of the cluster are sealed with another key.
-    #[error("the secrets are sealed with the key {key}, and this one with {other}")]
+    /// The cluster's secrets are encrypted with a different key.
+    #[error("this secret is encrypted with key {other}, but the cluster's secrets use key {key}")]
     OtherKey {
-        /// That of all secrets.
+        /// The key of the existing secrets.
         key: KeyId,
-        /// As named by the command.
+        /// The key that the command used.
         other: KeyId,
     },
-    /// Secrets were set or deleted while their key was to be changed.
-    #[error("secrets were changed meanwhile; try again")]
+    /// Secrets were set or deleted during a key rotation.
+    #[error("secrets changed during the key rotation; try again")]
     SecretsChanged,
-    /// There is no room for one more of that kind.
-    #[error("there are {} of kind {kind}, the most: delete one that is not used", kind.count_max())]
+    /// The limit on settings of this kind is reached.
+    #[error("too many {kind}s (limit {}); delete an unused one", kind.count_max())]
     TooManySettings {
-        /// What it is.
+        /// The kind of setting.
         kind: SettingKind,
     },
-    /// A workflow alerts the channel, or has a schedule that goes by the calendar.
-    #[error("workflow {workflow} names the {kind} {name}: take it out there first")]
+    /// A workflow sends alerts to the channel, or has a schedule that uses the calendar.
+    #[error("{kind} {name} is used by workflow {workflow}; remove it from the workflow first")]
     SettingInUse {
-        /// What it is.
+        /// The kind of setting.
         kind: SettingKind,
-        /// As named by the command.
+        /// The setting name.
         name: Name,
-        /// The first that does.
+        /// The first workflow that uses it.
         workflow: Name,
     },
-    /// The message was taken before, or never went out.
-    #[error("no message {message} of channel {channel} is on its way")]
+    /// The message was already delivered, or was never sent.
+    #[error("channel {channel} is not delivering message {message}")]
     NoSuchMessage {
-        /// As named by the command.
+        /// The channel name.
         channel: Name,
-        /// As named by the command.
+        /// The message id.
         message: MessageId,
     },
-    /// There is a token with this name already.
-    #[error("there is a token {token} already: revoke it, or take another name")]
+    /// A token with this name already exists.
+    #[error("token {token} already exists; revoke it or choose another name")]
     TokenExists {
-        /// As named by the command.
+        /// The token name.
         token: Name,
     },
-    /// No token has this name.
-    #[error("no token {token}")]
+    /// The token does not exist.
+    #[error("token {token} not found")]
     NoSuchToken {
-        /// As named by the command.
+        /// The token name.
         token: Name,
     },
-    /// It is for too many patterns of workflows, or for some and an admin's.
+    /// The token has too many workflow patterns, or is an admin token with patterns.
     #[error(
-        "the token {token} cannot be for those workflows: {PATTERNS_MAX} patterns is the most, and \
-         an admin is for all"
+        "invalid workflow scope for token {token}: use at most {PATTERNS_MAX} patterns, and none \
+         for an admin token"
     )]
     BadScope {
-        /// As named by the command.
+        /// The token name.
         token: Name,
     },
-    /// There is no room for one more.
-    #[error("there are {TOKENS_MAX} tokens, the most: revoke one that is not used")]
+    /// The limit on tokens is reached.
+    #[error("too many tokens (limit {TOKENS_MAX}); revoke an unused one")]
     TooManyTokens,
-    /// The leader looked for runs in the history before the last ones came there.
-    #[error("runs of workflow {workflow} have left for the history meanwhile")]
+    /// More runs moved to the history after the leader searched it.
+    #[error("runs of workflow {workflow} moved to the history after this command was prepared")]
     RunsMovedOn {
-        /// Whose runs are waited for.
+        /// The workflow whose runs the task waits for.
         workflow: Name,
     },
-    /// Nothing is to begin with the end of this run, or it did already.
-    #[error("no run of workflow {workflow} is to begin with the end of run {run}")]
+    /// The end of this run triggers nothing, or the trigger has already fired.
+    #[error("workflow {workflow} has no pending trigger for the end of run {run}")]
     NotTriggered {
-        /// As named by the command.
+        /// The workflow name.
         workflow: Name,
-        /// As named by the command.
+        /// The run id.
         run: RunId,
     },
-    /// The run has not ended, or the one around it has yet to take what it put out.
-    #[error("run {run} goes on")]
+    /// The run has not finished, or its parent run has not collected its outputs yet.
+    #[error("run {run} is still active")]
     RunGoesOn {
-        /// As named by the command.
+        /// The run id.
         run: RunId,
     },
-    /// The worker is not gone.
-    #[error("worker {worker} holds a lease: stop it first")]
+    /// The worker still holds a lease.
+    #[error("worker {worker} still holds a lease; stop it first")]
     WorkerLive {
-        /// As named by the command.
+        /// The worker id.
         worker: WorkerId,
     },
-    /// The pool has changed since the caller looked.
+    /// The pool changed after the caller read it.
     #[error(
-        "the pool {pool} is at version {current}, not {expected}{}",
+        "pool {pool} is at version {current}, but version {expected}{} was expected",
         anew(*current, *expected)
     )]
     PoolMismatch {
-        /// As named by the command.
+        /// The pool name.
         pool: Name,
-        /// What the caller took it to be; 0 means that it should not exist.
+        /// The version the caller expected; 0 means that the pool must not exist.
         expected: u32,
-        /// What it is; 0 means that it does not exist.
+        /// The current version; 0 means that the pool does not exist.
         current: u32,
     },
-    /// The membership could not be changed so.
+    /// The membership change was rejected.
     #[error("{reason}")]
     MembershipRefused {
-        /// For people.
+        /// A human-readable reason.
         reason: String,
     },
-    /// A channel did not take a message.
+    /// A notification channel did not accept a message.
     #[error("{reason}")]
     ChannelRefused {
-        /// For people.
+        /// A human-readable reason.
         reason: String,
     },
 }
 
 impl Rejection {
-    /// Whether the workflow wants it so, and nobody has to see to it: it is to have no run begin
-    /// beside another.
+    /// Whether the rejection is intended and needs no alert: the workflow is configured to skip
+    /// overlapping runs.
     #[must_use]
     pub fn is_meant(&self) -> bool {
         matches!(self, Self::RunSkipped { .. })
     }
 }
 
-/// What to add where two versions of different things have the same number.
+/// Explains a mismatch between equal version numbers: the object was deleted and created again.
 fn anew(current: u32, expected: u32) -> &'static str {
-    if current == expected { " of the one that was deleted" } else { "" }
+    if current == expected { " of a deleted object with the same name" } else { "" }
 }
