@@ -1,4 +1,4 @@
-//! `amend` and `delete`: what is known of runs.
+//! `amend` and `delete`: edit run metadata, and delete workflows and runs.
 
 use std::io::Write as _;
 
@@ -10,38 +10,38 @@ use super::exit::{Exit, Failure};
 use super::output::{OutputArgs, print_done, print_id};
 use super::{Global, connect, say, stdout, workflow};
 
-/// What `quorate amend` is told.
+/// Arguments of `quorate amend`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct AmendArgs {
-    /// Ids of runs, unique parts of them, or @last
+    /// Run IDs, unique parts of IDs, or @last
     #[arg(required = true)]
     runs: Vec<String>,
-    /// What is to be known of them, for those who look later
+    /// Add a note to the runs
     #[arg(short = 'm', long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     note: String,
-    /// Label to set; repeat for more
+    /// Set a label (repeatable)
     #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = super::key_value)]
     labels: Vec<(String, String)>,
-    /// Label to take off; repeat for more
+    /// Remove a label (repeatable)
     #[arg(long, value_name = "KEY")]
     unset: Vec<String>,
-    /// Ready tasks come before those of runs with a lesser one, -1000 to 1000; of runs that go on
+    /// Set the priority of active runs, from -1000 to 1000; higher is dispatched first
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Says something of runs, or changes their labels or their priority.
+/// Adds a note to runs, or changes their labels or priority.
 ///
 /// # Errors
 ///
-/// If there is no such run, or nothing to change.
+/// Fails if a run does not exist or no change is given.
 pub(super) async fn amend(global: &Global, args: AmendArgs) -> anyhow::Result<Exit> {
     let AmendArgs { runs, note, labels, unset, priority, output } = args;
     if note.is_empty() && labels.is_empty() && unset.is_empty() && priority.is_none() {
-        let failure = Failure::new(Exit::Usage, "there is nothing to change");
-        bail!(failure.hint("say --note TEXT, --label KEY=VALUE, --unset KEY or --priority N"));
+        let failure = Failure::new(Exit::Usage, "no change specified");
+        bail!(failure.hint("pass --note TEXT, --label KEY=VALUE, --unset KEY or --priority N"));
     }
     let set = labels.into_iter().map(|(name, value)| Ok((name.parse::<Name>()?, Some(value))));
     let taken = unset.iter().map(|name| Ok((name.parse::<Name>()?, None)));
@@ -58,21 +58,21 @@ pub(super) async fn amend(global: &Global, args: AmendArgs) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
-/// What `quorate delete` is told.
+/// Arguments of `quorate delete`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DeleteArgs {
-    /// Names of workflows, whose runs go on and stay; or run/ID for a run that has ended
+    /// Workflow names (their runs continue and are kept), or run/ID for a finished run
     #[arg(value_name = "WORKFLOW", required = true)]
     what: Vec<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Deletes workflows, whose runs go on and stay, and runs.
+/// Deletes workflows and runs. The runs of a deleted workflow continue and are kept.
 ///
 /// # Errors
 ///
-/// If there is no such thing, a run has not ended, or nobody says yes.
+/// Fails if a workflow or run does not exist, a run is still active, or the user does not confirm.
 pub(super) async fn delete(global: &Global, args: DeleteArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (runs, workflows): (Vec<_>, Vec<_>) =
@@ -85,12 +85,15 @@ pub(super) async fn delete(global: &Global, args: DeleteArgs) -> anyhow::Result<
         ids.push(connect::find_run(&client, run).await?);
     }
     if !ids.is_empty() {
-        confirm(global, &format!("forget {} with all that is known of it?", runs.join(", ")))?;
+        confirm(
+            global,
+            &format!("permanently delete {} and all related history?", runs.join(", ")),
+        )?;
     }
     let mut out = stdout();
     for id in ids {
         client.delete_run(id).await?;
-        say(format_args!("run {id} is forgotten"));
+        say(format_args!("deleted run {id}"));
         print_done(&mut out, &args.output, "run", &id)?;
     }
     out.flush()?;

@@ -1,4 +1,4 @@
-//! `api`: any request, for what no verb does.
+//! `api`: sends a raw API request, for operations that have no command.
 
 use std::io::{Read as _, Write as _};
 
@@ -8,37 +8,37 @@ use futures_util::StreamExt as _;
 use super::exit::{Exit, Failure};
 use super::{Global, connect};
 
-/// What `quorate api` is told.
+/// Arguments of `quorate api`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "As in `quorate api /v1/runs?limit=2`, or `quorate api delete /v1/pools/etl`."
+    after_help = "For example, `quorate api /v1/runs?limit=2` or `quorate api delete /v1/pools/etl`."
 )]
 pub(super) struct ApiArgs {
-    /// The method, if it is not get, and the path
+    /// Optional HTTP method, then the path; the method defaults to get, or to post with --data
     #[arg(value_name = "METHOD PATH", num_args = 1..=2, required = true)]
     words: Vec<String>,
-    /// Body, as JSON or YAML; @FILE reads it from a file, @- from standard input
+    /// Request body as JSON or YAML; @FILE reads a file, and @- reads standard input
     #[arg(short = 'd', long = "data", value_name = "TEXT")]
     body: Option<String>,
 }
 
-/// Makes a request, and prints the answer as it is.
+/// Sends a request and prints the response body unchanged.
 ///
 /// # Errors
 ///
-/// If there is no such method, the cluster refuses, or stdout cannot be written.
+/// Fails if the method is unknown, the cluster rejects the request, or stdout cannot be written.
 pub(super) async fn api(global: &Global, args: ApiArgs) -> anyhow::Result<Exit> {
     let (method, path) = match &args.words[..] {
         [method, path] => (method.as_str(), path),
         [path] => (if args.body.is_some() { "post" } else { "get" }, path),
-        _ => unreachable!("clap takes one or two"),
+        _ => unreachable!("clap accepts only one or two values"),
     };
     let known = ["get", "post", "put", "patch", "delete"];
     if !known.contains(&method.to_lowercase().as_str()) {
-        let failure = Failure::new(Exit::Usage, format!("there is no method {method:?}"));
-        return Err(failure.hint("say get, post, put, patch or delete").into());
+        let failure = Failure::new(Exit::Usage, format!("unknown HTTP method {method:?}"));
+        return Err(failure.hint("use get, post, put, patch or delete").into());
     }
-    let method = method.to_uppercase().parse().context("it is a method")?;
+    let method = method.to_uppercase().parse().context("invalid HTTP method")?;
     let body = args.body.map(read).transpose()?;
     let client = connect::client(global).await?;
     let mut answer = Box::pin(client.request(method, path, body).await?);
@@ -54,10 +54,12 @@ fn read(text: String) -> anyhow::Result<String> {
     match text.strip_prefix('@') {
         Some("-") => {
             let mut body = String::new();
-            std::io::stdin().read_to_string(&mut body).context("reading standard input")?;
+            std::io::stdin().read_to_string(&mut body).context("could not read standard input")?;
             Ok(body)
         }
-        Some(file) => std::fs::read_to_string(file).with_context(|| format!("reading {file}")),
+        Some(file) => {
+            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))
+        }
         None => Ok(text),
     }
 }

@@ -1,4 +1,4 @@
-//! `approve` and `reject`: the answer to a task that asks.
+//! `approve` and `reject`: respond to an approval task.
 
 use std::io::Write as _;
 
@@ -9,19 +9,19 @@ use super::exit::Exit;
 use super::output::{OutputArgs, print_id};
 use super::{Global, connect, stdout};
 
-/// What `quorate approve` is told.
+/// Arguments of `quorate approve`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ApproveArgs {
     #[command(flatten)]
     question: QuestionArgs,
-    /// What is to be filled in; repeat for more
+    /// Set an input that the approval asks for (repeatable)
     #[arg(short = 'i', long = "input", value_name = "NAME=VALUE", value_parser = super::key_value)]
     inputs: Vec<(String, String)>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate reject` is told.
+/// Arguments of `quorate reject`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RejectArgs {
     #[command(flatten)]
@@ -32,30 +32,30 @@ pub(super) struct RejectArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 struct QuestionArgs {
-    /// Id of a run, a unique part of it, or @last
+    /// Run ID, a unique part of the ID, or @last
     run: String,
-    /// A task of it that asks
+    /// Task that is waiting for approval
     task: String,
-    /// Why, for those who look at the run later
+    /// Comment to record with the decision
     #[arg(short = 'm', long, default_value = "", hide_default_value = true)]
     comment: String,
 }
 
-/// Says yes: the run goes on.
+/// Approves a task, so that the run continues.
 ///
 /// # Errors
 ///
-/// If there is no such task, or it does not ask.
+/// Fails if the task does not exist or is not waiting for approval.
 pub(super) async fn approve(global: &Global, args: ApproveArgs) -> anyhow::Result<Exit> {
     let values = args.inputs.into_iter().map(|(name, value)| (name, Value::String(value)));
     answer(global, args.question, Some(values.collect()), &args.output).await
 }
 
-/// Says no: the task has failed.
+/// Rejects a task, which marks it as failed.
 ///
 /// # Errors
 ///
-/// As [`approve`].
+/// Same as [`approve`].
 pub(super) async fn reject(global: &Global, args: RejectArgs) -> anyhow::Result<Exit> {
     answer(global, args.question, None, &args.output).await
 }

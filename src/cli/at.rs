@@ -1,4 +1,4 @@
-//! `at`: any verb that only looks, on the cluster as it was after an entry.
+//! `at`: runs a read-only command against the cluster state at a past log index.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use super::snapshot::fetch;
 use super::{Cli, Global, Verb, dispatch, entries};
 use crate::past::Past;
 
-/// What `quorate at` is told.
+/// Arguments of `quorate at`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "As in `quorate at 4711 get run/@last` or `quorate at 4711 ls tasks @last`. \
-                        How far back it goes: `quorate log 0` says it."
+    after_help = "For example, `quorate at 4711 get run/@last` or `quorate at 4711 ls tasks \
+                  @last`. Run `quorate log 0` to see the oldest available entry."
 )]
 pub(super) struct AtArgs {
-    /// The entry after which it was
+    /// Log index; the command sees the state just after this entry
     #[arg(value_name = "ENTRY", value_parser = entries::entry)]
     entry: u64,
-    /// A verb that only looks, with all that belongs to it
+    /// Read-only command to run, with its arguments
     #[arg(
         value_name = "VERB",
         required = true,
@@ -33,18 +33,18 @@ pub(super) struct AtArgs {
     line: Vec<String>,
 }
 
-/// Has a node make the state anew, and asks that in the place of the cluster.
+/// Has a node rebuild the past state, then runs the command against a local server for that state.
 ///
 /// # Errors
 ///
-/// If the entry is not kept, the verb does not only look, or it fails.
+/// Fails if the entry is no longer retained, the command is not read-only, or the command fails.
 pub(super) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
     let AtArgs { entry, line } = args;
     let words = std::iter::once("quorate".to_owned()).chain(line);
     let Cli { global: mut inner, verb } = super::parse(words).unwrap_or_else(|e| e.exit());
     if !looks(&verb) {
-        let failure = Failure::new(Exit::Usage, "the past can only be looked at");
-        return Err(failure.hint("with ls, get, describe, why, schedule, pool, variable").into());
+        let failure = Failure::new(Exit::Usage, "`quorate at` supports only read-only commands");
+        return Err(failure.hint("use ls, get, describe, why, schedule, pool or variable").into());
     }
     let scratch = Scratch::new("quorate-at-")?;
     let runtime = tokio::runtime::Runtime::new()?;
@@ -63,8 +63,8 @@ pub(super) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
     dispatch(&inner, verb)
 }
 
-/// Whether a verb asks for what the log has made. Those that would change it as well are refused
-/// by whoever answers.
+/// Returns whether a command reads replicated state. Some of these commands have subcommands that
+/// write; the local server rejects those.
 fn looks(verb: &Verb) -> bool {
     matches!(
         verb,

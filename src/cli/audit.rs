@@ -1,4 +1,4 @@
-//! `audit`: what people did, and who.
+//! `audit`: lists the audit trail.
 
 use std::io::Write as _;
 
@@ -13,25 +13,25 @@ use super::output::{Cell, Item, OutputArgs, print_list};
 use super::rows::age;
 use super::{Global, stdout};
 
-/// What `quorate audit` is told.
+/// Arguments of `quorate audit`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct AuditArgs {
-    /// Only what was done to this: run/ID, workflow/NAME, or a kind, as `secret`
+    /// Filter by target: run/ID, workflow/NAME, or a kind such as `secret`
     #[arg(value_name = "WHAT")]
     subjects: Vec<String>,
-    /// Only what was done with this token; repeat for more
+    /// Filter by token name (repeatable)
     #[arg(long, value_name = "TOKEN")]
     who: Vec<String>,
-    /// Only this, as `cancel`; repeat for more
+    /// Filter by action, such as `cancel` (repeatable)
     #[arg(long = "verb", value_name = "VERB")]
     verbs: Vec<String>,
-    /// Only what concerns this workflow, its runs and schedules; repeat for more
+    /// Filter by workflow, including its runs and schedules (repeatable)
     #[arg(long = "workflow", value_name = "NAME")]
     workflows: Vec<String>,
-    /// Only the last so long, as 12h
+    /// Show only records newer than this duration, such as 12h
     #[arg(long, value_name = "SPAN")]
     since: Option<Span>,
-    /// At most this many, the newest
+    /// Maximum number of records to show, newest first
     #[arg(long, default_value_t = 50, value_parser = super::list::limit)]
     limit: usize,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(super) struct AuditArgs {
 ///
 /// # Errors
 ///
-/// If the cluster does not answer, or does not let one see it.
+/// Fails if the cluster is unreachable or the caller may not read the audit trail.
 pub(super) async fn audit(global: &Global, args: AuditArgs) -> anyhow::Result<Exit> {
     let AuditArgs { subjects, who, verbs, workflows, since, limit, output } = args;
     let after = since.map(|Span(since)| Time(UnixMs(now_ms().saturating_sub(since.0))));
@@ -57,7 +57,7 @@ pub(super) async fn audit(global: &Global, args: AuditArgs) -> anyhow::Result<Ex
 impl Item for DeedView {
     const KIND: &'static str = "deed";
     const HEADINGS: &'static [&'static str] =
-        &["ENTRY", "AGE", "WHO", "FROM", "DID", "TO", "WORKFLOW", "AT"];
+        &["ENTRY", "AGE", "ACTOR", "FROM", "ACTION", "TARGET", "WORKFLOW", "TIME"];
     const WIDE: usize = 2;
 
     fn id(&self) -> String {

@@ -1,4 +1,4 @@
-//! `calendar`: the days on which schedules come.
+//! `calendar`: manages calendars, which restrict the days on which schedules fire.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -19,33 +19,33 @@ use super::rows::age;
 use super::setting::{GetArgs, RmArgs, ls, print, rm, version};
 use super::{Global, stdout};
 
-/// What `quorate calendar` can do.
+/// Subcommands of `quorate calendar`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum CalendarVerb {
-    /// Set a calendar, all of it: a schedule goes by it that says `calendar: NAME`
+    /// Create or replace a calendar; a schedule uses it with `calendar: NAME`
     Set(SetArgs),
-    /// Print the days of a calendar
+    /// Show the days of a calendar
     Get(GetArgs),
-    /// List the calendars
+    /// List calendars
     Ls(OutputArgs),
     /// Delete calendars
     Rm(RmArgs),
 }
 
-/// What `quorate calendar set` is told.
+/// Arguments of `quorate calendar set`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SetArgs {
-    /// Its name
+    /// Calendar name
     name: String,
-    /// Days that are in, as MON-FRI, 12-24 for every year, 2026-12-24, or
-    /// 2026-12-24..2027-01-02; all days if none is said. @FILE has them a line each
+    /// Days to include: MON-FRI, 12-24 (every year), 2026-12-24 or 2026-12-24..2027-01-02; @FILE
+    /// reads one per line [default: all days]
     #[arg(long, value_name = "DAYS", value_delimiter = ',')]
     include: Vec<String>,
-    /// Days that are left out of those
+    /// Days to exclude, in the same format as --include
     #[arg(long, value_name = "DAYS", value_delimiter = ',')]
     exclude: Vec<String>,
-    /// What becomes of a run on any other day: skip it, or have it on the next day that is in, or
-    /// the previous one
+    /// How to handle a run on a day outside the calendar: skip it, or move it to the next or
+    /// previous included day
     #[arg(long, value_name = "WHERE", default_value = "skip", value_parser = shift)]
     shift: Shift,
     #[command(flatten)]
@@ -57,15 +57,15 @@ fn shift(text: &str) -> Result<Shift, String> {
         "skip" => Ok(Shift::Skip),
         "next" => Ok(Shift::Next),
         "previous" => Ok(Shift::Previous),
-        other => Err(format!("{other:?} is neither skip, next nor previous")),
+        other => Err(format!("expected skip, next or previous, got {other:?}")),
     }
 }
 
-/// Does what a verb says.
+/// Runs a `calendar` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such calendar, or what is said of its days makes no sense.
+/// Fails if the calendar does not exist or its days are invalid.
 pub(super) async fn calendar(global: &Global, verb: CalendarVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     match verb {
@@ -90,7 +90,7 @@ pub(super) async fn calendar(global: &Global, verb: CalendarVerb) -> anyhow::Res
     }
 }
 
-/// A calendar as `quorate calendar get NAME -o json` prints it, or written by hand.
+/// A calendar file, in the format that `quorate calendar get NAME -o json` prints.
 #[derive(Debug, Deserialize)]
 struct Written {
     name: Name,
@@ -104,21 +104,21 @@ fn setting(days: Calendar) -> Setting {
     Setting { value, version: 1, changed: Mark::default() }
 }
 
-/// The calendars of the cluster.
+/// Fetches the cluster's calendars.
 ///
 /// # Errors
 ///
-/// If it does not answer.
+/// Fails if the cluster is unreachable.
 pub(super) async fn of_cluster(client: &Client) -> Result<Settings, Error> {
     let all = client.settings::<Calendar>().await?.into_iter();
     Ok(Arc::new(all.map(|found| (found.name, setting(found.content))).collect()))
 }
 
-/// The calendars that the schedules of a workflow go by: of files, or else of the cluster.
+/// Loads the calendars that a workflow's schedules use. Files take precedence over the cluster.
 ///
 /// # Errors
 ///
-/// If one is nowhere, or there is no server to ask for it.
+/// Fails if a calendar is not found, or if it is in no file and no server is reachable.
 pub(super) async fn named(
     global: &Global,
     definition: &Definition,
@@ -128,8 +128,8 @@ pub(super) async fn named(
     for file in files {
         let text =
             std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?;
-        let Written { name, days } =
-            serde_json::from_str(&text).with_context(|| format!("{file} is no calendar"))?;
+        let Written { name, days } = serde_json::from_str(&text)
+            .with_context(|| format!("{file} is not a valid calendar"))?;
         let words = days.include.iter().chain(&days.exclude);
         DaySet::read(words.map(String::as_str)).with_context(|| format!("in {file}"))?;
         known.insert(name, setting(days));
@@ -138,20 +138,22 @@ pub(super) async fn named(
     let Some(name) = named().find(|name| !known.contains_key(*name)) else {
         return Ok(Arc::new(known));
     };
-    let asked = || format!("no --calendar FILE has {name}, so a server has to know its days");
+    let asked = || {
+        format!("calendar {name} is not in any --calendar FILE and must be fetched from a server")
+    };
     let client = connect::client(global).await.with_context(asked)?;
     let mut all = of_cluster(&client).await?;
     Arc::make_mut(&mut all).extend(known);
     match named().find(|name| !all.contains_key(*name)) {
         None => Ok(all),
         Some(name) => {
-            let failure = Failure::new(Exit::NotFound, format!("there is no calendar {name}"));
-            Err(failure.hint(format!("quorate calendar set {name} makes it")).into())
+            let failure = Failure::new(Exit::NotFound, format!("calendar {name} not found"));
+            Err(failure.hint(format!("create it with `quorate calendar set {name}`")).into())
         }
     }
 }
 
-/// The words as said, and those of files. `#` begins a remark.
+/// Expands each `@FILE` argument to the lines of the file. `#` starts a comment.
 fn days(said: Vec<String>) -> anyhow::Result<Vec<String>> {
     let mut days = Vec::new();
     for word in said {

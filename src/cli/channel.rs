@@ -1,4 +1,4 @@
-//! `channel`: how people and programs are told what has happened.
+//! `channel`: manages notification channels.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -14,69 +14,71 @@ use super::rows::age;
 use super::setting::{self, RmArgs};
 use super::{Global, say, stdout};
 
-/// What can be done about channels.
+/// Subcommands of `quorate channel`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum ChannelVerb {
-    /// Make a channel, or another of it
+    /// Create or replace a channel
     Set(SetArgs),
-    /// Print a channel, and how it is doing
+    /// Show a channel and its delivery status
     Get(GetArgs),
-    /// List the channels, and how they are doing
+    /// List channels and their delivery status
     Ls(OutputArgs),
-    /// Delete channels; what they had yet to tell is not told
+    /// Delete channels and discard their pending alerts
     Rm(RmArgs),
-    /// Tell something on a channel now, and say how that went
+    /// Send a test notification and report the result
     Test(TestArgs),
 }
 
-/// What `quorate channel set` is told.
+/// Arguments of `quorate channel set`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SetArgs {
-    /// What workflows call it, as in `to: ops`
+    /// Channel name that workflows refer to, as in `to: ops`
     name: String,
-    /// webhook, slack, dingtalk, wecom, feishu, telegram, pagerduty, alertmanager, email, script
-    /// or log
+    /// Channel kind: webhook, slack, dingtalk, wecom, feishu, telegram, pagerduty, alertmanager,
+    /// email, script or log
     kind: String,
-    /// What that takes, as url='${{ secrets.SLACK_URL }}'; what is missing is said
+    /// Options for this kind, such as url='${{ secrets.SLACK_URL }}'; omit them to see which are
+    /// required
     #[arg(value_name = "NAME=VALUE", value_parser = super::key_value)]
     options: Vec<(String, String)>,
-    /// What it is told of the cluster, and of workflows without `alerts` [default: all trouble]
+    /// Events to send for the cluster and for workflows without `alerts` [default: all problems]
     #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = event)]
     when: Option<Vec<AlertKind>>,
-    /// From one message to the next at least; what happens meanwhile is told together
-    /// [default: 1m]
+    /// Minimum interval between messages; alerts raised in between are batched [default: 1m]
     #[arg(long, value_name = "SPAN")]
     every: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate channel get` is told.
+/// Arguments of `quorate channel get`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct GetArgs {
-    /// Which
+    /// Channel name
     name: String,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate channel test` is told.
+/// Arguments of `quorate channel test`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct TestArgs {
-    /// Which
+    /// Channel name
     name: String,
 }
 
 fn event(text: &str) -> Result<AlertKind, String> {
     let found = AlertKind::ALL.into_iter().find(|kind| kind.text() == text);
-    found.ok_or_else(|| format!("say {}", AlertKind::ALL.map(AlertKind::text).join(", ")))
+    found.ok_or_else(|| {
+        format!("expected one of {}", AlertKind::ALL.map(AlertKind::text).join(", "))
+    })
 }
 
-/// Does what a verb says.
+/// Runs a `channel` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such channel, it cannot be as it is said to be, or does not take a test.
+/// Fails if the channel does not exist, its settings are invalid, or the test delivery fails.
 pub(super) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut out = stdout();
@@ -86,7 +88,7 @@ pub(super) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Resul
             let options = options.into_iter().collect();
             let set = client.put_channel(&name, &kind, &options, when.as_ref(), every.as_deref());
             print_id(&mut out, &output, "channel", &name, &set.await?)?;
-            say(format_args!("try it out: quorate channel test {name}"));
+            say(format_args!("to test it, run: quorate channel test {name}"));
         }
         ChannelVerb::Get(GetArgs { name, output }) => {
             let found = client.channel(&name).await?;
@@ -103,7 +105,7 @@ pub(super) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Resul
         ChannelVerb::Rm(args) => return setting::rm::<Channel>(&client, &args).await,
         ChannelVerb::Test(TestArgs { name }) => {
             client.test_channel(&name).await?;
-            say(format_args!("{name} has taken it"));
+            say(format_args!("sent a test notification to channel {name}"));
         }
     }
     out.flush()?;
@@ -120,13 +122,13 @@ fn print(out: &mut dyn std::io::Write, found: &ChannelView) -> std::io::Result<(
     for (name, value) in options {
         field("Option", format!("{name}={value}"))?;
     }
-    field("Told of", events(when))?;
-    field("Every", every.clone())?;
-    field("To tell", pending.to_string())?;
-    let last = last_sent_at.map(|at| format!(", the last at {at}")).unwrap_or_default();
+    field("Events", events(when))?;
+    field("Interval", every.clone())?;
+    field("Pending", pending.to_string())?;
+    let last = last_sent_at.map(|at| format!(", most recently at {at}")).unwrap_or_default();
     field("Sent", format!("{sent}{last}"))?;
     field("Failed", failed.to_string())?;
-    trouble.as_ref().map_or(Ok(()), |trouble| field("Trouble", trouble.clone()))
+    trouble.as_ref().map_or(Ok(()), |trouble| field("Error", trouble.clone()))
 }
 
 fn events(when: &BTreeSet<AlertKind>) -> String {
@@ -136,7 +138,7 @@ fn events(when: &BTreeSet<AlertKind>) -> String {
 impl Item for ChannelView {
     const KIND: &'static str = "channel";
     const HEADINGS: &'static [&'static str] =
-        &["CHANNEL", "KIND", "STATE", "TO TELL", "SENT", "LAST SENT", "TROUBLE", "TOLD OF"];
+        &["CHANNEL", "KIND", "STATE", "PENDING", "SENT", "LAST SENT", "ERROR", "EVENTS"];
     const WIDE: usize = 1;
 
     fn id(&self) -> String {

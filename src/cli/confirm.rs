@@ -1,23 +1,26 @@
-//! Asking before something is done that cannot be undone.
+//! The confirmation prompt for irreversible actions.
 
 use std::io::{self, BufRead as _, IsTerminal as _};
 
 use super::exit::{Exit, Failure};
 use super::{Global, say};
 
-/// Asks whether to go on, unless told not to. Without a terminal there is nobody to ask.
+/// Asks the user to confirm, unless `--yes` was given.
 ///
 /// # Errors
 ///
-/// If the answer is no, or there is none.
+/// Fails if the user declines or there is no terminal to prompt on.
 pub(super) fn confirm(global: &Global, question: &str) -> anyhow::Result<()> {
     if global.yes {
         return Ok(());
     }
-    let refusal =
-        |message: &str| Failure::new(Exit::Usage, message).hint("add --yes to do it unasked");
+    let refusal = |message: &str| {
+        Failure::new(Exit::Usage, message).hint("pass --yes to confirm without a prompt")
+    };
     if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
-        return Err(refusal("this is for good, and there is no terminal to ask at").into());
+        return Err(
+            refusal("this action is permanent, and there is no terminal to confirm it").into()
+        );
     }
     say(format_args!("{question} [y/N]"));
     let mut answer = String::new();
@@ -25,5 +28,5 @@ pub(super) fn confirm(global: &Global, question: &str) -> anyhow::Result<()> {
     if matches!(answer.trim(), "y" | "Y" | "yes") {
         return Ok(());
     }
-    Err(refusal("nothing was done").into())
+    Err(refusal("aborted; nothing was changed").into())
 }

@@ -1,4 +1,4 @@
-//! `cancel`, `pause` and `resume`: what people do to runs and workflows.
+//! `cancel`, `pause` and `resume`: manual control of runs and workflows.
 
 use std::io::Write as _;
 
@@ -10,17 +10,17 @@ use super::output::{OutputArgs, print_id};
 use super::schedule::tell_backlogs;
 use super::{Global, connect, say, stdout};
 
-/// What `quorate cancel` is told.
+/// Arguments of `quorate cancel`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CancelArgs {
-    /// Ids of runs, unique parts of them, or @last
+    /// Run IDs, unique parts of IDs, or @last
     #[arg(required = true)]
     runs: Vec<String>,
-    /// Kill what runs at once, without time to end by itself; also of runs that are stopping
+    /// Kill running tasks with no grace period, even if the run is already stopping
     #[arg(long, conflicts_with = "grace")]
     force: bool,
-    /// Time for what runs to end by itself before it is killed, such as 30s [default: what its
-    /// worker gives, 5s]
+    /// Grace period before running tasks are killed, such as 30s [default: the worker's grace
+    /// period, 5s]
     #[arg(long, value_name = "TIME")]
     grace: Option<Span>,
     #[command(flatten)]
@@ -29,10 +29,10 @@ pub(super) struct CancelArgs {
     output: OutputArgs,
 }
 
-/// What `quorate pause` is told.
+/// Arguments of `quorate pause`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PauseArgs {
-    /// Ids of runs, unique parts of them, or @last; or workflow/NAME for all its runs
+    /// Run IDs, unique parts of IDs, @last, or workflow/NAME for all runs of a workflow
     #[arg(required = true)]
     what: Vec<String>,
     #[command(flatten)]
@@ -41,36 +41,36 @@ pub(super) struct PauseArgs {
     output: OutputArgs,
 }
 
-/// What `quorate resume` is told.
+/// Arguments of `quorate resume`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ResumeArgs {
     #[command(flatten)]
     paused: PauseArgs,
-    /// Only tell what the schedules of a workflow would make up for
+    /// Show what the workflow's schedules would catch up on, without resuming
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Why somebody does something.
+/// The `--reason` flag.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct WhyArgs {
-    /// Why, for those who look at the run later
+    /// Reason to record with the action
     #[arg(long, default_value = "", hide_default_value = true)]
     reason: String,
 }
 
 impl WhyArgs {
-    /// Who types this, and why.
+    /// Returns the current user and the reason.
     pub(super) fn words(self) -> Words {
         Words { by: super::user(), reason: self.reason }
     }
 }
 
-/// Asks the cluster to stop runs. What they run is then killed; `quorate wait` tells when.
+/// Cancels runs. Their tasks are killed asynchronously; `quorate wait` blocks until they stop.
 ///
 /// # Errors
 ///
-/// If there is no such run, or it has ended.
+/// Fails if a run does not exist or has already finished.
 pub(super) async fn cancel(global: &Global, args: CancelArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (mut out, words) = (stdout(), args.why.words());
@@ -84,11 +84,11 @@ pub(super) async fn cancel(global: &Global, args: CancelArgs) -> anyhow::Result<
     Ok(Exit::Done)
 }
 
-/// Has nothing more of runs start, or of all runs of a workflow.
+/// Pauses runs, or all runs of a workflow, so that they start no new tasks.
 ///
 /// # Errors
 ///
-/// If there is no such run or workflow, or the run has ended.
+/// Fails if a run or workflow does not exist, or a run has already finished.
 pub(super) async fn pause(global: &Global, args: PauseArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (mut out, words) = (stdout(), args.why.words());
@@ -106,12 +106,12 @@ pub(super) async fn pause(global: &Global, args: PauseArgs) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
-/// Has paused runs go on, or those that were paused with their workflow, whose schedules say before
-/// what they make up for.
+/// Resumes paused runs or workflows. For a workflow, first prints what its schedules will catch up
+/// on.
 ///
 /// # Errors
 ///
-/// If there is no such run or workflow, or the run has ended.
+/// Fails if a run or workflow does not exist, or a run has already finished.
 pub(super) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     let ResumeArgs { paused: args, dry_run } = args;
     let client = connect::client(global).await?;
@@ -127,7 +127,7 @@ pub(super) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<
         } else {
             let id = connect::find_run(&client, what).await?;
             if dry_run {
-                say(format_args!("run {id} would go on"));
+                say(format_args!("would resume run {id}"));
                 continue;
             }
             let accepted = client.resume(id, &words).await?;

@@ -1,4 +1,4 @@
-//! `decide`, `skip`, `kill` and `mark-success`: what people say of a task.
+//! `decide`, `skip`, `kill` and `mark-success`: manual actions on a task.
 
 use std::io::Write as _;
 
@@ -10,53 +10,53 @@ use super::exit::{Exit, Failure};
 use super::output::{OutputArgs, print_id};
 use super::{Global, connect, stdout};
 
-/// A task, and why something is done to it.
+/// Arguments that identify a task and give the reason for an action.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct TaskArgs {
-    /// Id of a run, a unique part of it, or @last
+    /// Run ID, a unique part of the ID, or @last
     run: String,
-    /// A task of it that has not ended
+    /// Unfinished task in the run
     task: String,
-    /// Why, for those who look at the run later
+    /// Comment to record with the action
     #[arg(short = 'm', long, default_value = "", hide_default_value = true)]
     comment: String,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate mark-success` is told.
+/// Arguments of `quorate mark-success`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct MarkArgs {
     #[command(flatten)]
     task: TaskArgs,
-    /// An output that it would have given; repeat for more
+    /// Set an output of the task (repeatable)
     #[arg(long = "output-value", value_name = "NAME=VALUE", value_parser = super::key_value)]
     outputs: Vec<(String, String)>,
 }
 
-/// Has a task not do its work, whatever it waits for.
+/// Skips a task, regardless of what it is waiting for.
 ///
 /// # Errors
 ///
-/// If there is no such task, or it has ended.
+/// Fails if the task does not exist or has already finished.
 pub(super) async fn skip(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
     say_of(global, args, Verdict::Skipped, Vec::new(), false).await
 }
 
-/// Has a task go no further.
+/// Kills a task.
 ///
 /// # Errors
 ///
-/// As [`skip`].
+/// Same as [`skip`].
 pub(super) async fn kill(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
     say_of(global, args, Verdict::Killed, Vec::new(), false).await
 }
 
-/// Has a task tried again that has failed while its run goes on.
+/// Retries a failed task in an active run.
 ///
 /// # Errors
 ///
-/// If there is no such task, or it has not failed by itself.
+/// Fails if the task does not exist or did not itself fail.
 pub(super) async fn retry(
     global: &Global,
     run: String,
@@ -68,11 +68,11 @@ pub(super) async fn retry(
     say_of(global, args, Verdict::Retry, Vec::new(), false).await
 }
 
-/// Has a task count as done.
+/// Marks a task as succeeded.
 ///
 /// # Errors
 ///
-/// As [`skip`].
+/// Same as [`skip`].
 pub(super) async fn mark_success(global: &Global, args: MarkArgs) -> anyhow::Result<Exit> {
     say_of(global, args.task, Verdict::Succeeded, args.outputs, false).await
 }
@@ -98,20 +98,20 @@ async fn say_of(
     Ok(Exit::Done)
 }
 
-/// What `quorate decide` is told.
+/// Arguments of `quorate decide`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DecideArgs {
-    /// Id of a run, a unique part of it, or @last
+    /// Run ID, a unique part of the ID, or @last
     run: String,
-    /// A task of it that is held
+    /// Held task in the run
     task: String,
-    /// What becomes of it
+    /// Decision for the task
     #[arg(value_enum)]
     verdict: VerdictArg,
-    /// What you found, for those who look at the run later
+    /// Comment to record with the decision
     #[arg(short = 'm', long, default_value = "", hide_default_value = true)]
     comment: String,
-    /// With succeeded: an output that it would have given; repeat for more
+    /// Set an output of the task; only with `succeeded` (repeatable)
     #[arg(long = "output-value", value_name = "NAME=VALUE", value_parser = super::key_value)]
     outputs: Vec<(String, String)>,
     #[command(flatten)]
@@ -120,19 +120,19 @@ pub(super) struct DecideArgs {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum VerdictArg {
-    /// Try it again
+    /// Retry the task
     Retry,
-    /// It did its work
+    /// Mark the task as succeeded
     Succeeded,
-    /// It did not do its work
+    /// Mark the task as failed
     Failed,
 }
 
-/// Says what becomes of a task whose worker was lost, so that nobody knows how it ended.
+/// Resolves a held task, whose outcome is unknown because its worker was lost.
 ///
 /// # Errors
 ///
-/// If there is no such task, or it is not held.
+/// Fails if the task does not exist or is not held.
 pub(super) async fn decide(global: &Global, args: DecideArgs) -> anyhow::Result<Exit> {
     let verdict = match args.verdict {
         VerdictArg::Retry => Verdict::Retry,
@@ -140,8 +140,8 @@ pub(super) async fn decide(global: &Global, args: DecideArgs) -> anyhow::Result<
         VerdictArg::Failed => Verdict::Failed,
     };
     if verdict != Verdict::Succeeded && !args.outputs.is_empty() {
-        let failure = Failure::new(Exit::Usage, "only what succeeded has outputs");
-        return Err(failure.hint("leave --output-value out, or decide: succeeded").into());
+        let failure = Failure::new(Exit::Usage, "--output-value requires the decision `succeeded`");
+        return Err(failure.hint("remove --output-value, or decide `succeeded`").into());
     }
     let DecideArgs { run, task, verdict: _, comment, outputs, output } = args;
     let task = TaskArgs { run, task, comment, output };

@@ -1,4 +1,4 @@
-//! `diff`: what differs between two workflows.
+//! `diff`: compares two workflows.
 
 use std::io::{self, Write};
 
@@ -13,39 +13,41 @@ use super::exit::{self, Exit};
 use super::output::{DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
 use super::{Global, connect, document, stdout, stored};
 
-/// Lines of a script shown around those that differ.
+/// Lines of context shown around a change in a script.
 const CONTEXT_LINES: usize = 2;
 
-/// What `quorate diff` is told.
+/// Arguments of `quorate diff`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "Exits with 0 if they do the same, with 1 if not, and with 2 or more if \
-                        that cannot be told.")]
+#[command(
+    after_help = "Exits with 0 if the workflows are equivalent, 1 if they differ, and 2 or higher \
+                  if the comparison fails."
+)]
 pub(super) struct DiffArgs {
-    /// FILE, NAME or NAME@VERSION; a FILE alone is compared with what the cluster has
+    /// FILE, NAME or NAME@VERSION; a single FILE is compared with the version in the cluster
     #[arg(value_name = "OLD")]
     old: String,
-    /// The same, to compare it with
+    /// FILE, NAME or NAME@VERSION to compare with OLD
     #[arg(value_name = "NEW")]
     new: Option<String>,
-    /// How to print it
+    /// Output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: DiffFormat,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 enum DiffFormat {
-    /// A line a change
+    /// One line per change
     #[default]
     Text,
     /// One JSON document
     Json,
 }
 
-/// Prints what differs, by what it means. Answers [`Exit::Error`] if anything does.
+/// Prints the semantic differences. Returns [`Exit::Error`] if there are any.
 ///
 /// # Errors
 ///
-/// If stdout cannot be written.
+/// Fails if stdout cannot be written.
 pub(super) async fn diff(global: &Global, args: DiffArgs) -> anyhow::Result<Exit> {
     let sides = match &args.new {
         Some(new) => both(global, &args.old, new).await,
@@ -53,7 +55,7 @@ pub(super) async fn diff(global: &Global, args: DiffArgs) -> anyhow::Result<Exit
     };
     let (before, after) = match sides {
         Ok(sides) => sides,
-        // 1 says that they differ.
+        // Exit code 1 is reserved for "the workflows differ".
         Err(error) => {
             let exit = exit::report(&error);
             return Ok(if exit == Exit::Error { Exit::Usage } else { exit });
@@ -79,14 +81,14 @@ pub(super) async fn diff(global: &Global, args: DiffArgs) -> anyhow::Result<Exit
     Ok(if is_same { Exit::Done } else { Exit::Error })
 }
 
-/// The old side, unless there is none, and the new one.
+/// The old workflow, if it exists, and the new one.
 type Sides = (Option<WorkflowView>, WorkflowView);
 
 async fn both(global: &Global, old: &str, new: &str) -> anyhow::Result<Sides> {
     Ok((Some(stored::workflow(global, old).await?), stored::workflow(global, new).await?))
 }
 
-/// A file, and what the cluster has under the same name.
+/// Loads a file and the cluster's workflow of the same name.
 async fn with_stored(global: &Global, file: &str) -> anyhow::Result<Sides> {
     let after = WorkflowView::draft(&document::read(file)?.parse()?);
     let client = connect::client(global).await?;
@@ -132,7 +134,7 @@ fn tell_lines(out: &mut dyn Write, before: &str, after: &str) -> io::Result<()> 
     Ok(())
 }
 
-/// A value on one line; texts that cannot be taken for anything else without quotes.
+/// Formats a value on one line. Simple strings are not quoted.
 fn shown(value: &Value) -> String {
     let is_plain = |text: &&str| text.chars().all(|c| c.is_alphanumeric() || "._-".contains(c));
     value.as_str().filter(is_plain).map_or_else(|| value.to_string(), str::to_owned)

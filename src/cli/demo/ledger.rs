@@ -1,36 +1,36 @@
-//! The tasks' own ledger: what they wrote down themselves, beside the cluster.
+//! The ledger: a record that the demo's tasks write themselves, outside the cluster.
 //!
-//! Each attempt adds one line when it begins and one when it is through, to a file that
-//! Quorate never reads. So it is a witness that does not depend on the log.
+//! Each attempt appends one line when it starts and one when it finishes. Quorate never reads the
+//! file, so it is evidence that is independent of the Raft log.
 
 use std::fmt;
 
 /// A line of the ledger: `NANOSECONDS TASK ATTEMPT began|ended`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Line {
-    /// By the clock of the machine, which all nodes of the demo share.
+    /// Wall-clock time of the machine, which all nodes of the demo share.
     pub(super) at_ns: u128,
-    /// Who wrote it.
+    /// The attempt that wrote the line.
     pub(super) key: Key,
-    /// What it says.
+    /// The recorded event.
     pub(super) mark: Mark,
 }
 
-/// A try at a task.
+/// Identifies an attempt of a task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
-    /// Its id in the workflow.
+    /// The task's id in the workflow.
     pub(super) task: String,
-    /// From 1.
+    /// The attempt number, starting at 1.
     pub(super) attempt: u32,
 }
 
-/// What a line says.
+/// The event that a ledger line records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
-    /// The attempt runs.
+    /// The attempt started.
     Began,
-    /// The attempt is through, well or not.
+    /// The attempt finished, successfully or not.
     Ended,
 }
 
@@ -40,17 +40,17 @@ impl fmt::Display for Key {
     }
 }
 
-/// Reads a ledger.
+/// Parses a ledger.
 ///
 /// # Errors
 ///
-/// If a line is not what a task writes. The number counts from 1.
+/// Fails on a malformed line. The error gives the line number, starting at 1.
 pub(super) fn parse(text: &str) -> Result<Vec<Line>, String> {
     let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
     lines
         .map(|(index, line)| {
             parse_line(line)
-                .ok_or_else(|| format!("line {} of the ledger is unreadable: {line:?}", index + 1))
+                .ok_or_else(|| format!("line {} of the ledger is malformed: {line:?}", index + 1))
         })
         .collect()
 }

@@ -1,5 +1,5 @@
-//! `demo`: the main claim, shown. Three real servers, a real workflow, the leader killed with
-//! SIGKILL in the middle, and a verdict that is computed and not asserted.
+//! `demo`: demonstrates failover. Starts three real servers, runs a workflow, kills the leader with
+//! SIGKILL mid-run, and computes a verdict from the recorded evidence.
 
 mod ledger;
 mod nodes;
@@ -13,19 +13,19 @@ use super::say;
 use super::signals::Interrupts;
 use nodes::Nodes;
 
-/// What `quorate demo` is told.
+/// Arguments of `quorate demo`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DemoArgs {
-    /// Leave the surviving servers up, and say where they are
+    /// Keep the surviving servers running and print their addresses
     #[arg(long)]
     keep: bool,
 }
 
-/// Shows it. Answers [`Exit::Done`] only if the verdict holds.
+/// Runs the demo. Returns [`Exit::Done`] only if every check passes.
 ///
 /// # Errors
 ///
-/// If a server does not start, or the run cannot be followed to its end.
+/// Fails if a server does not start or the run cannot be followed to its end.
 pub(super) async fn demo(args: DemoArgs) -> anyhow::Result<Exit> {
     let mut interrupts = Interrupts::new()?;
     let mut nodes = Nodes::new()?;
@@ -47,14 +47,15 @@ fn say_how_to_stop(mut nodes: Nodes) {
     let urls: Vec<_> = nodes.alive().map(|node| node.url.clone()).collect();
     let dir = nodes.path().to_owned();
     let pids = nodes.keep();
-    say(format_args!("\nThe survivors stay up. To use them:"));
+    say(format_args!("\nThe surviving servers are still running. To use them:"));
     say(format_args!("  export QUORATE_ADDR={}", urls.join(",")));
     say("To stop them:");
     say(format_args!("  {}", stop_line(&pids, &dir)));
 }
 
-/// What a POSIX shell is told to end the servers, with all that they run, and to remove their
-/// folder. They write there until they are gone, and a shell can wait for its own children only.
+/// Builds a POSIX shell command that stops the servers and their tasks, then removes their data
+/// directory. The servers write there until they exit, and a shell can only `wait` for its own
+/// children, so the command polls.
 fn stop_line(pids: &[u32], dir: &Path) -> String {
     let all: Vec<_> = pids.iter().map(u32::to_string).collect();
     let any_runs: Vec<_> = pids.iter().map(|pid| format!("kill -0 {pid}")).collect();

@@ -1,4 +1,4 @@
-//! The servers of the demo: real processes of this very binary, on free ports of loopback.
+//! The demo's servers: real processes of this binary, on free loopback ports.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;
@@ -10,70 +10,70 @@ use anyhow::{Context as _, anyhow, bail};
 
 use super::super::scratch::Scratch;
 
-/// How long a worker may go unheard. Short, so that what ran on the killed node goes on soon.
+/// The worker lease. It is short so that tasks from the killed node are retried soon.
 pub(super) const LEASE: &str = "2s";
 
-/// How long a follower waits for its leader, at most.
+/// The longest time a follower waits for its leader before it starts an election.
 const ELECTION_TIMEOUT: &str = "300ms";
 
-/// How many tasks each runs at once: few enough that all nodes have work.
+/// Concurrent tasks per server. It is low enough that every node gets work.
 const SLOTS: &str = "3";
 
-/// How long a server may take until it serves: far more than it needs on a busy machine.
+/// Startup timeout of a server, with a wide margin for busy machines.
 const START_DEADLINE: Duration = Duration::from_secs(30);
 
 /// How long a server may take to stop before it is killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(3);
 
-/// Between two looks at whether something has happened.
+/// The polling interval.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Lines of a server's log that are shown when it did not start.
+/// How many log lines to show when a server fails to start.
 const LOG_LINES_SHOWN: usize = 8;
 
-/// What a server prints before its address, once it serves.
+/// The prefix a server prints before its address once it is ready.
 const LISTENING: &str = "listening on ";
 
-/// The servers, and the folder that holds all they write. Dropping this ends the processes and
-/// removes the folder, whatever happened.
+/// The servers and their data directory. Dropping this value always kills the processes and removes
+/// the directory.
 #[derive(Debug)]
 pub(super) struct Nodes {
     nodes: Vec<Node>,
-    // After the nodes: fields are dropped in this order.
+    // Must come after `nodes`: fields are dropped in declaration order.
     scratch: Scratch,
 }
 
 /// One server.
 #[derive(Debug)]
 pub(super) struct Node {
-    /// For people: `node-1`.
+    /// The display name, such as `node-1`.
     pub(super) name: String,
-    /// Where its API is.
+    /// The base URL of its API.
     pub(super) url: String,
     child: Child,
 }
 
 impl Nodes {
-    /// No servers yet, and an empty folder.
+    /// Creates an empty data directory with no servers.
     ///
     /// # Errors
     ///
-    /// If there is no room for temporary files.
+    /// Fails if the temporary directory cannot be created.
     pub(super) fn new() -> anyhow::Result<Self> {
         Ok(Self { nodes: Vec::new(), scratch: Scratch::new("quorate-demo-")? })
     }
 
-    /// The folder.
+    /// Returns the data directory.
     pub(super) fn path(&self) -> &Path {
         self.scratch.path()
     }
 
-    /// Starts one more server, which founds a cluster if it is the first and else joins it.
-    /// Answers once it serves.
+    /// Starts a server and waits until it is ready. The first server bootstraps the cluster, and
+    /// later ones join it.
     ///
     /// # Errors
     ///
-    /// If it does not.
+    /// Fails if the server exits or is not ready in time.
     pub(super) async fn start(&mut self) -> anyhow::Result<&Node> {
         let name = format!("node-{}", self.nodes.len() + 1);
         let printed = self.path().join(format!("{name}.out"));
@@ -87,43 +87,44 @@ impl Nodes {
             .stdin(Stdio::null())
             .stdout(File::create(&printed)?)
             .stderr(File::create(&log)?)
-            // A group of its own: Ctrl-C is for the demo, which then stops its servers.
+            // A separate process group, so that Ctrl-C reaches only the demo, which then stops its
+            // servers.
             .process_group(0);
         if let Some(first) = self.nodes.first() {
             command.args(["--join", first.address()]);
         }
         let child = command.spawn().with_context(|| format!("could not start {name}"))?;
         self.nodes.push(Node { name, url: String::new(), child });
-        let node = self.nodes.last_mut().expect("one was just added");
+        let node = self.nodes.last_mut().expect("a node was just added");
         node.url = node.wait_until_it_serves(&printed, &log).await?;
         Ok(node)
     }
 
-    /// The servers, those that were killed included.
+    /// Returns all servers, including killed ones.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter()
     }
 
-    /// The servers that run.
+    /// Returns the servers that are still running.
     pub(super) fn alive(&mut self) -> impl Iterator<Item = &Node> {
         self.nodes.iter_mut().filter_map(|node| node.runs().then_some(&*node))
     }
 
-    /// Ends a server with SIGKILL, by its process id: no goodbye, no flush. Answers the id.
+    /// Kills a server with SIGKILL, so it cannot hand over or flush. Returns its process id.
     ///
     /// # Errors
     ///
-    /// If there is none of this name, or the system refuses.
+    /// Fails if no server has this name or the signal cannot be sent.
     pub(super) fn kill(&mut self, name: &str) -> anyhow::Result<u32> {
         let node = self.nodes.iter_mut().find(|node| node.name == name);
-        let node = node.ok_or_else(|| anyhow!("there is no {name} to kill"))?;
+        let node = node.ok_or_else(|| anyhow!("cannot kill {name}: no such server"))?;
         node.child.kill()?;
-        // Gone when this answers, so that it cannot be taken for slow.
+        // Wait for the exit, so that callers know the server is dead and not just slow.
         node.child.wait()?;
         Ok(node.child.id())
     }
 
-    /// Stops all servers and removes the folder.
+    /// Stops all servers and removes the data directory.
     pub(super) async fn stop(mut self) {
         for node in &self.nodes {
             terminate(node.child.id());
@@ -134,8 +135,8 @@ impl Nodes {
         }
     }
 
-    /// Leaves the servers and the folder to the user. Answers the process ids of those that
-    /// still run.
+    /// Leaves the servers and their data directory in place. Returns the process ids of the servers
+    /// that are still running.
     pub(super) fn keep(mut self) -> Vec<u32> {
         self.scratch.keep();
         let mut nodes = std::mem::take(&mut self.nodes);
@@ -146,7 +147,7 @@ impl Nodes {
 impl Drop for Nodes {
     fn drop(&mut self) {
         for node in &mut self.nodes {
-            // Both fail only for a process that is gone already.
+            // Both calls fail only if the process has already exited.
             drop(node.child.kill());
             drop(node.child.wait());
         }
@@ -184,10 +185,10 @@ impl Node {
     }
 }
 
-/// Asks a process to stop.
+/// Sends SIGTERM to a process.
 fn terminate(pid: u32) {
-    // std can only kill. The shell's own `kill`, as the command is not on every machine; one
-    // that is gone already need not be asked.
+    // std can only send SIGKILL. Use the shell's built-in `kill`, because not every machine has the
+    // binary. Errors are ignored, since the process may have exited already.
     let mut shell = Command::new("sh");
     drop(shell.args(["-c", &format!("kill -TERM {pid}")]).stderr(Stdio::null()).status());
 }

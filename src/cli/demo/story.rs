@@ -1,4 +1,4 @@
-//! The story of the demo, from the first server to the verdict.
+//! The steps and narration of the demo, from the first server to the verdict.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -23,35 +23,35 @@ use super::ledger;
 use super::nodes::{LEASE, Nodes};
 use super::verdict::{self, AttemptRecord, Evidence, Finding, TaskRecord};
 
-/// The workflow that is run.
+/// The workflow that the demo runs.
 const WORKFLOW: &str = include_str!("../../../examples/crates.quorate.yaml");
 
-/// What it reads: the very dependencies that this binary was built from.
+/// The workflow's input: the lock file that this binary was built from.
 const CARGO_LOCK: &str = include_str!("../../../Cargo.lock");
 
-/// How long each attempt sleeps first, in seconds: time to watch, and to be killed in.
+/// Seconds that each attempt sleeps first. This leaves time to watch it and to kill it mid-run.
 const PACE_S: f64 = 0.4;
 
-/// How many servers.
+/// The cluster size.
 const NODES: usize = 3;
 
-/// How long it may take until all servers vote, or until a new leader is there.
+/// Timeout for all servers to become voters, and for a new leader to be elected.
 const ELECTION_DEADLINE: Duration = Duration::from_secs(30);
 
-/// How long the survivors may take until both have applied the same.
+/// Timeout for the surviving nodes to reach the same applied index.
 const AGREE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// How long one node may take to say how it sees the cluster.
+/// Timeout of one cluster status request.
 const LOOK_DEADLINE: Duration = Duration::from_millis(500);
 
-/// Between two looks at the cluster. What is measured with it is exact to about this.
+/// The polling interval, which also limits the precision of the reported timings.
 const POLL: Duration = Duration::from_millis(5);
 
-/// Tells the story.
+/// Runs the demo and narrates each step.
 ///
 /// # Errors
 ///
-/// If something that must work for the verdict does not.
+/// Fails if a step that the verdict depends on fails.
 pub(super) async fn tell(nodes: &mut Nodes) -> anyhow::Result<Exit> {
     let ids = start_cluster(nodes).await?;
     let client = Client::new(nodes.iter().map(|node| node.url.clone()))?;
@@ -64,16 +64,20 @@ pub(super) async fn tell(nodes: &mut Nodes) -> anyhow::Result<Exit> {
         .filter(|node| node.name != kill.name)
         .map(|node| Client::new([node.url.clone()]))
         .collect::<Result<_, _>>()?;
-    let survivor = survivors.first().context("there are survivors")?;
+    let survivor = survivors.first().context("no server survived")?;
     print_result(survivor, &run).await?;
-    let lines = std::fs::read_to_string(&ledger).context("the tasks wrote no ledger")?;
+    let lines = std::fs::read_to_string(&ledger)
+        .context("could not read the ledger written by the tasks")?;
     let evidence = gather(&survivors, &run, &lines).await?;
     judge(&evidence, &kill)
 }
 
-/// Starts the servers; answers their names by node id.
+/// Starts the servers and returns their names by node id.
 async fn start_cluster(nodes: &mut Nodes) -> anyhow::Result<BTreeMap<u64, String>> {
-    say(format_args!("{BOLD}Three servers{PLAIN}, data in {}", nodes.path().display()));
+    say(format_args!(
+        "{BOLD}Starting a three-node cluster{PLAIN} with data in {}",
+        nodes.path().display()
+    ));
     let began = Instant::now();
     let mut ids = BTreeMap::new();
     for _ in 0..NODES {
@@ -90,10 +94,14 @@ async fn start_cluster(nodes: &mut Nodes) -> anyhow::Result<BTreeMap<u64, String
         let workers = cluster.workers_live;
         (voters == NODES && workers == NODES && cluster.quorate).then_some(cluster.leader?)
     };
-    let leader =
-        until(ELECTION_DEADLINE, all_vote).await.context("not all servers came to vote")?;
+    let leader = until(ELECTION_DEADLINE, all_vote)
+        .await
+        .context("timed out waiting for all servers to join")?;
     let took = span::show(millis(began.elapsed()));
-    say(format_args!("  {NODES} voters, {} leads; after {took}\n", name_of(&ids, leader)));
+    say(format_args!(
+        "  Ready in {took}: {NODES} voters, and {} is the leader\n",
+        name_of(&ids, leader)
+    ));
     Ok(ids)
 }
 
@@ -116,25 +124,26 @@ async fn submit(client: &Client, nodes: &Nodes, ledger: &std::path::Path) -> any
     let packages = CARGO_LOCK.matches("[[package]]").count();
     let tasks = parsed.definition.tasks.len();
     say(format_args!(
-        "{BOLD}{}{PLAIN}: {tasks} tasks over a Cargo.lock of {packages} packages  {DIM}run {}{PLAIN}",
+        "{BOLD}Running workflow {}{PLAIN}: {tasks} tasks that analyze a Cargo.lock of {packages} \
+         packages  {DIM}run {}{PLAIN}",
         started.workflow, started.id
     ));
     Ok(started.id)
 }
 
-/// The kill, and what it did.
+/// Records the kill of the leader and the failover.
 struct Kill {
-    /// Who led and was killed.
+    /// The name of the killed leader.
     name: String,
-    /// When, by the clock of the ledger.
+    /// The time of the kill, on the ledger's clock.
     at_ns: u128,
-    /// Until another node led, as the survivors saw it.
+    /// Time until a surviving node reported a new leader.
     takeover_ms: u64,
-    /// Who that was.
+    /// The name of the new leader.
     successor: String,
 }
 
-/// Follows the run to its end, with the kill in the middle.
+/// Follows the run to its end and kills the leader partway through.
 async fn follow(
     client: &Client,
     id: RunId,
@@ -153,17 +162,18 @@ async fn follow(
     }
     display.clear();
     say(display::summary(follow.run()));
-    let kill = kill.context("the run was over before the leader could be killed")?;
+    let kill = kill.context("the run finished before the leader could be killed")?;
     Ok((follow.run().clone(), kill))
 }
 
-/// A third has ended, and enough runs that some of it is likely to run on the leader's node.
+/// Returns whether a third of the tasks have finished and enough are running that one is likely to
+/// be on the leader's node.
 fn is_in_the_middle(counts: Counts) -> bool {
     let enough = if counts.ended * 2 >= counts.all { 1 } else { NODES };
     counts.ended * 3 >= counts.all && counts.running >= enough
 }
 
-/// Kills whoever leads, and waits until another does. `None` if nobody leads just now.
+/// Kills the leader and waits for a new one. Returns `None` if there is no leader right now.
 async fn kill_leader(
     client: &Client,
     nodes: &mut Nodes,
@@ -177,7 +187,8 @@ async fn kill_leader(
     let (at_ns, began) = (now_ns(), Instant::now());
     let pid = nodes.kill(&name)?;
     display.note(&format!(
-        "{RED}kill -9 {pid}{PLAIN}: {BOLD}{name}{PLAIN} led; {} of {} tasks had ended, {} ran",
+        "{RED}kill -9 {pid}{PLAIN}: killed the leader, {BOLD}{name}{PLAIN}, with {} of {} tasks \
+         finished and {} running",
         counts.ended, counts.all, counts.running
     ));
     let survivors: Vec<Client> = nodes
@@ -194,21 +205,23 @@ async fn kill_leader(
         }
         None
     };
-    let (next, term) =
-        until(ELECTION_DEADLINE, another_leads).await.context("no other node came to lead")?;
+    let (next, term) = until(ELECTION_DEADLINE, another_leads)
+        .await
+        .context("timed out waiting for a new leader")?;
     let takeover_ms = millis(began.elapsed());
     let successor = name_of(ids, next);
     display.note(&format!(
-        "{GREEN}{successor} leads{PLAIN} in term {term}, {BOLD}{takeover_ms} ms{PLAIN} after the kill"
+        "{GREEN}{successor} is the new leader{PLAIN} (term {term}), {BOLD}{takeover_ms} ms{PLAIN} \
+         after the kill"
     ));
     Ok(Some(Kill { name, at_ns, takeover_ms, successor }))
 }
 
-/// Prints what the run made: its report, read through a node that survived.
+/// Prints the report that the run produced, read through a surviving node.
 async fn print_result(client: &Client, run: &RunView) -> anyhow::Result<()> {
     let artifacts = client.artifacts(run.id).await?;
     let report = artifacts.iter().rev().find(|artifact| artifact.path.ends_with(".md"));
-    let report = report.context("the run left no report")?;
+    let report = report.context("the run produced no report")?;
     let bytes = client.artifact(run.id, &report.path, Some(report.task.as_str())).await?;
     let mut bytes = std::pin::pin!(bytes);
     let mut out = stdout();
@@ -221,10 +234,10 @@ async fn print_result(client: &Client, run: &RunView) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks the survivors for the whole history of the run.
+/// Collects the run's full history from the surviving nodes.
 async fn gather(survivors: &[Client], run: &RunView, ledger: &str) -> anyhow::Result<Evidence> {
     let (Some(first), rest) = (survivors.first(), survivors.get(1..).unwrap_or_default()) else {
-        bail!("there are no survivors");
+        bail!("no server survived");
     };
     let mut workers = BTreeMap::new();
     for worker in first.workers().await? {
@@ -246,7 +259,7 @@ async fn gather(survivors: &[Client], run: &RunView, ledger: &str) -> anyhow::Re
     })
 }
 
-/// Whether all nodes have the same state by its digest, as of one and the same entry.
+/// Returns whether all nodes have the same state hash at the same log index.
 async fn same_state(nodes: &[Client]) -> anyhow::Result<bool> {
     let compare = async || {
         let mut seen = Vec::new();
@@ -255,13 +268,15 @@ async fn same_state(nodes: &[Client]) -> anyhow::Result<bool> {
             seen.push((cluster.applied_index, cluster.state_hash?));
         }
         let (index, hash) = seen.first()?;
-        // As long as they stand at different entries, there is nothing to compare.
+        // Hashes are only comparable at the same applied index.
         seen.iter().all(|(other, _)| other == index).then(|| seen.iter().all(|(_, h)| h == hash))
     };
-    until(AGREE_DEADLINE, compare).await.context("the survivors do not come to the same entry")
+    until(AGREE_DEADLINE, compare)
+        .await
+        .context("timed out waiting for the surviving nodes to reach the same log index")
 }
 
-/// What the transitions say of one task.
+/// Builds a task's record from the run's transitions.
 fn record(
     task: &TaskView,
     transitions: &[TransitionView],
@@ -321,9 +336,16 @@ fn judge(evidence: &Evidence, kill: &Kill) -> anyhow::Result<Exit> {
     let findings = verdict::judge(evidence);
     let holds = findings.iter().all(Finding::holds);
     let mut out = stdout();
-    writeln!(out, "{BOLD}The log{PLAIN}, as the survivors have it, by entry")?;
+    writeln!(
+        out,
+        "{BOLD}Attempts in the Raft log{PLAIN} of the surviving nodes (@N is a log index)"
+    )?;
     history(evidence).print(&mut out)?;
-    writeln!(out, "\n{BOLD}The verdict{PLAIN}, from the log and from the tasks' own ledger")?;
+    writeln!(
+        out,
+        "\n{BOLD}Checks{PLAIN} of the Raft log and of a ledger file that the tasks wrote \
+         themselves"
+    )?;
     for Finding { claim, against } in &findings {
         let mark = if against.is_empty() { format!("{GREEN}✓") } else { format!("{RED}✗") };
         writeln!(out, "  {mark}{PLAIN} {claim}")?;
@@ -337,7 +359,8 @@ fn judge(evidence: &Evidence, kill: &Kill) -> anyhow::Result<Exit> {
 }
 
 fn history(evidence: &Evidence) -> Table {
-    let mut table = Table::new(&["TASK", "TRY", "ASSIGNED", "WORKER", "ENDED", "OUTCOME"], true);
+    let mut table =
+        Table::new(&["TASK", "ATTEMPT", "ASSIGNED", "WORKER", "ENDED", "OUTCOME"], true);
     let mut rows: Vec<_> = evidence
         .tasks
         .iter()
@@ -357,45 +380,49 @@ fn history(evidence: &Evidence) -> Table {
     table
 }
 
-/// The outcome in a few sentences.
+/// Summarizes the outcome in a few sentences.
 fn last_word(evidence: &Evidence, kill: &Kill, holds: bool) -> String {
     if !holds {
-        return format!("{RED}{BOLD}The verdict does not hold.{PLAIN}");
+        return format!(
+            "{RED}{BOLD}The demo failed: at least one check above did not pass.{PLAIN}"
+        );
     }
     let Kill { name, at_ns, takeover_ms, successor } = kill;
     let kill_ms = UnixMs(u64::try_from(at_ns / 1_000_000).unwrap_or(u64::MAX));
     let next = evidence.began_after(kill_ms);
     let next = next.map(|at| (at.saturating_sub(*at_ns)) / 1_000_000);
-    let next = next.map(|ms| format!(", and the next task it gave out began after {ms} ms"));
+    let next = next.map(|ms| format!(", and the next task started {ms} ms after the kill"));
     let again = what_began_again(evidence, name);
     format!(
-        "{GREEN}{BOLD}Nothing lost, nothing done twice.{PLAIN} {name} was killed while it led; \
-         {successor} led after {takeover_ms} ms{}. {again}",
+        "{GREEN}{BOLD}No task was lost, and no attempt ran twice.{PLAIN}\nThe leader, {name}, was \
+         killed mid-run. {successor} took over in {takeover_ms} ms{}.\n{again}",
         next.unwrap_or_default()
     )
 }
 
-/// What ran when its worker was lost, and when it began again.
+/// Describes the attempts that were lost with their worker and then retried.
 fn what_began_again(evidence: &Evidence, killed: &str) -> String {
     let (with_it, elsewhere): (Vec<_>, Vec<_>) =
         evidence.lost().partition(|(_, worker)| *worker == killed);
     let mut said = if with_it.is_empty() {
-        format!("No task ran on {killed} when it was killed.")
+        format!("No task was running on {killed} when it was killed.")
     } else {
         let tasks: Vec<_> = with_it.into_iter().map(|(key, _)| key.task).collect();
         format!(
-            "{YELLOW}{}{PLAIN} ran on {killed} when it was killed, and began again elsewhere only \
-             after its lease of {LEASE} had ended.",
+            "The kill interrupted {YELLOW}{}{PLAIN} on {killed}. Quorate waited for that worker's \
+             {LEASE} lease to expire, then retried the work on another node.",
             tasks.join(", ")
         )
     };
     for (key, worker) in elsewhere {
-        said.push_str(&format!(" {key} ended with the lease of {worker}: this machine is busy."));
+        said.push_str(&format!(
+            " {key} was also retried, because the lease of {worker} expired on this busy machine."
+        ));
     }
     said
 }
 
-/// Looks until there is something to see.
+/// Polls until `look` returns a value or the deadline passes.
 async fn until<T, F: Future<Output = Option<T>>>(
     deadline: Duration,
     look: impl Fn() -> F,

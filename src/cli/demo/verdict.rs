@@ -1,4 +1,4 @@
-//! The verdict: a pure function of what the cluster recorded and what the tasks wrote down.
+//! The demo's verdict: a pure function of the Raft log and the ledger that the tasks wrote.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,53 +6,53 @@ use quorate_model::UnixMs;
 
 use super::ledger::{Key, Line, Mark};
 
-/// All that is known at the end of the demo.
+/// Everything that the checks are based on.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Evidence {
-    /// How the run ended, in the words of the API.
+    /// The run's final state, as the API names it.
     pub(super) run_state: String,
-    /// Its tasks, as a surviving node has them.
+    /// The run's tasks, as reported by a surviving node.
     pub(super) tasks: Vec<TaskRecord>,
-    /// Whether every surviving node has the same.
+    /// Whether all surviving nodes have the same state and history.
     pub(super) nodes_agree: bool,
-    /// What the tasks wrote.
+    /// The lines that the tasks wrote.
     pub(super) ledger: Vec<Line>,
 }
 
-/// What the log says of a task.
+/// A task as recorded in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct TaskRecord {
-    /// Its id in the workflow.
+    /// The task's id in the workflow.
     pub(super) id: String,
-    /// Which tasks it had to wait for.
+    /// The task's upstream tasks.
     pub(super) needs: Vec<String>,
-    /// How it ended.
+    /// The task's final state.
     pub(super) state: String,
-    /// The entry by which it ended for good.
+    /// The index of the log entry that finished the task.
     pub(super) ended_index: Option<u64>,
-    /// Its tries, oldest first.
+    /// The task's attempts, oldest first.
     pub(super) attempts: Vec<AttemptRecord>,
 }
 
-/// What the log says of an attempt.
+/// An attempt as recorded in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct AttemptRecord {
-    /// From 1.
+    /// The attempt number, starting at 1.
     pub(super) attempt: u32,
-    /// The name of the worker that had it.
+    /// The name of the assigned worker.
     pub(super) worker: String,
-    /// The entry that assigned it.
+    /// The index of the log entry that assigned the attempt.
     pub(super) assigned_index: u64,
-    /// When that was, by the leader's clock.
+    /// The time of the assignment, on the leader's clock.
     pub(super) assigned_at: UnixMs,
-    /// The entry that recorded its end.
+    /// The index of the log entry that ended the attempt.
     pub(super) ended_index: Option<u64>,
-    /// How it ended, in the words of the API.
+    /// The attempt's outcome, as the API names it.
     pub(super) outcome: String,
 }
 
 impl Evidence {
-    /// The attempts that lost their worker, which is named with each.
+    /// Returns each attempt whose worker was lost, with the name of that worker.
     pub(super) fn lost(&self) -> impl Iterator<Item = (Key, &str)> {
         self.tasks.iter().flat_map(|task| {
             let lost = task.attempts.iter().filter(|attempt| attempt.outcome == LOST);
@@ -65,7 +65,7 @@ impl Evidence {
 }
 
 impl Evidence {
-    /// When the first attempt that was assigned after `then` began, by the ledger.
+    /// Returns the earliest start time in the ledger among the attempts assigned after `then`.
     pub(super) fn began_after(&self, then: UnixMs) -> Option<u128> {
         let attempts = self.tasks.iter().flat_map(|task| {
             let later = task.attempts.iter().filter(move |attempt| attempt.assigned_at > then);
@@ -77,26 +77,26 @@ impl Evidence {
     }
 }
 
-/// What the API calls an attempt whose worker was lost.
+/// The API's outcome for an attempt whose worker was lost.
 const LOST: &str = "lost";
 
-/// One thing that must hold.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
-    /// In words, with its numbers.
+    /// The checked property, in human-readable form.
     pub(super) claim: String,
-    /// What speaks against it. Empty if it holds.
+    /// The violations found. Empty if the check passed.
     pub(super) against: Vec<String>,
 }
 
 impl Finding {
-    /// Whether nothing speaks against it.
+    /// Returns whether the check passed.
     pub(super) fn holds(&self) -> bool {
         self.against.is_empty()
     }
 }
 
-/// Judges the evidence. The demo has succeeded if every finding holds.
+/// Runs all checks. The demo succeeds if all of them pass.
 pub(super) fn judge(evidence: &Evidence) -> Vec<Finding> {
     let ledger = Ledger::of(&evidence.ledger);
     vec![
@@ -111,7 +111,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Finding> {
     ]
 }
 
-/// The ledger by attempt: when it began and when it ended, each as often as it was written.
+/// The ledger indexed by attempt: all start times and all end times, including duplicates.
 struct Ledger<'a> {
     marks: BTreeMap<&'a Key, (Vec<u128>, Vec<u128>)>,
 }
@@ -129,7 +129,7 @@ impl<'a> Ledger<'a> {
         Self { marks }
     }
 
-    /// The attempts of `task` that wrote anything: their first and last word.
+    /// Returns the attempts of `task` in the ledger, each with its first and last timestamp.
     fn attempts(&self, task: &str) -> impl Iterator<Item = (&Key, u128, u128)> {
         let of_task = move |(key, (began, ended)): (&&'a Key, &(Vec<u128>, Vec<u128>))| {
             let all = || began.iter().chain(ended).copied();
@@ -142,7 +142,7 @@ impl<'a> Ledger<'a> {
         self.attempts(task).map(|(_, first, _)| first).min()
     }
 
-    /// When the work of `task` was through: of its successful attempt, the last.
+    /// Returns the latest end time of `task`, which belongs to its successful attempt.
     fn ended(&self, task: &str) -> Option<u128> {
         let of_task = self.marks.iter().filter(|(key, _)| key.task == task);
         of_task.filter_map(|(_, (_, ended))| ended.iter().copied().max()).max()
@@ -152,21 +152,21 @@ impl<'a> Ledger<'a> {
 fn nothing_lost(evidence: &Evidence) -> Finding {
     let mut against = Vec::new();
     if evidence.run_state != "succeeded" {
-        against.push(format!("the run is {}", evidence.run_state));
+        against.push(format!("the run's state is {}", evidence.run_state));
     }
     let open = evidence.tasks.iter().filter(|task| task.state != "succeeded");
-    against.extend(open.map(|task| format!("{} is {}", task.id, task.state)));
+    against.extend(open.map(|task| format!("{} has state {}", task.id, task.state)));
     if evidence.tasks.is_empty() {
         against.push("the run has no tasks".to_owned());
     }
-    let claim = format!("nothing lost: all {} tasks succeeded", evidence.tasks.len());
+    let claim = format!("all {} tasks succeeded", evidence.tasks.len());
     Finding { claim, against }
 }
 
 fn nodes_agree(evidence: &Evidence) -> Finding {
-    let differ = || "they do not".to_owned();
+    let differ = || "their state or history differs".to_owned();
     Finding {
-        claim: "the surviving nodes tell the same history, entry by entry".to_owned(),
+        claim: "the surviving nodes have identical state and history".to_owned(),
         against: if evidence.nodes_agree { Vec::new() } else { vec![differ()] },
     }
 }
@@ -177,23 +177,27 @@ fn attempts_in_order(evidence: &Evidence) -> Finding {
         for (place, attempt) in (1..).zip(&task.attempts) {
             let key = format!("{} #{}", task.id, attempt.attempt);
             if attempt.attempt != place {
-                against.push(format!("{key} stands in place {place}"));
+                against.push(format!("{key} is out of sequence: expected #{place}"));
             }
             if attempt.ended_index.is_none_or(|ended| ended <= attempt.assigned_index) {
-                against.push(format!("{key} has no end after its assignment"));
+                against.push(format!("{key} has no end recorded after its assignment"));
             }
         }
         for pair in task.attempts.windows(2) {
             if pair[0].ended_index.is_none_or(|ended| ended > pair[1].assigned_index) {
-                against.push(format!("{} #{} was assigned too early", task.id, pair[1].attempt));
+                against.push(format!(
+                    "{} #{} was assigned before the previous attempt ended",
+                    task.id, pair[1].attempt
+                ));
             }
             if pair[0].outcome == "succeeded" {
-                against.push(format!("{} was tried again after a success", task.id));
+                against.push(format!("{} was retried after it succeeded", task.id));
             }
         }
     }
     let attempts: usize = evidence.tasks.iter().map(|task| task.attempts.len()).sum();
-    let claim = format!("{attempts} attempts in the log, each assigned once and ended once");
+    let claim =
+        format!("each of the {attempts} attempts in the log was assigned once and ended once");
     Finding { claim, against }
 }
 
@@ -208,11 +212,12 @@ fn successors_after_commit(evidence: &Evidence) -> Finding {
             edges += 1;
             let before = ended.get(need.as_str()).copied().flatten();
             if before.is_none_or(|before| before >= first.assigned_index) {
-                against.push(format!("{} was assigned before {need} had ended", task.id));
+                against.push(format!("{} was assigned before {need} ended", task.id));
             }
         }
     }
-    let claim = format!("{edges} edges: no task assigned before its predecessors had ended");
+    let claim =
+        format!("no task was assigned before its upstream tasks ended ({edges} dependencies)");
     Finding { claim, against }
 }
 
@@ -223,16 +228,17 @@ fn started_once(evidence: &Evidence, ledger: &Ledger<'_>) -> Finding {
             task.id == key.task && task.attempts.iter().any(|a| a.attempt == key.attempt)
         });
         if !recorded {
-            against.push(format!("{key} ran and is not in the log"));
+            against.push(format!("{key} ran but is not in the log"));
         }
         if began.len() != 1 {
-            against.push(format!("{key} began {} times", began.len()));
+            against.push(format!("{key} started {} times", began.len()));
         }
         if ended.len() > 1 {
             against.push(format!("{key} ended {} times", ended.len()));
         }
     }
-    let claim = format!("{} attempts in the ledger, each started exactly once", ledger.marks.len());
+    let claim =
+        format!("each of the {} attempts in the ledger started exactly once", ledger.marks.len());
     Finding { claim, against }
 }
 
@@ -243,11 +249,11 @@ fn disjoint(evidence: &Evidence, ledger: &Ledger<'_>) -> Finding {
         for pair in spans.windows(2) {
             let ((earlier, _, last), (later, first, _)) = (pair[0], pair[1]);
             if first < last {
-                against.push(format!("{later} began before {earlier} had ended"));
+                against.push(format!("{later} started before {earlier} ended"));
             }
         }
     }
-    let claim = "attempts of one task never overlap".to_owned();
+    let claim = "no two attempts of the same task overlapped".to_owned();
     Finding { claim, against }
 }
 
@@ -258,11 +264,11 @@ fn work_done(evidence: &Evidence, ledger: &Ledger<'_>) -> Finding {
             let key = Key { task: task.id.clone(), attempt: attempt.attempt };
             let ended = ledger.marks.get(&key).is_some_and(|(_, ended)| !ended.is_empty());
             if attempt.outcome == "succeeded" && !ended {
-                against.push(format!("{key} succeeded by the log, not by the ledger"));
+                against.push(format!("{key} succeeded in the log but has no end in the ledger"));
             }
         }
     }
-    let claim = "every success in the log is work done in the ledger".to_owned();
+    let claim = "the ledger confirms every success in the log".to_owned();
     Finding { claim, against }
 }
 
@@ -272,11 +278,12 @@ fn successors_after_work(evidence: &Evidence, ledger: &Ledger<'_>) -> Finding {
         let Some(began) = ledger.began(&task.id) else { continue };
         for need in &task.needs {
             if ledger.ended(need).is_none_or(|ended| ended > began) {
-                against.push(format!("{} began before {need} was through", task.id));
+                against.push(format!("{} started before {need} finished", task.id));
             }
         }
     }
-    let claim = "no task began before the work of its predecessors was through".to_owned();
+    let claim =
+        "the ledger confirms that no task started before its upstream tasks finished".to_owned();
     Finding { claim, against }
 }
 
@@ -285,7 +292,8 @@ mod tests {
     use super::super::ledger;
     use super::*;
 
-    /// `read`, then `count` that needs it: once on a node that was killed, once more after.
+    /// `read` runs, then `count`, which depends on it. The first attempt of `count` is lost with a
+    /// killed node, and the second succeeds.
     fn good() -> Evidence {
         let attempt = |attempt, assigned_index, ended_index, outcome: &str| AttemptRecord {
             attempt,
@@ -324,7 +332,7 @@ mod tests {
         }
     }
 
-    /// What speaks against the good history once it is spoiled.
+    /// Corrupts the valid history with `spoil` and returns the violations found.
     fn spoiled(spoil: impl FnOnce(&mut Evidence)) -> Vec<String> {
         let mut evidence = good();
         spoil(&mut evidence);
@@ -339,7 +347,10 @@ mod tests {
     fn a_good_history_holds() {
         let findings = judge(&good());
         assert!(findings.iter().all(Finding::holds), "{findings:#?}");
-        assert_eq!(findings[2].claim, "3 attempts in the log, each assigned once and ended once");
+        assert_eq!(
+            findings[2].claim,
+            "each of the 3 attempts in the log was assigned once and ended once"
+        );
     }
 
     #[test]
@@ -349,7 +360,7 @@ mod tests {
                 evidence.run_state = "failed".to_owned();
                 evidence.tasks[1].state = "lost".to_owned();
             }),
-            ["the run is failed", "count is lost"]
+            ["the run's state is failed", "count has state lost"]
         );
     }
 
@@ -361,7 +372,10 @@ mod tests {
 
     #[test]
     fn nodes_that_differ_are_found() {
-        assert_eq!(spoiled(|evidence| evidence.nodes_agree = false), ["they do not"]);
+        assert_eq!(
+            spoiled(|evidence| evidence.nodes_agree = false),
+            ["their state or history differs"]
+        );
     }
 
     #[test]
@@ -369,7 +383,7 @@ mod tests {
         let against = spoiled_ledger(
             "100 read 1 began\n110 read 1 began\n200 read 1 ended\n300 count 2 began\n400 count 2 ended",
         );
-        assert_eq!(against, ["read #1 began 2 times"]);
+        assert_eq!(against, ["read #1 started 2 times"]);
     }
 
     #[test]
@@ -378,7 +392,7 @@ mod tests {
             let stray = ledger::parse("960 count 3 began").unwrap();
             evidence.ledger.extend(stray);
         });
-        assert_eq!(against, ["count #3 ran and is not in the log"]);
+        assert_eq!(against, ["count #3 ran but is not in the log"]);
     }
 
     #[test]
@@ -387,13 +401,13 @@ mod tests {
             "100 read 1 began\n200 read 1 ended\n\
              300 count 1 began\n900 count 2 began\n910 count 1 ended\n950 count 2 ended",
         );
-        assert_eq!(against, ["count #2 began before count #1 had ended"]);
+        assert_eq!(against, ["count #2 started before count #1 ended"]);
     }
 
     #[test]
     fn a_success_without_work_is_found() {
         let against = spoiled_ledger("100 read 1 began\n200 read 1 ended\n300 count 1 began");
-        assert_eq!(against, ["count #2 succeeded by the log, not by the ledger"]);
+        assert_eq!(against, ["count #2 succeeded in the log but has no end in the ledger"]);
     }
 
     #[test]
@@ -401,28 +415,28 @@ mod tests {
         let against = spoiled_ledger(
             "100 read 1 began\n400 read 1 ended\n300 count 1 began\n900 count 2 began\n950 count 2 ended",
         );
-        assert_eq!(against, ["count began before read was through"]);
+        assert_eq!(against, ["count started before read finished"]);
     }
 
     #[test]
     fn a_successor_that_was_assigned_too_early_is_found_in_the_log() {
         let against = spoiled(|evidence| evidence.tasks[1].attempts[0].assigned_index = 12);
-        assert_eq!(against, ["count was assigned before read had ended"]);
+        assert_eq!(against, ["count was assigned before read ended"]);
     }
 
     #[test]
     fn attempts_out_of_order_are_found() {
         assert_eq!(
             spoiled(|evidence| evidence.tasks[1].attempts[1].assigned_index = 19),
-            ["count #2 was assigned too early"]
+            ["count #2 was assigned before the previous attempt ended"]
         );
         assert_eq!(
             spoiled(|evidence| evidence.tasks[1].attempts[1].ended_index = None),
-            ["count #2 has no end after its assignment"]
+            ["count #2 has no end recorded after its assignment"]
         );
         let twice =
             spoiled(|evidence| evidence.tasks[1].attempts[0].outcome = "succeeded".to_owned());
-        assert!(twice.contains(&"count was tried again after a success".to_owned()));
+        assert!(twice.contains(&"count was retried after it succeeded".to_owned()));
     }
 
     #[test]
@@ -430,7 +444,10 @@ mod tests {
         let against = spoiled(|evidence| {
             evidence.tasks[1].attempts.remove(0);
         });
-        assert_eq!(against, ["count #2 stands in place 1", "count #1 ran and is not in the log"]);
+        assert_eq!(
+            against,
+            ["count #2 is out of sequence: expected #1", "count #1 ran but is not in the log"]
+        );
     }
 
     #[test]
@@ -439,7 +456,7 @@ mod tests {
             ["x read 1 began", "1 read 1", "1 read 1 slept", "1 read one began", "1 a 1 began x"]
         {
             let error = ledger::parse(&format!("1 a 1 began\n{line}")).unwrap_err();
-            assert!(error.starts_with("line 2 of the ledger is unreadable"), "{error}");
+            assert!(error.starts_with("line 2 of the ledger is malformed"), "{error}");
         }
     }
 }
