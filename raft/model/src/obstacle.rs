@@ -1,77 +1,77 @@
-//! Why a task whose turn has come does not begin, or is not heard to end.
+//! Explains why a ready task does not start, or why a running task cannot report its result.
 
 use std::fmt;
 
 use crate::workflow::{Demand, Resources};
 use crate::{Flight, Name, State, TaskId, Worker, WorkerId};
 
-/// What a task waits for that is ready or runs. Told as what follows "waits for".
+/// The reason a ready or running task is blocked. Its `Display` text completes "waits for ...".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Its pool does not exist.
+    /// The task's pool does not exist.
     NoSuchPool {
-        /// As the task names it.
+        /// The pool name.
         pool: Name,
     },
-    /// Its pool has fewer slots than it asks for.
+    /// The pool has fewer slots than the task needs.
     PoolTooSmall {
         /// The pool.
         pool: Name,
-        /// How many it asks for.
+        /// The number of slots the task needs.
         wanted: u32,
-        /// How many there are.
+        /// The size of the pool.
         slots: u32,
     },
-    /// Others have the slots of its pool.
+    /// Other tasks hold the slots of the pool.
     PoolTaken {
         /// The pool.
         pool: Name,
-        /// How many slots are taken.
+        /// The number of slots in use.
         taken: u32,
-        /// How many there are.
+        /// The size of the pool.
         slots: u32,
     },
     /// No worker is live.
     NoWorker,
-    /// No live worker has the labels.
+    /// No live worker has the required labels.
     NoLabels {
-        /// Those that it asks for, as `disk=ssd, zone=eu`.
+        /// The required labels, such as `disk=ssd, zone=eu`.
         labels: String,
     },
-    /// Of the workers that have the labels, none offers as much, even if it ran nothing else.
+    /// No worker with the required labels has enough resources, even when idle.
     TooLarge {
-        /// How much it asks for.
+        /// The resources the task needs.
         wanted: Resources,
     },
-    /// The workers that it could run on take nothing more: they are drained, leave, or have a
-    /// clock that cannot be trusted.
+    /// All suitable workers are drained, shutting down, or quarantined for clock drift.
     Barred,
-    /// It is of a backfill, and what is left is kept for what comes due meanwhile.
+    /// The task is preemptible, as in a backfill, and the remaining capacity is reserved for other
+    /// runs.
     Spared,
-    /// It runs where no leader hears of it, and goes on there.
+    /// The task continues on a worker that the leader cannot reach.
     Away {
-        /// Who has it.
+        /// The worker id.
         worker: WorkerId,
-        /// For people.
+        /// The worker name.
         name: Name,
     },
-    /// The workers that it could run on are full.
+    /// All suitable workers are full.
     Full {
-        /// The labels that it asks for; may be none.
+        /// The required labels; may be empty.
         labels: String,
-        /// What it asks for besides a slot.
+        /// The resources the task needs in addition to a slot.
         resources: Resources,
     },
 }
 
 impl Obstacle {
-    /// That of a task which merely has to wait for its turn.
+    /// Returns the obstacle of a task that only has to wait for free capacity.
     #[must_use]
     pub fn full(demand: &Demand) -> Self {
         Self::Full { labels: demand.shown(), resources: demand.resources }
     }
 
-    /// Whether somebody has to do something about it: waiting alone does not help.
+    /// Whether an operator has to act, because waiting will not unblock the task.
     #[must_use]
     pub fn is_lasting(&self) -> bool {
         match self {
@@ -87,8 +87,8 @@ impl Obstacle {
 }
 
 impl State {
-    /// What a task waits for whose turn has come; `None` if there is no such task, or if it runs where
-    /// it is heard of. [`Obstacle::Full`] also where it begins with the next plan. Costs the number of
+    /// Returns what a ready task waits for. Returns `None` if the task does not exist or runs on a
+    /// live worker, and [`Obstacle::Full`] if the next plan will start it. Linear in the number of
     /// workers.
     #[must_use]
     pub fn obstacle(&self, task: TaskId) -> Option<Obstacle> {
@@ -142,13 +142,15 @@ impl State {
     }
 }
 
-/// Whether there is room on a worker for one task alone.
+/// Whether the worker has capacity for exactly one such task.
 fn is_last_slot(worker: &Worker, wanted: Resources) -> bool {
     let free = worker.resources_free();
     let fits_once = worker.slots_free() == 1 || !wanted.fit_in(free.minus(wanted));
     worker.slots_free() > 0 && wanted.fit_in(free) && fits_once
 }
 
+// `AdvanceClock` copies this text into the note of a task that reaches its dispatch timeout.
+// Stored text: part of format 1, do not reword.
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

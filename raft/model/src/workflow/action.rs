@@ -1,4 +1,4 @@
-//! What a task does once its turn has come.
+//! Task actions: what a task does when it runs.
 
 use std::collections::BTreeMap;
 
@@ -7,32 +7,32 @@ use serde::{Deserialize, Serialize};
 use super::{LOOK, Param, Wait};
 use crate::{DurationMs, Json, Name};
 
-/// What a task does. All that is carried out by a worker is [`Work`](Self::Work): a new kind
-/// of work changes nothing here, and nothing in the log.
+/// The action of a task. Everything that a worker executes is [`Work`](Self::Work), so a new task
+/// kind changes neither this type nor the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// A worker carries it out.
+    /// Work that a worker executes.
     Work {
         /// The task kind, as registered by the workers.
         kind: Name,
-        /// What the kind is told. Strings in it may be templates.
+        /// The parameters for the task kind. Strings may be templates.
         params: Json,
     },
-    /// Nothing: it is there for its edges.
+    /// Does nothing. The task exists only to connect dependencies.
     Noop,
-    /// Chooses among the tasks that come after it.
+    /// Chooses which downstream tasks run.
     Switch(Switch),
-    /// Asks a person.
+    /// Waits for a user's approval.
     Approval(Approval),
-    /// Runs another workflow.
+    /// Runs a sub-workflow.
     Workflow(Call),
-    /// Waits for time to pass, for runs of other workflows, or for what workers look for.
+    /// Waits for a time, for runs of other workflows, or for sensors.
     Wait(Wait),
 }
 
 impl Action {
-    /// The word for it, as in the file: `run` for a script.
+    /// Returns the kind as written in the workflow file, such as `run` for a script.
     #[must_use]
     pub fn kind(&self) -> &str {
         match self {
@@ -45,7 +45,7 @@ impl Action {
         }
     }
 
-    /// The task kind of what a worker carries out of it, if there is such a thing.
+    /// Returns the task kind that a worker executes for this action, if any.
     #[must_use]
     pub fn work_kind(&self) -> Option<Name> {
         match self {
@@ -55,7 +55,7 @@ impl Action {
         }
     }
 
-    /// The choice, if it is one.
+    /// Returns the switch, if the action is a switch.
     #[must_use]
     pub fn switch(&self) -> Option<&Switch> {
         match self {
@@ -68,7 +68,7 @@ impl Action {
         }
     }
 
-    /// What is waited for, if that is what it does.
+    /// Returns the condition, if the action is a wait.
     #[must_use]
     pub fn wait(&self) -> Option<&Wait> {
         match self {
@@ -82,36 +82,36 @@ impl Action {
     }
 }
 
-/// A workflow that a task runs.
+/// A call to a sub-workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Call {
-    /// Its name. It need not be there before the task begins.
+    /// The workflow name. The workflow need not exist until the task starts.
     pub workflow: Name,
-    /// Its version; the newest there is when the run begins if it does not say.
+    /// The version to run. Default: the latest version when the run starts.
     pub version: Option<u32>,
-    /// What the run is given: a JSON object. Texts in it may be templates.
+    /// The run's parameters, as a JSON object. Strings may be templates.
     pub params: Json,
-    /// Whether the task takes as long as the run, and comes to what that comes to.
+    /// Whether the task waits for the run and takes its result.
     pub is_awaited: bool,
 }
 
-/// A question to a person, on which the run waits.
+/// An approval that the run waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Approval {
-    /// The question. May be a template.
+    /// The message shown to approvers. May be a template.
     pub message: String,
-    /// Who is asked, in words; anybody may answer as long as there are no accounts.
+    /// The intended approvers, as free text. Not enforced, because there are no user accounts.
     pub approvers: Vec<String>,
-    /// What the answer tells besides, and what type that has: the outputs of the task.
+    /// The typed values that the approver supplies. They become the task's outputs.
     pub inputs: BTreeMap<Name, Param>,
-    /// How long the answer may take.
+    /// How long to wait for an answer.
     pub timeout: Option<DurationMs>,
-    /// What no answer means.
+    /// What happens at the timeout.
     pub on_timeout: OnTimeout,
 }
 
 impl Approval {
-    /// What the inputs come to where nobody gives them.
+    /// Returns the default values of the inputs.
     pub(crate) fn defaults(&self) -> Json {
         let given = self.inputs.iter();
         let given = given.filter_map(|(name, param)| Some((name, param.default.as_ref()?)));
@@ -119,40 +119,40 @@ impl Approval {
     }
 }
 
-/// What it means that nobody answered in time.
+/// What happens when an approval times out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnTimeout {
-    /// No: the task has timed out, which is a failure.
+    /// Reject: the task times out, which counts as a failure.
     #[default]
     Reject,
-    /// Yes, with the defaults of the inputs.
+    /// Approve, using the default values of the inputs.
     Approve,
 }
 
-/// Conditions, and the tasks that each of them lets begin. The first that holds is taken.
+/// A list of conditions and their target tasks. The first true condition is chosen.
 ///
-/// A task that is named in it needs the switch. What else needs the switch is no target of
-/// it, and does not care what it takes.
+/// Every target depends on the switch. Other tasks may depend on the switch too, but its choice
+/// does not affect them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Switch {
-    /// Looked at in order.
+    /// The arms, evaluated in order.
     pub arms: Vec<Arm>,
-    /// The targets where no condition holds: positions, ascending. May be none.
+    /// The targets if no condition is true, as ascending task positions. May be empty.
     pub otherwise: Vec<u32>,
 }
 
-/// A condition of a switch.
+/// One arm of a switch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Arm {
-    /// An expression.
+    /// The condition, as an expression.
     pub when: String,
-    /// The targets: positions, ascending. May be none.
+    /// The targets, as ascending task positions. May be empty.
     pub then: Vec<u32>,
 }
 
 impl Switch {
-    /// The targets of one arm. One beyond the arms stands for those where none holds.
+    /// Returns the targets of an arm. An index past the last arm selects `otherwise`.
     #[must_use]
     pub fn targets(&self, arm: u32) -> &[u32] {
         self.arms.get(arm as usize).map_or(&self.otherwise, |arm| &arm.then)

@@ -1,4 +1,4 @@
-//! A workflow as a task has it run: with what the task says for the tasks of that.
+//! Passes a task's worker labels and environment down to the sub-workflow that it calls.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use super::{Action, Definition, TaskDefinition};
 use crate::Name;
 
 impl Definition {
-    /// What the run of a task executes that names this workflow, with what its environment comes
-    /// to. `None` if the task has nothing to say: then it is this.
+    /// Returns the definition to run when `task` calls this workflow with the rendered `env`, or
+    /// `None` if the task passes nothing down and the definition is unchanged.
     ///
     /// # Errors
     ///
-    /// As [`Self::called_with`].
+    /// Same as [`Self::called_with`].
     pub(crate) fn called_by(
         &self,
         task: &TaskDefinition,
@@ -23,12 +23,12 @@ impl Definition {
         is_told.then(|| self.called_with(labels, env)).transpose()
     }
 
-    /// The same, with labels and variables for its tasks: each has those that neither it nor its
-    /// workflow says, and hands them on if it runs a workflow in turn.
+    /// Returns a copy whose tasks inherit `labels` and `env`. Values set by a task or its workflow
+    /// take precedence. Tasks that call further sub-workflows pass the values on.
     ///
     /// # Errors
     ///
-    /// If it breaks a rule then: an environment may be too large.
+    /// Fails if the result is invalid, for example because an environment is too large.
     pub(crate) fn called_with(
         &self,
         labels: &BTreeMap<Name, String>,
@@ -47,7 +47,7 @@ impl Definition {
     }
 }
 
-/// Adds what is not there.
+/// Adds the entries of `given` that `own` lacks.
 fn add<K: Clone + Ord>(own: &mut BTreeMap<K, String>, given: &BTreeMap<K, String>) {
     for (name, value) in given {
         own.entry(name.clone()).or_insert_with(|| value.clone());

@@ -1,33 +1,33 @@
-//! How many runs of a workflow go at once.
+//! Concurrency limits for the runs of a workflow.
 
 use serde::{Deserialize, Serialize};
 
-/// The greatest limit. Beyond it, say none.
+/// The highest concurrency limit. To allow more runs, set no limit.
 pub const LIMIT_MAX: u32 = 10_000;
 
-/// How many runs of a workflow go at once, and what becomes of one more.
+/// Limits how many runs of a workflow are active at once.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Concurrency {
-    /// Runs that have begun and not ended; 1 to [`LIMIT_MAX`].
+    /// The maximum number of started, unfinished runs; 1 to [`LIMIT_MAX`].
     pub limit: u32,
-    /// What becomes of one more.
+    /// What happens to a new run when the limit is reached.
     pub on_conflict: OnConflict,
-    /// Runs count against each other only where this comes to the same: a template over the run
-    /// and its parameters. Evaluated before the log, by whoever starts the run.
+    /// A template over the run and its parameters. The limit applies separately to each resulting
+    /// key. The proposer of the run evaluates it before writing to the log.
     pub key: Option<String>,
 }
 
-/// What becomes of a run when as many go as may.
+/// What happens to a new run when the concurrency limit is reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnConflict {
-    /// It waits for its turn: runs begin in the order of the log.
+    /// The run is queued. Queued runs start in the order they were submitted.
     #[default]
     Queue,
-    /// It is refused.
+    /// The run is rejected.
     Skip,
-    /// The oldest are cancelled, and it begins when nothing of them runs any more.
+    /// The oldest runs are cancelled, and the new run starts once they have stopped.
     Replace,
-    /// It begins all the same. Others count it.
+    /// The run starts anyway, and counts against the limit of other runs.
     Allow,
 }

@@ -1,4 +1,4 @@
-//! What a task asks for of whoever carries it out.
+//! Task requirements: worker labels, resources and pool slots.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,20 +7,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::Name;
 
-/// The most slots of a pool that one task takes, and the most that a pool has.
+/// Maximum size of a pool, and maximum number of pool slots for one task.
 pub const POOL_SLOTS_MAX: u32 = 1_000_000;
 
-/// The greatest priority, and below zero the least, that a file or a request may say.
+/// The highest priority that a file or request may set. Its negative is the lowest.
 pub const PRIORITY_MAX: i32 = 1_000;
 
-/// Whether what has this priority makes way for all else: it has the least that there is, as the
-/// runs of a backfill.
+/// Whether work with this priority is preemptible. Only the lowest priority is; backfills use it.
 #[must_use]
 pub fn gives_way(priority: i32) -> bool {
     priority <= -PRIORITY_MAX
 }
 
-/// Units of memory, in bytes.
+/// Memory units and their sizes in bytes.
 const UNITS: [(&str, u64); 8] = [
     ("Ki", 1 << 10),
     ("Mi", 1 << 20),
@@ -32,49 +31,49 @@ const UNITS: [(&str, u64); 8] = [
     ("T", 1_000_000_000_000),
 ];
 
-/// What a task needs to begin, besides its turn and a free slot. Tasks that ask for the same
-/// wait in one queue.
+/// What a ready task needs in addition to a free slot. Tasks with equal requirements share a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Demand {
     /// Labels that the worker must have.
     pub labels: BTreeMap<Name, String>,
-    /// What it takes up of the worker while it runs.
+    /// Worker resources that the task reserves while it runs.
     pub resources: Resources,
-    /// What it takes of a pool while it runs.
+    /// Pool slots that the task holds while it runs.
     pub pool: Option<PoolShare>,
 }
 
-/// Cores and memory: what a worker offers, or a task takes up of it.
+/// CPU and memory that a worker offers or a task reserves.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Resources {
-    /// In thousandths of a core.
+    /// CPU in thousandths of a core.
     pub cpu_millis: u32,
-    /// In bytes.
+    /// Memory in bytes.
     pub memory_bytes: u64,
 }
 
-/// Slots of a pool.
+/// A request for pool slots.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PoolShare {
-    /// The pool. It need not exist: then the task waits until it does.
+    /// The pool name. If the pool does not exist, the task waits until it does.
     pub name: Name,
-    /// How many; 1 to [`POOL_SLOTS_MAX`].
+    /// The number of slots; 1 to [`POOL_SLOTS_MAX`].
     pub slots: u32,
 }
 
 impl Demand {
-    /// The labels, as `disk=ssd, zone=eu`.
+    /// Formats the labels, such as `disk=ssd, zone=eu`.
     #[must_use]
     pub fn shown(&self) -> String {
+        // Stored text: part of format 1, do not reword.
         let labels = self.labels.iter().map(|(name, value)| format!("{name}={value}"));
         labels.collect::<Vec<_>>().join(", ")
     }
 }
 
 impl Resources {
-    /// Reads a number of cores, as thousandths: `4`, `0.5` or `500m`. `None` if it is none, or 0.
+    /// Parses `4`, `0.5` or `500m` into thousandths of a core. Returns `None` if invalid or 0.
     #[must_use]
     pub fn read_cpu(text: &str) -> Option<u32> {
         let millis = match text.strip_suffix('m') {
@@ -84,8 +83,7 @@ impl Resources {
         u32::try_from(millis).ok().filter(|millis| *millis > 0)
     }
 
-    /// Reads an amount of memory with its unit, as bytes: `512Mi`, `1.5G`. `None` if it is none,
-    /// or 0.
+    /// Parses an amount such as `512Mi` or `1.5G` into bytes. Returns `None` if invalid or 0.
     #[must_use]
     pub fn read_memory(text: &str) -> Option<u64> {
         let at = text.find(|char: char| char.is_ascii_alphabetic())?;
@@ -95,13 +93,13 @@ impl Resources {
         u64::try_from(bytes).ok().filter(|bytes| *bytes > 0)
     }
 
-    /// Whether there is as much of each in `room`.
+    /// Whether `room` has at least this much CPU and memory.
     #[must_use]
     pub fn fit_in(self, room: Self) -> bool {
         self.cpu_millis <= room.cpu_millis && self.memory_bytes <= room.memory_bytes
     }
 
-    /// Both together.
+    /// Returns the saturating sum.
     #[must_use]
     pub fn plus(self, more: Self) -> Self {
         Self {
@@ -110,7 +108,7 @@ impl Resources {
         }
     }
 
-    /// What is left of this without `less`.
+    /// Returns the saturating difference.
     #[must_use]
     pub fn minus(self, less: Self) -> Self {
         Self {
@@ -120,7 +118,7 @@ impl Resources {
     }
 }
 
-/// `1.5` as 1,500; up to three places.
+/// Parses a decimal with up to three places into thousandths: `1.5` becomes 1,500.
 fn thousandths(text: &str) -> Option<u64> {
     let (whole, places) = text.split_once('.').unwrap_or((text, "0"));
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
@@ -131,8 +129,9 @@ fn thousandths(text: &str) -> Option<u64> {
     whole.parse::<u64>().ok()?.checked_mul(1_000)?.checked_add(places)
 }
 
+// Stored text: part of format 1, do not reword.
 impl fmt::Display for Resources {
-    /// `1.5 cores and 512 MiB`; what is zero is left out.
+    /// Formats as `1.5 cores and 512 MiB`, omitting a part that is zero.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (whole, millis) = (self.cpu_millis / 1_000, self.cpu_millis % 1_000);
         let fraction = format!("{millis:03}");
@@ -155,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resources_are_told_in_cores_and_mebibytes() {
+    fn resources_are_shown_in_cores_and_mebibytes() {
         let told =
             |cpu_millis, mib: u64| Resources { cpu_millis, memory_bytes: mib << 20 }.to_string();
         assert_eq!(told(1_000, 0), "1 core");

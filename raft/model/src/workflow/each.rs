@@ -1,4 +1,4 @@
-//! One task, done for each item of a list.
+//! `for_each`: runs a task once for each item of a list.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -7,36 +7,35 @@ use super::validate::{DefinitionError, TASKS_MAX};
 use super::{Action, Call, Definition, OnFailure, TaskDefinition};
 use crate::{Json, NAME_BYTES_MAX, Name};
 
-/// Items of one task. Each is a task of a run.
+/// Maximum number of items of a task. Each item becomes a task of a child run.
 pub const ITEMS_MAX: usize = TASKS_MAX;
 
-/// Bytes of the items of one task together, as JSON. They travel through the log and stay in
-/// memory, as the parameters of a run do.
+/// Maximum total size of a task's items, in bytes of JSON. Like run parameters, items are written
+/// to the log and kept in memory.
 pub const ITEMS_BYTES_MAX: usize = 256 * 1024;
 
-/// Bytes of what such a task says besides its script, parameters and environment: labels,
-/// artifacts, a question. Each item has it in memory.
+/// Maximum size in bytes of the settings that are copied for each item, such as labels, artifacts
+/// and an approval message. The script, parameters and environment are not copied.
 pub const COPIED_BYTES_MAX: usize = 4 * 1024;
 
-/// What a task is done for.
+/// The `for_each` settings of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ForEach {
-    /// A list, or a template that comes to one. Texts in a list may be templates.
+    /// A list, or a template that evaluates to a list. Strings in a list may be templates.
     pub items: Json,
-    /// What an expression of the task calls its item. Its position, from 0, is `index`.
+    /// The variable that holds the item in expressions. `index` holds its zero-based position.
     pub name: Name,
-    /// How many may be under way at once, from 1; all of them if it does not say.
+    /// How many items may run in parallel, at least 1. Default: all.
     pub parallel: Option<u32>,
-    /// Whether the first failure ends the others.
+    /// Whether the first failure cancels the other items.
     pub fail_fast: bool,
 }
 
 impl Definition {
-    /// What the run does that does a task for each of `count` items.
+    /// Builds the definition of the child run that executes `task` for `count` items.
     ///
-    /// It has a task for each, with what there is to know of it while it waits and runs. What
-    /// it is told is evaluated over the task itself, so that no script stands there ten
-    /// thousand times.
+    /// Each item gets a task with only the settings needed to schedule it. Parameters are rendered
+    /// from the original task, so that a script is not copied ten thousand times.
     #[must_use]
     pub(crate) fn for_each(&self, task: &TaskDefinition, each: &ForEach, count: usize) -> Self {
         let copy = copy(task);
@@ -76,34 +75,40 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
     }
 }
 
-/// `load.3`: no task of a file has a dot in its id.
+/// Returns a name such as `load.3`. It cannot collide: task ids in a file contain no dot.
 fn name_of_item(task: &Name, at: usize) -> Name {
+    // Stored text: part of format 1, do not reword.
     let number = format!(".{at}");
     let kept = task.as_str().len().min(NAME_BYTES_MAX.saturating_sub(number.len()));
     let name = format!("{}{number}", &task.as_str()[..kept]);
-    name.parse().expect("a name that is cut short and numbered is one")
+    name.parse().expect("a truncated name with a numeric suffix is valid")
 }
 
-/// Checks what a task says of its items.
+/// Validates the `for_each` settings of a task.
 pub(super) fn check(task: &TaskDefinition) -> Result<(), DefinitionError> {
     let Some(each) = &task.for_each else { return Ok(()) };
     let broken = |why: String| Err(DefinitionError::BadItems { id: task.id.clone(), why });
     if matches!(task.action, Action::Switch(_)) {
+        // Stored text: part of format 1, do not reword.
         return broken("a switch chooses once".to_owned());
     }
     if each.parallel == Some(0) {
+        // Stored text: part of format 1, do not reword.
         return broken("none may be under way at once; 1 is the least".to_owned());
     }
     let items = each.items.value().as_array().map_or(0, Vec::len);
     if items > ITEMS_MAX {
+        // Stored text: part of format 1, do not reword.
         return broken(format!("{items} items; {ITEMS_MAX} is the most"));
     }
     let bytes = each.items.as_str().len();
     if bytes > ITEMS_BYTES_MAX {
+        // Stored text: part of format 1, do not reword.
         return broken(format!("its items take {bytes} bytes; {ITEMS_BYTES_MAX} is the most"));
     }
     let bytes = serde_json::to_string(&copy(task)).map_or(0, |text| text.len());
     if bytes > COPIED_BYTES_MAX {
+        // Stored text: part of format 1, do not reword.
         return broken(format!(
             "labels, artifacts and the like take {bytes} bytes; {COPIED_BYTES_MAX} is the most"
         ));

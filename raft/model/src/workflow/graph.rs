@@ -1,17 +1,17 @@
-//! The edges of a DAG, the other way round.
+//! The successor lists of a DAG, and cycle detection.
 
 use serde::{Deserialize, Serialize};
 
 use super::TaskDefinition;
 
-/// Who comes after whom: the reverse of [`TaskDefinition::needs`].
+/// The successors of each task: the reverse of [`TaskDefinition::needs`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Graph {
     successors: Vec<Vec<u32>>,
 }
 
 impl Graph {
-    /// The graph of `tasks`. Positions that do not exist are passed over.
+    /// Builds the graph of `tasks`, ignoring positions that are out of range.
     #[must_use]
     pub fn new(tasks: &[TaskDefinition]) -> Self {
         let mut successors = vec![Vec::new(); tasks.len()];
@@ -31,8 +31,8 @@ impl Graph {
         self.successors.get(position).map_or(&[], Vec::as_slice)
     }
 
-    /// A cycle, if there is one: positions, each needing the one before it, and the first
-    /// the last. Positions that do not exist are passed over.
+    /// Finds a cycle, as a list of positions in which each task needs the previous one and the
+    /// first needs the last. Ignores positions that are out of range.
     #[must_use]
     pub fn cycle(tasks: &[TaskDefinition]) -> Option<Vec<usize>> {
         let graph = Self::new(tasks);
@@ -54,8 +54,8 @@ impl Graph {
         (sorted < tasks.len()).then(|| Self::walk_back(tasks, &open))
     }
 
-    /// Follows open needs backwards until a task comes up again: each task that could not be
-    /// sorted needs another such.
+    /// Follows unresolved dependencies backwards until a task repeats. This terminates in a cycle
+    /// because every unsorted task needs another unsorted task.
     fn walk_back(tasks: &[TaskDefinition], open: &[usize]) -> Vec<usize> {
         let is_open = |at: &usize| open.get(*at).is_some_and(|&needs| needs > 0);
         let mut at = (0..tasks.len()).find(is_open).expect("an unsorted task is left");
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn successors_are_the_needs_turned_round() {
+    fn successors_are_the_reverse_of_needs() {
         let graph = Graph::new(&tasks(&[&[], &[0], &[0], &[1, 2]]));
         assert_eq!(graph.successors(0), [1, 2]);
         assert_eq!(graph.successors(1), [3]);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_the_cycle_and_not_what_leads_to_it() {
+    fn cycle_excludes_tasks_outside_it() {
         assert_eq!(Graph::cycle(&tasks(&[&[], &[0], &[0, 1]])), None);
         assert_eq!(Graph::cycle(&tasks(&[&[0]])), Some(vec![0]));
         // 3 and 4 come after the cycle of 1 and 2, 0 before.
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn each_of_a_cycle_needs_the_one_before() {
+    fn each_task_in_a_cycle_needs_the_previous_one() {
         let tasks = tasks(&[&[3], &[0], &[1], &[2]]);
         let cycle = Graph::cycle(&tasks).unwrap();
         assert_eq!(cycle.len(), 4);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn needs_that_do_not_exist_are_passed_over() {
+    fn out_of_range_needs_are_ignored() {
         assert_eq!(Graph::cycle(&tasks(&[&[7], &[0, u32::MAX]])), None);
         assert_eq!(Graph::cycle(&tasks(&[&[7, 1], &[9, 0]])).unwrap().len(), 2);
     }

@@ -1,41 +1,41 @@
-//! What happens after an attempt failed.
+//! Retry policies and backoff.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{DurationMs, Outcome, TaskEnd, TaskId};
 
-/// What happens after an attempt failed or timed out.
+/// The retry policy for attempts that fail or time out.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Retry {
-    /// Attempts after the first. 0 means one attempt.
+    /// The number of retries after the first attempt.
     pub limit: u32,
-    /// Before the first retry.
+    /// The delay before the first retry.
     pub delay: DurationMs,
-    /// What the delay is multiplied by after each, in thousandths.
+    /// The factor applied to the delay after each retry, in thousandths.
     pub backoff_permille: u32,
-    /// The delay never exceeds this.
+    /// The maximum delay.
     pub max_delay: DurationMs,
-    /// The delay is up to this much shorter or longer, in thousandths; at most 1,000. Tasks
-    /// that failed together do not come back together.
+    /// The maximum fraction by which the delay varies in either direction, in thousandths; at most
+    /// 1,000. Keeps tasks that failed together from retrying together.
     pub jitter_permille: u32,
-    /// The failures that are tried again; all of them if it is empty.
+    /// The failures to retry. If empty, all failures are retried.
     pub on: Vec<RetryCause>,
 }
 
-/// A failure that may be worth another try.
+/// A kind of failure that can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RetryCause {
-    /// Its process ended with this code.
+    /// The process exited with this code.
     ExitCode(i32),
-    /// Its process ended with any code but zero.
+    /// The process exited with any non-zero code.
     Exit,
-    /// Its process was ended by a signal.
+    /// The process was killed by a signal.
     Signal,
-    /// It took too long.
+    /// The attempt timed out.
     Timeout,
-    /// Its worker was lost. Always tried again, unless [`OnLost`](super::OnLost) says otherwise.
+    /// The worker was lost. Always retried, unless [`OnLost`](super::OnLost) says otherwise.
     WorkerLost,
 }
 
@@ -53,7 +53,7 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// How long to wait after the `failures`-th failure, from 1.
+    /// Returns the delay after failure number `failures`, counted from 1.
     #[must_use]
     pub fn delay_after(&self, failures: u32) -> DurationMs {
         let mut delay = self.delay.0.min(self.max_delay.0);
@@ -68,10 +68,10 @@ impl Retry {
         DurationMs(delay)
     }
 
-    /// How long one task waits after its `failures`-th failure, jitter included.
+    /// Returns the task's delay after failure number `failures`, including jitter.
     ///
-    /// The jitter comes from a hash of what identifies the failure, so that every node comes
-    /// to the same: nothing is drawn.
+    /// The jitter is a hash of the task and the failure count instead of a random number, so that
+    /// every node computes the same delay.
     pub(crate) fn wait(&self, task: TaskId, failures: u32) -> DurationMs {
         let delay = u128::from(self.delay_after(failures).0);
         let mut seed = task.run.0.as_bytes().to_vec();
@@ -82,7 +82,7 @@ impl Retry {
         DurationMs(u64::try_from(delay - spread + shift).unwrap_or(u64::MAX))
     }
 
-    /// Whether a failure is one that is tried again.
+    /// Whether the policy retries this failure.
     pub(crate) fn covers(&self, end: TaskEnd, outcome: Option<&Outcome>) -> bool {
         let is_timeout = end == TaskEnd::TimedOut;
         let is_it = |cause: &RetryCause| match (cause, outcome) {
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn delay_grows_by_the_backoff_up_to_the_longest() {
+    fn delay_grows_by_the_backoff_up_to_the_maximum() {
         assert_eq!(delays(&retry(100, 2_000, 500)), [100, 200, 400, 500, 500]);
         assert_eq!(delays(&retry(100, 1_500, 10_000)), [100, 150, 225, 337, 505]);
         assert_eq!(delays(&retry(100, 1_000, 10_000)), [100; 5]);
@@ -129,14 +129,14 @@ mod tests {
     }
 
     #[test]
-    fn delay_can_shrink_and_be_nothing() {
+    fn delay_can_shrink_to_zero() {
         assert_eq!(delays(&retry(100, 500, 10_000)), [100, 50, 25, 12, 6]);
         assert_eq!(delays(&retry(100, 0, 10_000)), [100, 0, 0, 0, 0]);
         assert_eq!(delays(&retry(0, 2_000, 10_000)), [0; 5]);
     }
 
     #[test]
-    fn delay_ends_at_the_end_of_time() {
+    fn delay_saturates_instead_of_overflowing() {
         assert_eq!(delays(&retry(u64::MAX, u32::MAX, u64::MAX)), [u64::MAX; 5]);
         assert_eq!(retry(1, 2_000, u64::MAX).delay_after(u32::MAX).0, u64::MAX);
         assert_eq!(retry(7, 2_000, u64::MAX).delay_after(0).0, 7);
@@ -152,13 +152,13 @@ mod tests {
         let (shorter, longer) = (waits.iter().min().unwrap(), waits.iter().max().unwrap());
         assert!(*shorter < 850 && *longer > 1_150, "{shorter} to {longer}");
         let task = TaskId { run: RunId(Uuid::from_u128(7)), index: 3 };
-        // Written down, for all nodes must agree on it for ever.
+        // The jitter must be deterministic, because all nodes must agree on it.
         assert_eq!(retry.wait(task, 1), retry.wait(task, 1));
         assert_ne!(retry.wait(task, 1), retry.wait(task, 2));
     }
 
     #[test]
-    fn only_the_failures_that_are_named_are_tried_again() {
+    fn only_listed_failures_are_retried() {
         let exited = |code| Outcome::Exited { code };
         let covers = |on: &[RetryCause], end, outcome: &Outcome| {
             Retry { on: on.to_vec(), ..Retry::default() }.covers(end, Some(outcome))
@@ -170,7 +170,7 @@ mod tests {
         assert!(covers(&[RetryCause::Exit], failed, &exited(1)));
         assert!(covers(&[RetryCause::Signal], failed, &Outcome::Signalled { signal: 9 }));
         assert!(!covers(&[RetryCause::Exit], failed, &Outcome::Signalled { signal: 9 }));
-        // Who is killed for taking too long may exit with a code of its own.
+        // A process that is killed at its timeout may still exit with its own code.
         assert!(covers(&[RetryCause::Timeout], TaskEnd::TimedOut, &exited(75)));
         assert!(!covers(&[RetryCause::ExitCode(75)], TaskEnd::TimedOut, &exited(75)));
         assert!(!covers(&[RetryCause::WorkerLost], failed, &exited(1)));

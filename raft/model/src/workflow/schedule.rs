@@ -1,6 +1,6 @@
-//! When runs of a workflow begin by themselves, as its file says it.
+//! Schedule definitions, as written in the workflow file.
 //!
-//! What a pattern means is the business of [`plan`](crate::plan): apply reads none.
+//! Only [`plan`](crate::plan) interprets cron patterns. Apply never does.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,31 +9,31 @@ use crate::{DurationMs, Json, Name, UnixMs};
 /// A schedule of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ScheduleDefinition {
-    /// Unique within the workflow. Under it the schedule goes on where it was, whatever else
-    /// a new version says.
+    /// The name, unique within the workflow. A schedule keeps its progress across workflow versions
+    /// as long as its name is unchanged.
     pub name: Name,
-    /// When it comes.
+    /// When the schedule fires.
     pub timing: Timing,
-    /// Where its times of day are: an IANA name, checked by whoever made this. `None` is UTC.
+    /// An IANA time zone name, validated by the proposer. `None` means UTC.
     pub timezone: Option<String>,
-    /// What becomes of times of day when clocks are changed.
+    /// How to handle daylight saving time changes.
     pub clock_change: ClockChange,
-    /// It does not come before.
+    /// The schedule does not fire before this time.
     pub start: Option<UnixMs>,
-    /// It does not come after.
+    /// The schedule does not fire after this time.
     pub end: Option<UnixMs>,
-    /// Up to how much later each run begins, so that not all begin at once.
+    /// The maximum extra delay of each run, to spread out start times.
     pub jitter: DurationMs,
-    /// What its runs are given: a JSON object.
+    /// The parameters of the runs, as a JSON object.
     pub params: Json,
-    /// What becomes of instants that went by undecided.
+    /// How to handle missed scheduled times.
     pub catch_up: CatchUp,
-    /// The calendar that says on which days it comes. It need not be there before then.
+    /// The calendar that selects the days to run on. It need not exist until the schedule is due.
     pub calendar: Option<Name>,
 }
 
 impl ScheduleDefinition {
-    /// One that comes then, by the clocks of UTC, and gives its runs nothing.
+    /// Creates a schedule in UTC with no parameters and default settings.
     #[must_use]
     pub fn new(name: Name, timing: Timing) -> Self {
         Self {
@@ -51,75 +51,75 @@ impl ScheduleDefinition {
     }
 }
 
-/// When a schedule comes.
+/// When a schedule fires.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Timing {
-    /// When clocks and calendar fit a pattern.
+    /// At times that match a cron pattern.
     Cron {
         /// The pattern.
         pattern: String,
-        /// Whether it is in the words of Quartz.
+        /// Whether the pattern uses Quartz syntax.
         is_quartz: bool,
     },
-    /// Again and again, counted from its start, or from 1970.
+    /// At a fixed interval, counted from the schedule's start or from the Unix epoch.
     Every {
-        /// How long after one another.
+        /// The interval.
         period: DurationMs,
     },
-    /// At these instants, ascending.
+    /// At explicit times.
     At {
-        /// One at least.
+        /// The times in ascending order; at least one.
         instants: Vec<UnixMs>,
     },
 }
 
-/// What becomes of times of day when clocks are changed.
+/// How a schedule handles daylight saving time changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClockChange {
-    /// Of those that clocks skip.
+    /// The policy for local times that are skipped.
     pub skipped: SkippedTime,
-    /// Of those that clocks show twice.
+    /// The policy for local times that occur twice.
     pub repeated: RepeatedTime,
 }
 
-/// What becomes of a time of day that clocks skip.
+/// How to handle a local time that a clock change skips.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SkippedTime {
-    /// It is moved on by as much as the clocks.
+    /// Run later by the length of the clock change.
     #[default]
     Shift,
-    /// It does not come that day.
+    /// Do not run on that day.
     Skip,
 }
 
-/// What becomes of a time of day that clocks show twice.
+/// How to handle a local time that occurs twice because of a clock change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RepeatedTime {
-    /// It comes the first time.
+    /// Run at the first occurrence.
     #[default]
     First,
-    /// It comes the second time.
+    /// Run at the second occurrence.
     Last,
-    /// It comes twice.
+    /// Run at both occurrences.
     Both,
 }
 
-/// What is made up for when instants went by undecided: the cluster was down, or the schedule
+/// The catch-up policy for scheduled times that passed while the cluster was down or the schedule
 /// was paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CatchUp {
-    /// Which of them fire late.
+    /// Which missed times to run.
     pub mode: CatchUpMode,
-    /// None that are longer ago.
+    /// Ignore missed times older than this.
     pub window: Option<DurationMs>,
-    /// The latest so many at the most.
+    /// Run at most this many missed times, keeping the most recent.
     pub limit: u32,
 }
 
 impl CatchUp {
-    /// Instants that fire late where the file names no number: three months of days.
+    /// The default catch-up limit: about three months of daily runs.
     pub const LIMIT_DEFAULT: u32 = 100;
 }
 
@@ -129,15 +129,15 @@ impl Default for CatchUp {
     }
 }
 
-/// Which instants fire late.
+/// Which missed scheduled times to run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CatchUpMode {
-    /// None.
+    /// Run none.
     #[default]
     None,
-    /// The last of them.
+    /// Run only the most recent.
     Last,
-    /// Every one.
+    /// Run all.
     All,
 }

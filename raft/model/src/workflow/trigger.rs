@@ -1,49 +1,49 @@
-//! What has runs of a workflow begin beside its schedules: something happened.
+//! Definitions of event triggers, which start runs independently of schedules.
 
 use serde::{Deserialize, Serialize};
 
 use super::Wanted;
 use crate::{DurationMs, Json, Name};
 
-/// Something that starts a run whenever it happens.
+/// A trigger that starts a run for each event.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TriggerDefinition {
-    /// Unique within the workflow.
+    /// The name, unique within the workflow.
     pub name: Name,
-    /// What happens.
+    /// The source of the events.
     pub source: EventSource,
-    /// What the runs are given: a JSON object. Texts in it may be templates over `event`.
+    /// The parameters of the runs, as a JSON object. Strings may be templates that use `event`.
     pub params: Json,
 }
 
-/// What happens, and who says so.
+/// The source of a trigger's events.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EventSource {
-    /// Somebody says so, by a request that is signed.
+    /// A signed HTTP request.
     Webhook {
-        /// The secret that it is signed with.
+        /// The secret used to verify the signature.
         secret: Name,
     },
-    /// A run of another workflow has ended.
+    /// The end of a run of another workflow.
     Runs {
-        /// Which workflow.
+        /// The upstream workflow.
         workflow: Name,
-        /// What it came to.
+        /// The result that fires the trigger.
         wanted: Wanted,
     },
-    /// A file is there that was not, on the machine of a server.
+    /// A new file on a server's file system.
     File {
-        /// An absolute path, or a pattern.
+        /// An absolute path or glob pattern.
         path: String,
-        /// How long nobody may have written to it.
+        /// How long the file must stay unmodified.
         unchanged_for: DurationMs,
-        /// How often somebody looks.
+        /// The polling interval.
         every: DurationMs,
     },
 }
 
 impl EventSource {
-    /// Whether another one is about the same things that happen.
+    /// Whether both sources watch for the same events.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File { path, .. }, Self::File { path: other, .. }) => path == other,

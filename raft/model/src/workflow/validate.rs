@@ -1,7 +1,10 @@
-//! Every rule that a definition must keep.
+//! Validation rules for workflow definitions.
 //!
-//! Checked in apply, where a broken rule would hurt every node; the workflow file is checked
-//! by the same rules before, with positions, in `quorate-api`.
+//! Apply checks these rules, because an invalid definition would harm every node. `quorate-api`
+//! checks the workflow file against the same rules first, and reports source positions.
+//!
+//! The error messages are stored text: `FireTrigger` accepts an inline definition, and stores the
+//! message as the trigger's refusal if that definition is invalid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,114 +16,127 @@ use super::{
 };
 use crate::{DurationMs, Name};
 
-/// Tasks in one workflow. A run keeps a record for each in memory while it lives.
+/// Maximum number of tasks in a workflow. A live run keeps a record of each task in memory.
 pub const TASKS_MAX: usize = 10_000;
 
-/// Edges in one workflow.
+/// Maximum number of dependencies in a workflow.
 pub const EDGES_MAX: usize = 50_000;
 
-/// Bytes of environment for one task, names and values, the workflow's included.
+/// Maximum size of a task's environment in bytes: names and values, including the workflow's.
 pub const ENV_BYTES_MAX: usize = 64 * 1024;
 
-/// Retries after the first attempt.
+/// Maximum number of retries after the first attempt.
 pub const RETRIES_MAX: u32 = 1_000;
 
-/// Bytes of one condition. Far beyond what a person can follow.
+/// Maximum size of a condition in bytes. Far more than a person can read.
 pub const CONDITION_BYTES_MAX: usize = 16 * 1024;
 
-/// Conditions of one switch.
+/// Maximum number of conditions in a switch.
 pub const ARMS_MAX: usize = 256;
 
-/// Schedules of one workflow.
+/// Maximum number of schedules in a workflow.
 pub const SCHEDULES_MAX: usize = 32;
 
-/// Triggers of one workflow.
+/// Maximum number of triggers in a workflow.
 pub const TRIGGERS_MAX: usize = 32;
 
-/// Bytes of one cron pattern. Every number of every field takes about as many.
+/// Maximum size of a cron pattern in bytes: about enough to list every value of every field.
 pub const PATTERN_BYTES_MAX: usize = 512;
 
-/// Instants that one schedule may name one by one.
+/// Maximum number of times that a schedule can list explicitly.
 pub const INSTANTS_MAX: usize = 1_000;
 
-/// The shortest time from one run of a schedule to the next.
+/// Minimum interval between two runs of a schedule.
 pub const PERIOD_MIN: DurationMs = DurationMs(1_000);
 
-/// Instants that may fire late at once.
+/// Maximum number of missed scheduled times that one catch-up can run.
 pub const CATCH_UP_MAX: u32 = 1_000;
 
-/// Cycles are shown up to this many tasks; more do not help to find the mistake.
+/// Maximum number of tasks shown for a cycle. More would not help to find the mistake.
 const CYCLE_SHOWN_MAX: usize = 20;
 
-/// The rule that a definition breaks.
+/// The reason a workflow definition is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum DefinitionError {
-    /// There is nothing to do.
+    /// The workflow has no tasks.
+    // Stored text: part of format 1, do not reword.
     #[error("it has no tasks; add at least one")]
     Empty,
-    /// More than [`TASKS_MAX`].
+    /// The workflow has more than [`TASKS_MAX`] tasks.
+    // Stored text: part of format 1, do not reword.
     #[error("it has {tasks} tasks; {TASKS_MAX} is the most: split it into several workflows")]
     TooManyTasks {
-        /// How many.
+        /// The number of tasks.
         tasks: u64,
     },
-    /// More than [`EDGES_MAX`].
+    /// The workflow has more than [`EDGES_MAX`] dependencies.
+    // Stored text: part of format 1, do not reword.
     #[error("it has {edges} dependencies; {EDGES_MAX} is the most: let tasks join in between")]
     TooManyEdges {
-        /// How many.
+        /// The number of dependencies.
         edges: u64,
     },
-    /// Two tasks have one id.
+    /// Two tasks have the same id.
+    // Stored text: part of format 1, do not reword.
     #[error("two tasks have the id {id}")]
     DuplicateTask {
-        /// That id.
+        /// The duplicate id.
         id: Name,
     },
-    /// A position in `needs` is beyond the tasks.
+    /// A position in `needs` is out of range.
+    // Stored text: part of format 1, do not reword.
     #[error("task {id} needs a task that does not exist")]
     NoSuchNeed {
-        /// The task that needs it.
+        /// The task with the invalid dependency.
         id: Name,
     },
-    /// A task needs the same task twice, or its needs are not in order.
+    /// A task's dependencies contain a duplicate or are not sorted.
+    // Stored text: part of format 1, do not reword.
     #[error("task {id} lists a dependency twice or out of order")]
     UnorderedNeeds {
         /// The task.
         id: Name,
     },
-    /// Tasks wait for each other.
+    /// The dependencies form a cycle.
+    // Stored text: part of format 1, do not reword.
     #[error("tasks wait for each other: {path}")]
     Cycle {
-        /// The ids, each needed by the next, joined by arrows; the first comes again last.
+        /// The task ids joined by arrows. Each task is needed by the next, and the first is
+        /// repeated at the end.
         path: String,
     },
-    /// More than [`ENV_BYTES_MAX`].
+    /// A task's environment is larger than [`ENV_BYTES_MAX`].
+    // Stored text: part of format 1, do not reword.
     #[error("the environment of task {id} takes {bytes} bytes; {ENV_BYTES_MAX} is the most")]
     EnvTooLarge {
         /// The task.
         id: Name,
-        /// How many.
+        /// The size in bytes.
         bytes: u64,
     },
-    /// A switch names what does not need it, or is out of order.
+    /// A switch names a target that does not depend on it, or its targets are not sorted.
+    // Stored text: part of format 1, do not reword.
     #[error("the switch {id} names a task that does not need it, or one twice")]
     BadTarget {
         /// The switch.
         id: Name,
     },
-    /// A hook is a part of the DAG, comes twice, or before a task of the DAG.
+    /// A hook is part of the DAG, is defined twice, or is listed before a task of the DAG.
+    // Stored text: part of format 1, do not reword.
     #[error("the hook {id} must be work or a workflow, by itself, behind all tasks, and once")]
     BadHook {
-        /// Its id.
+        /// The task id.
         id: Name,
     },
-    /// A task that a switch may leave out must wait for it.
+    /// A target of a switch has the trigger rule `always`, so it would not wait for the switch.
+    // Stored text: part of format 1, do not reword.
     #[error("task {id} is chosen by a switch, so its trigger rule cannot be always")]
     ImpatientTarget {
         /// The task.
         id: Name,
     },
-    /// More than [`ARMS_MAX`] arms, or a condition of more than [`CONDITION_BYTES_MAX`].
+    /// A task has more than [`ARMS_MAX`] arms, or a condition longer than [`CONDITION_BYTES_MAX`].
+    // Stored text: part of format 1, do not reword.
     #[error(
         "task {id} has too many conditions, or one that is too long; \
          {ARMS_MAX} of {CONDITION_BYTES_MAX} bytes is the most"
@@ -129,13 +145,15 @@ pub enum DefinitionError {
         /// The task.
         id: Name,
     },
-    /// More than [`SCHEDULES_MAX`].
+    /// The workflow has more than [`SCHEDULES_MAX`] schedules.
+    // Stored text: part of format 1, do not reword.
     #[error("it has {schedules} schedules; {SCHEDULES_MAX} is the most")]
     TooManySchedules {
-        /// How many.
+        /// The number of schedules.
         schedules: u64,
     },
-    /// It has the name of another, or breaks a limit.
+    /// A schedule has a duplicate name or exceeds a limit.
+    // Stored text: part of format 1, do not reword.
     #[error(
         "schedule {name} must have a name of its own, a pattern of at most {PATTERN_BYTES_MAX} \
          bytes, a period of a second or more, or 1 to {INSTANTS_MAX} instants in their order; and \
@@ -145,40 +163,46 @@ pub enum DefinitionError {
         /// The schedule.
         name: Name,
     },
-    /// More than [`RETRIES_MAX`].
+    /// A task has more than [`RETRIES_MAX`] retries.
+    // Stored text: part of format 1, do not reword.
     #[error("task {id} asks for {limit} retries; {RETRIES_MAX} is the most")]
     TooManyRetries {
         /// The task.
         id: Name,
-        /// How many.
+        /// The requested number of retries.
         limit: u32,
     },
-    /// The limit is not 1 to [`LIMIT_MAX`], or the key has more than [`CONDITION_BYTES_MAX`].
+    /// The limit is not 1 to [`LIMIT_MAX`], or the key is longer than [`CONDITION_BYTES_MAX`].
+    // Stored text: part of format 1, do not reword.
     #[error("`concurrency` takes a limit of 1 to {LIMIT_MAX}, and a key of a few words")]
     BadConcurrency,
-    /// A task takes no slot of its pool, or more than [`POOL_SLOTS_MAX`].
+    /// A task requests no pool slots, or more than [`POOL_SLOTS_MAX`].
+    // Stored text: part of format 1, do not reword.
     #[error("task {id} takes {slots} slots of its pool; say 1 to {POOL_SLOTS_MAX}")]
     BadPoolShare {
         /// The task.
         id: Name,
-        /// How many it takes.
+        /// The requested number of slots.
         slots: u32,
     },
-    /// A task cannot be done for each of its items.
+    /// A task's `for_each` is invalid.
+    // Stored text: part of format 1, do not reword.
     #[error("task {id} cannot be done for each item: {why}")]
     BadItems {
         /// The task.
         id: Name,
-        /// In words.
+        /// A human-readable reason.
         why: String,
     },
-    /// More than [`TRIGGERS_MAX`].
+    /// The workflow has more than [`TRIGGERS_MAX`] triggers.
+    // Stored text: part of format 1, do not reword.
     #[error("it has {triggers} triggers; {TRIGGERS_MAX} is the most")]
     TooManyTriggers {
-        /// How many.
+        /// The number of triggers.
         triggers: u64,
     },
-    /// It has the name of another, or breaks a limit.
+    /// A trigger has a duplicate name or exceeds a limit.
+    // Stored text: part of format 1, do not reword.
     #[error(
         "trigger {name} must have a name of its own, a path of at most {PATTERN_BYTES_MAX} bytes, \
          and look at it every second at the most"
@@ -187,12 +211,13 @@ pub enum DefinitionError {
         /// The trigger.
         name: Name,
     },
-    /// A task cannot wait as it says.
+    /// A task's wait condition or polling settings are invalid.
+    // Stored text: part of format 1, do not reword.
     #[error("task {id} cannot wait: {why}")]
     BadWait {
         /// The task.
         id: Name,
-        /// In words.
+        /// A human-readable reason.
         why: String,
     },
 }
@@ -202,7 +227,7 @@ impl Definition {
     ///
     /// # Errors
     ///
-    /// The first rule that is broken.
+    /// Returns the first rule that the definition breaks.
     pub fn validate(&self) -> Result<(), DefinitionError> {
         check_size(&self.tasks)?;
         check_ids(&self.tasks)?;
@@ -229,14 +254,16 @@ impl Definition {
         }
     }
 
-    /// Names the tasks of a cycle.
+    /// Formats the task ids of a cycle.
     fn path(&self, cycle: &[usize]) -> String {
         let id = |&at: &usize| self.tasks[at].id.as_str();
         let mut ids: Vec<&str> = cycle.iter().take(CYCLE_SHOWN_MAX).map(id).collect();
         if cycle.len() > CYCLE_SHOWN_MAX {
+            // Stored text: part of format 1, do not reword.
             ids.push("...");
         }
         ids.extend(cycle.first().map(id));
+        // Stored text: part of format 1, do not reword.
         ids.join(" -> ")
     }
 }
@@ -302,7 +329,7 @@ fn check_conditions(task: &TaskDefinition) -> Result<(), DefinitionError> {
     Ok(())
 }
 
-/// Hooks stand behind the DAG, and neither needs the other.
+/// Checks that hooks are listed after the DAG, and that no dependency connects a hook to a task.
 fn check_hooks(tasks: &[TaskDefinition]) -> Result<(), DefinitionError> {
     let first = tasks.iter().position(|task| task.hook.is_some()).unwrap_or(tasks.len());
     let (dag, hooks) = tasks.split_at(first);
@@ -363,7 +390,7 @@ fn check_triggers(triggers: &[TriggerDefinition]) -> Result<(), DefinitionError>
     Ok(())
 }
 
-/// Each target of a switch needs the switch, and waits for what it needs.
+/// Checks that each target of a switch depends on the switch and waits for its dependencies.
 fn check_targets(
     task: &TaskDefinition,
     at: u32,
@@ -389,7 +416,7 @@ fn env_bytes(env: &BTreeMap<String, String>) -> usize {
     env.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
-/// `shared` is what the workflow's environment takes: counted once, for every task has it.
+/// `shared` is the size of the workflow's environment, computed once for all tasks.
 fn check_env(task: &TaskDefinition, shared: usize) -> Result<(), DefinitionError> {
     let bytes = shared + env_bytes(&task.env);
     if bytes > ENV_BYTES_MAX {

@@ -1,8 +1,8 @@
-//! What a task waits for.
+//! Definitions of wait conditions and sensors.
 //!
-//! What the cluster knows by itself is a [`Wait`]: time, and what runs of other workflows come
-//! to. For what only a worker can see, work is done again and again until it succeeds: a
-//! [`Poll`]. Where a [`Wait`] joins several things, some of them may be such work.
+//! A [`Wait`] covers what the cluster itself knows: the time, and the results of other workflows'
+//! runs. A [`Poll`] makes a task a sensor, which a worker repeats until it succeeds. A compound
+//! [`Wait`] may include sensors among its terms.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,107 +10,106 @@ use super::validate::{CONDITION_BYTES_MAX, DefinitionError, PERIOD_MIN};
 use super::{Action, TaskDefinition};
 use crate::{DurationMs, Json, Name};
 
-/// Terms of one wait: far beyond what a person can follow.
+/// Maximum number of terms in a wait condition. Far more than a person can read.
 pub const TERMS_MAX: usize = 100;
 
-/// The task kind that looks for several things at once.
+/// The task kind that checks several sensors at once.
 pub const LOOK: &str = "look";
 
-/// A condition on which a task ends by itself; without a worker, but for what only one can see.
+/// A condition that completes a task. It needs a worker only for its sensors.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Wait {
-    /// A tree, each node behind those that it joins. Flat, so that none is too deep to be read.
+    /// The condition tree in postfix order. It is flat so that decoding needs no recursion.
     pub condition: Vec<Node>,
-    /// How long it waits at the most. It must say so if it waits for what may never come: runs, or
-    /// what a worker looks for.
+    /// The maximum time to wait. Required if the condition includes runs or sensors, because those
+    /// may never be satisfied.
     pub timeout: Option<DurationMs>,
-    /// What becomes of it then.
+    /// What happens to the task at the timeout.
     pub on_timeout: OnOverdue,
-    /// Whether it goes on waiting where a run did not come to what is wanted: somebody may have
-    /// it done again.
+    /// Whether to keep waiting after a run ends with the wrong result, since it may be rerun.
     pub is_patient: bool,
 }
 
-/// A part of a condition.
+/// A node of a condition tree.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Node {
-    /// One thing to wait for.
+    /// A single term.
     Term(Term),
-    /// Holds when so many before it do.
+    /// True when all of the given number of preceding subtrees are true.
     All(u32),
-    /// Holds when one of so many before it does.
+    /// True when any of the given number of preceding subtrees is true.
     Any(u32),
 }
 
-/// One thing to wait for.
+/// A single term of a wait condition.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Term {
-    /// So much time from when its turn came.
+    /// A duration, counted from when the task became ready.
     For(DurationMs),
-    /// A point in time, or a time of day on the day that the run is about. May be a template.
+    /// A point in time, or a time of day on the run's logical date. May be a template.
     Until(String),
-    /// What runs of a workflow come to.
+    /// The results of another workflow's runs.
     Runs(Dependency),
-    /// What only a worker can see. How often it looks is for the [`Poll`] of the task.
+    /// A sensor, checked by a worker. The task's [`Poll`] sets the interval.
     Look {
-        /// The task kind that succeeds once it is there.
+        /// The task kind that performs the check.
         kind: Name,
-        /// What the kind is told. Strings in it may be templates.
+        /// The parameters for the task kind. Strings may be templates.
         params: Json,
     },
 }
 
-/// What runs of a workflow are to come to.
+/// A dependency on the runs of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Dependency {
-    /// Whose runs.
+    /// The upstream workflow.
     pub workflow: Name,
-    /// Only what this task of them comes to.
+    /// If set, only the result of this task counts.
     pub task: Option<Name>,
-    /// What it is to come to.
+    /// The expected result.
     pub wanted: Wanted,
-    /// What the runs are about, seen from what this one is about: `same_day`. Of each hour or
-    /// day that the word means, the run counts that was started last.
+    /// The logical dates of the upstream runs, relative to this run's, such as `same_day`. For each
+    /// hour or day in the window, the most recently started run counts.
     pub window: String,
 }
 
-/// What a run or a task is to come to.
+/// The expected result of a run or task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wanted {
-    /// A success.
+    /// Success.
     #[default]
     Succeeded,
-    /// Anything else.
+    /// Any result other than success.
     Failed,
-    /// An end, whichever.
+    /// Any result.
     Ended,
 }
 
-/// What becomes of a task that has waited too long.
+/// What happens to a waiting task at its timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnOverdue {
-    /// It has timed out, which is a failure.
+    /// The task times out, which counts as a failure.
     #[default]
     Fail,
-    /// It is skipped, and so is what needs it, unless its rule says otherwise.
+    /// The task is skipped. So are its downstream tasks, unless their trigger rules allow it.
     Skip,
 }
 
-/// Work that looks for something, and is done again until it has found it.
+/// The polling settings of a sensor: a task that is repeated until it succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Poll {
-    /// How long after a look the next one comes; a second at the least.
+    /// The interval between checks; at least one second.
     pub every: DurationMs,
-    /// How long it looks at the most, from when its turn came.
+    /// The maximum time to poll, counted from when the task became ready.
     pub timeout: DurationMs,
-    /// What becomes of it then.
+    /// What happens to the task at the timeout.
     pub on_timeout: OnOverdue,
 }
 
 impl Wait {
-    /// What it waits for, in the order of the file.
+    /// Returns the terms in file order.
     pub fn terms(&self) -> impl Iterator<Item = &Term> {
         self.condition.iter().filter_map(|node| match node {
             Node::Term(term) => Some(term),
@@ -118,7 +117,7 @@ impl Wait {
         })
     }
 
-    /// The runs that it waits for.
+    /// Returns the dependencies on other runs.
     pub fn dependencies(&self) -> impl Iterator<Item = &Dependency> {
         self.terms().filter_map(|term| match term {
             Term::Runs(dependency) => Some(dependency),
@@ -126,14 +125,14 @@ impl Wait {
         })
     }
 
-    /// How many things a worker has to look for.
+    /// Returns the number of sensor terms.
     #[must_use]
     pub fn looks(&self) -> usize {
         self.terms().filter(|term| matches!(term, Term::Look { .. })).count()
     }
 
-    /// Joins what its terms have come to, as its tree says; `join` is told whether all must hold.
-    /// `None` if it is no tree.
+    /// Combines the values of the terms according to the tree. The first argument of `join` says
+    /// whether all operands must be true. Returns `None` if the tree is malformed.
     pub fn fold<T>(
         &self,
         terms: impl IntoIterator<Item = T>,
@@ -181,7 +180,7 @@ impl Wait {
     }
 }
 
-/// Checks what a task says of waiting.
+/// Validates the wait and polling settings of a task.
 pub(super) fn check(task: &TaskDefinition) -> Result<(), DefinitionError> {
     let broken = |why: &str| {
         let (id, why) = (task.id.clone(), why.to_owned());
@@ -190,21 +189,26 @@ pub(super) fn check(task: &TaskDefinition) -> Result<(), DefinitionError> {
     let looks = task.action.wait().map_or(0, Wait::looks);
     if let Some(poll) = task.poll {
         if looks == 0 && !matches!(task.action, Action::Work { .. }) {
+            // Stored text: part of format 1, do not reword.
             return broken("no worker carries it out, so it cannot look again");
         }
         if poll.every < PERIOD_MIN {
+            // Stored text: part of format 1, do not reword.
             return broken("a second is the shortest time from one look to the next");
         }
     }
     let Action::Wait(wait) = &task.action else { return Ok(()) };
     let count = wait.terms().count();
     if count > TERMS_MAX || wait.fold(vec![(); count], |_, _| ()).is_none() {
+        // Stored text: part of format 1, do not reword.
         return broken("its condition is not whole, or has more than 100 terms");
     }
     if looks > 0 && task.poll.is_none() {
+        // Stored text: part of format 1, do not reword.
         return broken("a worker has to look for something, and it does not say how often");
     }
     if wait.timeout.is_none() && (looks > 0 || wait.dependencies().next().is_some()) {
+        // Stored text: part of format 1, do not reword.
         return broken("it waits for what may never come, and has no timeout");
     }
     let is_long = |term: &Term| match term {
@@ -212,5 +216,6 @@ pub(super) fn check(task: &TaskDefinition) -> Result<(), DefinitionError> {
         Term::Runs(dependency) => dependency.window.len() > CONDITION_BYTES_MAX,
         Term::For(_) | Term::Look { .. } => false,
     };
+    // Stored text: part of format 1, do not reword.
     if wait.terms().any(is_long) { broken("one of its texts is too long") } else { Ok(()) }
 }
