@@ -1,7 +1,7 @@
-//! Alerts: what somebody should know of, and who that is.
+//! Alerts and their routing to notification channels.
 //!
-//! A notice is put on the channels that are to have it by the very entry that it is about, so
-//! nothing happens and is forgotten to be told. How it gets out is for the [mailbox] of each.
+//! The log entry that causes an alert also queues it on its channels, so no alert is lost. Each
+//! channel's [mailbox] handles delivery.
 //!
 //! [mailbox]: crate::Mailbox
 
@@ -16,66 +16,67 @@ use crate::{
     UnixMs, WorkerId, child,
 };
 
-/// Bytes kept of what is said of one alert; what is beyond is cut off.
+/// Maximum size of an alert's detail in bytes. Longer text is truncated.
 pub(crate) const DETAIL_BYTES_MAX: usize = 512;
 
-/// Alerts remembered with a run; the oldest is dropped.
+/// Maximum number of alerts kept per run; the oldest is dropped.
 pub const ALERTS_KEPT_MAX: usize = 32;
 
-/// What is told of. Append-only.
+// The order of variants is part of the log format: only append.
+/// The kind of event that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertKind {
-    /// A run has begun.
+    /// A run started.
     Start,
-    /// A run has succeeded.
+    /// A run succeeded.
     Success,
-    /// A run has failed. Whoever asks for this is told of a [`Timeout`](Self::Timeout), too.
+    /// A run failed. Subscribing to this also subscribes to timeouts.
     Failure,
-    /// A run took longer than it may, and was stopped.
+    /// A run exceeded its timeout and was stopped.
     Timeout,
-    /// A run or a task has not ended by its deadline.
+    /// A run or task missed its deadline.
     Deadline,
-    /// Nobody knows how a task ended, and it is not tried again by itself.
+    /// The result of a task is unknown, and the task is not retried automatically.
     Lost,
-    /// An instant of a schedule, or something that happened, should have started a run and did not.
+    /// A scheduled time or an event failed to start a run.
     Missed,
-    /// A run of a schedule began later than it should.
+    /// A scheduled run started late.
     LateStart,
-    /// A task waits for a person.
+    /// A task is waiting for approval.
     Approval,
-    /// A worker was not heard for so long that its lease has ended.
+    /// A worker stopped responding and its lease expired.
     WorkerLost,
-    /// A node hears no quorum, so that nothing begins and nothing can be changed.
+    /// A node cannot reach a quorum, so no work starts and no change is accepted.
     NoQuorum,
-    /// The disk of a node has no room for new work, or soon will not.
+    /// A node's disk is full or nearly full.
     Disk,
-    /// Somebody tries a channel out.
+    /// A test message for a channel.
     Test,
-    /// A channel has not taken a message for a minute or so.
+    /// Deliveries to a channel have failed for about a minute.
     Channel,
-    /// The end of [`WorkerLost`](Self::WorkerLost).
+    /// A lost worker is back.
     WorkerBack,
-    /// The end of [`NoQuorum`](Self::NoQuorum).
+    /// The quorum is restored.
     QuorumBack,
-    /// The end of [`Disk`](Self::Disk).
+    /// A node has enough disk space again.
     DiskFreed,
-    /// The end of [`Channel`](Self::Channel).
+    /// Deliveries to a failing channel work again.
     ChannelBack,
-    /// A server by which people are told shows a certificate that ends soon.
+    /// The TLS certificate of a notification server expires soon.
     Certificate,
-    /// The clock of a node is off by a minute or more, and was not before, or not that of most others.
+    /// A node's clock jumped by a minute or more, or differs that much from most other nodes.
     Clock,
-    /// The leader does not hear a node that has a vote.
+    /// The leader cannot reach a voter.
     NodeLost,
-    /// The end of [`NodeLost`](Self::NodeLost).
+    /// A lost voter is reachable again.
     NodeBack,
-    /// Voters have different states after one and the same entry.
+    /// Voters have different states after applying the same log entry.
     StatesDiffer,
 }
 
 impl AlertKind {
-    /// All that can be asked for. Whoever asks for some trouble is told of its end, too.
+    /// The kinds that can be subscribed to. Subscribing to a problem includes its recovery alert.
     pub const ALL: [Self; 17] = [
         Self::Start,
         Self::Success,
@@ -96,7 +97,7 @@ impl AlertKind {
         Self::StatesDiffer,
     ];
 
-    /// The word for it.
+    /// Returns the name used in files and in the API.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -126,7 +127,7 @@ impl AlertKind {
         }
     }
 
-    /// The trouble that is over with it, if it says that.
+    /// For a recovery alert, returns the problem that it resolves.
     #[must_use]
     pub fn ended(self) -> Option<Self> {
         match self {
@@ -156,7 +157,7 @@ impl AlertKind {
         }
     }
 
-    /// Whether it is about the cluster, so that no workflow can ask for it.
+    /// Whether the alert is about the cluster. Workflows cannot subscribe to such alerts.
     #[must_use]
     pub fn is_of_cluster(self) -> bool {
         let trouble = self.ended().unwrap_or(self);
@@ -174,13 +175,13 @@ impl AlertKind {
         )
     }
 
-    /// Whether somebody had better do something.
+    /// Whether the alert reports a problem that needs attention.
     #[must_use]
     pub fn is_trouble(self) -> bool {
         !matches!(self, Self::Start | Self::Success | Self::Test) && self.ended().is_none()
     }
 
-    /// Whether whoever asks for these is told of it.
+    /// Whether a subscription to `asked` includes this kind.
     #[must_use]
     pub fn is_among(self, asked: &BTreeSet<Self>) -> bool {
         let trouble = self.ended().unwrap_or(self);
@@ -188,63 +189,63 @@ impl AlertKind {
     }
 }
 
-/// Who is told of what becomes of a workflow.
+/// Routes a workflow's alerts to channels.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AlertRule {
-    /// Of what.
+    /// The kinds of alert to send.
     pub when: BTreeSet<AlertKind>,
-    /// On which channels.
+    /// The channels to notify.
     pub to: BTreeSet<Name>,
 }
 
-/// Something that somebody should know of.
+/// One alert, as queued for delivery.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Notice {
-    /// What has happened.
+    /// The kind of event.
     pub kind: AlertKind,
-    /// When.
+    /// When the event happened.
     pub at: UnixMs,
-    /// To what.
+    /// The affected object.
     pub about: Subject,
-    /// What else there is to say, for people; may be empty.
+    /// Human-readable details; may be empty.
     pub detail: String,
 }
 
-/// What an alert is about.
+/// The object that an alert is about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Subject {
-    /// A run, or a task of it.
+    /// A run, or one of its tasks.
     Run {
-        /// What the run executes.
+        /// The workflow name.
         workflow: Name,
-        /// Its id.
+        /// The run id.
         run: RunId,
-        /// The id that the task has in the workflow.
+        /// The task id within the workflow.
         task: Option<Name>,
     },
-    /// Instants of a schedule, in a row.
+    /// Consecutive scheduled times of a schedule.
     Schedule {
-        /// Which.
+        /// The schedule.
         schedule: ScheduleId,
-        /// The first of them.
+        /// The first scheduled time.
         first: UnixMs,
-        /// How many.
+        /// The number of scheduled times.
         count: u64,
-        /// The run that the instant started, if it did.
+        /// The run that was started, if any.
         run: Option<RunId>,
     },
-    /// What has runs of a workflow begin because something happened.
+    /// An event trigger.
     Trigger {
-        /// Whose runs.
+        /// The workflow name.
         workflow: Name,
-        /// Which of its triggers.
+        /// The trigger name.
         trigger: Name,
     },
     /// A worker.
     Worker {
-        /// Its id.
+        /// The worker id.
         worker: WorkerId,
-        /// What it is called.
+        /// The worker name.
         name: Name,
     },
     /// A node.
@@ -253,22 +254,22 @@ pub enum Subject {
     Channel(Name),
 }
 
-/// That a channel was to tell of something in a run.
+/// Records that an alert about a run was queued on a channel.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Alert {
-    /// Of what.
+    /// The kind of alert.
     pub kind: AlertKind,
-    /// When that was.
+    /// When the alert was raised.
     pub at: UnixMs,
     /// The channel.
     pub channel: Name,
-    /// The message that tells it. It has been taken once the mailbox of the channel has no such.
+    /// The message that carries the alert. It is delivered once it has left the channel's mailbox.
     pub message: MessageId,
 }
 
 impl State {
-    /// The channels that are told of something: by the rules of a workflow, or if it has none, or
-    /// it is about no workflow, by what each channel asks for itself.
+    /// Returns the channels to notify. Uses the workflow's `rules` if there are any, and otherwise
+    /// each channel's own subscriptions.
     fn audience(&self, rules: Option<&[AlertRule]>, kind: AlertKind) -> BTreeSet<Name> {
         let Some(channels) = self.settings.get(&SettingKind::Channel) else {
             return BTreeSet::new();
@@ -289,7 +290,7 @@ impl State {
         asking.map(|(name, _)| name.clone()).collect()
     }
 
-    /// A workflow whose newest version alerts a channel, if there is one.
+    /// Returns a workflow whose latest version sends alerts to `channel`, if any.
     pub(crate) fn alerting(&self, channel: &Name) -> Option<&Name> {
         let names = |rule: &AlertRule| rule.to.contains(channel);
         let found = self.workflows.iter().find(|(_, workflow)| {
@@ -300,13 +301,13 @@ impl State {
     }
 }
 
-/// Tells that a run has begun.
+/// Raises the alert for the start of a run.
 pub(crate) fn of_start(state: &mut State, run: RunId) {
     of_whole(state, run, AlertKind::Start, |_, _| String::new());
 }
 
-/// Tells what a run comes to, once: before its hooks, if it has some, for they may take long. Who
-/// cancels one knows.
+/// Raises the alert for a run's result, once, and before its hooks because they may be slow. A
+/// cancellation raises no alert, since the user who cancelled already knows.
 pub(crate) fn of_end(state: &mut State, run: RunId, end: RunEnd) {
     let is_told = |found: &Arc<Run>| matches!(found.status, RunStatus::Ending { .. });
     if state.runs.get(&run).is_none_or(is_told) {
@@ -322,7 +323,7 @@ pub(crate) fn of_end(state: &mut State, run: RunId, end: RunEnd) {
     }
 }
 
-/// Tells of a run, unless a task of another waits for it: then that one tells.
+/// Raises an alert about a run, unless it is an awaited child run: its parent reports instead.
 fn of_whole(
     state: &mut State,
     run: RunId,
@@ -334,19 +335,19 @@ fn of_whole(
     }
 }
 
-/// Tells that a run is late.
+/// Raises the alert for a run that missed its deadline.
 pub(crate) fn of_late_run(state: &mut State, run: RunId) {
     of_run(state, run, None, AlertKind::Deadline, |_, _| String::new());
 }
 
-/// Tells of something that has become of a task.
+/// Raises an alert about a task.
 pub(crate) fn of_task(state: &mut State, task: TaskId, kind: AlertKind, detail: &str) {
     let name = state.task_definition(task).ok().map(|said| said.id.clone());
     of_run(state, task.run, name, kind, |_, _| detail.to_owned());
 }
 
-/// Tells of a run, or a task of it, as whoever began it knows it: of those that are within each
-/// other, the outermost has the rules.
+/// Raises an alert about a run or task. For an awaited child run, the alert names the outermost run
+/// and uses its rules.
 fn of_run(
     state: &mut State,
     mut id: RunId,
@@ -373,7 +374,7 @@ fn of_run(
     alerts.drain(..surplus);
 }
 
-/// Tells of instants of a schedule.
+/// Raises an alert about scheduled times.
 pub(crate) fn of_schedule(
     state: &mut State,
     schedule: &ScheduleId,
@@ -386,13 +387,13 @@ pub(crate) fn of_schedule(
     of_workflow(state, &schedule.workflow, kind, about, detail.to_owned());
 }
 
-/// Tells of something that happened and started no run.
+/// Raises the alert for an event that failed to start a run.
 pub(crate) fn of_trigger(state: &mut State, workflow: &Name, trigger: Name, detail: String) {
     let about = Subject::Trigger { workflow: workflow.clone(), trigger };
     of_workflow(state, workflow, AlertKind::Missed, about, detail);
 }
 
-/// Tells of a workflow by the rules of its newest version.
+/// Raises an alert using the rules of the workflow's latest version.
 fn of_workflow(state: &mut State, name: &Name, kind: AlertKind, about: Subject, detail: String) {
     let Some(workflow) = state.workflows.get(name) else { return };
     let rules = state.definition(workflow.latest().1.definition).alerts.as_deref();
@@ -402,7 +403,7 @@ fn of_workflow(state: &mut State, name: &Name, kind: AlertKind, about: Subject, 
     }
 }
 
-/// Tells of something that concerns all workflows. A channel is not told of itself.
+/// Raises a cluster alert. A channel is not notified about itself.
 pub(crate) fn of_cluster(state: &mut State, kind: AlertKind, about: Subject, detail: String) {
     let mut to = state.audience(None, kind);
     if let Subject::Channel(name) = &about {

@@ -1,14 +1,14 @@
-//! The life of a backfill: runs for instants that are long past, some at a time.
+//! Backfills: runs for past scheduled times, with limited parallelism.
 //!
 //! ```text
-//! Going ──each has its run, and all have ended──► over ──► the next of several begins
+//! Going ──all runs started and finished──► finished ──► the next dependent backfill starts
 //!   │ ▲
-//!   ▼ │                       Cancelled ──what runs is gone──► over
-//! Paused ──cancel, also of one that goes─► ┘
+//!   ▼ │                       Cancelled ──all runs stopped──► finished
+//! Paused ──cancel, also from Going───────► ┘
 //! ```
 //!
-//! Which instants, and in which order, was settled when it was asked for and stands in the log;
-//! a run that ends makes room for the next. So it goes on under any leader where it was.
+//! The scheduled times and their order are fixed in the log when the backfill is created. Each
+//! finished run frees a place for the next, so a new leader continues where the old one stopped.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,76 +21,76 @@ use crate::schedule::{ScheduleId, instant_id};
 use crate::state::{Output, State};
 use crate::{BackfillId, Json, Mark, RunEnd, RunId, Trigger, UnixMs};
 
-/// Instants asked for at once: each hour of a year. Beyond it, split the span.
+/// Maximum number of scheduled times per request: enough for a year of hourly runs.
 pub const BACKFILL_INSTANTS_MAX: usize = 10_000;
 
-/// Runs of one backfill at once.
+/// Maximum number of parallel runs of a backfill.
 pub const PARALLEL_MAX: u32 = 1_000;
 
-/// Schedules that come along with one because they depend on it: a third of all that there may be.
+/// Maximum number of dependent schedules in a request: a third of [`BACKFILLS_MAX`].
 pub const DEPENDENTS_MAX: usize = 32;
 
-/// Backfills that are not over, and those that are and still remembered.
+/// Maximum number of backfills kept, finished or not.
 pub const BACKFILLS_MAX: usize = 100;
 
-/// Runs for instants that are past.
+/// A set of runs for past scheduled times.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Backfill {
-    /// Whose instants they are.
+    /// The schedule being backfilled.
     pub schedule: ScheduleId,
-    /// The version of the workflow that its runs execute.
+    /// The workflow version that the runs execute.
     pub version: u32,
-    /// In the order in which they have their runs.
+    /// The scheduled times, in the order they run.
     pub instants: Arc<[PastInstant]>,
-    /// What the runs are given: a JSON object.
+    /// The parameters of the runs, as a JSON object.
     pub params: Json,
-    /// How many runs there are at once.
+    /// The maximum number of parallel runs.
     pub parallel: u32,
-    /// How many instants have had their turn.
+    /// The number of scheduled times processed so far.
     pub begun: u32,
-    /// The runs that have not ended, and which instant each is for.
+    /// The unfinished runs, each with its position in `instants`.
     pub live: BTreeMap<RunId, u32>,
-    /// The instants whose run did not succeed, or did not start.
+    /// The positions whose run did not succeed or did not start.
     pub failed: Vec<u32>,
-    /// Why the last one that did not start did not.
+    /// The reason for the most recent failure to start a run.
     pub refusal: Option<String>,
-    /// Whether it goes on.
+    /// The current status.
     pub status: BackfillStatus,
-    /// The one that it depends on, until that is over. It starts nothing before.
+    /// The unfinished backfill that this one depends on. No run starts until it finishes.
     pub after: Option<BackfillId>,
-    /// Who said so last, or asked for it, and why.
+    /// Who created the backfill or last changed its status, and why.
     pub word: Word,
-    /// When it was asked for, and by which entry.
+    /// When the backfill was created.
     pub created: Mark,
 }
 
-/// An instant that a schedule had in the past.
+/// A past scheduled time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PastInstant {
-    /// What the run is about.
+    /// The logical date of the run.
     pub at: UnixMs,
-    /// The instant before, where its data begin.
+    /// The start of the data interval: the previous scheduled time.
     pub since: UnixMs,
 }
 
-/// Whether a backfill goes on.
+/// The status of a backfill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackfillStatus {
-    /// It starts its runs.
+    /// The backfill is starting runs.
     Going,
-    /// It starts none until it is resumed; those that run go on.
+    /// No new runs start until the backfill is resumed. Active runs continue.
     Paused,
-    /// It starts none any more.
+    /// The backfill was cancelled and starts no more runs.
     Cancelled,
 }
 
-/// Who said something, and why.
+/// Who performed an action, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Word {
-    /// As they call themselves; may be empty.
+    /// The self-reported name of the user; may be empty.
     pub by: String,
-    /// In their words; may be empty.
+    /// The reason given; may be empty.
     pub reason: String,
 }
 
@@ -105,21 +105,21 @@ impl fmt::Display for BackfillStatus {
 }
 
 impl Backfill {
-    /// Whether nothing of it happens any more.
+    /// Whether the backfill has no active runs and will start no more.
     #[must_use]
     pub fn is_over(&self) -> bool {
         let has_more = self.status != BackfillStatus::Cancelled && self.has_more();
         self.live.is_empty() && !has_more
     }
 
-    /// How many of its runs have succeeded.
+    /// Returns the number of runs that succeeded.
     #[must_use]
     pub fn succeeded(&self) -> usize {
         let open = self.live.len().saturating_add(self.failed.len());
         (self.begun as usize).saturating_sub(open)
     }
 
-    /// Whether the leader is to start a run of it.
+    /// Whether the leader should start the next run.
     pub(crate) fn is_due(&self) -> bool {
         let has_room = self.live.len() < self.parallel as usize && self.after.is_none();
         self.status == BackfillStatus::Going && self.has_more() && has_room
@@ -129,24 +129,25 @@ impl Backfill {
         (self.begun as usize) < self.instants.len()
     }
 
-    /// The run for one of its instants: always the same.
+    /// Returns the deterministic run id for the scheduled time at `position`.
     #[must_use]
     pub fn run(&self, id: BackfillId, position: u32) -> RunId {
         let at = self.instants.get(position as usize).map(|instant| instant.at);
+        // Stored text: part of format 1, do not reword.
         let digest = Sha256::digest(format!("{id}\n{}\n{position}", self.created.index));
         instant_id(at.unwrap_or_default(), &digest)
     }
 }
 
 impl State {
-    /// The backfills that are not over, and the last ones that are.
+    /// Returns the unfinished backfills and the most recent finished ones.
     #[must_use]
     pub fn backfills(&self) -> &BTreeMap<BackfillId, Arc<Backfill>> {
         &self.backfills
     }
 
-    /// Changes a backfill, and has the leader go on with it if there is something to do. Should it
-    /// be over, so is the wait of the one that depends on it; cancelled, that is, too.
+    /// Changes a backfill and updates the due index. If the backfill finishes, its dependent is
+    /// released. If it was cancelled, the dependent is cancelled too.
     pub(crate) fn change_backfill(&mut self, id: BackfillId, change: impl FnOnce(&mut Backfill)) {
         let (mut id, mut ended) = (id, self.change_one_backfill(id, change));
         while let Some(status) = ended {
@@ -162,7 +163,7 @@ impl State {
         }
     }
 
-    /// What it was told last, if that was all.
+    /// Returns the backfill's status if it is finished after the change.
     fn change_one_backfill(
         &mut self,
         id: BackfillId,
@@ -178,7 +179,7 @@ impl State {
         found.is_over().then_some(found.status)
     }
 
-    /// Counts the end of a run that may be one of a backfill.
+    /// Records the result of a run, if it belongs to a backfill.
     pub(crate) fn end_run_of_backfill(&mut self, output: &mut Output, run: RunId, end: RunEnd) {
         let trigger = self.runs.get(&run).map(|found| &found.trigger);
         let Some(&Trigger::Backfill { backfill, .. }) = trigger else { return };

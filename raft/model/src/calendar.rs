@@ -1,6 +1,6 @@
-//! Calendars: the days on which something begins by itself, for the schedules that name one.
+//! Calendars, which select the days on which schedules fire.
 //!
-//! What the words for days mean is the business of [`plan`](crate::plan): apply reads none.
+//! Only [`plan`](crate::plan) interprets day patterns. Apply never does.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,39 +8,39 @@ use crate::schedule::{Next, ScheduleId};
 use crate::state::State;
 use crate::{Name, SettingKind, SettingValue, Settings};
 
-/// The days on which something begins by itself.
+/// The days on which a schedule may fire.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Calendar {
-    /// Words for days, as `MON-FRI` or `2026-12-24`; all days if there are none.
+    /// The days to include, such as `MON-FRI` or `2026-12-24`. If empty, all days are included.
     pub include: Vec<String>,
-    /// Those of them on which nothing begins.
+    /// The days to exclude.
     pub exclude: Vec<String>,
-    /// What becomes of an instant on any other day.
+    /// How to handle a scheduled time on an excluded day.
     pub shift: Shift,
 }
 
-/// What becomes of an instant on a day that a calendar leaves out.
+/// How to handle a scheduled time on a day that the calendar excludes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shift {
-    /// Nothing: it is left out.
+    /// Skip the run.
     #[default]
     Skip,
-    /// It is made up for on the next day that is in, at the same time, unless the schedule comes
-    /// on that day anyway.
+    /// Run at the same time on the next included day, unless the schedule already fires that day.
     Next,
-    /// Likewise on the day before.
+    /// Run at the same time on the previous included day, unless the schedule already fires that
+    /// day.
     Previous,
 }
 
 impl Calendar {
-    /// The room that it takes.
+    /// Returns the size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.include.iter().chain(&self.exclude).map(String::len).sum()
     }
 }
 
-/// A calendar among settings of its kind.
+/// Looks up a calendar by name.
 #[must_use]
 pub fn calendar<'s>(calendars: &'s Settings, name: &str) -> Option<&'s Calendar> {
     match &calendars.get(name)?.value {
@@ -53,8 +53,8 @@ pub fn calendar<'s>(calendars: &'s Settings, name: &str) -> Option<&'s Calendar>
 }
 
 impl State {
-    /// Has the leader look again at the schedules that go by a calendar: it says something else
-    /// now. Costs the number of workflows; calendars are changed a few times a year.
+    /// Makes the leader recompute the schedules that use a changed calendar. Linear in the number
+    /// of workflows, which is acceptable because calendars rarely change.
     pub(crate) fn follow_calendar(&mut self, kind: SettingKind, calendar: &Name) {
         if kind != SettingKind::Calendar {
             return;
@@ -68,7 +68,7 @@ impl State {
         let (ids, now) = (ids.collect::<Vec<_>>(), self.now());
         let settings = self.settings(kind);
         let found = self::calendar(&settings, calendar.as_str());
-        // What it moves back from a day to come, to one that has gone by, is still to be decided.
+        // A future time that shifts back into the past must still be processed.
         let moves_back = found.is_some_and(|found| found.shift == Shift::Previous);
         for id in ids {
             self.change_schedule(&id, |schedule| {

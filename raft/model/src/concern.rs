@@ -1,19 +1,18 @@
-//! Which alerts tell of the same thing.
+//! Groups alerts that are about the same problem.
 
 use std::fmt;
 
 use crate::{AlertKind, Name, Notice, ScheduleId, Subject, WorkerId};
 
-/// What alerts have in common that tell of the same trouble, whichever node tells of it, or of its
-/// end.
+/// The key shared by all alerts about one problem and its recovery, whichever node raises them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Concern<'a> {
-    /// The trouble; never the end of one.
+    /// The kind of problem; never a recovery kind.
     pub kind: AlertKind,
     about: About<'a>,
 }
 
-/// The subject of an alert without what is another each time.
+/// The subject of an alert, without the parts that differ between occurrences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum About<'a> {
     Cluster,
@@ -26,7 +25,7 @@ enum About<'a> {
 }
 
 impl Notice {
-    /// What it is about, for whoever keeps track of that.
+    /// Returns the key for grouping and deduplicating this notice.
     #[must_use]
     pub fn concern(&self) -> Concern<'_> {
         let kind = self.kind.ended().unwrap_or(self.kind);
@@ -44,8 +43,8 @@ impl Notice {
 }
 
 impl AlertKind {
-    /// Whether it is the same trouble, whichever node tells of it: that there is no quorum, each
-    /// says for itself, and of certificates whichever leads.
+    /// Whether the problem is the same regardless of which node reports it. Each node reports a
+    /// lost quorum itself, and the current leader reports expiring certificates.
     #[must_use]
     pub fn is_of_all_nodes(self) -> bool {
         matches!(self, Self::NoQuorum | Self::Certificate | Self::StatesDiffer)

@@ -1,24 +1,24 @@
-//! How a run went, in a few numbers.
+//! A compact summary of a finished run.
 
 use crate::{DurationMs, Run, RunEnd, RunId, UnixMs};
 
-/// How a finished run went, as far as a picture of thousands shows it.
+/// A summary of a finished run, small enough to chart thousands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Course {
-    /// Its id.
+    /// The run id.
     pub run: RunId,
-    /// When it was created.
+    /// When the run was created.
     pub created_at: UnixMs,
-    /// What it is about.
+    /// The logical date.
     pub logical_time: UnixMs,
-    /// How it ended.
+    /// The result.
     pub end: RunEnd,
-    /// How long that was after it was created.
+    /// The time from creation to the end.
     pub took: DurationMs,
 }
 
 impl Course {
-    /// `None` of a run that has not ended.
+    /// Summarizes a run. Returns `None` if it has not finished.
     #[must_use]
     pub fn of(id: RunId, run: &Run) -> Option<Self> {
         let (created_at, logical_time) = (run.created.at, run.logical_time);

@@ -1,8 +1,7 @@
-//! The audit trail: what people did, and who of them.
+//! The audit trail: who did what.
 //!
-//! A request bears who asked for it, and the entry that applies it makes the record: so there is
-//! none of what did not happen, and none is missing of what did. The records leave the state at
-//! once; the history keeps them.
+//! A request carries the caller's identity, and the entry that applies it creates the audit record.
+//! Records therefore match exactly what happened. They are kept in the history, not in the state.
 
 use std::fmt::Display;
 
@@ -13,43 +12,44 @@ use crate::{
     Trigger, Verdict,
 };
 
-/// Who asked for something, as the node knows them that was asked.
+/// The caller's identity, as seen by the node that received the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Asker {
-    /// The name of their token; empty where nobody is asked for one.
+    /// The name of the caller's token; empty if authentication is off.
     pub who: String,
-    /// The address that they asked from; empty if it is not known.
+    /// The caller's address; empty if unknown.
     pub from: String,
 }
 
-/// Something that somebody did.
+/// An audit record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deed {
-    /// Counts all there ever were, from 1.
+    /// The sequence number, starting at 1.
     pub number: u64,
-    /// When, and by which entry.
+    /// When the action was applied.
     pub mark: Mark,
-    /// Who.
+    /// The caller.
     pub asker: Asker,
-    /// What.
+    /// The action.
     pub gist: Gist,
 }
 
-/// What a command of somebody does, in a few words.
+/// A summary of an audited action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gist {
-    /// As `cancel`.
+    /// The verb, such as `cancel`.
     pub verb: String,
-    /// To what, as `run/ID`.
+    /// The affected object, such as `run/ID`.
     pub subject: String,
-    /// The workflow that is concerned; `None` for what all workflows share.
+    /// The affected workflow; `None` for cluster-wide objects.
     pub workflow: Option<Name>,
 }
 
 impl Gist {
-    /// Something that is done to what all workflows share.
+    /// Describes an action on a cluster-wide object.
     #[must_use]
     pub fn new(verb: &str, kind: &(impl Display + ?Sized), id: &impl Display) -> Self {
+        // Stored text: part of format 1, do not reword.
         Self { verb: verb.to_owned(), subject: format!("{kind}/{id}"), workflow: None }
     }
 
@@ -59,9 +59,10 @@ impl Gist {
 }
 
 impl Command {
-    /// What it does, in a few words; `None` for what only the cluster itself proposes.
+    /// Summarizes the command for the audit trail. Returns `None` for internal commands.
     #[must_use]
     pub fn gist(&self, state: &State) -> Option<Gist> {
+        // Stored text: part of format 1, do not reword.
         let run = |verb, id: &RunId| {
             let found = state.runs().get(id);
             Gist::new(verb, "run", id).of(found.map(|found| &found.workflow))
@@ -137,6 +138,7 @@ impl Command {
 fn of_task(state: &State, task: TaskId, verdict: Verdict) -> Gist {
     let asks =
         state.task(task).is_ok_and(|found| matches!(found.status, TaskStatus::Asking { .. }));
+    // Stored text: part of format 1, do not reword.
     let verb = match verdict {
         Verdict::Retry => "retry",
         Verdict::Succeeded if asks => "approve",
@@ -147,6 +149,7 @@ fn of_task(state: &State, task: TaskId, verdict: Verdict) -> Gist {
         Verdict::Killed => "kill",
     };
     let found = state.runs().get(&task.run);
+    // Stored text: part of format 1, do not reword.
     let gist = match state.task_definition(task) {
         Ok(said) => Gist::new(verb, "task", &format!("{}/{}", task.run, said.id)),
         Err(_) => Gist::new(verb, "task", &task),
@@ -155,6 +158,7 @@ fn of_task(state: &State, task: TaskId, verdict: Verdict) -> Gist {
 }
 
 fn of_backfill(state: &State, backfill: BackfillId, to: BackfillStatus) -> Gist {
+    // Stored text: part of format 1, do not reword.
     let verb = match to {
         BackfillStatus::Going => "resume",
         BackfillStatus::Paused => "pause",

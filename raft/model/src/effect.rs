@@ -1,4 +1,4 @@
-//! What the leader does to the world after an entry is applied, and what everyone may tell.
+//! Side effects that the leader performs after apply, and change events for watchers.
 
 use std::fmt;
 
@@ -6,54 +6,55 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Attempt, Epoch, FencingToken, Flight, RunId, StopReason, TaskId, WorkerId};
 
-/// A side effect. Emitted on every node, carried out by the leader alone.
+/// A side effect. Every node emits it, but only the leader performs it.
 ///
 /// Effects are hints, not state: a new leader rebuilds those still outstanding with
 /// [`State::outstanding`](crate::State::outstanding). Losing one must therefore be
 /// harmless, and so must carrying one out twice.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Effect {
-    /// Have a worker start an attempt. What to start is in the state.
+    /// Start an attempt on a worker. The instructions are in the state.
     Start(Dispatch),
-    /// Have a worker kill an attempt, or never begin it.
+    /// Kill an attempt on a worker, or prevent it from starting.
     Stop(Dispatch, StopReason),
 }
 
-/// An attempt at a task, where it runs and by whose authority.
+/// Identifies an attempt, its worker and its fencing token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dispatch {
-    /// Of which task.
+    /// The task.
     pub task: TaskId,
-    /// Lets the worker ignore a repeat, and the log refuse a stale report.
+    /// Lets the worker ignore a duplicate, and lets apply reject a stale report.
     pub attempt: Attempt,
-    /// Lets the worker, and any system a task writes to, refuse an older one.
+    /// Lets the worker, and any system that the task writes to, reject an older attempt.
     pub token: FencingToken,
-    /// Who runs it.
+    /// The assigned worker.
     pub worker: WorkerId,
-    /// Its registration. Under any other it refuses.
+    /// The worker's registration. The worker rejects a dispatch for any other epoch.
     pub epoch: Epoch,
 }
 
 impl Dispatch {
-    /// The attempt at `task` that is in flight.
+    /// Describes the running attempt of `task`.
     pub(crate) fn of(task: TaskId, flight: &Flight) -> Self {
         let Flight { attempt, worker, epoch, token, .. } = *flight;
         Self { task, attempt, token, worker, epoch }
     }
 }
 
-/// A fact for those who watch. Lossless watching is a matter of indexes, not of events.
+/// A change notification. Watchers that must not miss a change rely on log indexes instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Event {
-    /// A run began, changed or ended.
+    /// A run started, changed or finished.
     Run(RunId),
     /// A task changed.
     Task(TaskId),
-    /// A workflow changed; which, the index tells.
+    /// A workflow changed. The log index identifies which one.
     Workflows,
-    /// Schedules or backfills went on. Once for all of an entry, as a thousand may in a second.
+    /// Schedules or backfills advanced. Emitted once per entry, since a thousand may advance each
+    /// second.
     Schedules,
-    /// A worker came, changed or went.
+    /// A worker joined, changed or left.
     Worker(WorkerId),
     /// A variable, an environment, a secret, a calendar, a channel, a pool or a token changed.
     Settings,

@@ -1,4 +1,4 @@
-//! What people do to runs and workflows, and what is remembered of it.
+//! Manual actions on runs and workflows, and their records.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,52 +11,52 @@ use crate::{
     child, lane,
 };
 
-/// Interventions remembered with a run; the oldest is dropped. A person does few by hand, and
-/// a program that does many tells nothing new with each.
+/// Maximum number of manual actions kept per run; the oldest is dropped. Users perform few, and a
+/// script that performs many adds little information with each.
 pub const INTERVENTIONS_KEPT_MAX: usize = 32;
 
-/// Something that somebody did to a run, for those who look later.
+/// The record of a manual action on a run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Intervention {
-    /// What.
+    /// The action.
     pub act: Act,
-    /// Who, as they called themselves; may be empty.
+    /// The self-reported name of the user; may be empty.
     pub by: String,
-    /// In their words; may be empty.
+    /// The reason given; may be empty.
     pub reason: String,
-    /// When, and by which entry.
+    /// When the action was applied.
     pub mark: Mark,
 }
 
-/// What somebody did.
+/// A manual action on a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Act {
-    /// Had nothing more of the run start.
+    /// The run was paused.
     Pause,
-    /// Had it go on.
+    /// The run was resumed.
     Resume,
-    /// Had it stop for good.
+    /// The run was cancelled.
     Cancel,
-    /// Said something of it, or changed its labels or its priority.
+    /// A note was added, or the run's labels or priority were changed.
     Amend,
 }
 
-/// What somebody changes about a run.
+/// A change to a run's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Amendment {
-    /// What is to be known of it, for those who look later; may be empty.
+    /// A note to record on the run; may be empty.
     pub note: String,
-    /// Labels with their new values; `None` takes one off.
+    /// Labels and their new values. `None` removes a label.
     pub labels: BTreeMap<Name, Option<String>>,
-    /// Its ready tasks come before those of runs with a lesser one. Stays as it is if `None`.
+    /// The new priority; `None` leaves it unchanged.
     pub priority: Option<i32>,
-    /// Who does it, as they call themselves; may be empty.
+    /// The self-reported name of the user; may be empty.
     pub by: String,
 }
 
 impl Amendment {
-    /// What the labels take.
+    /// Returns the size of the labels in bytes.
     pub(crate) fn label_bytes(&self) -> usize {
         let bytes = |(name, value): (&Name, &Option<String>)| {
             name.as_str().len() + value.as_ref().map_or(0, String::len)
@@ -66,8 +66,7 @@ impl Amendment {
 }
 
 impl Run {
-    /// Changes what somebody wants changed, and writes it down. Twice is as good as once: entries
-    /// are applied again after a crash.
+    /// Applies and records an amendment. Idempotent, because entries are replayed after a crash.
     pub fn amend(&mut self, amendment: &Amendment, mark: Mark) {
         let Amendment { note, labels, priority, by } = amendment.clone();
         let made = Intervention { act: Act::Amend, by, reason: note, mark };
@@ -85,30 +84,30 @@ impl Run {
     }
 }
 
-/// Why nothing more starts.
+/// The record of a pause.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Pause {
     /// What was paused.
     pub scope: PauseScope,
-    /// Who did it, as they called themselves; may be empty.
+    /// The self-reported name of the user; may be empty.
     pub by: String,
-    /// In their words; may be empty.
+    /// The reason given; may be empty.
     pub reason: String,
-    /// Since when, and by which entry.
+    /// When the pause began.
     pub mark: Mark,
 }
 
-/// What was paused, and is to be resumed.
+/// The object that was paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PauseScope {
-    /// This run. Goes on when it is resumed itself.
+    /// The run itself. Resume the run to continue.
     Run,
-    /// Its workflow. Goes on when that is resumed, or the run itself.
+    /// The workflow. Resume the workflow or the run to continue.
     Workflow,
-    /// This schedule. Goes on when it is resumed itself.
+    /// The schedule itself. Resume the schedule to continue.
     Schedule,
-    /// The run around it. Goes on when that is resumed, or the run itself.
+    /// The parent run. Resume the parent or this run to continue.
     Parent,
 }
 
@@ -123,11 +122,11 @@ impl fmt::Display for Act {
     }
 }
 
-/// Has nothing more of a run start. What is ready leaves the queue; it stays ready.
+/// Pauses a run. Its ready tasks leave the queue but keep their status.
 pub(crate) fn pause_run(state: &mut State, output: &mut Output, run: RunId, pause: Pause) {
     hold(state, run);
     let found = state.run_mut(run);
-    // Since when it is paused stays: the timeout is put off by all of it.
+    // Keep the original pause time, so that the timeout is extended by the whole pause.
     let mark = found.pause.take().map_or(pause.mark, |before| before.mark);
     let pause = Pause { mark, ..pause };
     found.pause = Some(pause.clone());
@@ -136,7 +135,7 @@ pub(crate) fn pause_run(state: &mut State, output: &mut Output, run: RunId, paus
     child::pause(state, output, run, &pause);
 }
 
-/// Takes what is ready of a run out of the queue, and the run itself off the clock.
+/// Removes a run's ready tasks from the queue and suspends its timeout.
 pub(crate) fn hold(state: &mut State, run: RunId) {
     state.unset_run_timeout(run);
     for task in state.due_tasks(run) {
@@ -144,8 +143,7 @@ pub(crate) fn hold(state: &mut State, run: RunId) {
     }
 }
 
-/// Has a paused run go on, if nothing else holds it: it may wait for its turn again, or be within one
-/// that does.
+/// Resumes a paused run. It stays held if it or an ancestor is preempted.
 pub(crate) fn resume_run(state: &mut State, output: &mut Output, run: RunId) {
     let is_within = state.is_within_preempted(run);
     let found = state.run_mut(run);
@@ -163,8 +161,7 @@ pub(crate) fn resume_run(state: &mut State, output: &mut Output, run: RunId) {
     }
 }
 
-/// Has a run go on that has stood still `since` then: what is ready comes back to its place in the
-/// queue.
+/// Continues a run that was held from `since`. Its ready tasks regain their queue positions.
 pub(crate) fn go_on(state: &mut State, output: &mut Output, run: RunId, since: UnixMs) {
     let now = state.now();
     let found = state.run_mut(run);
@@ -178,8 +175,8 @@ pub(crate) fn go_on(state: &mut State, output: &mut Output, run: RunId, since: U
     child::resume(state, output, run);
 }
 
-/// Gives what is being stopped of a run this much time to end by itself, but no more than it had;
-/// and that of runs that its tasks wait for.
+/// Sets the grace period of the run's stopping attempts, including those of awaited child runs. An
+/// attempt never gets more time than it already had.
 pub(crate) fn hurry(state: &mut State, output: &mut Output, run: RunId, grace: DurationMs) {
     let tasks = state.runs.get(&run).map_or(0, |found| found.tasks.len());
     for task in (0..tasks).map(|position| TaskId::new(run, position)) {

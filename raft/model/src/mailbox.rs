@@ -1,13 +1,14 @@
-//! Channels, and what each has to tell.
+//! Notification channels and their delivery queues.
 //!
 //! ```text
-//! notice ──► gathering ──its time──► going ──taken──► nothing
+//! notice ──► gathering ──when due──► going ──delivered──► removed
 //!                                    ▲   │
-//!                                    └───┴─not taken: later again, under the same id
+//!                                    └───┴─failed: retried later with the same id
 //! ```
-//! Of the messages of a channel at most one is going, and one gathers behind it. So hundreds of
-//! failures are a few messages, and a channel that is dead takes up no more than another. Nothing
-//! is given up: a message goes out until it is taken, or until its channel is deleted.
+//! Each channel has at most one message in flight (`going`) and one that collects new notices
+//! (`gathering`). Hundreds of failures therefore become a few messages, and a dead channel uses no
+//! more memory than a working one. A message is retried until it is delivered or its channel is
+//! deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,80 +21,81 @@ use crate::{
     Subject, UnixMs, alert,
 };
 
-/// Channels of a cluster. Each is looked at for everything that could be told.
+/// Maximum number of channels. Routing an alert scans all of them.
 pub const CHANNELS_MAX: usize = 100;
 
-/// Notices that a message has at the most; of those beyond it says how many there were.
+/// Maximum number of notices in a message. Further notices are only counted.
 pub const NOTICES_MAX: u16 = 1_000;
 
-/// How long the first notice waits for others: what fails together is told together.
+/// How long the first notice waits for others, so that related failures share a message.
 const GATHER: DurationMs = DurationMs(1_000);
 
-/// Before the second try at a message; each later one waits twice as long.
+/// The delay before the first delivery retry. It doubles with each further retry.
 const AGAIN_AFTER: DurationMs = DurationMs(1_000);
 
-/// Between two tries at the most: a channel that is mended is not silent for long.
+/// The maximum retry delay, so that a repaired channel resumes soon.
 const AGAIN_AFTER_MAX: DurationMs = DurationMs(300_000);
 
-/// Failures in a row with which a channel counts as dead: after a minute.
+/// Consecutive failures after which a channel counts as dead; about one minute.
 const DEAD_AFTER: u32 = 7;
 
-/// A way to tell people, or other programs, what has happened.
+/// A notification channel, which delivers alerts to people or programs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Channel {
-    /// How it is told. Known to the edge, and to whoever sends.
+    /// The channel type. Only the API and the sender interpret it.
     pub kind: Name,
-    /// What that takes, by name. Values may have places of secrets.
+    /// The options for the channel type. Values may contain secret placeholders.
     pub options: BTreeMap<String, String>,
-    /// What it is told of the cluster, and of workflows that do not say whom to tell.
+    /// The alerts to receive about the cluster and about workflows without alert rules.
     pub when: BTreeSet<AlertKind>,
-    /// From one message to the next at least.
+    /// The minimum interval between messages.
     pub pace: DurationMs,
-    /// How many notices one message has, up to [`NOTICES_MAX`]: few for people, and as many as there
-    /// may be troubles at once for a program that keeps track of each.
+    /// Maximum number of notices per message, up to [`NOTICES_MAX`]. Low for human readers, and
+    /// high for a program that tracks each problem.
     pub notices_max: u16,
 }
 
-/// What a channel has to tell, and how that went so far.
+/// A channel's delivery queue and statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Mailbox {
-    /// Goes out as it is, until it is taken.
+    /// The message in flight. It is resent unchanged until it is delivered.
     pub going: Option<Message>,
-    /// Takes in what is to be told meanwhile.
+    /// The message that collects new notices in the meantime.
     pub gathering: Option<Message>,
-    /// When a message last began to go.
+    /// When the latest message was first sent.
     pub begun: UnixMs,
-    /// Messages that were taken.
+    /// The number of delivered messages.
     pub sent: u64,
-    /// Tries that failed.
+    /// The number of failed delivery attempts.
     pub failed: u64,
-    /// When the last message was taken, and by which entry.
+    /// When the last message was delivered.
     pub last_sent: Option<Mark>,
-    /// Why the last try failed, unless it did not.
+    /// The error of the last delivery attempt, if it failed.
     pub trouble: Option<Trouble>,
 }
 
-/// Some notices on their way.
+/// A batch of notices.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Message {
-    /// Lets whoever gets it twice tell so.
+    /// Lets the receiver detect duplicates.
     pub id: MessageId,
-    /// What it tells: if that is too much, the last of each trouble, and of each kind one at least.
+    /// The notices. A full message prefers the latest notice of each problem, and at least one
+    /// notice of each kind.
     pub notices: Vec<Notice>,
-    /// How many notices it stands for.
+    /// The total number of notices, including dropped ones.
     pub count: u64,
-    /// How often it was not taken.
+    /// The number of failed delivery attempts.
     pub failures: u32,
-    /// When it goes out, or does again. `None`: at once, or once the one before it is taken.
+    /// When to send or resend. `None` means now, or after the previous message is delivered.
     pub due: Option<UnixMs>,
 }
 
-/// Why a message was not taken.
+/// A delivery error.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Trouble {
-    /// For people.
+    /// A human-readable reason.
     pub reason: String,
-    /// When, and by which entry.
+    /// When the failure was recorded.
     pub mark: Mark,
 }
 
@@ -110,8 +112,8 @@ impl Message {
         }
     }
 
-    /// Drops what was said of some trouble before the last word on it: of that of this notice, or of
-    /// any.
+    /// Drops a superseded notice, preferably about the same problem as `notice`. Returns whether
+    /// one was dropped.
     fn forget_older(&mut self, notice: &Notice) -> bool {
         let same = self.notices.iter().position(|told| told.concern() == notice.concern());
         let older = same.or_else(|| {
@@ -121,8 +123,8 @@ impl Message {
         older.map(|at| self.notices.remove(at)).is_some()
     }
 
-    /// Drops one of the most that are alike, if there is none of this kind yet: that a node is lost
-    /// is not to go under in the failures that come of it.
+    /// Drops a notice of the most common kind if `kind` is not present yet. This keeps a lost node
+    /// from being hidden by the failures it causes.
     fn make_room(&mut self, kind: AlertKind) -> bool {
         let mut counts = BTreeMap::new();
         self.notices.iter().for_each(|told| *counts.entry(told.kind).or_insert(0) += 1);
@@ -134,20 +136,20 @@ impl Message {
 }
 
 impl Mailbox {
-    /// The message with this id, if it has not been taken.
+    /// Returns the undelivered message with this id.
     #[must_use]
     pub fn message(&self, id: MessageId) -> Option<&Message> {
         self.messages().find(|message| message.id == id)
     }
 
-    /// What has not been taken.
+    /// Returns the undelivered messages.
     pub fn messages(&self) -> impl Iterator<Item = &Message> {
         self.going.iter().chain(&self.gathering)
     }
 }
 
 impl State {
-    /// A channel, if there is one of this name.
+    /// Looks up a channel by name.
     #[must_use]
     pub fn channel(&self, name: &str) -> Option<&Channel> {
         match &self.settings.get(&SettingKind::Channel)?.get(name)?.value {
@@ -159,21 +161,20 @@ impl State {
         }
     }
 
-    /// What the channels have to tell, and how that went. Those that never had anything to tell
-    /// are not among them.
+    /// Returns the mailboxes by channel. A channel that never had an alert has no mailbox.
     #[must_use]
     pub fn mailboxes(&self) -> &BTreeMap<Name, Mailbox> {
         &self.mailboxes
     }
 
-    /// The messages that are to go out now, each with its channel.
+    /// Returns the messages to send now, each with its channel.
     pub fn outgoing(&self) -> impl Iterator<Item = (&Name, &Message)> {
         let mailboxes = self.mailboxes.iter();
         let going = mailboxes.filter_map(|(name, found)| Some((name, found.going.as_ref()?)));
         going.filter(|(_, message)| message.due.is_none())
     }
 
-    /// Puts a notice on channels, which must exist.
+    /// Queues a notice on the given channels, which must exist.
     pub(crate) fn tell(
         &mut self,
         to: &BTreeSet<Name>,
@@ -206,7 +207,7 @@ impl State {
         id
     }
 
-    /// Has what gathers go out when it may, and not before `earliest`.
+    /// Schedules the pending message, respecting the channel's pace and `earliest`.
     fn time_next(&mut self, channel: &Name, earliest: UnixMs) {
         let pace = self.channel(channel.as_str()).map(|found| found.pace).unwrap_or_default();
         let Some(found) = self.mailboxes.get_mut(channel) else { return };
@@ -217,7 +218,7 @@ impl State {
         self.set_timer(at, timer);
     }
 
-    /// Has a message go out whose time has come.
+    /// Marks a due message as ready to send.
     pub(crate) fn send_out(&mut self, id: MessageId) {
         let now = self.now();
         for found in self.mailboxes.values_mut() {
@@ -230,7 +231,7 @@ impl State {
         }
     }
 
-    /// Writes down that a message was taken, and lets the next one come.
+    /// Records a successful delivery and schedules the next message.
     pub(crate) fn end_delivery(&mut self, channel: &Name) {
         let mark = self.mark();
         self.hurry_delivery(channel);
@@ -245,7 +246,7 @@ impl State {
         }
     }
 
-    /// Writes down that a message was not taken, and has it go out again later.
+    /// Records a failed delivery and schedules a retry.
     pub(crate) fn repeat_delivery(&mut self, channel: &Name, reason: String) {
         let mark = self.mark();
         self.hurry_delivery(channel);
@@ -265,7 +266,7 @@ impl State {
         }
     }
 
-    /// Has what waits to be tried again go out at once, as after its channel was changed.
+    /// Cancels the retry delay, for example after the channel was changed.
     pub(crate) fn hurry_delivery(&mut self, channel: &Name) {
         let found = self.mailboxes.get_mut(channel).and_then(|found| found.going.as_mut());
         if let Some((at, id)) = found.and_then(|going| Some((going.due.take()?, going.id))) {
@@ -273,7 +274,7 @@ impl State {
         }
     }
 
-    /// Forgets what a channel had to tell.
+    /// Discards a channel's undelivered messages.
     pub(crate) fn drop_mailbox(&mut self, channel: &Name) {
         let dropped = self.mailboxes.remove(channel);
         for message in dropped.iter().flat_map(Mailbox::messages) {

@@ -1,17 +1,16 @@
-//! Seeded faults: bugs of the protocol that are put in on purpose, to see that tests notice.
+//! Seeded faults: deliberate protocol bugs that verify that the tests detect them.
 //!
-//! Builds with `--cfg mutant` hold all of them, each switched off but the one that the
-//! environment names: `MUTANT=M4`. In any other build they are not there at all.
-//! `scripts/mutants` goes through them.
+//! A build with `--cfg mutant` contains all faults and enables the one named in the environment,
+//! such as `MUTANT=M4`. Other builds contain none. `scripts/mutants` tries each fault.
 
-/// Whether this process has the fault called `name`.
+/// Whether the fault `name` is enabled in this process.
 #[cfg(not(mutant))]
 #[must_use]
 pub const fn is(_name: &str) -> bool {
     false
 }
 
-/// Whether this process has the fault called `name`.
+/// Whether the fault `name` is enabled in this process.
 #[cfg(mutant)]
 #[must_use]
 pub fn is(name: &str) -> bool {

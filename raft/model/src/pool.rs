@@ -8,35 +8,35 @@ use crate::state::{State, Timer};
 use crate::workflow::PoolShare;
 use crate::{Mark, Name, Rejection, TaskId, VersionTag, WorkerId};
 
-/// Slots that tasks of all workflows share: whoever asks for some runs only while it has them.
+/// Slots that tasks of all workflows share. A task runs only while it holds the slots it needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Pool {
-    /// How many there are. None: nothing that asks for some begins.
+    /// The size of the pool. At 0, no task that needs the pool starts.
     pub slots: u32,
-    /// How many are taken. May be more than there are, where there were more when tasks began.
+    /// The number of slots in use. Can exceed `slots` if the pool shrank while tasks were running.
     pub taken: u32,
-    /// The tasks that run on some, and on how many.
+    /// The running tasks and the number of slots that each holds.
     pub held: BTreeMap<TaskId, u32>,
-    /// Counts the sizes that it was given, from 1.
+    /// Starts at 1 and increases each time the pool is set.
     pub version: u32,
-    /// When it was last set, and by which entry.
+    /// When the pool was last set.
     pub changed: Mark,
 }
 
 impl Pool {
-    /// Whether a task can have its share now.
+    /// Whether the pool has enough free slots for `share`.
     #[must_use]
     pub fn has_room_for(&self, share: &PoolShare) -> bool {
         self.taken.saturating_add(share.slots) <= self.slots
     }
 
-    /// How those name it who have seen it.
+    /// Returns the version tag for optimistic concurrency control.
     #[must_use]
     pub fn tag(&self) -> VersionTag {
         VersionTag::new(self.version, self.changed.index)
     }
 
-    /// Refuses a change of a pool by whoever takes it for another version of it.
+    /// Rejects a change if the caller expected a different version of the pool.
     pub(crate) fn expect(
         found: Option<&Self>,
         name: &Name,
@@ -62,7 +62,7 @@ impl Pool {
 }
 
 impl State {
-    /// Has a task take up what it asks for, of a worker and of its pool.
+    /// Reserves the worker resources and pool slots that a task needs.
     pub(crate) fn take_up(&mut self, worker: WorkerId, task: TaskId) {
         let Ok(said) = self.task_definition(task) else { return };
         let (resources, share) = (said.demand.resources, said.demand.pool.clone());
@@ -76,14 +76,14 @@ impl State {
         self.weigh(task);
     }
 
-    /// Gives that back, whatever became of the task, its worker or the leader.
+    /// Releases a task's worker resources and pool slots, however its attempt ended.
     pub(crate) fn give_back(&mut self, worker: WorkerId, task: TaskId) {
         let Ok(said) = self.task_definition(task) else { return };
         let (resources, share) = (said.demand.resources, said.demand.pool.clone());
         if let Some(holder) = self.workers.get_mut(&worker) {
             holder.running.remove(&task);
             holder.taken = holder.taken.minus(resources);
-            // The last that went on there without a leader: nothing keeps it any more.
+            // Once its last attempt that outlived the lease ends, the worker can be forgotten.
             if let (Some(at), epoch) = (holder.forgotten_at(), holder.epoch) {
                 self.set_timer(at, Timer::ForgetWorker(worker, epoch));
             }

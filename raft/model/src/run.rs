@@ -1,4 +1,4 @@
-//! The life of one run of a workflow.
+//! The state of one run of a workflow.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,63 +13,60 @@ use crate::{
     RunId, ScheduleId, Task, Turn, UnixMs,
 };
 
-/// How long a finished run stays in the live state: long enough for whoever waits for it
-/// to see it there.
+/// How long a finished run stays in the live state, so that waiting clients can see the result.
 const RETIRE_AFTER: DurationMs = DurationMs(10_000);
 
 /// One execution of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Run {
-    /// The name of what it executes.
+    /// The workflow name.
     pub workflow: Name,
-    /// The version of it.
+    /// The workflow version.
     pub version: u32,
-    /// What that version says.
+    /// The definition that the run executes.
     pub definition: DefinitionId,
-    /// The value of every parameter: a JSON object.
+    /// The values of all parameters, as a JSON object.
     pub params: Json,
-    /// Variables that it was given. They win over those of its workflow.
+    /// Variables for this run. They override the workflow's variables.
     pub vars: BTreeMap<Name, Json>,
-    /// For filters.
+    /// Labels for filtering.
     pub labels: BTreeMap<Name, String>,
-    /// Its ready tasks come before those of runs with a lesser one.
+    /// Ready tasks of runs with a higher priority are dispatched first.
     pub priority: i32,
-    /// What started it.
+    /// What started the run.
     pub trigger: Trigger,
-    /// The point in time that it is about: what its expressions take for now. That of its
-    /// submission, unless whoever submitted it said otherwise.
+    /// The logical date, which expressions use as the current time. Defaults to the submission
+    /// time.
     pub logical_time: UnixMs,
-    /// When it was submitted, and by which entry.
+    /// When the run was submitted.
     pub created: Mark,
-    /// The entry that last changed it or a task of it.
+    /// The last change to the run or one of its tasks.
     pub changed: Mark,
-    /// When its deadline passed, and by which entry, if it had not ended by then.
+    /// When the run missed its deadline, if it did.
     pub late: Option<Mark>,
-    /// Where it stands.
+    /// The current status.
     pub status: RunStatus,
-    /// Its place among the runs of its workflow that count against each other; `None` if it
-    /// counts against none.
+    /// The run's position in its concurrency group; `None` if it belongs to no group.
     pub turn: Option<Turn>,
-    /// Nothing more of it starts until it is resumed.
+    /// Set while the run is paused. No task starts until it is resumed.
     pub pause: Option<Pause>,
-    /// From when its timeout counts: when it began, put off by the time it was paused.
+    /// The start of the timeout period: the start time plus the time spent paused.
     pub timed_from: UnixMs,
-    /// The task that it was told to begin with, by position, whatever its rule says.
+    /// The position of a task that starts first, regardless of its trigger rule.
     pub first: Option<u32>,
-    /// What people did to it, oldest first: the last [`INTERVENTIONS_KEPT_MAX`].
+    /// The last [`INTERVENTIONS_KEPT_MAX`] manual actions on the run, oldest first.
     pub interventions: Vec<Intervention>,
-    /// What of it was to be told to whom, oldest first: the last
-    /// [`ALERTS_KEPT_MAX`](crate::ALERTS_KEPT_MAX).
+    /// The last [`ALERTS_KEPT_MAX`](crate::ALERTS_KEPT_MAX) alerts about the run, oldest first.
     pub alerts: Vec<Alert>,
-    /// Its tasks, in the order of the definition.
+    /// The tasks, in definition order.
     pub tasks: Vec<Task>,
-    /// Tasks that have not ended. The run ends with the last of them.
+    /// The number of unfinished tasks. The run ends when this reaches zero.
     pub tasks_open: u32,
-    /// The task of another run that it carries out, if it does.
+    /// The parent task, if this is a child run.
     pub parent: Option<Box<Parent>>,
 }
 
-/// Where a run stands.
+/// The status of a run.
 ///
 /// ```text
 /// Queued ──its turn──► Running ──all tasks ended──────────────────► Ended(Succeeded | Failed)
@@ -78,53 +75,53 @@ pub struct Run {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RunStatus {
-    /// Some tasks have not ended.
+    /// Some tasks have not finished.
     Running,
     /// No further task starts; the running ones are being killed.
     Stopping(RunStop),
-    /// All tasks of the DAG have ended; the hooks for that run.
+    /// All tasks of the DAG have finished, and the hooks are running.
     Ending {
-        /// How it will have ended.
+        /// The result that the run will have.
         end: RunEnd,
-        /// Why it was stopped, if it was.
+        /// Why the run was stopped, if it was.
         stop: Option<RunStop>,
     },
-    /// Over. Final.
+    /// Finished.
     Ended {
-        /// How.
+        /// The result.
         end: RunEnd,
-        /// When, and by which entry.
+        /// When the run finished.
         mark: Mark,
-        /// Why it was stopped, if it was.
+        /// Why the run was stopped, if it was.
         stop: Option<RunStop>,
     },
-    /// As many runs of its workflow go as may: it waits for its turn.
+    /// Waiting because the workflow is at its concurrency limit.
     Queued,
 }
 
-/// Why a run is stopped before its tasks are through.
+/// The reason a run was stopped before its tasks finished.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RunStop {
-    /// Somebody asked for it.
+    /// The run was cancelled.
     Cancelled {
-        /// In their words; may be empty.
+        /// The reason given; may be empty.
         reason: String,
     },
-    /// It took longer than its workflow's timeout.
+    /// The run exceeded the workflow's timeout.
     TimedOut,
-    /// A task failed, and the workflow is to stop then.
+    /// A task failed, and the workflow is configured to stop on failure.
     Failed {
-        /// The task.
+        /// The failed task.
         task: Name,
     },
-    /// A newer run takes its place.
+    /// A newer run replaced this run.
     Replaced {
-        /// Which.
+        /// The newer run.
         by: RunId,
     },
 }
 
-/// How a run ended.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunEnd {
@@ -132,64 +129,64 @@ pub enum RunEnd {
     Succeeded,
     /// A task failed.
     Failed,
-    /// It was cancelled, and every process of it is gone.
+    /// The run was cancelled, and all its processes have exited.
     Cancelled,
-    /// It ran out of time, and every process of it is gone.
+    /// The run timed out, and all its processes have exited.
     TimedOut,
 }
 
 /// What started a run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Trigger {
-    /// A request by a person or a program.
+    /// A request from a user or a program.
     Manual,
-    /// Somebody wanted a run done again that was over.
+    /// A rerun of a finished run.
     Retry {
-        /// That run.
+        /// The original run.
         of: RunId,
-        /// Who, as they called themselves; may be empty.
+        /// The self-reported name of the user; may be empty.
         by: String,
-        /// In their words; may be empty.
+        /// The reason given; may be empty.
         reason: String,
-        /// Where the data begin that both are about.
+        /// The start of the data interval of both runs.
         since: UnixMs,
     },
-    /// An instant of a schedule: its logical time.
+    /// A schedule. The scheduled time is the run's logical date.
     Schedule {
-        /// Which of those of its workflow.
+        /// The schedule name.
         schedule: Name,
-        /// The instant before: where the data begin that it is about.
+        /// The start of the data interval: the previous scheduled time.
         since: UnixMs,
     },
-    /// An instant that was past when somebody asked for it.
+    /// A backfill of a past scheduled time.
     Backfill {
-        /// Together with others.
+        /// The backfill id.
         backfill: BackfillId,
-        /// The schedule that has that instant.
+        /// The schedule name.
         schedule: Name,
-        /// As above.
+        /// The start of the data interval: the previous scheduled time.
         since: UnixMs,
     },
-    /// A task of another run, which it carries out.
+    /// A task of a parent run.
     Task {
-        /// Where the data begin that both are about.
+        /// The start of the data interval of both runs.
         since: UnixMs,
     },
-    /// Something happened.
+    /// An event trigger.
     Event {
-        /// Which trigger of its workflow is for that.
+        /// The trigger name.
         trigger: Name,
-        /// What names it: a run, a file, or a request.
+        /// Identifies the event: a run, a file or a request.
         event: String,
-        /// Where the data begin that it is about.
+        /// The start of the data interval.
         since: UnixMs,
-        /// How many runs began with the end of one another before.
+        /// The number of earlier runs in this chain of triggered runs.
         depth: u32,
     },
 }
 
 impl Trigger {
-    /// Where the data begin that a run is about which it starts, and which is about `time`.
+    /// Returns the start of the data interval for a run with the logical date `time`.
     #[must_use]
     pub fn since(&self, time: UnixMs) -> UnixMs {
         match self {
@@ -217,7 +214,7 @@ impl fmt::Display for Trigger {
 }
 
 impl Run {
-    /// A run that is started now, of a version of a workflow that has so many tasks.
+    /// Creates a queued run of a workflow version.
     #[must_use]
     pub(crate) fn new(
         workflow: Name,
@@ -253,27 +250,27 @@ impl Run {
         }
     }
 
-    /// Whether nothing about it changes any more.
+    /// Whether the run has finished.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         matches!(self.status, RunStatus::Ended { .. })
     }
 
-    /// Whether it makes way for all others: it is for a backfill, or does or follows what one did,
-    /// and nobody has said that it is urgent.
+    /// Whether the run is preemptible. Backfill runs are, and so are runs derived from them, unless
+    /// their priority was raised.
     #[must_use]
     pub fn gives_way(&self) -> bool {
         gives_way(self.priority)
     }
 
-    /// Where the data begin that it is about; they end with its logical time. Of a run that is
-    /// about an instant both are the same.
+    /// Returns the start of the data interval, which ends at the logical date. For a run without an
+    /// interval, the two are equal.
     #[must_use]
     pub fn data_since(&self) -> UnixMs {
         self.trigger.since(self.logical_time)
     }
 
-    /// The schedule whose instant it is about, if it is about one.
+    /// Returns the schedule, for a scheduled or backfill run.
     #[must_use]
     pub fn schedule(&self) -> Option<ScheduleId> {
         match &self.trigger {
@@ -287,7 +284,7 @@ impl Run {
         }
     }
 
-    /// How it ended, if it has.
+    /// Returns the result, if the run has finished.
     #[must_use]
     pub fn end(&self) -> Option<RunEnd> {
         match self.status {
@@ -299,7 +296,7 @@ impl Run {
         }
     }
 
-    /// When it ended, if it has.
+    /// Returns the end time, if the run has finished.
     #[must_use]
     pub fn ended_at(&self) -> Option<UnixMs> {
         match self.status {
@@ -313,26 +310,26 @@ impl Run {
 }
 
 impl Run {
-    /// Whether its ready tasks may start: it runs, or its hooks do, and nothing holds it.
+    /// Whether ready tasks may start: the run or its hooks are running, and it is not held.
     #[must_use]
     pub fn is_going(&self) -> bool {
         let has_begun = matches!(self.status, RunStatus::Running | RunStatus::Ending { .. });
         has_begun && !self.is_held()
     }
 
-    /// Whether its tasks are through or being stopped, and it is not over yet.
+    /// Whether the run is stopping or running its final hooks.
     #[must_use]
     pub fn is_ending(&self) -> bool {
         matches!(self.status, RunStatus::Stopping(_) | RunStatus::Ending { .. })
     }
 
-    /// Whether it is paused, or makes way for others.
+    /// Whether the run is paused or preempted.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.pause.is_some() || self.preemption().is_some()
     }
 
-    /// How it makes way for others, if it does.
+    /// Returns the preemption state, if the run is preempted.
     #[must_use]
     pub fn preemption(&self) -> Option<&Preemption> {
         self.turn.as_ref()?.preemption.as_ref()
@@ -342,14 +339,13 @@ impl Run {
         self.turn.as_mut()?.preemption.as_mut()
     }
 
-    /// Whether it waits for its turn: to begin, or again.
+    /// Whether the run is waiting on the concurrency limit, to start or to resume after preemption.
     #[must_use]
     pub fn is_queued(&self) -> bool {
         self.status == RunStatus::Queued || self.preemption().is_some_and(|found| found.is_quiet)
     }
 
-    /// When it is stopped if its tasks are not through by then. While something holds it its
-    /// timeout stands still.
+    /// Returns when the run times out. The timeout is suspended while the run is held.
     pub(crate) fn overdue_at(&self, timeout: Option<DurationMs>) -> Option<UnixMs> {
         let is_timed = self.status == RunStatus::Running && !self.is_held();
         let given = self.parent.as_ref().and_then(|parent| parent.timeout);
@@ -357,7 +353,7 @@ impl Run {
         timeout.filter(|_| is_timed).map(|timeout| self.timed_from.after(timeout))
     }
 
-    /// Writes down what somebody did to it.
+    /// Records a manual action.
     pub(crate) fn note(&mut self, intervention: Intervention) {
         if self.interventions.len() >= INTERVENTIONS_KEPT_MAX {
             self.interventions.remove(0);
@@ -365,20 +361,20 @@ impl Run {
         self.interventions.push(intervention);
     }
 
-    /// When it is late if it has not ended by then.
+    /// Returns when the run misses its deadline.
     pub(crate) fn late_at(&self, deadline: Option<DurationMs>) -> Option<UnixMs> {
         let given = self.parent.as_ref().and_then(|parent| parent.deadline);
         given.or(deadline).map(|deadline| self.created.at.after(deadline))
     }
 
-    /// When it leaves the live state, if it has ended.
+    /// Returns when a finished run leaves the live state.
     pub(crate) fn retires_at(&self) -> Option<UnixMs> {
         self.ended_at().map(|at| at.after(RETIRE_AFTER))
     }
 }
 
 impl State {
-    /// Has the clock stop a run that takes too long.
+    /// Sets the timer that stops the run at its timeout.
     pub(crate) fn set_run_timeout(&mut self, id: RunId) {
         if let Some(at) = self.run_overdue_at(id) {
             self.set_timer(at, Timer::RunTimeout(id));
@@ -391,7 +387,7 @@ impl State {
         }
     }
 
-    /// Has the clock say when a run is late. Waiting for its turn counts.
+    /// Sets the timer that marks the run as late. Time spent queued counts.
     pub(crate) fn set_run_deadline(&mut self, id: RunId) {
         if let Some(at) = self.run_deadline(id) {
             self.set_timer(at, Timer::RunDeadline(id));

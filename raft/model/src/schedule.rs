@@ -1,13 +1,14 @@
-//! The life of a schedule: up to where its instants are decided, and what they came to.
+//! The state of a schedule: which scheduled times have been processed, and their results.
 //!
 //! ```text
 //!             cursor                now
-//! ──fired──missed──│──next─────────────│─────►   the leader decides the next instant that is due,
-//!                  └───one entry───►             and that entry alone moves the cursor
+//! ──fired──missed──│──next─────────────│─────►   the leader processes the next due time,
+//!                  └───one entry───►             and only that entry moves the cursor
 //! ```
 //!
-//! Apply knows nothing of calendars. The leader says which instant comes next, and apply that it
-//! has not been decided: so each is decided once, whoever leads and however often they ask.
+//! Apply does not interpret patterns or calendars. The leader names the next scheduled time, and
+//! apply checks that it is unprocessed. Each time is therefore processed once, despite leader
+//! changes and repeated proposals.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,47 +22,47 @@ use crate::state::State;
 use crate::workflow::{ScheduleDefinition, Workflow};
 use crate::{DurationMs, Mark, Name, NameError, Pause, RunId, UnixMs};
 
-/// Instants remembered with a schedule that started a run; the oldest is dropped. Its run is in the
-/// history, and found there by the instant.
+/// Maximum number of fired times kept per schedule; the oldest is dropped. Its run can still be
+/// found in the history by the scheduled time.
 const FIRED_KEPT_MAX: usize = 50;
 
-/// Decisions remembered with a schedule to start no run, each about one instant or several in a row.
-/// There is no other trace of them, so those that fire do not push them out.
+/// Maximum number of skip records kept per schedule; each covers one or more consecutive times.
+/// They leave no other trace, so fired times do not evict them.
 const PASSED_KEPT_MAX: usize = 100;
 
-/// Earlier versions of which something may be undecided. Of a workflow that is edited more often than
-/// that while it is paused, the later of them stand for those between.
+/// Maximum number of earlier versions with unprocessed times. If a paused workflow is edited more
+/// often, the most recent of them also covers the versions in between.
 const BEFORE_MAX: usize = 20;
 
-/// How late an instant may be decided and still count as on time, whatever is said of catching
-/// up: time for an election, for a restart, and for the queue that forms when all come at once.
+/// How late a scheduled time may be processed and still count as on time, regardless of the
+/// catch-up policy. Allows for an election, a restart, or many schedules that are due at once.
 pub(crate) const ON_TIME_WITHIN: DurationMs = DurationMs(60_000);
 
-/// What a schedule is called that does not say.
+/// The default schedule name.
 pub const MAIN: &str = "main";
 
 /// A schedule of a workflow: `etl:evening`, or `etl` if it is the [main](MAIN) one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ScheduleId {
-    /// Whose runs it starts.
+    /// The workflow name.
     pub workflow: Name,
-    /// Which of the schedules of that.
+    /// The schedule name within the workflow.
     pub name: Name,
 }
 
 impl ScheduleId {
-    /// The run that an instant of it comes to, under one version of the workflow: always the
-    /// same, so that whoever knows it knows it again, even from a cluster that was set back to
-    /// an older copy. Sorts by the instant.
+    /// Returns the run id for a scheduled time and workflow version. The id is deterministic, so it
+    /// stays the same even after the cluster is restored from a backup. Ids sort by scheduled time.
     #[must_use]
     pub fn run(&self, version: u32, at: UnixMs) -> RunId {
         let Self { workflow, name } = self;
+        // Stored text: part of format 1, do not reword.
         instant_id(at, &Sha256::digest(format!("{workflow}\n{name}\n{version}\n{at}")))
     }
 }
 
-/// The id of a run that is about an instant, told apart from others about it by a digest.
+/// Builds a run id from a scheduled time and a digest that distinguishes runs for the same time.
 pub(crate) fn instant_id(at: UnixMs, digest: &[u8]) -> RunId {
     let mut bytes = [0; 16];
     bytes[..6].copy_from_slice(&at.0.to_be_bytes()[2..]);
@@ -70,6 +71,7 @@ pub(crate) fn instant_id(at: UnixMs, digest: &[u8]) -> RunId {
     RunId(id.with_variant(Variant::RFC4122).with_version(Version::Custom).into_uuid())
 }
 
+// Stored text: part of format 1, do not reword.
 impl fmt::Display for ScheduleId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { workflow, name } = self;
@@ -98,132 +100,131 @@ impl FromStr for ScheduleId {
     }
 }
 
-/// A schedule that the newest version of its workflow has.
+/// The state of a schedule in the latest version of its workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Schedule {
-    /// Every instant up to this one is decided, and none after it.
+    /// All scheduled times up to and including this one are processed, and no later time is.
     pub cursor: UnixMs,
-    /// What comes then.
+    /// The next scheduled time.
     pub next: Next,
-    /// Nothing is decided of it until it is resumed.
+    /// Set while the schedule itself is paused.
     pub pause: Option<Pause>,
-    /// Since when nothing is decided of it, because it or its workflow is paused.
+    /// Since when the schedule or its workflow has been paused.
     pub rests_since: Option<UnixMs>,
-    /// When it rested last.
+    /// The most recent paused interval.
     pub rested: Option<Rest>,
-    /// The versions by which it came before, the oldest first, as long as something of them is
-    /// undecided; at most 20.
+    /// Earlier versions that still have unprocessed times, oldest first; at most 20.
     pub before: Vec<Before>,
-    /// What its instants came to, all of them.
+    /// Totals of all processed times, by result.
     pub counts: TickCounts,
-    /// What they came to, oldest first: the last 50 that started a run, and 100 times that none did.
+    /// Recent results, oldest first: the last 50 that started a run and the last 100 that did not.
     pub ticks: Vec<Tick>,
 }
 
-/// What is known of the instant after the cursor.
+/// The first scheduled time after the cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Next {
-    /// Nothing yet: the leader is to look.
+    /// The leader has not computed it yet.
     Unknown,
-    /// When it comes.
+    /// The next time is known.
     At(Upcoming),
-    /// There is none.
+    /// The schedule has no more times.
     Never,
 }
 
-/// An instant that was not decided yet.
+/// An unprocessed scheduled time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Upcoming {
-    /// The instant.
+    /// The scheduled time.
     pub at: UnixMs,
-    /// When it is to be decided: later by some jitter.
+    /// When to process it: the scheduled time plus jitter.
     pub due: UnixMs,
 }
 
-/// A time in which nothing was decided.
+/// An interval during which a schedule was paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rest {
-    /// Its beginning.
+    /// The start of the interval.
     pub from: UnixMs,
-    /// Its end.
+    /// The end of the interval.
     pub to: UnixMs,
 }
 
-/// An earlier version of a schedule, of which something was undecided when the next one was put.
+/// An earlier version of a schedule that had unprocessed times when it was replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Before {
-    /// Its number.
+    /// The workflow version.
     pub version: u32,
-    /// Up to here it came.
+    /// When the version was replaced.
     pub until: UnixMs,
 }
 
-/// How many instants came to what.
+/// Counts of scheduled times by result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TickCounts {
-    /// Runs were started.
+    /// Times that started a run.
     pub fired: u64,
-    /// There was a reason to start none.
+    /// Times that were skipped, for example because of a pause or a calendar.
     pub skipped: u64,
-    /// Nobody was there to start one.
+    /// Times that were missed because the cluster had no leader.
     pub missed: u64,
 }
 
-/// A decision about an instant, or about several in a row that came to the same.
+/// The result of a scheduled time, or of consecutive times with the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Tick {
-    /// The first of them.
+    /// The first scheduled time.
     pub first: UnixMs,
-    /// The last of them.
+    /// The last scheduled time.
     pub last: UnixMs,
-    /// How many.
+    /// The number of scheduled times.
     pub count: u64,
-    /// What they came to.
+    /// The result.
     pub end: TickEnd,
-    /// When the last of them was decided, and by which entry.
+    /// When the last time was processed.
     pub mark: Mark,
 }
 
-/// What an instant came to.
+/// The result of a scheduled time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TickEnd {
-    /// A run.
+    /// A run was started.
     Fired {
-        /// Its id.
+        /// The run id.
         run: RunId,
     },
-    /// None.
+    /// No run was started.
     Passed(Pass),
 }
 
-/// Why an instant started no run.
+/// The reason a scheduled time started no run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Pass {
-    /// Nobody led the cluster when it came, and the workflow does not catch up.
+    /// The cluster had no leader at that time, and catch-up is off.
     Missed,
-    /// The schedule was paused when it came, and the workflow does not catch up.
+    /// The schedule was paused at that time, and catch-up is off.
     Paused,
-    /// The workflow catches up, though not with as much.
+    /// The time is beyond the catch-up window or limit.
     BeyondCatchUp,
     /// The run could not be started.
     Refused {
-        /// Why.
+        /// A human-readable reason.
         reason: String,
     },
-    /// The calendar leaves that day out.
+    /// The calendar excludes that day.
     LeftOut {
-        /// Its name.
+        /// The calendar name.
         calendar: Name,
     },
-    /// It was due when a new version of the workflow came, which has no such instant.
+    /// The time was due when the workflow was updated, and the new version does not include it.
     Replaced,
-    /// It was to make up for a day that the calendar leaves out; but that had its run before the
-    /// calendar did.
+    /// The time was shifted from an excluded day, but that day had its run before the calendar
+    /// excluded it.
     MadeUpFor,
 }
 
 impl Schedule {
-    /// One of which nothing was decided: it begins now.
+    /// Creates a schedule that starts at `now`.
     fn new(now: UnixMs) -> Self {
         Self {
             cursor: now,
@@ -237,7 +238,7 @@ impl Schedule {
         }
     }
 
-    /// When the leader has to look at it, if nothing keeps it from that.
+    /// Returns when the leader next has to process the schedule; `None` if paused or exhausted.
     pub(crate) fn due(&self) -> Option<UnixMs> {
         match self.next {
             _ if self.rests_since.is_some() => None,
@@ -247,8 +248,8 @@ impl Schedule {
         }
     }
 
-    /// Up to where nothing is left to be decided, be it a while after the last instant: from there
-    /// on another version may have instants of its own.
+    /// Returns the time up to which nothing is left to process, which may be later than the last
+    /// scheduled time. A new version's times apply from there on.
     fn decided_to(&self, now: UnixMs) -> UnixMs {
         match self.next {
             Next::Unknown => self.cursor,
@@ -257,8 +258,7 @@ impl Schedule {
         }
     }
 
-    /// Goes by another version from now on than by the one `before`. What was due until now and not
-    /// decided was due by that one.
+    /// Switches to a new version. Unprocessed times up to `now` still belong to version `before`.
     fn follow(&mut self, before: Option<u32>, now: UnixMs) {
         self.look_again(now);
         if let Some(version) = before.filter(|_| self.cursor < now) {
@@ -267,35 +267,35 @@ impl Schedule {
         }
     }
 
-    /// Forgets what comes next: that is another instant by now, and none that has gone by.
+    /// Discards the next time so that the leader recomputes it, without reopening past times.
     pub(crate) fn look_again(&mut self, now: UnixMs) {
         self.cursor = self.decided_to(now);
         self.next = Next::Unknown;
     }
 
-    /// Up to where all is decided if that is so up to `last`, and `next` comes after it: what an
-    /// earlier version did not have until it was replaced never was.
+    /// Returns the cursor after `last` is processed and `next` follows. The cursor moves past
+    /// earlier versions that had no more times before they were replaced.
     pub(crate) fn decided_by(&self, last: UnixMs, next: Option<Upcoming>) -> UnixMs {
         let is_over = |before: &&Before| next.is_none_or(|next| next.at > before.until);
         self.before.iter().filter(is_over).map(|before| before.until).fold(last, UnixMs::max)
     }
 
-    /// Notes what comes next, as the leader has found out.
+    /// Records the next time, as computed by the leader.
     pub(crate) fn expect(&mut self, next: Option<Upcoming>) {
         self.cursor = self.decided_by(self.cursor, next);
         self.before.retain(|before| next.is_some_and(|next| next.at <= before.until));
         self.next = next.map_or(Next::Never, Next::At);
     }
 
-    /// Remembers when it rested. Of an earlier time something may still be undecided.
+    /// Records a paused interval, merging it with the previous one if that is not fully processed.
     pub(crate) fn end_rest(&mut self, from: UnixMs, to: UnixMs) {
         let earlier = self.rested.filter(|before| before.to >= self.cursor);
         let from = earlier.map_or(from, |before| before.from.min(from));
         self.rested = Some(Rest { from, to });
     }
 
-    /// Whether an instant started a run. Of those before the last 50 that did it is taken for granted
-    /// unless it is known to have started none.
+    /// Whether a scheduled time started a run. A time older than the last 50 fired times is assumed
+    /// to have fired, unless it is recorded as skipped.
     pub(crate) fn has_fired(&self, at: UnixMs) -> bool {
         let has_fired = |tick: &&Tick| matches!(tick.end, TickEnd::Fired { .. });
         if let Some(tick) = self.ticks.iter().find(|tick| tick.first <= at && at <= tick.last) {
@@ -306,7 +306,7 @@ impl Schedule {
         oldest.is_some_and(|oldest| at < oldest.first)
     }
 
-    /// Writes down what instants came to, and moves on behind them.
+    /// Records the result of scheduled times and moves the cursor past them.
     pub(crate) fn decide(&mut self, tick: Tick) {
         let Self { cursor, counts, ticks, .. } = self;
         *cursor = tick.last;
@@ -341,25 +341,25 @@ impl Schedule {
 }
 
 impl State {
-    /// A schedule.
+    /// Returns a schedule by id.
     #[must_use]
     pub fn schedule(&self, id: &ScheduleId) -> Option<&Arc<Schedule>> {
         self.workflows.get(&id.workflow)?.schedules.get(&id.name)
     }
 
-    /// When the leader next has to look at a schedule.
+    /// Returns when the leader next has to process any schedule.
     #[must_use]
     pub fn next_schedule(&self) -> Option<UnixMs> {
         self.due_schedules.first().map(|&(due, _)| due)
     }
 
-    /// The schedules that come again, each with when the leader looks at it, the soonest first.
-    /// It may find then that a calendar leaves that day out.
+    /// Returns the upcoming schedules with their due times, soonest first. A calendar may still
+    /// exclude that day when it arrives.
     pub fn coming_schedules(&self) -> impl Iterator<Item = &(UnixMs, ScheduleId)> {
         self.due_schedules.iter()
     }
 
-    /// Changes a schedule, and has the leader look at it when that is due.
+    /// Changes a schedule and updates its paused state and its entry in the due index.
     pub(crate) fn change_schedule(&mut self, id: &ScheduleId, change: impl FnOnce(&mut Schedule)) {
         let now = self.now();
         let Some(workflow) = self.workflows.get_mut(&id.workflow) else { return };
@@ -380,15 +380,15 @@ impl State {
         }
     }
 
-    /// Has the schedules of a workflow rest or go on with it.
+    /// Pauses or resumes a workflow's schedules to match the workflow.
     pub(crate) fn rest_schedules(&mut self, workflow: &Name) {
         for id in self.schedules_of(workflow) {
             self.change_schedule(&id, |_| {});
         }
     }
 
-    /// Has the schedules of a workflow be those of its newest version. Those that there were go
-    /// on: what came before the new version and was not decided is decided by the new one.
+    /// Updates a workflow's schedules to its latest version. Existing schedules keep their
+    /// progress, and their unprocessed times are processed under the new version.
     pub(crate) fn follow_schedules(&mut self, workflow: &Name) {
         let now = self.now();
         let Some(found) = self.workflows.get(workflow) else { return };
@@ -415,7 +415,7 @@ impl State {
         }
     }
 
-    /// Forgets a schedule.
+    /// Removes a schedule.
     pub(crate) fn drop_schedule(&mut self, id: &ScheduleId) {
         let workflow = self.workflows.get_mut(&id.workflow);
         let dropped = workflow.and_then(|found| found.schedules.remove(&id.name));
@@ -424,7 +424,7 @@ impl State {
         }
     }
 
-    /// A workflow whose newest version has a schedule by this calendar, if there is one.
+    /// Returns a workflow whose latest version has a schedule that uses `calendar`, if any.
     pub(crate) fn going_by(&self, calendar: &Name) -> Option<&Name> {
         let names = |schedule: &ScheduleDefinition| schedule.calendar.as_ref() == Some(calendar);
         let found = self.workflows.iter().find(|(_, workflow)| {
@@ -433,7 +433,7 @@ impl State {
         found.map(|(name, _)| name)
     }
 
-    /// A schedule that went by this calendar in an earlier version, of which something is undecided.
+    /// Returns a schedule with unprocessed times from an earlier version that uses `calendar`.
     pub(crate) fn undecided_by(&self, calendar: &Name) -> Option<ScheduleId> {
         let went_by_it = |workflow: &Workflow, name: &Name, before: &Before| {
             let version = workflow.versions.get(&before.version);
@@ -464,17 +464,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_run_of_an_instant_is_the_same_for_ever() {
+    fn run_id_of_a_scheduled_time_is_stable() {
         let id: ScheduleId = "etl:evening".parse().unwrap();
         let run = id.run(1, UnixMs(1_800_000_000_000));
-        // Written down, for nodes of different versions must agree on it for ever.
+        // Pinned, because nodes of different versions must always agree on it.
         assert_eq!(run.to_string(), "01a3185c-5000-8c84-a5d3-e7f38eecc685");
         assert_ne!(id.run(2, UnixMs(1_800_000_000_000)), run);
         assert!(id.run(1, UnixMs(1_800_000_000_001)) > run);
     }
 
     #[test]
-    fn instants_that_fire_do_not_push_out_one_that_did_not() {
+    fn fired_times_do_not_evict_a_missed_time() {
         let mut schedule = Schedule::new(UnixMs(0));
         let mut decide = |at: u64, end: TickEnd| {
             let mark = Mark { index: crate::LogIndex(at), at: UnixMs(at) };
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn the_main_schedule_goes_by_its_workflow() {
+    fn main_schedule_is_named_after_its_workflow() {
         for text in ["etl", "etl:evening"] {
             assert_eq!(text.parse::<ScheduleId>().unwrap().to_string(), text);
         }

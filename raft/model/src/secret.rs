@@ -1,4 +1,4 @@
-//! Secrets as the log has them: names, places and what nobody here can read.
+//! Secrets as the log stores them: names, placeholders and ciphertext.
 
 use std::fmt;
 
@@ -6,50 +6,50 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Name, SettingKind, SettingValue, State};
 
-/// Names a key that secrets are sealed with, without telling anything of it.
+/// Identifies an encryption key without revealing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyId(pub u64);
 
+// Stored text: part of format 1, do not reword.
 impl fmt::Display for KeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
 }
 
-/// A secret that only those can open who have the key.
+/// A secret under envelope encryption.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Sealed {
-    /// The key that its own key is wrapped with. The same for all secrets of a cluster.
+    /// The cluster key that wraps the data key. All secrets of a cluster use the same one.
     pub key: KeyId,
-    /// Its own key, wrapped.
+    /// The wrapped data key.
     pub wrapped: Vec<u8>,
-    /// The value, sealed with its own key.
+    /// The value, encrypted with the data key.
     pub body: Vec<u8>,
 }
 
-/// A place in what a worker is told that is open until it is told: the value of a secret belongs
-/// there.
+/// A position in a task's instructions where a secret is inserted when they are sent to a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SecretSlot {
-    /// Whose.
+    /// The secret name.
     pub secret: Name,
-    /// In which text.
+    /// The string to insert into.
     pub place: SecretPlace,
-    /// Before which byte of it.
+    /// The byte offset in that string.
     pub at: u32,
 }
 
-/// A text in what a worker is told.
+/// Identifies a string in a task's instructions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SecretPlace {
     /// An environment variable.
     Env(String),
-    /// A text in the params, by its JSON pointer.
+    /// A string in the parameters, identified by a JSON pointer.
     Params(String),
 }
 
 impl State {
-    /// A secret, if there is one of this name.
+    /// Looks up a secret by name.
     #[must_use]
     pub fn secret(&self, name: &str) -> Option<&Sealed> {
         match &self.settings.get(&SettingKind::Secret)?.get(name)?.value {
@@ -61,7 +61,7 @@ impl State {
         }
     }
 
-    /// The key that all secrets are sealed with; `None` if there are no secrets.
+    /// Returns the key that all secrets use, or `None` if there are no secrets.
     #[must_use]
     pub fn secret_key(&self) -> Option<KeyId> {
         let (name, _) = self.settings.get(&SettingKind::Secret)?.first_key_value()?;

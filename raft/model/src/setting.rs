@@ -1,4 +1,4 @@
-//! Settings: what people set by name for all workflows, beside any file.
+//! Settings: named values that all workflows share, managed outside workflow files.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{CHANNELS_MAX, Calendar, Channel, Json, Mark, Name, Sealed, State, VersionTag};
 
-/// Settings of one kind. All of them are in memory on every node, and in every snapshot.
+/// Maximum number of settings of one kind. Every node and every snapshot holds all of them.
 pub const SETTINGS_MAX: usize = 10_000;
 
-/// Bytes of one setting: as many as the environment of a task may take.
+/// Maximum size of a setting in bytes; the same as the limit on a task's environment.
 pub const SETTING_BYTES_MAX: usize = 64 * 1024;
 
-/// What a setting is for.
+/// The kind of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SettingKind {
     /// See [`SettingValue::Variable`].
@@ -30,7 +30,7 @@ pub enum SettingKind {
 }
 
 impl SettingKind {
-    /// How many there may be.
+    /// Returns the maximum number of settings of this kind.
     #[must_use]
     pub fn count_max(self) -> usize {
         match self {
@@ -40,6 +40,7 @@ impl SettingKind {
     }
 }
 
+// Stored text: part of format 1, do not reword.
 impl fmt::Display for SettingKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -52,23 +53,23 @@ impl fmt::Display for SettingKind {
     }
 }
 
-/// What a setting is set to.
+/// The value of a setting.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SettingValue {
-    /// What `vars.NAME` comes to, unless the workflow or the run says otherwise.
+    /// The value of `vars.NAME`, unless the workflow or the run overrides it.
     Variable(Json),
-    /// Environment variables for the tasks that pick it. Their values may be templates.
+    /// Environment variables for the tasks that select it. Values may be templates.
     Environment(BTreeMap<String, String>),
-    /// What only the attempts learn whose tasks ask for it. Nobody who has the log can read it.
+    /// An encrypted value, revealed only to tasks that request it. The log alone cannot reveal it.
     Secret(Sealed),
-    /// A way to tell people what has happened.
+    /// A notification channel.
     Channel(Channel),
-    /// The days on which the schedules come that name it.
+    /// The days on which the schedules that use it may fire.
     Calendar(Calendar),
 }
 
 impl SettingValue {
-    /// What it is for.
+    /// Returns the kind of setting.
     #[must_use]
     pub fn kind(&self) -> SettingKind {
         match self {
@@ -80,7 +81,7 @@ impl SettingValue {
         }
     }
 
-    /// The room that it takes.
+    /// Returns the size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Variable(value) => value.as_str().len(),
@@ -93,26 +94,26 @@ impl SettingValue {
     }
 }
 
-/// A setting as it stands.
+/// A stored setting.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Setting {
-    /// What it is set to.
+    /// The current value.
     pub value: SettingValue,
-    /// How often it was changed since it was first set; that made it 1.
+    /// Starts at 1 and increases with each change.
     pub version: u32,
-    /// When it was last changed, and by which entry.
+    /// When the setting was last changed.
     pub changed: Mark,
 }
 
 impl Setting {
-    /// How those name it who have seen it.
+    /// Returns the version tag for optimistic concurrency control.
     #[must_use]
     pub fn tag(&self) -> VersionTag {
         VersionTag::new(self.version, self.changed.index)
     }
 }
 
-/// The settings of one kind, by name. Shared, as a plan looks things up in it.
+/// The settings of one kind, by name. Shared, so that the planner can read them without copying.
 pub type Settings = Arc<BTreeMap<Name, Setting>>;
 
 impl State {
@@ -122,7 +123,7 @@ impl State {
         self.settings.get(&kind).cloned().unwrap_or_default()
     }
 
-    /// What an environment has, if there is one of this name.
+    /// Looks up an environment by name.
     #[must_use]
     pub fn environment(&self, name: &str) -> Option<&BTreeMap<String, String>> {
         match &self.settings.get(&SettingKind::Environment)?.get(name)?.value {

@@ -1,4 +1,4 @@
-//! The life of one task of a run.
+//! The state of one task of a run.
 
 use std::fmt;
 
@@ -10,59 +10,59 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// Ended attempts remembered per task. The oldest is dropped: retries are bounded by the
-/// definition, but losses of workers are not.
+/// Maximum number of finished attempts kept per task; the oldest is dropped. The definition limits
+/// retries, but not lost workers.
 pub const ATTEMPTS_KEPT_MAX: usize = 32;
 
-/// How often a task may lose its worker before it counts as lost itself: a task that
-/// brings its workers down must not take the whole cluster along, one after another.
+/// How many times a task may lose its worker before it ends as lost. This keeps a task that crashes
+/// its workers from taking them all down in turn.
 pub const LOSSES_MAX: u32 = 8;
 
-/// A task of a run, and how far it has come.
+/// A task of a run and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Task {
-    /// Where it stands.
+    /// The current status.
     pub status: TaskStatus,
-    /// When it last became ready, and by which entry.
+    /// When the task last became ready.
     pub ready: Option<Mark>,
-    /// While it waits for a worker, by when one must have taken it.
+    /// The dispatch deadline, while the task waits for a worker.
     pub offered_until: Option<UnixMs>,
-    /// When it ended for good, and by which entry.
+    /// When the task reached its final status.
     pub ended: Option<Mark>,
-    /// The tries that have ended, oldest first.
+    /// The finished attempts, oldest first.
     pub attempts: Vec<AttemptRecord>,
-    /// The tries that were runs, oldest first, one that goes on included. All of them: as many
-    /// as the definition grants.
+    /// The attempts that are child runs, oldest first, including an active one. None is dropped,
+    /// because the retry limit bounds their number.
     pub children: Vec<Child>,
-    /// Tries so far, one in flight included.
+    /// The number of attempts so far, including a running one.
     pub attempts_begun: Attempt,
-    /// Tries that failed or timed out; compared with the retry limit.
+    /// The number of attempts that failed or timed out; compared with the retry limit.
     pub failures: u32,
-    /// Tries whose worker was lost; not counted against the retry limit.
+    /// The number of attempts whose worker was lost; not counted against the retry limit.
     pub losses: u32,
-    /// When the deadline of an attempt first passed, and by which entry.
+    /// When an attempt first missed its deadline.
     pub late: Option<Mark>,
-    /// When it was last held, and by which entry.
+    /// When the task was last held.
     pub held: Option<Mark>,
-    /// What it waits for, until that is decided: also while a worker looks for a part of it.
+    /// The progress of the wait condition until it is decided, including while a sensor runs.
     pub awaited: Option<Box<Awaited>>,
-    /// What a person is asked, or was.
+    /// The message of the approval request.
     pub question: Option<String>,
-    /// What a person decided of it, the last time, or answered.
+    /// The latest manual action on the task, or the answer to its approval.
     pub decision: Option<Decision>,
-    /// The arm that it took, if it is a switch: one beyond the last where no condition held.
+    /// The arm that a switch chose. One past the last arm means that no condition was true.
     pub branch: Option<u32>,
-    /// Why it ended as it did, where no attempt tells. For people.
+    /// A human-readable reason for the result, if no attempt explains it.
     pub note: Option<String>,
-    /// What the successful attempt put out: a JSON object.
+    /// The outputs of the successful attempt, as a JSON object.
     pub outputs: Option<Json>,
-    /// The run that did it, if this one took that over. Of a task that has yet to end, the run
-    /// that did some of its items.
+    /// The run whose result this task reuses. For an unfinished task, the run that completed some
+    /// of its items.
     pub origin: Option<Origin>,
 }
 
 impl Task {
-    /// A task whose predecessors have yet to end.
+    /// Creates a task that waits for its upstream tasks.
     #[must_use]
     pub fn waiting() -> Self {
         Self {
@@ -87,13 +87,13 @@ impl Task {
         }
     }
 
-    /// The run that did it, if that was another.
+    /// Returns the run that completed the task, if the result was reused from another run.
     #[must_use]
     pub fn done_by(&self) -> Option<Origin> {
         self.origin.filter(|_| self.end().is_some_and(|end| end != TaskEnd::Cancelled))
     }
 
-    /// The attempt in flight.
+    /// Returns the running attempt.
     #[must_use]
     pub fn flight(&self) -> Option<&Flight> {
         match &self.status {
@@ -111,13 +111,13 @@ impl Task {
         }
     }
 
-    /// The run that it waits for.
+    /// Returns the child run that the task waits for.
     #[must_use]
     pub fn child(&self) -> Option<&Child> {
         self.children.last().filter(|_| self.status == TaskStatus::Nested)
     }
 
-    /// How it ended, if it has.
+    /// Returns the result, if the task has finished.
     #[must_use]
     pub fn end(&self) -> Option<TaskEnd> {
         match self.status {
@@ -136,16 +136,16 @@ impl Task {
     }
 }
 
-/// A point in the log and in time.
+/// A log index and its timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Mark {
-    /// The entry.
+    /// The index of the log entry.
     pub index: LogIndex,
-    /// When it was proposed.
+    /// When the entry was proposed.
     pub at: UnixMs,
 }
 
-/// Where a task stands.
+/// The status of a task.
 ///
 /// ```text
 /// Waiting ──rule met──► Ready ──assign──► Running ──succeeded──► Ended(Succeeded)
@@ -157,100 +157,100 @@ pub struct Mark {
 ///    └─ rule cannot be met ─► Ended(Skipped └─ failed, none left ──► Ended(Failed | TimedOut | Lost)
 ///                             | UpstreamFailed)   cancel, kill, from anywhere ──► Ended(Cancelled)
 /// ```
-/// A person may have it end as skipped, succeeded or failed from anywhere, too.
-/// A task with a delay is Delayed first.
-/// A task with a condition is Deciding before it is Ready: its rule is met, and the leader looks
-/// at the condition. From there it goes on, or ends as skipped. What does nothing ends at once.
-/// What is held ends, too, with the word of the worker itself, should that come late.
-/// A task that is a run, or one for each item, is Deciding where others are Ready, and Nested
-/// where others are Running. One that waits is Awaiting there; and Ready and Running in between,
-/// as often as a worker has to look for something.
+///
+/// - An operator can end a task as skipped, succeeded or failed from any status.
+/// - A task with a delay is `Delayed` first.
+/// - A task with a condition is `Deciding` before it is `Ready`, while the leader evaluates it.
+/// - A task whose condition is false is skipped. A no-op task ends immediately.
+/// - A `Held` task also ends if its worker reports the result late.
+/// - A sub-workflow or `for_each` task uses `Deciding` and `Nested` for `Ready` and `Running`.
+/// - A wait task is `Deciding`, then `Awaiting`, and `Ready` and `Running` for each sensor check.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TaskStatus {
-    /// Some predecessors have not ended.
+    /// Some upstream tasks have not finished.
     Waiting(Tally),
-    /// Its turn has come, and the leader decides whether it begins, or what it chooses.
+    /// The leader has to decide whether the task starts, or which branch it takes.
     Deciding,
-    /// May start; waits for a worker.
+    /// Ready to start and waiting for a worker.
     Ready,
     /// Assigned to a worker.
     Running(Flight),
-    /// Its turn has come, but not yet its time.
+    /// The dependencies are met, but the task's delay has not elapsed.
     Delayed {
-        /// When it has.
+        /// When the delay ends.
         at: UnixMs,
     },
-    /// Waits for the answer of a person to [`Task::question`].
+    /// Waiting for a user to answer [`Task::question`].
     Asking {
-        /// When it is too late for one.
+        /// When the approval times out.
         until: Option<UnixMs>,
     },
-    /// Failed; will be ready again.
+    /// Failed, and waiting for a retry.
     Retrying {
-        /// When.
+        /// When the retry is due.
         at: UnixMs,
     },
-    /// Nobody knows how its last attempt ended, and it is not to be tried again on a guess:
-    /// it waits for a person.
+    /// The result of the last attempt is unknown and the task must not be retried automatically, so
+    /// it waits for an operator.
     Held,
-    /// Over. Final.
+    /// Finished.
     Ended(TaskEnd),
-    /// Carried out by a run of its own, the last of [`Task::children`]. Where that has
-    /// succeeded, the leader has yet to say what it put out.
+    /// Running as a child run, the last of [`Task::children`]. After that run succeeds, the task
+    /// stays here until the leader has evaluated its outputs.
     Nested,
-    /// Waits for time to pass, for runs of other workflows, or until a worker looks again: for what
-    /// is [`Task::awaited`].
+    /// Waiting for a time, for runs of other workflows, or for the next sensor check. See
+    /// [`Task::awaited`].
     Awaiting,
 }
 
-/// What a person said of a task, or answered to its question.
+/// A manual action on a task, or the answer to its approval.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Decision {
-    /// What became of it.
+    /// The action.
     pub verdict: Verdict,
-    /// Who, as they called themselves; may be empty.
+    /// The self-reported name of the user; may be empty.
     pub by: String,
-    /// In their words; may be empty.
+    /// The user's comment; may be empty.
     pub comment: String,
-    /// When, and by which entry.
+    /// When the action was applied.
     pub mark: Mark,
 }
 
-/// What may become of a task by the word of a person.
+/// A manual action on a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// It is tried again, or at once if it was to be anyway.
+    /// Retry the task. If a retry is already scheduled, start it now.
     Retry,
-    /// It did its work.
+    /// Mark the task as succeeded.
     Succeeded,
-    /// It did not do its work. It is not tried again.
+    /// Mark the task as failed, without further retries.
     Failed,
-    /// It is not to do its work: what needs it is skipped as well, unless its rule says otherwise.
+    /// Skip the task. Downstream tasks are skipped too, unless their trigger rules allow it.
     Skipped,
-    /// It is not to go on: it is cancelled, which counts as a failure.
+    /// Kill the task. It ends as cancelled, which counts as a failure.
     Killed,
 }
 
-/// How a task ended.
+/// The result of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskEnd {
-    /// It did its work.
+    /// The task succeeded.
     Succeeded,
-    /// Its last attempt failed, or it could not be started at all.
+    /// The last attempt failed, or the task could not be started.
     Failed,
-    /// Its last attempt took too long.
+    /// The last attempt timed out.
     TimedOut,
-    /// Its trigger rule or its condition did not ask for it.
+    /// The task's trigger rule or condition was not met.
     Skipped,
-    /// It was its turn, but it is disabled.
+    /// The task is disabled, so it did not run.
     Disabled,
-    /// A predecessor that it needs failed.
+    /// An upstream task failed.
     UpstreamFailed,
-    /// Its run was cancelled, or ran out of time; or it was killed by itself.
+    /// The run was cancelled or timed out, or the task was killed.
     Cancelled,
-    /// Its worker was lost: once where that is to fail it, else [`LOSSES_MAX`] times.
+    /// The worker was lost: once with `on_lost: fail`, otherwise [`LOSSES_MAX`] times.
     Lost,
 }
 
@@ -267,18 +267,18 @@ impl TaskEnd {
     }
 }
 
-/// How the predecessors of a waiting task have ended so far.
+/// Counts the results of a waiting task's finished upstream tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Tally {
-    /// Of them, those that succeeded, or count as if they had.
+    /// Upstream tasks that succeeded or count as succeeded.
     pub succeeded: u32,
-    /// Of them, those that failed.
+    /// Upstream tasks that failed.
     pub failed: u32,
-    /// Of them, those that were skipped, and switches that chose others.
+    /// Upstream tasks that were skipped, plus switches that chose other targets.
     pub skipped: u32,
-    /// Of those skipped, the switches.
+    /// The switches among `skipped`.
     pub untaken: u32,
-    /// Of them, switches that chose the task.
+    /// Switches that chose this task.
     pub taken: u32,
 }
 
@@ -297,7 +297,7 @@ impl Tally {
         }
     }
 
-    /// How many have ended.
+    /// Returns the number of finished upstream tasks.
     #[must_use]
     pub fn ended(&self) -> u32 {
         let done = self.succeeded.saturating_add(self.failed);
@@ -305,145 +305,146 @@ impl Tally {
     }
 }
 
-/// An attempt in flight.
+/// A running attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Flight {
-    /// Which try it is.
+    /// The attempt number.
     pub attempt: Attempt,
-    /// The worker that has it.
+    /// The assigned worker.
     pub worker: WorkerId,
-    /// The registration under which it has it.
+    /// The worker's registration at the time of the assignment.
     pub epoch: Epoch,
-    /// The index of the assignment.
+    /// The fencing token: the log index of the assignment.
     pub token: FencingToken,
-    /// When it was assigned.
+    /// When the attempt was assigned.
     pub assigned_at: UnixMs,
-    /// What the worker is told, where that differs from the definition.
+    /// The rendered parameters and environment, if they differ from the definition.
     pub rendered: Option<Rendered>,
-    /// Set once the worker has been told to stop it.
+    /// Set once the worker has been asked to stop the attempt.
     pub stop: Option<StopReason>,
-    /// How its task ends once it is gone, if a person said so.
+    /// The forced result that applies once the attempt has stopped.
     pub ruling: Option<Ruling>,
 }
 
-/// How a task ends by the word of a person.
+/// A task result forced by an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Ruling {
-    /// What it has come to.
+    /// The result.
     pub end: TaskEnd,
-    /// What it is taken to have put out, if that is a success: a JSON object.
+    /// The outputs to record for a success, as a JSON object.
     pub outputs: Option<Json>,
 }
 
 impl Flight {
-    /// When it is late if it has not ended by then.
+    /// Returns when the attempt misses its deadline.
     pub(crate) fn late_at(&self, deadline: Option<DurationMs>) -> Option<UnixMs> {
         deadline.map(|deadline| self.assigned_at.after(deadline))
     }
 
-    /// When it is stopped if it has not ended by then.
+    /// Returns when the attempt times out.
     pub(crate) fn overdue_at(&self, timeout: Option<DurationMs>) -> Option<UnixMs> {
         timeout.map(|timeout| self.assigned_at.after(timeout))
     }
 }
 
-/// The instructions of an attempt, after templates were evaluated.
+/// The instructions for an attempt, with templates evaluated.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rendered {
-    /// In place of the definition's params.
+    /// Replaces the parameters in the definition.
     pub params: Json,
-    /// In place of the definition's environment, the workflow's included.
+    /// Replaces the environment of the task and of the workflow.
     pub env: BTreeMap<String, String>,
-    /// Where the values of secrets belong in that, in the order of each text.
+    /// Where to insert secret values, ordered by position within each string.
     pub secrets: Vec<SecretSlot>,
 }
 
-/// Why a running attempt is to be stopped.
+/// The reason for stopping a running attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopReason {
-    /// Its run was cancelled or ran out of time, or a person ended the task.
+    /// The run was cancelled or timed out, or an operator ended the task.
     Cancelled,
-    /// It took longer than the task's timeout.
+    /// The attempt exceeded the task's timeout.
     TimedOut,
-    /// As cancelled, and whoever wants that says how much time it gets to end by itself.
+    /// Cancelled, with an explicit grace period for the process to exit.
     CancelledWithin(DurationMs),
-    /// It makes way for what is more urgent, and begins again later.
+    /// Preempted by higher-priority work. The task restarts later.
     Preempted,
 }
 
-/// An attempt that has ended.
+/// A finished attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AttemptRecord {
-    /// Which try it was.
+    /// The attempt number.
     pub attempt: Attempt,
-    /// The worker that had it.
+    /// The worker that ran the attempt.
     pub worker: WorkerId,
-    /// The index of its assignment.
+    /// The fencing token: the log index of the assignment.
     pub token: FencingToken,
-    /// When it was assigned.
+    /// When the attempt was assigned.
     pub assigned_at: UnixMs,
-    /// When its end was recorded, and by which entry.
+    /// When the outcome was recorded.
     pub ended: Mark,
-    /// How it ended.
+    /// How the attempt ended.
     pub outcome: Outcome,
-    /// Whether the worker said so only after the attempt had been taken for lost.
+    /// Whether the worker reported the outcome after the attempt was declared lost.
     pub late: bool,
-    /// What it used, where the worker could say.
+    /// Resource usage, if the worker measured it.
     pub usage: Usage,
 }
 
 /// How an attempt ended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It did its work.
+    /// The attempt succeeded.
     Succeeded {
-        /// A JSON object; at most [`OUTPUT_BYTES_MAX`] bytes. In the record of an attempt
-        /// always `None`: they are kept once, as [`Task::outputs`].
+        /// A JSON object of at most [`OUTPUT_BYTES_MAX`] bytes. Always `None` in an
+        /// [`AttemptRecord`], because outputs are stored only once, in [`Task::outputs`].
         outputs: Option<Json>,
     },
-    /// Its process ended with this code, not zero.
+    /// The process exited with a non-zero code.
     Exited {
-        /// As the process gave it.
+        /// The exit code.
         code: i32,
     },
-    /// Its process was ended by a signal that the worker did not send.
+    /// The process was killed by a signal that the worker did not send.
     Signalled {
-        /// The signal's number.
+        /// The signal number.
         signal: i32,
     },
-    /// It could not be started, or its result could not be used.
+    /// The attempt could not be started, or its result was unusable.
     Broken {
-        /// Why, for people.
+        /// A human-readable reason.
         reason: String,
     },
-    /// The worker stopped it as told, or never began it.
+    /// The worker stopped the attempt on request, possibly before starting it.
     Stopped,
-    /// The worker never began it, for it is stopping or its lease had ended: it hands it back.
+    /// The worker returned the attempt unstarted, because it is shutting down or its lease ended.
     Returned,
-    /// Its worker was lost, or restarted without it.
+    /// The worker was lost, or restarted without the attempt.
     Lost,
-    /// It made way for what is more urgent. The worker says that it was [`Stopped`](Self::Stopped).
+    /// The attempt was preempted. The worker reports this as [`Stopped`](Self::Stopped).
     Preempted,
 }
 
-/// Outputs larger than this make an attempt [`Broken`](Outcome::Broken): they travel through
-/// the log and stay in memory.
+/// Maximum size of outputs in bytes, since they are written to the log and kept in memory. Larger
+/// outputs make the attempt [`Broken`](Outcome::Broken).
 pub const OUTPUT_BYTES_MAX: usize = 64 * 1024;
 
-/// What an attempt used.
+/// The resource usage of an attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Usage {
-    /// From start to exit, by the worker's monotonic clock.
+    /// Time from start to exit, measured by the worker's monotonic clock.
     pub wall: DurationMs,
     /// User CPU time in microseconds.
     pub user_us: u64,
     /// System CPU time in microseconds.
     pub system_us: u64,
-    /// Greatest resident set in KiB.
+    /// Peak resident set size in KiB.
     pub memory_kib_max: u64,
 }
 
+// Stored text: part of format 1, do not reword.
 impl fmt::Display for TaskStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -474,6 +475,7 @@ impl fmt::Display for Verdict {
     }
 }
 
+// Stored text: part of format 1, do not reword.
 impl fmt::Display for TaskEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

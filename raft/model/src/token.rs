@@ -1,4 +1,4 @@
-//! Tokens: who may do what. The log knows them by their digests only.
+//! API tokens and roles. The log stores only the digests of tokens.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,36 +8,35 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{Mark, Name, NameError, State, UnixMs};
 
-/// Tokens that have not expired. All of them are in memory on every node, and looked through with
-/// each request: a few microseconds for as many.
+/// Maximum number of unexpired tokens. Every node keeps them in memory and scans them on each
+/// request, which takes a few microseconds at this size.
 pub const TOKENS_MAX: usize = 1_000;
 
-/// Patterns of workflows that a token may have. Who needs more gives workflows names that begin
-/// alike.
+/// Maximum number of workflow patterns per token. To cover more workflows, use a name prefix.
 pub const PATTERNS_MAX: usize = 64;
 
-/// What somebody may do. Each may do what those before it may.
+/// The permissions of a token. Each role includes the permissions of the roles before it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Look at everything but tokens and the audit trail.
+    /// Read everything except tokens and the audit trail.
     #[default]
     Viewer,
-    /// Start, stop and steer runs of what is there, and say which worker is given work.
+    /// Start, stop and control runs of existing workflows, and drain workers.
     Operator,
-    /// Say what runs: workflows, variables and secrets. So it can run anything on the workers.
+    /// Manage workflows, variables and secrets. This allows running any code on the workers.
     Author,
-    /// Give out tokens and change the cluster.
+    /// Manage tokens and the cluster.
     Admin,
 }
 
 impl Role {
-    /// Each of them, the least first.
+    /// All roles, from least to most privileged.
     pub const ALL: [Self; 4] = [Self::Viewer, Self::Operator, Self::Author, Self::Admin];
 
-    /// The word for it.
+    /// Returns the role's name.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -60,29 +59,31 @@ impl FromStr for Role {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|role| role.text() == text);
-        found.ok_or_else(|| format!("{text:?} is none of {}", Self::ALL.map(Self::text).join(", ")))
+        found.ok_or_else(|| {
+            format!("unknown role {text:?}; use one of: {}", Self::ALL.map(Self::text).join(", "))
+        })
     }
 }
 
-/// What a token is known by. As it is random and long, nobody finds it from that.
+/// The SHA-256 digest of a token. Tokens are long and random, so the digest does not reveal them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TokenDigest(pub [u8; 32]);
 
 impl TokenDigest {
-    /// That of a token's text.
+    /// Computes the digest of a token string.
     #[must_use]
     pub fn of(text: &str) -> Self {
         Self(Sha256::digest(text).into())
     }
 }
 
-/// A workflow by its name, or all whose names begin alike: `sales-*`.
+/// A workflow name, or a name prefix such as `sales-*`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct WorkflowPattern(Box<str>);
 
 impl WorkflowPattern {
-    /// Whether it means this workflow.
+    /// Whether the pattern matches `workflow`.
     #[must_use]
     pub fn covers(&self, workflow: &Name) -> bool {
         match self.0.strip_suffix('*') {
@@ -119,26 +120,26 @@ impl fmt::Display for WorkflowPattern {
     }
 }
 
-/// Leave to ask the cluster for something, for whoever has the text that it is the digest of.
+/// An API token, stored by its digest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Token {
-    /// What it is known by.
+    /// The digest of the token string.
     pub digest: TokenDigest,
-    /// What it is good for.
+    /// The token's permissions.
     pub role: Role,
-    /// The workflows that it may change, with their runs and schedules; all that there is if
-    /// empty. It may look at the others.
+    /// The workflows that the token may change, including their runs and schedules. Empty means
+    /// all. The token can still read other workflows.
     pub workflows: Vec<WorkflowPattern>,
-    /// From then on it is good for nothing.
+    /// When the token expires.
     pub expires_at: Option<UnixMs>,
-    /// When it was made, and by which entry.
+    /// When the token was created.
     pub created: Mark,
-    /// When it was last used, to the hour.
+    /// When the token was last used, accurate to an hour.
     pub used_at: Option<UnixMs>,
 }
 
 impl Token {
-    /// Whether it is good for nothing any more.
+    /// Whether the token has expired.
     #[must_use]
     pub fn has_expired(&self, now: UnixMs) -> bool {
         self.expires_at.is_some_and(|at| at <= now)
@@ -146,7 +147,7 @@ impl Token {
 }
 
 impl State {
-    /// The token with this digest, and its name.
+    /// Returns the token with this digest, and its name.
     #[must_use]
     pub fn token(&self, digest: TokenDigest) -> Option<(&Name, &Token)> {
         self.tokens.iter().find(|(_, token)| token.digest == digest)
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_a_name_or_the_beginning_of_some() {
+    fn pattern_matches_a_name_or_a_prefix() {
         let covers = |pattern: &str, workflow: &str| {
             pattern.parse::<WorkflowPattern>().unwrap().covers(&workflow.parse().unwrap())
         };

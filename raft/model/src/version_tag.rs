@@ -1,4 +1,4 @@
-//! How those name a version who have seen it, and want to change no other.
+//! Version tags for optimistic concurrency control (`If-Match`).
 
 use std::fmt;
 
@@ -6,27 +6,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::LogIndex;
 
-/// A version of something that has a name.
+/// Identifies a version of a named object.
 ///
-/// What is deleted and made anew begins with version 1 again: by the number alone somebody would
-/// overwrite what they have never seen. The entry that made a version makes no other.
+/// An object that is deleted and created again restarts at version 1, so the number alone could let
+/// a caller overwrite a version it has never seen. The log index makes the tag unique.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VersionTag {
-    /// Its number; 0 if there is none.
+    /// The version number; 0 if the object does not exist.
     pub version: u32,
-    /// The entry that made it; `None` from whoever knows its number only.
+    /// The log entry that created the version; `None` if the caller knows only the number.
     pub index: Option<LogIndex>,
 }
 
 impl VersionTag {
-    /// That of a version that is there.
+    /// Creates the tag of an existing version.
     #[must_use]
     pub fn new(version: u32, index: LogIndex) -> Self {
         Self { version, index: Some(index) }
     }
 
-    /// The number that somebody takes the newest version to have, and that which it has, if what
-    /// they expect is not what there is.
+    /// Returns the expected and the actual version number if the tags do not match.
     pub(crate) fn mistake(expected: Option<Self>, found: Option<Self>) -> Option<(u32, u32)> {
         let (expected, found) = (expected?, found.unwrap_or_default());
         let is_it = expected.version == found.version
