@@ -9,14 +9,14 @@ use crate::state::{Output, State};
 use crate::workflow::PRIORITY_MAX;
 use crate::{BackfillId, Trigger};
 
-/// Starts the next run of a backfill. Proposed by the leader, who knows what parameters come to.
+/// Starts the next run of a backfill. Proposed by the leader, which evaluates the parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceBackfill {
-    /// Must go on, and have room for a run.
+    /// Must be active and below its parallelism limit.
     pub backfill: BackfillId,
-    /// Which of its instants. Must be the next, so that each has one run.
+    /// The position of the scheduled time. Must be the next one, so that each time gets one run.
     pub position: u32,
-    /// What the run is told; or why there can be none.
+    /// The run's inputs, or the reason it cannot start.
     pub given: Result<Given, String>,
 }
 
@@ -46,13 +46,14 @@ impl AdvanceBackfill {
                 trigger: Trigger::Backfill { backfill, schedule, since: instant.since },
                 logical_time: instant.at,
                 concurrency_key,
-                // After all that is of today.
+                // Backfills yield to all current work.
                 priority: Some(-PRIORITY_MAX),
                 ..StartRun::new(run, source)
             };
+            // Stored text: part of format 1, do not reword.
             start.apply(state, output).map_err(|rejection| rejection.to_string())
         });
-        // It may be over already, if nothing in it does any work.
+        // The run has already finished if none of its tasks does any work.
         let has_ended = state.runs.get(&run).is_some_and(|run| run.has_ended());
         let end = state.runs.get(&run).and_then(|run| run.end());
         state.change_backfill(backfill, |found| {

@@ -1,4 +1,4 @@
-//! Let due timers fire.
+//! Fire due timers.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,11 +10,11 @@ use crate::{
     settle, wait,
 };
 
-/// Timers that one entry lets fire. What is left makes the next entry due at once, so that
-/// no entry holds up apply for long.
+/// Maximum number of timers that one entry fires, so that no entry blocks apply for long. Remaining
+/// timers make the next entry due immediately.
 pub const TIMERS_PER_ENTRY_MAX: usize = 1_000;
 
-/// Lets the timers fire that are due at the time of this entry. Proposed by the leader's clock.
+/// Fires the timers that are due at the time of this entry. Proposed by the leader's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceClock {}
 
@@ -29,7 +29,7 @@ impl AdvanceClock {
     }
 }
 
-/// Does what a timer is for. Its reason holds, or it would have been taken back.
+/// Fires a timer. Its cause still exists, or the timer would have been removed.
 fn fire(state: &mut State, output: &mut Output, timer: Timer) {
     match timer {
         Timer::Ready(task) => settle::wake(state, output, task),
@@ -68,15 +68,16 @@ fn fire(state: &mut State, output: &mut Output, timer: Timer) {
     }
 }
 
-/// Fails a task that no worker has taken in time, and says what it waited for.
+/// Fails a task at its dispatch timeout, and records what it waited for.
 fn give_up(state: &mut State, output: &mut Output, task: TaskId) {
     let Some(obstacle) = state.obstacle(task) else { return };
     state.unmark_ready(task);
+    // Stored text: part of format 1, do not reword.
     state.task_mut(task).note = Some(format!("not begun in time: it waited for {obstacle}"));
     settle::end_task(state, output, task, TaskEnd::Failed);
 }
 
-/// Takes it for an answer that there is none.
+/// Applies the timeout policy of an unanswered approval.
 fn go_on_unanswered(state: &mut State, output: &mut Output, task: TaskId) {
     let action = state.task_definition(task).ok().map(|said| &said.action);
     let Some(Action::Approval(approval)) = action else { return };
@@ -85,12 +86,13 @@ fn go_on_unanswered(state: &mut State, output: &mut Output, task: TaskId) {
         OnTimeout::Approve => (TaskEnd::Succeeded, Some(approval.defaults())),
     };
     let found = state.task_mut(task);
+    // Stored text: part of format 1, do not reword.
     found.note = Some("nobody answered in time".to_owned());
     found.outputs = outputs;
     settle::end_task(state, output, task, end);
 }
 
-/// Stops an attempt, unless its run is stopping and has stopped it already.
+/// Stops an attempt at its timeout, unless it is already being stopped.
 fn time_out_task(state: &mut State, output: &mut Output, task: TaskId) {
     if let TaskStatus::Running(flight) = &mut state.task_mut(task).status
         && flight.stop.is_none()

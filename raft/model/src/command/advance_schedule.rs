@@ -1,4 +1,4 @@
-//! Decide what becomes of an instant of a schedule.
+//! Process the due times of a schedule.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,57 +7,57 @@ use crate::schedule::{ON_TIME_WITHIN, Pass, ScheduleId, Tick, TickEnd, Upcoming}
 use crate::state::{Output, State};
 use crate::{AlertKind, DurationMs, Trigger, UnixMs, alert, mutant};
 
-/// Decides what becomes of the next instants of a schedule that are due, and says what comes
-/// then. Proposed by the leader, who knows calendars and clocks.
+/// Processes the next due times of a schedule and records the following one. Proposed by the
+/// leader, which interprets calendars and clocks.
 ///
-/// One entry moves the cursor and starts the run, and it counts only if it goes on where the
-/// last one stopped: so each instant is decided once.
+/// One entry both moves the cursor and starts the run, and it is accepted only if the cursor is
+/// where the leader saw it. Each scheduled time is therefore processed once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceSchedule {
-    /// Must exist, and not rest.
+    /// Must exist and not be paused.
     pub schedule: ScheduleId,
-    /// The version of the workflow that says when it comes. Must be the newest.
+    /// The workflow version that the leader used. Must be the latest.
     pub version: u32,
-    /// Up to where its instants are decided. Must still be so.
+    /// The cursor that the leader saw. Must be unchanged.
     pub after: UnixMs,
-    /// For how long the first of those that come next has been due, by the clock on the leader's
-    /// wall: the time of the log may be ahead of that, if a clock once was.
+    /// How overdue the first time is, by the leader's wall clock. Log time is not used because it
+    /// may be ahead, if a clock once was.
     pub late: DurationMs,
-    /// What becomes of those that are due.
+    /// What to do with the due times.
     pub turn: Turn,
-    /// What comes then, if anything does.
+    /// The following scheduled time, if any.
     pub next: Option<Upcoming>,
 }
 
-/// What becomes of the instants of a schedule that come next.
+/// The leader's decision about the next scheduled times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Turn {
-    /// None is due: it was only looked at what comes.
+    /// Nothing is due. The command only records the next time.
     Wait,
-    /// One starts a run.
+    /// Start a run for one scheduled time.
     Fire {
-        /// The instant: what the run is about.
+        /// The scheduled time, which is the run's logical date.
         at: UnixMs,
-        /// The instant before it, where the data begin that it is about.
+        /// The start of the data interval: the previous scheduled time.
         since: UnixMs,
-        /// What the run is told.
+        /// The run's inputs.
         given: Given,
     },
-    /// Some start none.
+    /// Skip consecutive scheduled times.
     Pass {
-        /// The first.
+        /// The first skipped time.
         first: UnixMs,
-        /// The last.
+        /// The last skipped time.
         last: UnixMs,
-        /// How many.
+        /// The number of skipped times.
         count: u64,
-        /// Why.
+        /// The reason.
         why: Pass,
     },
 }
 
 impl Turn {
-    /// The first and the last instant that it is about.
+    /// Returns the first and last scheduled time that the decision covers.
     fn span(&self) -> Option<(UnixMs, UnixMs)> {
         match self {
             Self::Wait => None,
@@ -112,9 +112,10 @@ impl AdvanceSchedule {
     }
 }
 
-/// Tells of instants that should have started a run.
+/// Raises an alert for scheduled times that should have started a run.
 fn tell(state: &mut State, schedule: &ScheduleId, span: (UnixMs, u64), why: &Pass) {
     let reason = match why {
+        // Stored text: part of format 1, do not reword.
         Pass::Missed => "nobody was there to start it",
         Pass::Refused { reason } => reason,
         Pass::Paused
@@ -126,7 +127,7 @@ fn tell(state: &mut State, schedule: &ScheduleId, span: (UnixMs, u64), why: &Pas
     alert::of_schedule(state, schedule, AlertKind::Missed, span, None, reason);
 }
 
-/// Starts the run of an instant. If that is refused, so that it is over with the instant, too.
+/// Starts the run for a scheduled time. If the run is rejected, the time still counts as processed.
 fn fire(
     state: &mut State,
     output: &mut Output,
@@ -149,6 +150,7 @@ fn fire(
     match start.apply(state, output) {
         Ok(_) => TickEnd::Fired { run },
         Err(rejection) => {
+            // Stored text: part of format 1, do not reword.
             let why = Pass::Refused { reason: rejection.to_string() };
             if !rejection.is_meant() {
                 tell(state, schedule, (at, 1), &why);

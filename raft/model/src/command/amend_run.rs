@@ -1,4 +1,4 @@
-//! Change what can be changed about a run.
+//! Change a run's note, labels or priority.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,18 +6,17 @@ use super::{PARAMS_BYTES_MAX, Rejection, Reply, cut};
 use crate::state::{Output, State};
 use crate::{Amendment, Event, Name, RunId, TaskStatus, lane};
 
-/// Says something of a run, changes its labels, or when its tasks have their turn. What it does and
-/// did stays as it is.
+/// Adds a note to a run, or changes its labels or priority. Its work and results are unchanged.
 ///
-/// A run that has left for the history is changed there; one that nobody knows is passed over by
-/// it, so whoever proposes this looks it up before.
+/// A run that has moved to the history is changed there. The history ignores unknown runs, so the
+/// proposer must check that the run exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AmendRun {
-    /// Must not have ended if its priority is to change.
+    /// Must be unfinished if the priority changes.
     pub run: RunId,
-    /// What it executed: of a run in the history the state does not know.
+    /// The run's workflow, which the state does not know for a run in the history.
     pub workflow: Name,
-    /// What is different from now on.
+    /// The changes.
     pub amendment: Amendment,
 }
 
@@ -53,8 +52,7 @@ impl AmendRun {
     }
 }
 
-/// Moves the tasks of a run to where its new priority has them in the queue, and those of runs that
-/// its tasks wait for.
+/// Sets the priority of a run and its awaited child runs, and requeues their ready tasks.
 fn prioritize(state: &mut State, output: &mut Output, run: RunId, priority: i32) {
     let is_going = state.runs.get(&run).is_some_and(|found| found.is_going());
     let mut queued = if is_going { state.due_tasks(run) } else { Vec::new() };

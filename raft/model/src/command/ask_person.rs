@@ -1,4 +1,4 @@
-//! Ask a person.
+//! Request an approval.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,13 +7,12 @@ use crate::state::{Output, State, Timer};
 use crate::workflow::Action;
 use crate::{AlertKind, Event, TaskId, TaskStatus, alert};
 
-/// Asks a person: the task waits for an answer from here on. Proposed by the planner, who
-/// evaluated the question.
+/// Makes an approval task wait for an answer. Proposed by the planner, which renders the message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskPerson {
-    /// Must wait for a decision, and be an approval.
+    /// Must be an approval task that is waiting for a decision.
     pub task: TaskId,
-    /// The question. Cut at [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
+    /// The message. Truncated to [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub question: String,
 }
 

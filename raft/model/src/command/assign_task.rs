@@ -18,11 +18,11 @@ use crate::{
 pub struct AssignTask {
     /// Must be ready.
     pub task: TaskId,
-    /// Must hold a lease, be eligible, and have a free slot and whatever else the task asks for.
+    /// Must hold a lease, be eligible, have a free slot and meet the task's requirements.
     pub worker: WorkerId,
-    /// Its present registration.
+    /// The worker's current registration.
     pub epoch: Epoch,
-    /// What to tell it, where templates were evaluated.
+    /// The rendered instructions, if the task has templates.
     pub rendered: Option<Rendered>,
 }
 
@@ -33,6 +33,7 @@ impl AssignTask {
         let token = FencingToken(mark.index.0);
         let found = state.task(task)?;
         if found.status != TaskStatus::Ready {
+            // Stored text: part of format 1, do not reword.
             return Err(Rejection::NotReady { task, status: found.status.to_string() });
         }
         if state.is_held(task.run) {
@@ -75,7 +76,7 @@ impl AssignTask {
     }
 }
 
-/// Whether a task can have what it asks for: of the worker, and of its pool.
+/// Checks the task's requirements against the worker and the pool.
 fn check_demand(
     state: &State,
     task: TaskId,

@@ -1,4 +1,4 @@
-//! Begin to do what is no command, once for all who ask.
+//! Claim an operation outside the log, once per idempotency key.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,17 +6,17 @@ use super::{Rejection, Reply};
 use crate::state::State;
 use crate::{DurationMs, Gist};
 
-/// How long one who began may take until others may begin. Longer than a change of the membership,
-/// which takes longest.
+/// How long a claim lasts before another node may take over. Longer than a membership change, which
+/// is the slowest such operation.
 const DEED_TIME_MAX: DurationMs = DurationMs(30_000);
 
-/// Has the audit trail say what somebody is about to do besides the log. Proposed by the node that
-/// was asked, under the key of the request: so of all who are asked with that key, one does it.
+/// Claims and audits an operation that happens outside the log. The node that received the request
+/// proposes it under the request's idempotency key, so only one node performs the operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginDeed {
-    /// What they do.
+    /// The action to audit.
     pub gist: Gist,
-    /// At random: whoever finds it in the answer is the one who does it.
+    /// A random number. The node that finds its own number in the reply performs the operation.
     pub claim: u64,
 }
 

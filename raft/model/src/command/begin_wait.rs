@@ -1,4 +1,4 @@
-//! Have a task wait.
+//! Start a task's wait.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,16 +8,16 @@ use crate::wait::{Progress, STRETCHES_MAX, Stretch};
 use crate::workflow::{Action, Term, Wait};
 use crate::{LogIndex, TaskId, wait};
 
-/// Has a task wait for time to pass, for what runs of other workflows come to, or for what workers
-/// look for. Proposed by the planner, who knows what the words of the condition mean, and has looked into the history.
+/// Makes a task wait for a time, for runs of other workflows, or for sensors. Proposed by the
+/// planner, which interprets the condition and searches the history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginWait {
-    /// Must wait for a decision, and be a wait.
+    /// Must be a wait task that is waiting for a decision.
     pub task: TaskId,
-    /// The entry up to which the history was looked at, or an earlier one. No run that is waited
-    /// for may have left for it since.
+    /// A log index up to which the planner has searched the history. No run of an awaited workflow
+    /// may have moved to the history since.
     pub as_of: LogIndex,
-    /// What the terms of the condition come to, in their order, with the runs that are history.
+    /// The initial progress of each term, in order, including runs found in the history.
     pub terms: Vec<Progress>,
 }
 
@@ -57,7 +57,7 @@ fn fits(said: &Wait, terms: &[Progress]) -> bool {
     said.terms().count() == terms.len() && said.terms().zip(terms).all(fits)
 }
 
-/// Whether a run can be about one of them at the most.
+/// Whether the windows are non-empty, sorted and disjoint, so that a run matches at most one.
 fn are_apart(stretches: &[Stretch]) -> bool {
     let are_whole = stretches.iter().all(|stretch| stretch.from < stretch.to);
     let in_order = stretches.windows(2).all(|pair| pair[0].to <= pair[1].from);

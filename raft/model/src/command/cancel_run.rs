@@ -6,20 +6,19 @@ use super::{Rejection, Reply, cut};
 use crate::state::{Output, State};
 use crate::{Act, DurationMs, Intervention, RunId, RunStatus, RunStop, intervention, settle};
 
-/// Cancels a run: nothing of it starts any more, and what runs is killed.
+/// Cancels a run: no more tasks start, and running tasks are killed.
 ///
-/// The run is cancelled only once every process of it is gone. Until then it is stopping.
+/// The run is stopping until all its processes have exited, and only then cancelled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelRun {
     /// Must not have ended.
     pub run: RunId,
-    /// In the words of whoever asked; may be empty. Cut at
-    /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
+    /// The reason; may be empty. Truncated to [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub reason: String,
-    /// Who asks, as they call themselves; may be empty. Cut likewise.
+    /// The self-reported name of the user; may be empty. Truncated like `reason`.
     pub by: String,
-    /// How much time what runs gets to end by itself, where that is not what its worker gives. Also
-    /// of a run that is stopping, whose tasks never get more than they had.
+    /// Overrides the worker's grace period for running tasks. Also applies to a run that is already
+    /// stopping, but never extends the time that its tasks had.
     pub grace: Option<DurationMs>,
 }
 

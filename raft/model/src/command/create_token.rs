@@ -6,18 +6,18 @@ use super::{Rejection, Reply};
 use crate::state::State;
 use crate::{Name, PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenDigest, UnixMs, WorkflowPattern};
 
-/// Gives whoever has a text leave to ask for something. Those that have expired are forgotten.
+/// Creates an API token and removes expired ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateToken {
-    /// What it goes by, in lists and in the audit trail. Must be new.
+    /// The name shown in lists and audit records. Must be new.
     pub name: Name,
-    /// The digest of the text, which nobody else is told.
+    /// The digest of the token string. The string itself never enters the log.
     pub digest: TokenDigest,
-    /// What it is good for.
+    /// The token's permissions.
     pub role: Role,
     /// As in [`Token::workflows`]; at most [`PATTERNS_MAX`]. Empty for an admin.
     pub workflows: Vec<WorkflowPattern>,
-    /// When it is good for nothing any more, by the clock of the node that was asked.
+    /// When the token expires, by the clock of the node that received the request.
     pub expires_at: Option<UnixMs>,
 }
 

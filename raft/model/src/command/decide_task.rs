@@ -1,4 +1,4 @@
-//! Say what is to become of a task.
+//! Apply a manual action to a task.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,30 +9,29 @@ use crate::{
     revival, settle,
 };
 
-/// Decides what becomes of a task, whatever it waits for. Asked for by a person: who has looked
-/// how the last attempt ended that nobody knows of, who answers a question, or who wants it to
-/// end otherwise than it would by itself.
+/// Applies a user's action to a task: resolving a held task, answering an approval, retrying, or
+/// forcing a result.
 ///
-/// What runs is killed first, and has ended once it is gone; if it succeeds before that, that
-/// counts.
+/// A running attempt is killed first, and the task ends once it has exited. If the attempt succeeds
+/// before that, the success counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecideTask {
-    /// Must not have ended, nor its run be stopping; one that has failed while its run goes on may
-    /// still be tried again, succeed or be skipped. To be tried again one that has not ended must
-    /// be held, or wait for that.
+    /// Must be unfinished, in a run that is not stopping. A failed task of an active run may also
+    /// be retried, marked as succeeded or skipped. An unfinished task can be retried only if it is
+    /// held or waiting for a retry.
     pub task: TaskId,
-    /// What becomes of it.
+    /// The action.
     pub verdict: Verdict,
-    /// Refuse it unless the task is held or asks. For whoever says how an attempt ended that is
-    /// over, or answers: if somebody did before them, they do not mean what runs now.
+    /// Reject the action unless the task is held or waiting for approval. If another user acted
+    /// first, this keeps the action from affecting a newer attempt.
     pub only_held: bool,
-    /// With [`Verdict::Succeeded`], what it put out: a JSON object of at most
-    /// [`OUTPUT_BYTES_MAX`] bytes. Otherwise without meaning.
+    /// The outputs for [`Verdict::Succeeded`]: a JSON object of at most [`OUTPUT_BYTES_MAX`] bytes.
+    /// Unused for other actions.
     pub outputs: Option<Json>,
-    /// Who decides, as they call themselves; may be empty. Cut at
+    /// The self-reported name of the user; may be empty. Truncated to
     /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub by: String,
-    /// In their words; may be empty. Cut likewise.
+    /// The user's comment; may be empty. Truncated like `by`.
     pub comment: String,
 }
 
@@ -75,6 +74,7 @@ impl DecideTask {
 
 fn check(state: &State, task: TaskId, verdict: Verdict, only_held: bool) -> Result<(), Rejection> {
     let found = state.task(task)?;
+    // Stored text: part of format 1, do not reword.
     let status = || found.status.to_string();
     if found.end().is_some() {
         let is_better = matches!(verdict, Verdict::Retry | Verdict::Succeeded | Verdict::Skipped);

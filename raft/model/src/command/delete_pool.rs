@@ -6,12 +6,12 @@ use super::{Rejection, Reply};
 use crate::state::State;
 use crate::{Name, Pool, VersionTag};
 
-/// Deletes a pool that nothing runs on. Tasks that ask for it wait until there is one again.
+/// Deletes an unused pool. Tasks that need it wait until it is created again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletePool {
-    /// Must exist, with all slots free: else one of the same name would give them out twice.
+    /// Must exist with all slots free. Otherwise a new pool with this name would reuse held slots.
     pub name: Name,
-    /// The version that the caller believes it to have; `None` to delete any.
+    /// The expected version, or `None` to skip the check.
     pub expected: Option<VersionTag>,
 }
 

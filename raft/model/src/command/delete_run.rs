@@ -6,12 +6,13 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State, Timer};
 use crate::{Event, Name, RunId, UnixMs};
 
-/// Forgets a run that has ended, with those that its tasks waited for.
+/// Deletes a finished run and its awaited child runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRun {
-    /// Must have ended; and if a task waits for it, that must have taken what it put out.
+    /// Must have finished. If a parent task waits for it, that task must have collected its
+    /// outputs.
     pub run: RunId,
-    /// What it executed: of a run in the history the state does not know.
+    /// The run's workflow, which the state does not know for a run in the history.
     pub workflow: Name,
 }
 
@@ -28,13 +29,13 @@ impl DeleteRun {
     }
 }
 
-/// When a live run leaves for the history, if it is about to.
+/// Returns the timer that moves a live run to the history, if it is set.
 fn retires(state: &State, run: RunId) -> Option<(UnixMs, Timer)> {
     let at = state.runs.get(&run)?.retires_at()?;
     Some((at, Timer::Retire(run))).filter(|timer| state.timers.contains(timer))
 }
 
-/// Has a run leave now, and what is within it: what goes with it is looked for in the history.
+/// Moves a run and its child runs to the history now, because deletion looks for them there.
 fn retire(state: &mut State, output: &mut Output, id: RunId) {
     let Some((at, timer)) = retires(state, id) else { return };
     let tasks = state.runs.get(&id).map_or(&[][..], |run| &run.tasks);

@@ -8,14 +8,14 @@ use super::{Rejection, Reply};
 use crate::state::State;
 use crate::{Name, Setting, SettingKind, VersionTag};
 
-/// Deletes something that was set by name. Set again, it begins at version 1.
+/// Deletes a setting. If it is set again, it restarts at version 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSetting {
-    /// What it is.
+    /// The kind of setting.
     pub kind: SettingKind,
     /// Must exist.
     pub name: Name,
-    /// The version that the caller believes it to have; `None` to delete any.
+    /// The expected version, or `None` to skip the check.
     pub expected: Option<VersionTag>,
 }
 

@@ -6,12 +6,12 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State};
 use crate::{Event, Name, VersionTag, wait};
 
-/// Deletes a workflow with all its versions and schedules. Its runs go on, and stay.
+/// Deletes a workflow with all its versions and schedules. Its runs continue and are kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteWorkflow {
     /// Must exist.
     pub name: Name,
-    /// The version that the caller believes to be the newest; `None` to delete any.
+    /// The expected latest version, or `None` to skip the check.
     pub expected: Option<VersionTag>,
 }
 

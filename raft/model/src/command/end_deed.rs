@@ -1,20 +1,21 @@
-//! Record what came of something that is no command.
+//! Record the result of an operation outside the log.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Reply};
 use crate::state::State;
 
-/// Says what came of a deed, for those who ask with the same key. Proposed by the node that did it.
+/// Records the result of a claimed operation, for requests that repeat its idempotency key.
+/// Proposed by the node that performed it.
 ///
-/// Changes nothing if somebody else has begun meanwhile: what came of theirs counts.
+/// Does nothing if another node has claimed the operation since. That node's result counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndDeed {
-    /// The key of the request that asked for it.
+    /// The idempotency key of the request.
     pub key: String,
-    /// As it began.
+    /// The claim from [`BeginDeed`](super::BeginDeed).
     pub claim: u64,
-    /// What repeats are answered; `None` if it may be tried again at once.
+    /// The reply for repeated requests; `None` allows an immediate retry.
     pub answer: Option<Result<Reply, Rejection>>,
 }
 

@@ -6,18 +6,18 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State, Timer};
 use crate::{AlertKind, Epoch, Event, LeaseEnd, Subject, WorkerId, WorkerStatus, alert, fate};
 
-/// Ends the lease of a worker. What it was running is lost, and may start elsewhere; but for what
-/// goes on without a leader, unless the worker said that it runs nothing.
+/// Ends a worker's lease. Its attempts are lost and may restart elsewhere. Attempts that continue
+/// without a leader are exempt, unless the worker released the lease itself.
 ///
-/// Proposed by a leader that has not heard the worker for the lease and its margins, or for
-/// a worker that says it runs nothing any more.
+/// The leader proposes this after hearing nothing for the lease plus its safety margins, or when
+/// the worker reports that it no longer runs anything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndLease {
     /// Must hold a lease.
     pub worker: WorkerId,
-    /// Its present registration.
+    /// The worker's current registration.
     pub epoch: Epoch,
-    /// Why.
+    /// Why the lease ends.
     pub cause: LeaseEnd,
 }
 

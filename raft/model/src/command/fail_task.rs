@@ -6,14 +6,13 @@ use super::{Rejection, Reply, cut};
 use crate::state::{Output, State};
 use crate::{TaskEnd, TaskId, TaskStatus, settle};
 
-/// Fails a task that cannot be started at all: a template or a condition of it does not
-/// evaluate.
-/// Proposed by the planner. Retrying would not help, so there is no retry.
+/// Fails a task whose template or condition cannot be evaluated. Proposed by the planner. The task
+/// is not retried, because a retry would fail the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailTask {
     /// Must be ready, or wait for a decision.
     pub task: TaskId,
-    /// For people. Cut at [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
+    /// A human-readable reason. Truncated to [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub reason: String,
 }
 
@@ -22,6 +21,7 @@ impl FailTask {
         let Self { task, reason } = self;
         let found = state.task(task)?;
         if !matches!(found.status, TaskStatus::Ready | TaskStatus::Deciding) {
+            // Stored text: part of format 1, do not reword.
             return Err(Rejection::NotReady { task, status: found.status.to_string() });
         }
         if state.is_held(task.run) {

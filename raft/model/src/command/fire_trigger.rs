@@ -1,4 +1,4 @@
-//! Begin a run because another one has ended.
+//! Start a run because another run has finished.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,17 +6,16 @@ use super::{RefuseEvent, Rejection, Reply, StartRun};
 use crate::state::{Output, State};
 use crate::{Name, RunId};
 
-/// Has a run begin with the end of another. Proposed by the leader, who knows what parameters
-/// come to.
+/// Fires a trigger for a finished run. Proposed by the leader, which evaluates the parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FireTrigger {
-    /// The run that has ended. Must have been noted, and not have started this before.
+    /// The finished run. The trigger must be pending for it.
     pub of: RunId,
-    /// Whose trigger it is.
+    /// The workflow that has the trigger.
     pub workflow: Name,
-    /// Which.
+    /// The trigger name.
     pub trigger: Name,
-    /// The run; or why there can be none.
+    /// The run to start, or the reason it cannot start.
     pub start: Result<Box<StartRun>, String>,
 }
 
@@ -27,9 +26,10 @@ impl FireTrigger {
             return Err(Rejection::NotTriggered { workflow, run: of });
         }
 
-        // It is over with this entry, whatever becomes of the run.
+        // This entry consumes the event, whether or not the run starts.
         let (reason, is_meant) = match start.map(|start| start.apply(state, output)) {
             Ok(Ok(_)) => return Ok(Reply::Done),
+            // Stored text: part of format 1, do not reword.
             Ok(Err(rejection)) => (rejection.to_string(), rejection.is_meant()),
             Err(reason) => (reason, false),
         };

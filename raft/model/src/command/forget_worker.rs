@@ -6,9 +6,9 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State, Timer};
 use crate::{Event, WorkerId, fate};
 
-/// Forgets a worker that is gone now, and not only after a day. Should it come back, it is a new one.
-/// Whatever went on there without a leader is lost by this: whoever says it knows that the machine
-/// is off.
+/// Removes a worker that has no lease, without waiting the usual day. If it returns, it registers
+/// as a new worker. Attempts that continued there without a leader are declared lost, so the caller
+/// must know that the machine is off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForgetWorker {
     /// Must be known, and hold no lease.

@@ -1,4 +1,4 @@
-//! Record what was found of a worker's clock.
+//! Record a worker's clock drift.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,20 +6,20 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State};
 use crate::{Epoch, Event, Quarantine, WorkerId};
 
-/// Puts a worker into quarantine whose clock runs too fast or too slow, or lets it out.
-/// Proposed by the leader, which measures it beside its own.
+/// Quarantines a worker whose clock runs too fast or too slow, or releases it. Proposed by the
+/// leader, which measures the drift against its own clock.
 ///
-/// A lease is a span on two clocks: if they run apart by more than was reckoned with, it ends
-/// here before it ends there. What the worker runs goes on, for its lease has its margins.
+/// Both sides time a lease on their own clocks. With too much drift, it could expire on the leader
+/// before it expires on the worker. Running tasks continue, because the lease has safety margins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JudgeClock {
     /// Must hold a lease.
     pub worker: WorkerId,
-    /// Its present registration.
+    /// The worker's current registration.
     pub epoch: Epoch,
-    /// By how many millionths it is too fast; negative if it is too slow.
+    /// The drift in parts per million: positive if the clock is fast, negative if slow.
     pub drift_ppm: i32,
-    /// Whether it can be trusted with a lease.
+    /// Whether the clock is accurate enough for a lease.
     pub is_sound: bool,
 }
 

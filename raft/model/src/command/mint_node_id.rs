@@ -1,13 +1,12 @@
-//! Mint the id of a new node.
+//! Allocate the id of a new node.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Reply};
 use crate::state::State;
 
-/// Mints an id for a node that joins. None is ever given out twice: a node that comes back
-/// with an empty disk has forgotten its votes, so under its old id it could elect a second
-/// leader.
+/// Allocates an id for a joining node. Ids are never reused: a node that returns with an empty disk
+/// has forgotten its votes, and under its old id could help elect a second leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MintNodeId {}
 

@@ -1,13 +1,13 @@
-//! Note what somebody does that is no command.
+//! Write an audit record for an operation that is not a command.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Gist;
 
-/// Has the audit trail say what somebody is about to do that stands in the log otherwise, without
-/// who asked for it: a change of the membership. Changes nothing itself.
+/// Writes an audit record for an upcoming membership change, whose own log entry does not name the
+/// caller. Changes nothing else.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteDeed {
-    /// What they do.
+    /// The action to audit.
     pub gist: Gist,
 }

@@ -1,4 +1,4 @@
-//! Note that a token is used.
+//! Record that a token was used.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,8 +6,8 @@ use super::{Rejection, Reply};
 use crate::Name;
 use crate::state::State;
 
-/// Notes that a token is in use. Proposed by the node that sees it, once an hour at most: it is
-/// for people who wonder whether they can revoke it.
+/// Updates a token's last-used time, which helps operators decide whether to revoke it. Proposed at
+/// most once an hour by the node that sees the token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteTokenUse {
     /// Must exist.

@@ -1,4 +1,4 @@
-//! Let a task go on whose condition holds.
+//! Release a task whose condition is true.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,11 +7,11 @@ use crate::state::{Output, State};
 use crate::workflow::Action;
 use crate::{TaskId, settle};
 
-/// Lets a task go on whose condition holds: it waits for a worker from here on, or has ended
-/// if it does nothing. Proposed by the planner. It is not asked again before a retry.
+/// Releases a task whose condition is true: it waits for a worker, or succeeds if it is a no-op.
+/// Proposed by the planner. The condition is not evaluated again before a retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PassTask {
-    /// Must wait for a decision, and be no switch, no approval, no wait and no run.
+    /// Must be waiting for a decision, and not be a switch, approval, wait or child run.
     pub task: TaskId,
 }
 

@@ -6,18 +6,18 @@ use super::{Rejection, Reply, cut};
 use crate::state::{Output, State};
 use crate::{Act, Intervention, Pause, PauseScope, RunId, RunStatus, intervention};
 
-/// Has nothing more of a run start. What runs goes on to its end, and its outcome counts; a
-/// retry that falls due waits, and the timeout of the run stands still.
+/// Pauses a run. Running tasks finish and their results count. Due retries wait, and the run's
+/// timeout is suspended.
 ///
-/// A run that is paused with its workflow is then paused by itself, too.
+/// A run that was paused with its workflow becomes paused in its own right too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseRun {
-    /// Must not have ended, nor be stopping.
+    /// Must not be finished or stopping.
     pub run: RunId,
-    /// Who asks, as they call themselves; may be empty. Cut at
+    /// The self-reported name of the user; may be empty. Truncated to
     /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub by: String,
-    /// In their words; may be empty. Cut likewise.
+    /// The reason; may be empty. Truncated like `by`.
     pub reason: String,
 }
 

@@ -7,15 +7,15 @@ use crate::schedule::ScheduleId;
 use crate::state::{Output, State};
 use crate::{Event, Pause, PauseScope};
 
-/// Has a schedule start nothing until it is resumed. Its runs go on.
+/// Pauses a schedule so that it starts no runs. Its existing runs continue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseSchedule {
     /// Must exist.
     pub schedule: ScheduleId,
-    /// Who asks, as they call themselves; may be empty. Cut at
+    /// The self-reported name of the user; may be empty. Truncated to
     /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub by: String,
-    /// In their words; may be empty. Cut likewise.
+    /// The reason; may be empty. Truncated like `by`.
     pub reason: String,
 }
 

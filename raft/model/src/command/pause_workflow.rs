@@ -6,16 +6,15 @@ use super::{Rejection, Reply, cut};
 use crate::state::{Output, State};
 use crate::{Event, Name, Pause, PauseScope, Run, RunId, RunStatus, intervention};
 
-/// Pauses a workflow. Its runs, those that it has and those that come, are accepted and start
-/// nothing; its schedules start no runs.
+/// Pauses a workflow. New runs are accepted, but no run starts tasks and no schedule starts runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseWorkflow {
     /// Must exist.
     pub workflow: Name,
-    /// Who asks, as they call themselves; may be empty. Cut at
+    /// The self-reported name of the user; may be empty. Truncated to
     /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub by: String,
-    /// In their words; may be empty. Cut likewise.
+    /// The reason; may be empty. Truncated like `by`.
     pub reason: String,
 }
 
@@ -35,7 +34,7 @@ impl PauseWorkflow {
         found.pause = Some(pause.clone());
         state.rest_schedules(&workflow);
         output.events.push(Event::Workflows);
-        // What does a task of a run for its items is paused with that run.
+        // A `for_each` child run is paused through its parent.
         let is_open = |run: &Run| matches!(run.status, RunStatus::Queued | RunStatus::Running);
         let live = state.runs.iter().filter(|(_, run)| run.workflow == workflow && is_open(run));
         let goes = live.filter(|(_, run)| run.pause.is_none() && run.items().is_none());

@@ -1,4 +1,4 @@
-//! Have a task make way for a more urgent one.
+//! Preempt a task for a more urgent one.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,14 +6,14 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State};
 use crate::{Attempt, TaskId, preemption};
 
-/// Stops the attempt at a task that gives way, to make room for one that does not; it begins again
-/// once there is room for both. Proposed by the planner. Void where the task gives way no longer:
-/// somebody has changed the priority of its run.
+/// Stops a preemptible attempt to free capacity for a more urgent task. The task restarts when
+/// capacity is available. Proposed by the planner. Does nothing if the run's priority has been
+/// raised since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreemptTask {
     /// The task.
     pub task: TaskId,
-    /// Must be the one in flight.
+    /// Must be the running attempt.
     pub attempt: Attempt,
 }
 

@@ -1,4 +1,4 @@
-//! Forget finished runs.
+//! Delete finished runs from the history.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,8 +6,8 @@ use super::{Rejection, Reply};
 use crate::RunId;
 use crate::state::Output;
 
-/// Forgets finished runs for good. Which, retention decides on the leader; those that are
-/// not in the history, or no longer, are passed over.
+/// Permanently deletes finished runs, as selected by the leader's retention policy. Runs that are
+/// not in the history are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PruneHistory {
     /// Finished runs.

@@ -8,15 +8,14 @@ use super::{Rejection, Reply};
 use crate::state::State;
 use crate::{Name, SETTING_BYTES_MAX, Setting, SettingKind, SettingValue, VersionTag};
 
-/// Sets something by name. What is set to what it was keeps its version.
+/// Creates or updates a setting. An unchanged value keeps its version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSetting {
-    /// Unique among those of its kind.
+    /// The name, unique within the kind of setting.
     pub name: Name,
-    /// What it is from now on. Tasks that were given out before keep what they were told.
+    /// The new value. Attempts that are already assigned keep the old value.
     pub value: SettingValue,
-    /// The version that the caller believes it to have; 0 if it must not exist; `None` to set
-    /// it in any case.
+    /// The expected version: 0 if the setting must not exist, or `None` to skip the check.
     pub expected: Option<VersionTag>,
 }
 

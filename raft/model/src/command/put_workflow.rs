@@ -7,18 +7,17 @@ use crate::state::{Output, State};
 use crate::workflow::{Definition, Version, Workflow};
 use crate::{Event, Name, VersionTag};
 
-/// Versions kept of a workflow. Runs keep the definition they execute, however old.
+/// Maximum number of versions kept per workflow. A run keeps its definition regardless of age.
 pub const VERSIONS_KEPT_MAX: usize = 100;
 
-/// Stores a workflow under a name: as a new version, unless the newest says the same.
+/// Stores a workflow as a new version, unless the latest version has the same definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutWorkflow {
-    /// What it is called.
+    /// The workflow name.
     pub name: Name,
-    /// What it says.
+    /// The definition.
     pub definition: Definition,
-    /// The version that the caller believes to be the newest; 0 if the workflow must not
-    /// exist; `None` to put it in any case.
+    /// The expected latest version: 0 if the workflow must not exist, or `None` to skip the check.
     pub expected: Option<VersionTag>,
 }
 

@@ -1,4 +1,4 @@
-//! Tell of something that a node has found out.
+//! Raise an alert about a node.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,16 +6,16 @@ use super::{Rejection, Reply};
 use crate::state::State;
 use crate::{AlertKind, Subject, alert};
 
-/// Tells of something that stands in no other entry: what a node has found out about itself. It
-/// proposes that under a key, as it may not come to hear that it was committed. Which nodes are
-/// missed is remembered, so that the next leader goes on where the last one was.
+/// Raises an alert about a node's health, which no other entry records. The node proposes it under
+/// an idempotency key, because it may never learn that the entry was committed. Lost nodes are kept
+/// in the state, so that a new leader knows which were already reported.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseAlert {
-    /// What it has found.
+    /// The kind of alert.
     pub kind: AlertKind,
-    /// Which node it is about.
+    /// The affected node.
     pub node: u64,
-    /// For people.
+    /// Human-readable details.
     pub detail: String,
 }
 

@@ -1,4 +1,4 @@
-//! Record what became of a message.
+//! Record the result of a message delivery.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,15 +6,15 @@ use super::{Rejection, Reply, cut};
 use crate::state::State;
 use crate::{MessageId, Name};
 
-/// Records that a message was taken, or why not. Proposed by the leader who sent it; until it is
-/// recorded that it was taken, whoever leads sends it again.
+/// Records whether a message was delivered. Proposed by the leader that sent it. Every leader
+/// resends the message until a successful delivery is recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordDelivery {
-    /// The channel that it is of.
+    /// The channel.
     pub channel: Name,
-    /// Must be on its way.
+    /// Must be the message in flight.
     pub message: MessageId,
-    /// Why it was not taken; `None` if it was. Cut at
+    /// The delivery error, or `None` on success. Truncated to
     /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub failure: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Say why something that happened starts no run.
+//! Record why an event started no run.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,18 +6,18 @@ use super::{Rejection, Reply, cut};
 use crate::state::{Output, State};
 use crate::{Event, Name, Refusal, alert};
 
-/// Says at a trigger why something that happened starts no run, and tells those who should know.
-/// Proposed by whoever saw it happen.
+/// Records on a trigger why an event started no run, and raises an alert. Proposed by the node that
+/// observed the event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefuseEvent {
-    /// Whose trigger it is.
+    /// The workflow that has the trigger.
     pub workflow: Name,
-    /// Which. If it is gone, there is nothing to say.
+    /// The trigger name. The command does nothing if the trigger no longer exists.
     pub trigger: Name,
-    /// Why. Cut at [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
+    /// The reason. Truncated to [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub reason: String,
-    /// Whether the workflow wants it so, as where one of its runs keeps out others: then nobody
-    /// need know.
+    /// Whether the refusal is intended, as when the workflow skips overlapping runs. If so, no
+    /// alert is raised.
     pub is_meant: bool,
 }
 

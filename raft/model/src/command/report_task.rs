@@ -10,28 +10,27 @@ use crate::{
 
 /// Records how an attempt ended. Proposed for the worker that ran it.
 ///
-/// A report of any attempt but the one in flight is refused, so a worker that
-/// lost its lease cannot finish the task twice. A refusal is as final an answer as
-/// acceptance: the worker need not report again.
+/// Only a report for the running attempt is accepted, so a worker that lost its lease cannot finish
+/// the task twice. A rejection is final too: the worker need not report again.
 ///
-/// One exception: while a task is held because nobody knows how its last attempt ended, the
-/// word of the worker that had it is the best there is, however late. There is no other
-/// attempt, and none begins by itself.
+/// There is one exception. While a task is held because the result of its last attempt is unknown,
+/// a late report from that attempt's worker is accepted. This is safe because no other attempt
+/// exists, and none starts automatically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportTask {
-    /// The task that was tried.
+    /// The task.
     pub task: TaskId,
-    /// Must be the one in flight, or the last of a task that is held.
+    /// Must be the running attempt, or the last attempt of a held task.
     pub attempt: Attempt,
-    /// Must be the one it was started with.
+    /// Must be the attempt's fencing token.
     pub token: FencingToken,
-    /// Who ran it.
+    /// The worker that ran the attempt.
     pub worker: WorkerId,
-    /// The registration under which it ran.
+    /// The registration under which the attempt ran.
     pub epoch: Epoch,
-    /// How it ended.
+    /// How the attempt ended.
     pub outcome: Outcome,
-    /// What it used.
+    /// The attempt's resource usage.
     pub usage: Usage,
 }
 
@@ -60,17 +59,18 @@ impl ReportTask {
     }
 }
 
-/// An outcome that fits into the state. One that does not is not refused, for the worker
-/// would take that for an answer and the task would wait for ever.
+/// Reduces an outcome to a size that the state can hold. Rejecting it would not work: the worker
+/// would treat the rejection as final, and the task would wait forever.
 fn bounded(outcome: Outcome, bytes_max: usize) -> Outcome {
     match outcome {
         Outcome::Succeeded { outputs: Some(outputs) } if outputs.as_str().len() > bytes_max => {
             let bytes = outputs.as_str().len();
+            // Stored text: part of format 1, do not reword.
             let reason = format!("the outputs take {bytes} bytes; {bytes_max} is the most");
             Outcome::Broken { reason }
         }
         Outcome::Broken { reason } => Outcome::Broken { reason: cut(reason) },
-        // Whether it made way is for the log to say.
+        // Only the state machine decides whether an attempt was preempted.
         Outcome::Preempted => Outcome::Stopped,
         Outcome::Succeeded { .. }
         | Outcome::Exited { .. }

@@ -6,15 +6,15 @@ use super::{Rejection, Reply, cut};
 use crate::state::{Output, State};
 use crate::{Act, Intervention, RunId, RunStatus, intervention};
 
-/// Has a paused run go on, also where it was paused with its workflow, which stays paused.
+/// Resumes a paused run. If it was paused with its workflow, the workflow stays paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeRun {
-    /// Must not have ended, nor be stopping.
+    /// Must not be finished or stopping.
     pub run: RunId,
-    /// Who asks, as they call themselves; may be empty. Cut at
+    /// The self-reported name of the user; may be empty. Truncated to
     /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub by: String,
-    /// In their words; may be empty. Cut likewise.
+    /// The reason; may be empty. Truncated like `by`.
     pub reason: String,
 }
 

@@ -7,8 +7,8 @@ use crate::Event;
 use crate::schedule::ScheduleId;
 use crate::state::{Output, State};
 
-/// Has a schedule go on. What becomes of the instants that came meanwhile is what its workflow
-/// says of catching up. With its workflow paused, it rests still.
+/// Resumes a schedule. The catch-up policy applies to the times that passed during the pause. The
+/// schedule stays inactive while its workflow is paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeSchedule {
     /// Must exist.

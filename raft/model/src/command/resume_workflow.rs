@@ -6,8 +6,8 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State};
 use crate::{Event, Name, PauseScope, RunId, intervention};
 
-/// Has the runs and the schedules of a workflow go on that were paused with it. What was paused
-/// by itself stays so.
+/// Resumes a workflow, and the runs and schedules that were paused with it. Those that were paused
+/// individually stay paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeWorkflow {
     /// Must exist.

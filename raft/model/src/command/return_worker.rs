@@ -1,4 +1,4 @@
-//! Note that a worker takes tasks again, as it does not stop after all.
+//! Cancel a worker's shutdown.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,14 +6,14 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State};
 use crate::{Epoch, Event, WorkerId};
 
-/// Takes back that a worker is given nothing more since it stops: it was killed before it had, and
-/// whoever took its tasks over goes on under its registration. Proposed by the leader when a worker
-/// renews its lease and does not say that it stops.
+/// Lets a worker that was shutting down receive tasks again. This happens when it was killed during
+/// shutdown and a new process took over its tasks and registration. Proposed by the leader when a
+/// worker renews its lease without reporting a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReturnWorker {
     /// Must hold a lease.
     pub worker: WorkerId,
-    /// Its present registration.
+    /// The worker's current registration.
     pub epoch: Epoch,
 }
 

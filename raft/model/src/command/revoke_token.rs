@@ -6,7 +6,7 @@ use super::{Rejection, Reply};
 use crate::Name;
 use crate::state::State;
 
-/// Makes a token good for nothing, at once and for ever.
+/// Revokes a token immediately and permanently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeToken {
     /// Must exist.

@@ -1,4 +1,4 @@
-//! Change the key of all secrets.
+//! Rotate the key of all secrets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use super::{Rejection, Reply};
 use crate::state::State;
 use crate::{KeyId, LogIndex, Name, SettingKind, SettingValue};
 
-/// Wraps the own keys of all secrets with another key. The secrets stay as they are.
+/// Wraps the data keys of all secrets with a new cluster key. The encrypted values are unchanged.
 ///
-/// All of them with one entry: so there is one key that a node must have at any time.
+/// One entry covers all secrets, so a node needs only one key at any time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RewrapSecrets {
     /// The new key.
     pub key: KeyId,
-    /// Of every secret the entry that set it, and its own key wrapped with the new one.
+    /// For every secret: the log index of its last change, and its rewrapped data key.
     pub wrapped: BTreeMap<Name, (LogIndex, Vec<u8>)>,
 }
 

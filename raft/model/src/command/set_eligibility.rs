@@ -1,4 +1,4 @@
-//! Say whether a worker is to be given work.
+//! Drain a worker, or make it eligible again.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,18 +6,19 @@ use super::{Rejection, Reply, cut};
 use crate::state::{Output, State};
 use crate::{Drain, Event, WorkerId};
 
-/// Has a worker be given nothing more, or takes that back. Asked for by a person.
+/// Stops or resumes assigning tasks to a worker, at a user's request.
 ///
-/// What it runs goes on. Holds over restarts of the worker, until it is forgotten.
+/// Running tasks continue. The setting survives worker restarts, until the worker is forgotten.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetEligibility {
     /// Must be known; need not hold a lease.
     pub worker: WorkerId,
-    /// Whether it may be given work.
+    /// Whether the worker may receive tasks.
     pub is_eligible: bool,
-    /// Why not; may be empty. Cut at [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
+    /// The reason for draining; may be empty. Truncated to
+    /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub reason: String,
-    /// Who asks, as they call themselves; may be empty. Cut likewise.
+    /// The self-reported name of the user; may be empty. Truncated like `reason`.
     pub by: String,
 }
 

@@ -7,16 +7,15 @@ use crate::state::State;
 use crate::workflow::POOL_SLOTS_MAX;
 use crate::{Name, Pool, VersionTag};
 
-/// Makes a pool, or changes how many slots it has. What runs goes on, even on slots that are no
-/// more: then nothing new begins until enough have ended.
+/// Creates or resizes a pool. Running tasks continue even if the pool shrinks below its usage; new
+/// tasks then wait until enough have finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetPool {
-    /// What it is called.
+    /// The pool name.
     pub name: Name,
-    /// How many slots it has from now on; 0 to [`POOL_SLOTS_MAX`].
+    /// The new size; 0 to [`POOL_SLOTS_MAX`].
     pub slots: u32,
-    /// The version that the caller believes it to have; 0 if it must not exist; `None` to set
-    /// it in any case.
+    /// The expected version: 0 if the pool must not exist, or `None` to skip the check.
     pub expected: Option<VersionTag>,
 }
 

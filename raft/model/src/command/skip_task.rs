@@ -1,4 +1,4 @@
-//! Skip a task whose condition does not hold.
+//! Skip a task whose condition is false.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,12 +6,12 @@ use super::{Rejection, Reply, cut};
 use crate::state::{Output, State};
 use crate::{TaskEnd, TaskId, settle};
 
-/// Skips a task whose condition does not hold. Proposed by the planner.
+/// Skips a task whose condition is false. Proposed by the planner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SkipTask {
     /// Must wait for a decision.
     pub task: TaskId,
-    /// For people. Cut at [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
+    /// A human-readable reason. Truncated to [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub because: String,
 }
 

@@ -14,30 +14,29 @@ use crate::schedule::ScheduleId;
 use crate::state::{Output, State};
 use crate::{BackfillId, Event, Json};
 
-/// Has a workflow run for instants that are past, in the order given, and then those that depend
-/// on it.
+/// Runs a workflow for past scheduled times in the given order, then backfills its dependents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartBackfill {
-    /// What is asked for.
+    /// The requested backfill.
     pub first: Portion,
-    /// What depends on it, at most [`DEPENDENTS_MAX`]: each begins once the one before it is over.
+    /// At most [`DEPENDENTS_MAX`] dependents. Each starts when the previous one has finished.
     pub dependents: Vec<Portion>,
-    /// How many runs there may be at once: 1 to [`PARALLEL_MAX`].
+    /// The maximum number of parallel runs; 1 to [`PARALLEL_MAX`].
     pub parallel: u32,
-    /// Who asks for it, and why. Cut at [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX) each.
+    /// The user and the reason, each truncated to [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub word: Word,
 }
 
-/// Some instants of one schedule.
+/// One schedule's part of a backfill request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Portion {
-    /// Whose instants they are. Its workflow must exist; the schedule itself need not.
+    /// The schedule. Its workflow must exist, but the schedule itself need not.
     pub schedule: ScheduleId,
     /// The version of the workflow; pinned by the caller.
     pub version: u32,
-    /// At least one, and [`BACKFILL_INSTANTS_MAX`] at the most in one request.
+    /// The scheduled times: at least one, and at most [`BACKFILL_INSTANTS_MAX`] per request.
     pub instants: Vec<PastInstant>,
-    /// What the runs are given beyond what the schedule gives them: a JSON object.
+    /// Parameters in addition to those of the schedule, as a JSON object.
     pub params: Json,
 }
 

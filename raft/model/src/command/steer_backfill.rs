@@ -7,14 +7,14 @@ use crate::backfill::{BackfillStatus, Word};
 use crate::state::{Output, State};
 use crate::{BackfillId, Event, RunId, RunStop, settle};
 
-/// Has a backfill rest, go on, or end. With the last its runs are cancelled, too.
+/// Pauses, resumes or cancels a backfill. Cancelling also cancels its active runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SteerBackfill {
-    /// Must not be over.
+    /// Must not be finished or cancelled.
     pub backfill: BackfillId,
-    /// What it is to do.
+    /// The new status.
     pub to: BackfillStatus,
-    /// Who asks, and why. Cut at [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX) each.
+    /// The user and the reason, each truncated to [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     pub word: Word,
 }
 

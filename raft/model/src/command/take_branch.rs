@@ -6,13 +6,13 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State};
 use crate::{TaskEnd, TaskId, settle};
 
-/// Takes an arm of a switch, which has succeeded with that. Proposed by the planner, who looked
-/// at the conditions.
+/// Records the arm that a switch chose, and marks the switch as succeeded. Proposed by the planner,
+/// which evaluates the conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeBranch {
     /// Must wait for a decision, and be a switch.
     pub task: TaskId,
-    /// The first whose condition holds; the number of arms if none does.
+    /// The first arm whose condition is true, or the number of arms if none is.
     pub arm: u32,
 }
 

@@ -1,4 +1,4 @@
-//! End a task with what its run put out.
+//! Complete a task with the outputs of its child run.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,14 +6,14 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State};
 use crate::{Json, TaskId, child};
 
-/// Ends a task whose run has succeeded, with what that put out. Proposed by the planner, who
-/// evaluated it.
+/// Completes a task whose child run succeeded. Proposed by the planner, which evaluates the run's
+/// outputs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeOutputs {
-    /// Must wait for what its run put out.
+    /// Must be waiting for the outputs of its child run.
     pub task: TaskId,
-    /// A JSON object. With more than [`OUTPUT_BYTES_MAX`](crate::OUTPUT_BYTES_MAX) bytes the
-    /// task has failed.
+    /// A JSON object. The task fails if it is larger than
+    /// [`OUTPUT_BYTES_MAX`](crate::OUTPUT_BYTES_MAX).
     pub outputs: Json,
 }
 
@@ -22,6 +22,7 @@ impl TakeOutputs {
         let Self { task, outputs } = self;
         let found = state.task(task)?;
         if found.child().is_none_or(|child| child.ended.is_none()) {
+            // Stored text: part of format 1, do not reword.
             return Err(Rejection::NotDeciding { task, status: found.status.to_string() });
         }
 

@@ -1,4 +1,4 @@
-//! Note that a worker takes nothing more, because it stops.
+//! Mark a worker as shutting down.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,16 +6,15 @@ use super::{Rejection, Reply};
 use crate::state::{Output, State};
 use crate::{Epoch, Event, WorkerId};
 
-/// Has a worker be given nothing more, since it says that it stops. Proposed by the leader on
-/// the worker's word.
+/// Stops assigning tasks to a worker that reports a shutdown. Proposed by the leader.
 ///
-/// What it runs goes on for as long as the worker lets it. Ends with its registration, or by
-/// [`ReturnWorker`](super::ReturnWorker).
+/// Running tasks continue as long as the worker allows. The mark lasts until the registration ends,
+/// or until [`ReturnWorker`](super::ReturnWorker).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WithdrawWorker {
     /// Must hold a lease.
     pub worker: WorkerId,
-    /// Its present registration.
+    /// The worker's current registration.
     pub epoch: Epoch,
 }
 
