@@ -1,8 +1,7 @@
-//! Runs that carry out a task of another run: the workflow that it names, or the task itself,
-//! once for each item of a list.
+//! Child runs, which execute a sub-workflow task or the items of a `for_each` task.
 //!
-//! Such a child is a run like any other. Here is what ties it to its parent: the task waits
-//! until it has ended, is stopped and paused with its run, and hands that on.
+//! A child is an ordinary run. This module links it to its parent: the task waits for the child,
+//! and stopping or pausing the parent run propagates to the child.
 
 use std::iter::successors;
 use std::sync::Arc;
@@ -17,82 +16,82 @@ use crate::{
     intervention, lane, settle,
 };
 
-/// Runs within each other, the outermost not counted: five workflows, each for every item of a
-/// list. Past it, a workflow most likely calls itself.
+/// Maximum nesting depth, not counting the outermost run: five sub-workflows, each with `for_each`.
+/// Deeper nesting probably means that a workflow calls itself.
 pub const NESTING_MAX: u32 = 10;
 
-/// Bytes of what all items of one task put out together: it stays in memory with their run,
-/// and need not pass through the log.
+/// Maximum total size in bytes of the outputs of a task's items. The collected list stays in memory
+/// with the run, but is not written to the log.
 pub const COLLECTED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bytes that the items of one task may put out while it goes on, each its share: they stay in
-/// memory until it is known that they fit into [`COLLECTED_BYTES_MAX`] together.
+/// The output budget in bytes that a task's items share equally while they run. Outputs stay in
+/// memory until their total is checked against [`COLLECTED_BYTES_MAX`].
 const HELD_BYTES_MAX: usize = 16 * COLLECTED_BYTES_MAX;
 
-/// A try at a task that is a run.
+/// An attempt that is executed as a child run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Child {
-    /// Which try it is.
+    /// The attempt number.
     pub attempt: Attempt,
-    /// The run.
+    /// The child run.
     pub run: RunId,
-    /// When it began, and by which entry.
+    /// When the child run was created.
     pub begun: Mark,
-    /// How it ended, when, and by which entry. Never known where the task does not wait for it.
+    /// The result and when it was recorded. Always `None` if the task does not wait for the run.
     pub ended: Option<(RunEnd, Mark)>,
-    /// How the task ends once the run is gone, if a person said so.
+    /// The forced result that applies once the child run has stopped.
     pub ruling: Option<Ruling>,
 }
 
-/// The task that a run carries out.
+/// The parent task of a child run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Parent {
     /// The task.
     pub task: TaskId,
-    /// The id that it has in its workflow.
+    /// The task id within its workflow.
     pub name: Name,
-    /// Which try at it this is.
+    /// The attempt number.
     pub attempt: Attempt,
-    /// How many runs are around this one; at most [`NESTING_MAX`].
+    /// The number of ancestor runs; at most [`NESTING_MAX`].
     pub depth: u32,
-    /// Whether the task waits for the run. If not, the run is on its own from the beginning.
+    /// Whether the task waits for the run. If not, the run is independent from the start.
     pub is_awaited: bool,
-    /// How long the task gives the run before it is killed. Its workflow may give it less.
+    /// The task's timeout for the run. A shorter timeout of the run's own workflow still applies.
     pub timeout: Option<DurationMs>,
-    /// How long the task gives it before both are late, whatever its workflow says of that.
+    /// The task's deadline, which overrides that of the run's workflow and marks both as late.
     pub deadline: Option<DurationMs>,
-    /// What it does the task for, if that is more than once.
+    /// The items, if the parent is a `for_each` task.
     pub items: Option<Items>,
 }
 
-/// What a task is done for, each by a task of the run that has them.
+/// The items of a `for_each` task. Each is one task of the child run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Items {
-    /// In the order of the tasks.
+    /// The items, in task order.
     pub values: Arc<[Json]>,
-    /// How many may be under way at once; all of them if it does not say.
+    /// How many items may run in parallel. Default: all.
     pub parallel: Option<u32>,
-    /// How many have been let in, in their order, where not all are under way at once.
+    /// How many items have been admitted, in order, if parallelism is limited.
     pub let_in: u32,
-    /// How many ended before that, by the word of a person.
+    /// How many items an operator ended before they were admitted.
     pub passed_over: u32,
 }
 
 impl Run {
-    /// The items that it does a task for, if that is what it is there for. Such a run is a part
-    /// of the one around it, and no run of a workflow by itself.
+    /// Returns the items, if this is a `for_each` child run. Such a run is part of its parent and
+    /// does not count as a run of the workflow.
     #[must_use]
     pub fn items(&self) -> Option<&Items> {
         self.parent.as_ref()?.items.as_ref()
     }
 
-    /// Bytes that one task of it may put out.
+    /// Returns the output limit for one task of this run, in bytes.
     pub(crate) fn output_bytes_max(&self) -> usize {
         let share = self.items().map(|items| HELD_BYTES_MAX / items.values.len().max(1));
         share.map_or(OUTPUT_BYTES_MAX, |share| share.min(OUTPUT_BYTES_MAX))
     }
 
-    /// Whether a task of another run waits for it.
+    /// Whether a parent task waits for this run.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.parent.as_ref().is_some_and(|parent| parent.is_awaited)
@@ -100,7 +99,7 @@ impl Run {
 }
 
 impl State {
-    /// A live run, then the one around it whose task waits for it, and so on.
+    /// Returns a live run, followed by the chain of ancestors that wait for it.
     pub(crate) fn outwards(&self, run: RunId) -> impl Iterator<Item = (RunId, &Run)> {
         let live = |id: RunId| Some((id, &**self.runs.get(&id)?));
         successors(live(run), move |(_, run)| {
@@ -109,14 +108,14 @@ impl State {
         })
     }
 
-    /// The runs that tasks of a live run wait for.
+    /// Returns the child runs that a live run's tasks wait for.
     pub(crate) fn children_of(&self, run: RunId) -> Vec<RunId> {
         let tasks = self.runs.get(&run).map_or(&[][..], |found| &found.tasks);
         tasks.iter().filter_map(|task| task.child()).map(|child| child.run).collect()
     }
 }
 
-/// Starts the run that is the next try at a task, which must have been taken out of its queue.
+/// Starts a child run as the next attempt of a task, which must already be dequeued.
 pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run, of: Parent) {
     let begun = state.mark();
     let Parent { task, attempt, is_awaited, .. } = of;
@@ -134,7 +133,7 @@ pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run,
     settle::start(state, output, id, Run { parent: Some(Box::new(of)), ..run });
 }
 
-/// Tells a task how the run has ended that it waits for.
+/// Passes the result of a child run to the task that waits for it.
 pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd) {
     let Some(run) = state.runs.get(&id).filter(|run| run.is_awaited()) else { return };
     let Some(parent) = &run.parent else { return };
@@ -158,7 +157,7 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
     found.note = why;
     match end {
         RunEnd::Succeeded if puts_out => {
-            // The leader evaluates what. Until then the run stays.
+            // Keep the run live until the leader has evaluated its outputs.
             if let Some(at) = retires_at {
                 state.unset_timer(at, Timer::Retire(id));
             }
@@ -166,7 +165,7 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
             output.events.push(Event::Task(task));
         }
         RunEnd::Succeeded => succeed(state, output, task, collected, COLLECTED_BYTES_MAX),
-        // Each item had tries of its own. And who cancels a run does not want it again.
+        // Items have their own retries, and a cancelled run should not be retried.
         RunEnd::Failed if is_whole => fate::fail(state, output, task, TaskEnd::Failed),
         RunEnd::TimedOut => fate::fail(state, output, task, TaskEnd::TimedOut),
         RunEnd::Failed | RunEnd::Cancelled => {
@@ -175,7 +174,7 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
     }
 }
 
-/// Ends a task with what its run put out, which is evaluated by now.
+/// Completes a task with the evaluated outputs of its child run.
 pub(crate) fn take_outputs(state: &mut State, output: &mut Output, task: TaskId, outputs: Json) {
     state.unmark_ready(task);
     let child = state.task(task).ok().and_then(|found| found.child()).map(|child| child.run);
@@ -198,6 +197,7 @@ fn succeed(
     let bytes = outputs.as_ref().map_or(0, |outputs| outputs.as_str().len());
     let found = state.task_mut(task);
     if bytes > bytes_max {
+        // Stored text: part of format 1, do not reword.
         let way_out = "put less out, or keep it as artifacts";
         found.note =
             Some(format!("its outputs take {bytes} bytes; {bytes_max} is the most: {way_out}"));
@@ -208,20 +208,21 @@ fn succeed(
     settle::end_task(state, output, task, TaskEnd::Succeeded);
 }
 
-/// What the tasks of a run put out, in their order.
+/// Collects the outputs of a run's tasks into a list, in task order.
 fn collect(run: &Run) -> Json {
     let nothing = Json::new(&serde_json::Value::Object(serde_json::Map::new()));
     Json::list(run.tasks.iter().map(|task| task.outputs.as_ref().unwrap_or(&nothing)))
 }
 
-/// Why a run did not end well, in words about the task that it carries out.
+/// Explains why a run did not succeed, for the parent task's note or a failure alert.
 pub(crate) fn why(run: &Run, definition: &Definition, end: RunEnd) -> Option<String> {
     let ended = |so: fn(TaskEnd) -> bool| {
         let tasks = run.tasks.iter().zip(&definition.tasks);
         tasks.filter(move |(task, _)| task.end().is_some_and(so)).map(|(_, said)| &said.id)
     };
-    // What failed by itself says more than what was stopped for it.
+    // A task that failed is more informative than one that was cancelled as a result.
     let failed = || ended(|end| end.is_failure() && end != TaskEnd::Cancelled);
+    // Stored text: part of format 1, do not reword.
     match end {
         RunEnd::Succeeded => None,
         RunEnd::Failed => Some(match (failed().next(), failed().count()) {
@@ -237,8 +238,8 @@ pub(crate) fn why(run: &Run, definition: &Definition, end: RunEnd) -> Option<Str
     }
 }
 
-/// Ends a task by the word of a person, once the run is gone that it waits for. If that has
-/// succeeded before, that counts.
+/// Forces a task's result once its child run has stopped. If the child succeeds first, the success
+/// counts.
 pub(crate) fn overrule(state: &mut State, output: &mut Output, task: TaskId, ruling: Ruling) {
     if let Some(child) = state.task_mut(task).children.last_mut() {
         child.ruling = Some(ruling);
@@ -246,7 +247,7 @@ pub(crate) fn overrule(state: &mut State, output: &mut Output, task: TaskId, rul
     stop(state, output, task);
 }
 
-/// Remembers of a task that it ends before it was let in, where not all may be at once.
+/// Counts an item that ends before it was admitted under a parallelism limit.
 pub(crate) fn pass_over(state: &mut State, task: TaskId) {
     let waits = |found: &Task| matches!(found.status, TaskStatus::Waiting(_));
     if state.task(task).is_ok_and(waits)
@@ -261,10 +262,11 @@ fn items_mut(state: &mut State, run: RunId) -> Option<&mut Items> {
     state.run_mut(run).parent.as_mut()?.items.as_mut()
 }
 
-/// Stops the run that a task waits for; the task ends with it, as cancelled if nobody said
-/// otherwise. One that has succeeded has.
+/// Stops the child run that a task waits for. The task then ends as cancelled, unless another
+/// result was forced or the child has already succeeded.
 pub(crate) fn stop(state: &mut State, output: &mut Output, task: TaskId) {
     let Some(child) = state.task(task).ok().and_then(|found| found.child()) else { return };
+    // Stored text: part of format 1, do not reword.
     let reason = match child.ruling {
         Some(_) => "somebody had its task end",
         None => "the run around it was stopped",
@@ -278,7 +280,7 @@ pub(crate) fn stop(state: &mut State, output: &mut Output, task: TaskId) {
     settle::stop_run(state, output, id, RunStop::Cancelled { reason });
 }
 
-/// Pauses with a run those that its tasks wait for.
+/// Pauses the awaited child runs of a run.
 pub(crate) fn pause(state: &mut State, output: &mut Output, run: RunId, pause: &Pause) {
     for child in state.children_of(run) {
         let Some(found) = state.runs.get(&child) else { continue };
@@ -286,7 +288,7 @@ pub(crate) fn pause(state: &mut State, output: &mut Output, run: RunId, pause: &
             continue;
         }
         if found.pause.is_some() {
-            // What is within it may have been resumed by itself.
+            // Its own child runs may have been resumed individually.
             self::pause(state, output, child, pause);
         } else {
             let (scope, mark) = (PauseScope::Parent, state.mark());
@@ -296,10 +298,10 @@ pub(crate) fn pause(state: &mut State, output: &mut Output, run: RunId, pause: &
     }
 }
 
-/// Has those go on that were paused with a run.
+/// Resumes the child runs that were paused with a run.
 pub(crate) fn resume(state: &mut State, output: &mut Output, run: RunId) {
     for child in state.children_of(run) {
-        // It may have left its place, and have had to wait for the one around it.
+        // The child may have given up its place and be waiting for its parent to resume.
         lane::file(state, output, child);
         let Some(found) = state.runs.get(&child) else { continue };
         let Some(pause) = found.pause.as_ref().filter(|pause| pause.scope == PauseScope::Parent)
@@ -310,15 +312,15 @@ pub(crate) fn resume(state: &mut State, output: &mut Output, run: RunId) {
         let workflow = state.workflows.get(&found.workflow).filter(|_| found.items().is_none());
         let of_workflow = workflow.and_then(|workflow| workflow.pause.clone());
         match of_workflow.filter(|said| said.mark.index > pause.mark.index && !found.is_ending()) {
-            // Its workflow was paused meanwhile.
+            // The child's workflow was paused in the meantime.
             Some(said) => intervention::pause_run(state, output, child, said),
             None => intervention::resume_run(state, output, child),
         }
     }
 }
 
-/// Has those go on within a run that were paused with one around it, and not with this one: somebody
-/// had resumed them by themselves, or they clean up.
+/// Resumes descendants that were paused with an ancestor of `run` instead of with `run` itself.
+/// They had been resumed individually, or are running cleanup hooks.
 pub(crate) fn release(state: &mut State, output: &mut Output, run: RunId) {
     let pause = state.runs.get(&run).and_then(|found| found.pause.as_ref());
     let since = pause.map_or(LogIndex(0), |pause| pause.mark.index);
@@ -334,7 +336,7 @@ pub(crate) fn release(state: &mut State, output: &mut Output, run: RunId) {
     }
 }
 
-/// Lets tasks of a run begin that wait for others to make room, if it has such: in their order.
+/// Starts waiting items in order, up to the run's parallelism limit.
 pub(crate) fn admit(state: &mut State, output: &mut Output, definition: &Definition, id: RunId) {
     loop {
         let Some(run) = state.runs.get(&id).filter(|run| run.status == RunStatus::Running) else {

@@ -1,4 +1,4 @@
-//! What the end of an attempt means for its task: it has ended, is tried again, or is held.
+//! Handles the end of an attempt: the task finishes, is retried, or is held.
 
 use crate::settle::{end_task, make_ready};
 use crate::state::{Output, State, Timer};
@@ -8,13 +8,13 @@ use crate::{
     TaskId, TaskStatus, Usage, WorkerId, alert, mutant, preemption, task::ATTEMPTS_KEPT_MAX, wait,
 };
 
-/// Ends every attempt that a worker has: they are lost.
+/// Ends all attempts of a worker as lost.
 pub(crate) fn lose_all(state: &mut State, output: &mut Output, worker: WorkerId) {
     lose_if(state, output, worker, |_, _| true);
 }
 
-/// Ends every attempt that a worker has but for those that outlive its lease: whether they are lost
-/// is for the worker to say, once it is back.
+/// Ends a worker's attempts as lost, except those that outlive its lease. The worker reports on
+/// those when it returns.
 pub(crate) fn lose_leased(state: &mut State, output: &mut Output, worker: WorkerId) {
     lose_if(state, output, worker, |state, task| !state.outlives_lease(task) || mutant::is("M25"));
 }
@@ -34,14 +34,14 @@ fn lose_if(
 }
 
 impl State {
-    /// Whether an attempt at a task goes on without a leader.
+    /// Whether the task's attempts continue without a leader.
     pub(crate) fn outlives_lease(&self, task: TaskId) -> bool {
         let said = self.task_definition(task).map(|said| said.on_master_loss);
         said == Ok(OnMasterLoss::Continue)
     }
 }
 
-/// Ends the attempt of a task that is in flight, and decides what becomes of the task.
+/// Ends a task's running attempt and decides what happens to the task.
 pub(crate) fn end_attempt(
     state: &mut State,
     output: &mut Output,
@@ -66,13 +66,13 @@ pub(crate) fn end_attempt(
     let (ended, found) = (state.mark(), state.task_mut(task));
     if let Outcome::Succeeded { outputs } = &mut outcome {
         found.outputs = outputs.take();
-        // Why it was to end otherwise.
+        // Clear the reason for a forced result that no longer applies.
         found.note = None;
     } else if let Some(Ruling { end, outputs }) = ruling {
         found.outputs = outputs;
         fate = Fate::End(end);
     }
-    // Of a thousand looks that found nothing the last tells as much as all.
+    // Keep only the latest of many sensor checks that found nothing.
     let has_looked = matches!(fate, Fate::Absence(_)) && !found.attempts.is_empty();
     if found.attempts.len() >= ATTEMPTS_KEPT_MAX || has_looked {
         found.attempts.remove(0);
@@ -85,8 +85,8 @@ pub(crate) fn end_attempt(
     preemption::leave(state, output, task.run);
 }
 
-/// Takes in how the last attempt of a task that is held did end after all. `false` if that
-/// says no more than was known.
+/// Applies a late report for the last attempt of a held task. Returns `false` if the report adds no
+/// information.
 pub(crate) fn end_late(
     state: &mut State,
     output: &mut Output,
@@ -124,12 +124,12 @@ fn meet(state: &mut State, output: &mut Output, task: TaskId, fate: Fate) {
     }
 }
 
-/// Takes the attempt of a task that is in flight off its worker and off the clock.
+/// Removes a task's running attempt from its worker and cancels its timers.
 fn land(state: &mut State, task: TaskId) -> Option<Flight> {
     let said = state.task_definition(task).ok()?;
     let (timeout, deadline) = (said.timeout, said.deadline);
     state.task(task).ok()?.flight()?;
-    // Held open only: whoever lands an attempt decides at once what the task is instead.
+    // A placeholder: the caller sets the real status immediately.
     let status = std::mem::replace(&mut state.task_mut(task).status, TaskStatus::Ready);
     let TaskStatus::Running(flight) = status else { return None };
     if let Some(at) = flight.overdue_at(timeout) {
@@ -149,28 +149,28 @@ enum Fate {
     Failure(TaskEnd),
     Loss(OnLost),
     Return,
-    /// What it looks for is not there yet.
+    /// A sensor found nothing yet.
     Absence(Poll),
 }
 
 fn fate(outcome: &Outcome, stop: Option<StopReason>, on_lost: OnLost) -> Fate {
     match (outcome, stop) {
-        // Done is done, even if the order to stop was already on its way.
+        // A success counts even if a stop request was already in flight.
         (Outcome::Succeeded { .. }, _) => Fate::End(TaskEnd::Succeeded),
         (_, Some(StopReason::Cancelled | StopReason::CancelledWithin(_))) => {
             Fate::End(TaskEnd::Cancelled)
         }
-        // Not its fault, however long its worker took to say so.
+        // A returned attempt is not the task's failure, however late the worker reports it.
         (Outcome::Returned, Some(StopReason::TimedOut | StopReason::Preempted) | None) => {
             Fate::Return
         }
         (Outcome::Stopped | Outcome::Preempted, Some(StopReason::Preempted)) => Fate::Return,
-        // The order may have come when it had done its work: that is not known either.
+        // The attempt may have finished before the stop request arrived, so the result is unknown.
         (Outcome::Lost, Some(StopReason::TimedOut)) if on_lost != OnLost::Retry => {
             Fate::Loss(on_lost)
         }
         (_, Some(StopReason::TimedOut)) => Fate::Failure(TaskEnd::TimedOut),
-        // It may have failed by itself just before it was told to stop.
+        // The attempt may have failed on its own just before it was preempted.
         (
             Outcome::Exited { .. } | Outcome::Signalled { .. } | Outcome::Broken { .. },
             Some(StopReason::Preempted) | None,
@@ -180,7 +180,7 @@ fn fate(outcome: &Outcome, stop: Option<StopReason>, on_lost: OnLost) -> Fate {
     }
 }
 
-/// Ends a task that failed or timed out, or has it tried again.
+/// Retries a task that failed or timed out, or ends it if no retry applies.
 pub(crate) fn fail(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
     let Ok(retry) = state.task_definition(task).map(|found| found.retry.clone()) else { return };
     let now = state.now();

@@ -1,4 +1,4 @@
-//! What a run has behind it when it begins: tasks that another run did, and tasks left out.
+//! Tasks that are already finished when a run starts: reused results and excluded tasks.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,52 +8,51 @@ use crate::{
     UnixMs,
 };
 
-/// What a run need not do. Worked out before the log, by [`plan::repeat`](crate::plan::repeat)
-/// or [`plan::part`](crate::plan::part).
+/// The work that a new run can skip. Computed before the log by
+/// [`plan::repeat`](crate::plan::repeat) or [`plan::part`](crate::plan::part).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeadStart {
-    /// The tasks that have ended before it begins. Never a hook: those come with every run.
+    /// The tasks that are already finished. Never includes hooks, which execute in every run.
     pub ended: Vec<Carried>,
-    /// The task that it is told to begin with, by position. Its trigger rule is not asked:
-    /// whoever names a task has looked at what comes before it.
+    /// The position of the task to start with. Its trigger rule is ignored, because the user chose
+    /// the task explicitly.
     pub first: Option<u32>,
 }
 
-/// A task that has ended before its run begins.
+/// A task that is already finished when its run starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Carried {
-    /// Its position.
+    /// The task's position in the definition.
     pub task: u32,
-    /// What it has come to: [`TaskEnd::Disabled`] if it is left out. [`TaskEnd::Cancelled`] if it
-    /// is to be done, but for what the run in `origin` has done: items, or tasks of the workflow that
-    /// it names.
+    /// The result; [`TaskEnd::Disabled`] for an excluded task. [`TaskEnd::Cancelled`] means that
+    /// the task runs, but reuses the items or sub-workflow tasks that `origin` completed.
     pub end: TaskEnd,
-    /// The arm that it took, if it is a switch.
+    /// The chosen arm, if the task is a switch.
     pub branch: Option<u32>,
-    /// What it put out, if it succeeded: a JSON object of at most [`OUTPUT_BYTES_MAX`] bytes, or
-    /// a list of those of its items of at most [`COLLECTED_BYTES_MAX`].
+    /// The outputs of a successful task: a JSON object of at most [`OUTPUT_BYTES_MAX`] bytes, or a
+    /// list of item outputs of at most [`COLLECTED_BYTES_MAX`] bytes.
     pub outputs: Option<Json>,
-    /// Where it was done; `None` if it is left out.
+    /// The run that executed the task; `None` for an excluded task.
     pub origin: Option<Origin>,
 }
 
-/// The run that did a task which another one takes over, and what expressions ask of it.
+/// The run that executed a reused task, with the details that expressions can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Origin {
-    /// The attempts at it, their logs and its artifacts are there.
+    /// The run that has the task's attempts, logs and artifacts.
     pub run: RunId,
-    /// When its last attempt was assigned.
+    /// When the last attempt was assigned.
     pub started_at: Option<UnixMs>,
-    /// What the process of that attempt exited with.
+    /// The exit code of the last attempt.
     pub exit_code: Option<i32>,
 }
 
 impl HeadStart {
-    /// The tasks of a run that begins now.
+    /// Builds the initial tasks of a new run.
     ///
     /// # Errors
     ///
-    /// If this does not fit the definition.
+    /// Fails if the head start does not match the definition.
     pub(crate) fn tasks(self, definition: &Definition, now: Mark) -> Result<Vec<Task>, Rejection> {
         let Self { ended, first } = self;
         let mut tasks = vec![Task::waiting(); definition.tasks.len()];

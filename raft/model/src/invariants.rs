@@ -1,4 +1,4 @@
-//! What must hold after every entry. Run by every test and by the simulation.
+//! Invariants that hold after every entry. Checked by every test and by the simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use crate::{
 };
 
 impl State {
-    /// Checks every invariant. Costs the size of the state.
+    /// Checks every invariant. The cost grows with the size of the state.
     ///
     /// # Errors
     ///
-    /// Names the first that is broken.
+    /// Describes the first violated invariant.
     pub fn check(&self) -> Result<(), String> {
         self.check_definitions()?;
         self.check_queue()?;
@@ -50,11 +50,13 @@ impl State {
         }
         let counted: BTreeMap<_, _> =
             self.stored_definitions().iter().map(|(&id, stored)| (id, stored.uses)).collect();
-        ensure(uses == counted, || format!("definitions are used {uses:?}, counted {counted:?}"))
+        ensure(uses == counted, || {
+            format!("definition use counts are {counted:?}, expected {uses:?}")
+        })
     }
 
-    /// The queues hold the ready tasks, and those to be decided, of runs that go, those whose
-    /// run has put something out, and nothing else.
+    /// The queues hold only the ready and deciding tasks of active runs, and tasks whose child run
+    /// has outputs to evaluate.
     fn check_queue(&self) -> Result<(), String> {
         let ready = self.ready.sorted().into_iter().map(|place| (place.since, place.task));
         let deciding = self.deciding.iter().copied().collect();
@@ -69,15 +71,15 @@ impl State {
                 ensure(belongs, || format!("{id} is in a queue at {index} but not {status}"))?;
                 let goes = self.runs.get(&id.run).is_some_and(|run| run.is_going())
                     || self.task(id).is_ok_and(is_done_inside);
-                ensure(goes, || format!("{id} is in a queue but its run does not go"))?;
+                ensure(goes, || format!("{id} is in a queue but its run is not active"))?;
             }
         }
         Ok(())
     }
 
-    /// A worker runs what is in flight on it under its epoch, and only with a lease. What goes on
-    /// without a leader may be of an earlier one, and take more than a worker has that came back
-    /// smaller.
+    /// A worker runs only attempts of its current epoch, and only with a lease. Attempts that
+    /// continue without a leader may be from an earlier epoch, and may exceed the capacity of a
+    /// worker that came back smaller.
     fn check_workers(&self) -> Result<(), String> {
         for (&id, worker) in &self.workers {
             let mut has_older = false;
@@ -87,18 +89,18 @@ impl State {
                 let is_present = worker.is_live() && epoch == Some(worker.epoch);
                 let is_known = epoch.is_some_and(|epoch| epoch <= worker.epoch);
                 ensure(is_present || is_known && self.outlives_lease(task), || {
-                    format!("{id} is said to run {task}")
+                    format!("{id} lists {task} without a valid attempt")
                 })?;
                 has_older |= epoch != Some(worker.epoch);
             }
             let full = worker.running.len() > worker.slots as usize;
-            ensure(!full || has_older, || format!("{id} runs more than it has slots"))?;
+            ensure(!full || has_older, || format!("{id} runs more tasks than it has slots"))?;
             let demands = worker.running.iter().filter_map(|&id| self.task_definition(id).ok());
             let taken =
                 demands.fold(Resources::default(), |all, said| all.plus(said.demand.resources));
             let fits = taken.fit_in(worker.resources) || has_older;
             ensure(taken == worker.taken && fits, || {
-                format!("{id} has {taken} taken up, and says {}", worker.taken)
+                format!("the tasks of {id} use {taken}, and it records {}", worker.taken)
             })?;
             let forget = Timer::ForgetWorker(id, worker.epoch);
             let forgotten = worker.forgotten_at().is_none_or(|at| self.has_timer(at, forget));
@@ -107,7 +109,7 @@ impl State {
         Ok(())
     }
 
-    /// A pool is held by what runs and asks for it, and by nothing else.
+    /// A pool's slots are held by exactly the running tasks that need them.
     fn check_pools(&self) -> Result<(), String> {
         let running = self.workers.values().flat_map(|worker| &worker.running);
         let mut held: BTreeMap<&Name, BTreeMap<TaskId, u32>> = BTreeMap::new();
@@ -120,12 +122,12 @@ impl State {
         for (name, pool) in &self.pools {
             let held = held.remove(name).unwrap_or_default();
             let is_right = pool.held == held && pool.taken == held.values().sum::<u32>();
-            ensure(is_right, || format!("pool {name} is held by {held:?}, and says {pool:?}"))?;
+            ensure(is_right, || format!("pool {name} is held by {held:?}, but records {pool:?}"))?;
         }
         ensure(held.is_empty(), || format!("{held:?} run on pools that do not exist"))
     }
 
-    /// Runs are found by their workflows, and so are the tasks that wait for them.
+    /// The indexes of runs and of waiting tasks by workflow are complete.
     fn check_runs_of(&self) -> Result<(), String> {
         let mut runs_of: BTreeMap<Name, BTreeSet<RunId>> = BTreeMap::new();
         let mut awaited: BTreeMap<Name, BTreeSet<TaskId>> = BTreeMap::new();
@@ -141,49 +143,49 @@ impl State {
             }
         }
         ensure(runs_of == self.runs_of, || {
-            format!("{runs_of:?} are live, not {:?}", self.runs_of)
+            format!("the run index should be {runs_of:?}, not {:?}", self.runs_of)
         })?;
-        ensure(awaited == self.awaited, || format!("{awaited:?} wait, not {:?}", self.awaited))
+        ensure(awaited == self.awaited, || {
+            format!("the wait index should be {awaited:?}, not {:?}", self.awaited)
+        })
     }
 
-    /// A node that has one key can open every secret.
+    /// One key decrypts every secret.
     fn check_secrets(&self) -> Result<(), String> {
         let (secrets, key) = (self.settings(SettingKind::Secret), self.secret_key());
         let differs = |name: &&Name| self.secret(name.as_str()).map(|sealed| sealed.key) != key;
         match secrets.keys().find(differs) {
-            Some(name) => {
-                Err(format!("the secret {name} is not sealed with the key of the others"))
-            }
+            Some(name) => Err(format!("secret {name} uses a different key from the other secrets")),
             None => Ok(()),
         }
     }
 
-    /// What a channel has to tell goes out now, or when its timer says; what gathers may only wait
-    /// for what goes before it.
+    /// Each message is being sent or has a timer. Only a pending message behind one in flight may
+    /// have neither.
     fn check_mailboxes(&self) -> Result<(), String> {
         for (name, found) in &self.mailboxes {
             ensure(self.channel(name.as_str()).is_some(), || {
-                format!("there is no channel {name}")
+                format!("channel {name} has a mailbox but does not exist")
             })?;
             let one_goes = found.going.is_some();
             let is_behind = found.gathering.as_ref().is_none_or(|next| next.due.is_none());
-            ensure(is_behind || !one_goes, || format!("two messages of {name} go at once"))?;
+            ensure(is_behind || !one_goes, || format!("{name} has two messages in flight"))?;
             for Message { id, due, .. } in found.messages() {
                 let waits = due.map_or(one_goes, |at| self.has_timer(at, Timer::Tell(*id)));
-                ensure(waits, || format!("nothing has the message {id} of {name} go out"))?;
+                ensure(waits, || format!("message {id} of {name} will never be sent"))?;
             }
         }
         Ok(())
     }
 
-    /// One text opens with one token.
+    /// Each digest belongs to one token.
     fn check_tokens(&self) -> Result<(), String> {
         let digests: BTreeSet<_> = self.tokens.values().map(|token| token.digest).collect();
         let is_so = digests.len() == self.tokens.len() && digests.len() <= TOKENS_MAX;
         ensure(is_so, || format!("{} tokens have {} digests", self.tokens.len(), digests.len()))
     }
 
-    /// Each timer has its reason still, and is set to when that says.
+    /// Each timer still has its cause, and is set to the matching time.
     fn check_timers(&self) -> Result<(), String> {
         for &(at, timer) in &self.timers {
             let due = match timer {
@@ -209,8 +211,8 @@ impl State {
         Ok(())
     }
 
-    /// The newest version has its schedules and no others. Each is looked at when that is due,
-    /// unless it rests, and nothing is decided that is behind its cursor.
+    /// Each workflow has exactly the schedules of its latest version. Each schedule is in the due
+    /// index unless paused, and no recorded time is later than its cursor.
     fn check_schedules(&self) -> Result<(), String> {
         let mut due = BTreeSet::new();
         for (workflow, found) in &self.workflows {
@@ -221,29 +223,33 @@ impl State {
             for (name, schedule) in &found.schedules {
                 let id = ScheduleId { workflow: workflow.clone(), name: name.clone() };
                 let rests = found.pause.is_some() || schedule.pause.is_some();
-                ensure(rests == schedule.rests_since.is_some(), || format!("{id} rests or not"))?;
+                ensure(rests == schedule.rests_since.is_some(), || {
+                    format!("{id} has the wrong pause state")
+                })?;
                 let ends: Vec<_> =
                     schedule.ticks.iter().flat_map(|tick| [tick.first, tick.last]).collect();
                 let in_order = ends.is_sorted() && ends.last() <= Some(&schedule.cursor);
                 ensure(in_order && schedule.cursor <= self.now(), || {
-                    format!("{id} is decided up to {}, and {ends:?}", schedule.cursor)
+                    format!("{id} has cursor {} and recorded times {ends:?}", schedule.cursor)
                 })?;
                 due.extend(schedule.due().map(|due| (due, id)));
             }
         }
         ensure(due == self.due_schedules, || {
-            format!("{due:?} are due, not {:?}", self.due_schedules)
+            format!("the due schedules should be {due:?}, not {:?}", self.due_schedules)
         })
     }
 
-    /// A backfill that has room is looked at, and what it says to be live is.
+    /// A backfill that can start a run is in the due index, and its live runs are unfinished.
     fn check_backfills(&self) -> Result<(), String> {
         for (&id, backfill) in &self.backfills {
             let is_due = self.due_backfills.contains(&id);
-            ensure(is_due == backfill.is_due(), || format!("{id} is due: {is_due}"))?;
+            ensure(is_due == backfill.is_due(), || {
+                format!("{id} has the wrong due state: {is_due}")
+            })?;
             let after = backfill.after.map(|after| self.backfills.get(&after));
             let waits = after.is_none_or(|after| after.is_some_and(|after| !after.is_over()));
-            ensure(waits, || format!("{id} waits for {:?}, which is over", backfill.after))?;
+            ensure(waits, || format!("{id} waits for finished backfill {:?}", backfill.after))?;
             for run in backfill.live.keys() {
                 let runs = self.runs.get(run).is_some_and(|run| !run.has_ended());
                 ensure(runs, || format!("{id} waits for {run}, which has ended"))?;
@@ -283,12 +289,12 @@ impl State {
         })?;
         let is_awaited = run.is_awaited() && self.is_child(id, run);
         ensure(run.has_ended() || !run.is_awaited() || is_awaited, || {
-            format!("run {id} is of a task that does not know it")
+            format!("the parent task of run {id} does not refer to it")
         })?;
         let retires = run.retires_at().is_none_or(|at| self.has_timer(at, Timer::Retire(id)));
         ensure(retires || is_awaited, || format!("run {id} ended but never retires"))?;
         ensure(keeps_to_its_places(run), || {
-            format!("run {id} has not as many under way as it may")
+            format!("run {id} has the wrong number of active items")
         })?;
         let may_wait = matches!(run.status, RunStatus::Queued | RunStatus::Running)
             || run.is_ending() && self.is_within_preempted(id);
@@ -297,7 +303,7 @@ impl State {
         let overdue_at = self.run_overdue_at(id);
         let is_watched = |at| run.late.is_some() || self.has_timer(at, Timer::RunDeadline(id));
         let late_at = self.run_late_at(id);
-        ensure(late_at.is_none_or(is_watched), || format!("run {id} is never late"))?;
+        ensure(late_at.is_none_or(is_watched), || format!("run {id} has no deadline timer"))?;
         let stops = overdue_at.is_none_or(|at| self.has_timer(at, Timer::RunTimeout(id)));
         ensure(stops, || format!("run {id} never times out"))?;
         for (position, task) in run.tasks.iter().enumerate() {
@@ -306,7 +312,7 @@ impl State {
         Ok(())
     }
 
-    /// Whatever has not ended waits on something that can be named.
+    /// Every unfinished task waits for something specific that will let it progress.
     fn check_task(&self, id: TaskId, task: &Task, run: &Run) -> Result<(), String> {
         let stopping = matches!(run.status, RunStatus::Stopping(_));
         let waits = match &task.status {
@@ -316,7 +322,7 @@ impl State {
             TaskStatus::Waiting(_) if self.is_late_hook(id, run) => {
                 matches!(run.status, RunStatus::Running | RunStatus::Stopping(_))
             }
-            // Then it waits for a place, which the run has seen to.
+            // The item waits for a free place, which `keeps_to_its_places` checks.
             TaskStatus::Waiting(_) if run.items().is_some() => !stopping,
             TaskStatus::Waiting(tally) => !stopping && self.is_undecided(id, run, *tally),
             TaskStatus::Ready => {
@@ -350,7 +356,7 @@ impl State {
         ensure(waits, || format!("{id} is {} and nothing will change that", task.status))?;
         let is_woken = |at| self.has_timer(at, Timer::Wait(id));
         let wakes = task.awaited.is_none() || wakes_at(task).is_some_and(is_woken);
-        ensure(wakes, || format!("{id} waits, and the clock does not look at it"))?;
+        ensure(wakes, || format!("{id} is waiting without a timer"))?;
         let definition = self.definition(run.definition);
         check_attempts(id, task, &definition.tasks[id.position()])
     }
@@ -361,7 +367,7 @@ impl State {
         task.and_then(Task::child).is_some_and(|child| child.run == id)
     }
 
-    /// Whether the run of a task goes on, or has put out what the leader is to look at.
+    /// Whether the task's child run is active, or has outputs that the leader will evaluate.
     fn is_carried_out(&self, id: TaskId, task: &Task, stopping: bool) -> bool {
         let Some(child) = task.child() else { return false };
         let Some(run) = self.runs.get(&child.run) else { return false };
@@ -372,7 +378,7 @@ impl State {
         is_its && if child.ended.is_some() { run.has_ended() && queued } else { goes_on }
     }
 
-    /// Whether a task that may not wait for ever for a worker has its timer while it does.
+    /// Whether a task with a dispatch timeout has its timer exactly while it is queued.
     fn is_offered(&self, id: TaskId, task: &Task, queued: bool) -> bool {
         let has_limit = self.dispatch_timeout(id).is_some();
         let is_timed = |at| self.has_timer(at, Timer::Offer(id));
@@ -380,13 +386,13 @@ impl State {
             && task.offered_until.is_none_or(is_timed)
     }
 
-    /// Whether a task comes when all others have ended.
+    /// Whether a task is a hook that runs after all other tasks.
     fn is_late_hook(&self, id: TaskId, run: &Run) -> bool {
         let said = &self.definition(run.definition).tasks[id.position()];
         said.hook.is_some_and(|hook| hook != Hook::Start)
     }
 
-    /// Whether the tally is that of the predecessors, and their rule leaves it open.
+    /// Whether the tally matches the predecessors, and the trigger rule is still undecided.
     fn is_undecided(&self, id: TaskId, run: &Run, tally: Tally) -> bool {
         let definition = self.definition(run.definition);
         let task = &definition.tasks[id.position()];
@@ -402,12 +408,12 @@ impl State {
     }
 }
 
-/// Whether the run of a task has succeeded, and the leader has yet to say what it put out.
+/// Whether the task's child run succeeded and the leader has yet to evaluate its outputs.
 fn is_done_inside(task: &Task) -> bool {
     task.child().is_some_and(|child| child.ended.is_some())
 }
 
-/// Whether no more tasks are under way than may be, and others wait only if none has room.
+/// Whether active items stay within the parallelism limit, and items wait only at that limit.
 fn keeps_to_its_places(run: &Run) -> bool {
     let Some(parallel) = run.items().and_then(|items| items.parallel) else { return true };
     let waits = |task: &&Task| matches!(task.status, TaskStatus::Waiting(_));
@@ -440,21 +446,21 @@ fn asks_until(task: &Task) -> Option<UnixMs> {
     if let TaskStatus::Asking { until } = task.status { until } else { None }
 }
 
-/// Whether nobody knows how the last attempt ended.
+/// Whether the result of the last attempt is unknown.
 fn is_unknown(task: &Task) -> bool {
     let last = task.attempts.last().map(|past| &past.outcome);
     matches!(last, Some(Outcome::Lost | Outcome::Stopped))
 }
 
-/// A task is tried once at a time, under tokens that rise, until it has succeeded once.
+/// A task has one attempt at a time, with increasing fencing tokens, and succeeds at most once.
 fn check_attempts(id: TaskId, task: &Task, said: &TaskDefinition) -> Result<(), String> {
     let succeeded = task.status == TaskStatus::Ended(TaskEnd::Succeeded);
-    ensure(succeeded || task.outputs.is_none(), || format!("{id} has outputs unearned"))?;
+    ensure(succeeded || task.outputs.is_none(), || format!("{id} has outputs but no success"))?;
     let is_success = |past: &AttemptRecord| matches!(past.outcome, Outcome::Succeeded { .. });
     let successes = task.attempts.iter().filter(|past| is_success(past)).count();
     let works = matches!(said.action, Action::Work { .. }) && !said.is_nested();
     let declared = task.decision.as_ref().is_some_and(|made| made.verdict == Verdict::Succeeded);
-    // Who declares a success of what runs may be overtaken by it.
+    // A running attempt may succeed on its own after an operator marks the task as succeeded.
     let least = usize::from(succeeded && works && !declared && task.origin.is_none());
     ensure((least..=usize::from(succeeded)).contains(&successes), || {
         format!("{id} succeeded {successes} times")
@@ -465,11 +471,11 @@ fn check_attempts(id: TaskId, task: &Task, said: &TaskDefinition) -> Result<(), 
     let tried = task.attempts.iter().map(|past| (past.attempt, past.token));
     let tried: Vec<_> = tried.chain(task.flight().map(|now| (now.attempt, now.token))).collect();
     let rise = tried.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1);
-    ensure(rise, || format!("{id} had an attempt or a fencing token that did not rise"))?;
+    ensure(rise, || format!("the attempt numbers or fencing tokens of {id} do not increase"))?;
     let is_child = |(child, at): (&Child, u32)| child.attempt == Attempt(at);
-    ensure(task.children.iter().zip(1..).all(is_child), || format!("{id} has a run too many"))?;
+    ensure(task.children.iter().zip(1..).all(is_child), || format!("{id} has an extra child run"))?;
     let latest = tried.last().is_none_or(|&(attempt, _)| attempt == task.attempts_begun);
-    ensure(latest, || format!("{id} has begun an attempt that is not on record"))
+    ensure(latest, || format!("{id} started an attempt that is not recorded"))
 }
 
 fn ensure(holds: bool, broken: impl FnOnce() -> String) -> Result<(), String> {

@@ -1,7 +1,7 @@
-//! Requests that came with an idempotency key, and what they were answered.
+//! The idempotency cache: keys of recent requests and their replies.
 //!
-//! Kept in generations, so that forgetting costs nothing per key, needs no timer in the log,
-//! and a copy of the state for a snapshot shares all but the youngest.
+//! Keys are kept in generations. Expiry then has no per-key cost and needs no timer in the log, and
+//! a snapshot's copy of the state shares all but the newest generation.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,29 +13,29 @@ use crate::{DurationMs, Rejection, Reply, UnixMs};
 /// The longest idempotency key, in bytes.
 pub const KEY_BYTES_MAX: usize = 255;
 
-/// How long an answer is kept at least: a day, the habit of the field.
+/// The minimum time that a reply is kept: the customary one day.
 const KEY_KEPT: DurationMs = DurationMs(24 * 3_600_000);
 
-/// How long one generation takes up keys, and so how much longer than [`KEY_KEPT`] one may live.
+/// How long a generation accepts keys, and so how long a key may outlive [`KEY_KEPT`].
 const GENERATION_SPAN: DurationMs = DurationMs(3_600_000);
 
-/// Keys in one generation: what a snapshot may make the next request copy.
+/// Maximum number of keys per generation. Bounds what a request copies after a snapshot.
 const GENERATION_KEYS_MAX: usize = 20_000;
 
-/// Generations kept: a million keys, some 200 MB. Past it the oldest goes before its day is
-/// over, which takes more than eleven requests a second all day long.
+/// Maximum number of generations: a million keys, about 200 MB. Beyond that the oldest expire
+/// early, which takes more than eleven requests per second for a whole day.
 const GENERATIONS_MAX: usize = 50;
 
-/// Tells a repeated request from a new one. Kept for a day.
+/// Distinguishes a repeated request from a new one. Kept for a day.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyKey {
     /// Chosen by the client; 1 to [`KEY_BYTES_MAX`] bytes.
     pub key: String,
-    /// A hash of what was asked, so that one key is not used for two things.
+    /// A hash of the request, to detect a key that is reused for a different request.
     pub request_hash: u64,
 }
 
-/// The keys seen lately.
+/// The recently used keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Keys {
     /// Oldest first.
@@ -55,18 +55,18 @@ struct Record {
 }
 
 impl Record {
-    /// Whether it only says that somebody does it, who has had the time.
+    /// Whether the record is only a claim on an operation, and that claim has expired.
     fn has_lapsed(&self, now: UnixMs) -> bool {
         matches!(self.reply, Ok(Reply::DeedBegun { until, .. }) if until <= now)
     }
 }
 
 impl Keys {
-    /// What the request was answered, if it came before.
+    /// Returns the cached reply, if the request was seen before.
     ///
     /// # Errors
     ///
-    /// If the key breaks a rule, or came before with another request.
+    /// Fails if the key is invalid, or was used for a different request.
     pub(crate) fn answered(
         &self,
         now: UnixMs,
@@ -86,7 +86,7 @@ impl Keys {
         }
     }
 
-    /// Remembers the answer to a request that is new.
+    /// Caches the reply to a new request.
     pub(crate) fn remember(
         &mut self,
         now: UnixMs,
@@ -105,7 +105,7 @@ impl Keys {
         }
     }
 
-    /// Replaces the word that somebody does it, if that is who says what came of it.
+    /// Replaces a claim with the operation's result, if `claim` still owns it.
     pub(crate) fn settle(
         &mut self,
         now: UnixMs,
@@ -124,12 +124,12 @@ impl Keys {
         }
     }
 
-    /// The latest word on a key: what was settled may stand in a younger generation.
+    /// Returns the latest record for a key. A result may be in a newer generation than its claim.
     fn record(&self, key: &str) -> Option<&Record> {
         self.generations.iter().rev().find_map(|old| old.records.get(key))
     }
 
-    /// Forgets the keys whose time is over.
+    /// Drops expired generations.
     pub(crate) fn forget(&mut self, now: UnixMs) {
         let is_over = |old: &Generation| now.since(old.begun).0 >= KEY_KEPT.0 + GENERATION_SPAN.0;
         while self.generations.len() > GENERATIONS_MAX
@@ -139,7 +139,7 @@ impl Keys {
         }
     }
 
-    /// The fault: none gets into a snapshot.
+    /// Seeded fault M16: omits the keys from snapshots.
     #[cfg(mutant)]
     pub(crate) fn serialize_unless_forgotten<S: serde::Serializer>(
         &self,
@@ -149,7 +149,7 @@ impl Keys {
         kept.serialize(serializer)
     }
 
-    /// How many are kept.
+    /// Returns the number of records kept.
     pub(crate) fn count(&self) -> usize {
         self.generations.iter().map(|one| one.records.len()).sum()
     }
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn past_a_million_the_oldest_are_forgotten() {
+    fn oldest_keys_are_evicted_beyond_a_million() {
         let mut keys = Keys::default();
         let most = GENERATION_KEYS_MAX * GENERATIONS_MAX;
         for number in 0..=most {
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_shares_all_but_the_youngest() {
+    fn clone_shares_all_but_the_newest_generation() {
         let mut keys = Keys::default();
         for number in 0..=GENERATION_KEYS_MAX {
             keys.remember(UnixMs(0), key(number), Ok(Reply::Done));

@@ -1,13 +1,12 @@
-//! Whose turn it is, where not all runs of a workflow may go at once.
+//! Concurrency limits: decides which runs of a workflow may be active.
 //!
-//! The runs of a workflow that have the same key share a lane, whatever version they execute:
-//! what two versions would both do at once is what the limit is there to keep apart. Each brings
-//! the limit of its own version. All of it is decided here, on the one order of the log, so that
-//! starts from several nodes at one instant are one after another, and a change of the leader
-//! changes nothing.
+//! Runs with the same workflow and concurrency key form a concurrency group, called a lane. A lane
+//! spans workflow versions, because the limit must also keep different versions from overlapping.
+//! Each run uses the limit of its own version. Apply makes every decision in log order, so
+//! simultaneous starts on different nodes are serialized and a leader change has no effect.
 //!
-//! What has the least priority, as the runs of a backfill, which are about the past, can wait: it
-//! stands behind all others, keeps none of them from being started, and leaves its place to them.
+//! Preemptible runs, such as those of a backfill, queue behind all others. They never cause another
+//! run to be rejected, and they give up their place when another run needs it.
 
 mod ring;
 
@@ -23,27 +22,27 @@ use crate::{
 
 pub(crate) use ring::closed_by;
 
-/// Runs that may wait in one lane. More would wait for days, and take memory meanwhile.
+/// Maximum number of queued runs per lane. More would wait for days while using memory.
 pub const QUEUED_RUNS_MAX: usize = 10_000;
 
-/// The place of a run in its lane.
+/// A run's position in its concurrency group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Turn {
-    /// What the key of its workflow came to; empty if that has none.
+    /// The evaluated concurrency key; empty if the workflow has none.
     pub key: String,
-    /// Rises with every run that is started: those that wait begin in this order.
+    /// A sequence number over all runs. Queued runs start in this order.
     pub number: u64,
-    /// Whether it stands behind all that do not: by its priority when it was started, and that of a
-    /// run within another by what is around it. So none of those waits for one that does.
+    /// Whether the run queues behind all non-preemptible runs, so that none of them waits for it.
+    /// Set from the priority at the start; a child run inherits it from its parent.
     pub gives_way: bool,
-    /// Set while it leaves its place to others, and has yet to come back.
+    /// Set from when the run is preempted until it resumes.
     pub preemption: Option<Preemption>,
 }
 
-/// Names a lane: a workflow, and what the key came to.
+/// Identifies a lane: the workflow and the evaluated concurrency key.
 pub(crate) type LaneName = (Name, String);
 
-/// Every lane that has a run in it.
+/// All non-empty lanes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Lanes {
     /// How many runs were ever started.
@@ -51,39 +50,39 @@ pub(crate) struct Lanes {
     by_name: BTreeMap<LaneName, Lane>,
 }
 
-/// Where a run stands in its lane: those that begin first come first.
+/// The sort key of a run in its lane; lower starts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Place {
-    /// That of its [`Turn`].
+    /// See [`Turn::gives_way`].
     gives_way: bool,
-    /// Likewise.
+    /// See [`Turn::number`].
     number: u64,
 }
 
 /// The runs of a lane.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Lane {
-    /// Those that have begun and not ended.
+    /// Runs that have started and not finished.
     begun: BTreeMap<Place, RunId>,
-    /// Those that had begun, and wait for another turn since they made way.
+    /// Preempted runs that are waiting to resume.
     away: BTreeMap<Place, RunId>,
-    /// Those that wait for their turn.
+    /// Runs that are waiting to start.
     queued: BTreeMap<Place, RunId>,
-    /// Those that are paused before their turn came: others pass them.
+    /// Runs that were paused while queued. Other runs overtake them.
     parked: BTreeMap<Place, RunId>,
 }
 
-/// What a run that is queued waits for.
+/// The runs ahead of a queued run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ahead {
-    /// The runs that go, the oldest first, and those that give way last.
+    /// The active runs, oldest first, with preemptible runs last.
     pub begun: Vec<RunId>,
-    /// How many begin before it.
+    /// The number of queued runs that start earlier.
     pub queued: usize,
 }
 
 impl Lanes {
-    /// The number of the next run.
+    /// Allocates the next sequence number.
     pub(crate) fn next_number(&mut self) -> u64 {
         self.started = self.started.saturating_add(1);
         self.started
@@ -97,24 +96,23 @@ impl Place {
 }
 
 impl Lane {
-    /// Every run, and where it stands.
     fn all(&self) -> impl Iterator<Item = (Place, RunId)> {
         let all = [&self.begun, &self.away, &self.queued, &self.parked].into_iter().flatten();
         all.map(|(&place, &run)| (place, run))
     }
 
-    /// Those that do not give way, and wait for their turn.
+    /// Returns the queued runs that are not preemptible.
     fn urgent(&self) -> impl Iterator<Item = (&Place, &RunId)> + Clone {
         self.queued.iter().take_while(|(place, _)| !place.gives_way)
     }
 
-    /// Those that go and give way, the newest first.
+    /// Returns the active preemptible runs, newest first.
     fn giving_way(&self) -> impl Iterator<Item = &RunId> {
         self.begun.iter().rev().take_while(|(place, _)| place.gives_way).map(|(_, run)| run)
     }
 
-    /// Those that wait, in the order of their turns. Before others that give way come those that have
-    /// made way: the others may wait for what is within them.
+    /// Returns the waiting runs in start order. Preempted runs precede other preemptible runs,
+    /// which may be waiting for their child runs.
     fn in_order(&self) -> impl Iterator<Item = (&Place, &RunId)> + Clone {
         let others = self.queued.iter().skip_while(|(place, _)| !place.gives_way);
         self.urgent().chain(&self.away).chain(others)
@@ -124,7 +122,7 @@ impl Lane {
         self.queued.len() + self.parked.len()
     }
 
-    /// Whether as many wait as may, of those that give way or of the others.
+    /// Whether the queue is full. Preemptible and other runs are counted separately.
     fn is_queue_full(&self, gives_way: bool) -> bool {
         let waiting = [&self.queued, &self.parked].into_iter().flatten();
         let alike = waiting.filter(|(place, _)| place.gives_way == gives_way);
@@ -137,7 +135,7 @@ impl Lane {
 }
 
 impl State {
-    /// Who goes before a run that is queued; `None` if it is not.
+    /// Returns the runs ahead of a queued run, or `None` if the run is not queued.
     #[must_use]
     pub fn ahead_of(&self, id: RunId) -> Option<Ahead> {
         let run = self.runs.get(&id).filter(|run| run.is_queued())?;
@@ -151,29 +149,28 @@ fn name(run: &Run) -> Option<LaneName> {
     run.turn.as_ref().map(|turn| (run.workflow.clone(), turn.key.clone()))
 }
 
-/// What the definition of a live run says of how many go at once; `None` if it sets no limit, or
-/// none for this run.
+/// Returns the concurrency limit of a live run, or `None` if no limit applies to it.
 fn limits(state: &State, run: RunId) -> Option<&Concurrency> {
     let found = state.runs.get(&run).filter(|found| found.turn.is_some())?;
     let concurrency = state.definition(found.definition).concurrency.as_ref();
     concurrency.filter(|said| said.on_conflict != OnConflict::Allow)
 }
 
-/// Whether a run, or one that waits for it, stands in a lane already. What is within it must not
-/// wait there: they would wait for each other.
+/// Whether a run or an ancestor that awaits it is in the given lane. A child run must not queue
+/// there, or the two would deadlock.
 pub(crate) fn is_within(state: &State, run: RunId, workflow: &Name, key: &str) -> bool {
     state.outwards(run).any(|(_, found)| {
         found.workflow == *workflow && found.turn.as_ref().is_some_and(|turn| turn.key == key)
     })
 }
 
-/// Whether the runs within one stand behind all others, wherever they have to wait.
+/// Whether the child runs of `run` inherit the preemptible queue position.
 pub(crate) fn gives_way_within(state: &State, run: RunId) -> bool {
     state.outwards(run).find_map(|(_, run)| run.turn.as_ref()).is_some_and(|turn| turn.gives_way)
 }
 
-/// Whether one more run may come. Those that give way are not counted against others, and are not
-/// refused for them: they wait.
+/// Checks whether a lane accepts another run. Preemptible runs do not count against other runs, and
+/// they queue instead of being skipped.
 pub(crate) fn admit(
     state: &State,
     (workflow, key): (&Name, &str),
@@ -202,7 +199,7 @@ pub(crate) fn admit(
     }
 }
 
-/// Lets a new run begin, or wait for its turn.
+/// Starts or queues a new run.
 pub(crate) fn enter(state: &mut State, output: &mut Output, id: RunId) {
     let Some(&Concurrency { limit, on_conflict, .. }) = limits(state, id) else {
         begin(state, output, id);
@@ -215,9 +212,9 @@ pub(crate) fn enter(state: &mut State, output: &mut Output, id: RunId) {
     file(state, output, id);
 }
 
-/// Stops the oldest runs of a lane, so that the new one and what is left are no more than the limit.
-/// What ends already is not hurried: its hooks may be cleaning up. Runs that give way stop nothing,
-/// and are in nobody's way.
+/// Stops the oldest runs of a lane so that the new run fits within the limit. Runs that are already
+/// ending are left alone, since their hooks may be cleaning up. Preemptible runs neither replace
+/// other runs nor are replaced.
 fn make_room(state: &mut State, output: &mut Output, by: RunId, limit: u32) {
     let Some(new) = state.runs.get(&by) else { return };
     let Some(lane) = name(new).and_then(|name| state.lanes.by_name.get(&name)) else { return };
@@ -235,7 +232,7 @@ fn make_room(state: &mut State, output: &mut Output, by: RunId, limit: u32) {
     }
 }
 
-/// Puts a run where its status says, and has its lane looked at once the command is through.
+/// Files a run in its lane by status, and marks the lane for [`fill`] after the command.
 pub(crate) fn file(state: &mut State, output: &mut Output, id: RunId) {
     let Some(run) = state.runs.get(&id) else { return };
     output.lanes.extend(put(&mut state.lanes.by_name, id, run));
@@ -258,8 +255,8 @@ fn put(lanes: &mut BTreeMap<LaneName, Lane>, id: RunId, run: &Run) -> Option<Lan
     Some(name)
 }
 
-/// Lets runs begin for which a command made room, and has others make way. Not where it was made: a
-/// run of which nothing is to be done ends as it begins, and makes room in turn.
+/// Starts queued runs where a command freed a place, and preempts runs where needed. This is a loop
+/// after the command, because a run with no work ends as it starts and frees a place again.
 pub(crate) fn fill(state: &mut State, output: &mut Output) {
     while let Some(name) = output.lanes.pop_first() {
         while let Some(run) = next(state, &name) {
@@ -277,8 +274,8 @@ pub(crate) fn fill(state: &mut State, output: &mut Output) {
     }
 }
 
-/// The first that waits, if there is room for it. One that made way and is held besides is passed, but
-/// keeps its place against others that give way: they may wait for what is within it.
+/// Returns the first waiting run, if it fits. A preempted run that is also held is passed over, but
+/// keeps its place against other preemptible runs, which may be waiting for its child runs.
 fn next(state: &State, name: &LaneName) -> Option<RunId> {
     let lane = state.lanes.by_name.get(name)?;
     let is_held = |run: &&RunId| {
@@ -295,15 +292,15 @@ fn limit(state: &State, run: RunId) -> usize {
     limits(state, run).map_or(usize::MAX, |said| said.limit as usize)
 }
 
-/// The newest that gives way and goes, if one that does not lacks its place. The newest, for the
-/// older ones may be what it waits for.
+/// Returns the run to preempt, if a non-preemptible run needs a place. Picks the newest, because it
+/// may depend on the older ones.
 fn in_the_way(state: &State, name: &LaneName) -> Option<RunId> {
     let lane = state.lanes.by_name.get(name)?;
     lane.urgent().next()?;
     let yields = |run: &&RunId| !is_leaving(state, run) && preemption::yields(state, **run);
     let found = lane.giving_way().find(yields)?;
     let stay = lane.begun.values().filter(|run| !is_leaving(state, run)).count();
-    // It may wait for the very run that it would displace: that of yesterday.
+    // The queued run may depend on the run that it would preempt, such as yesterday's.
     let waits_for_others = |run: &RunId| {
         let said = state.runs.get(run).map(|run| state.definition(run.definition));
         said.is_some_and(|said| said.waits_for(&name.0))
@@ -318,7 +315,7 @@ fn is_leaving(state: &State, run: &RunId) -> bool {
     state.runs.get(run).is_some_and(|run| run.preemption().is_some())
 }
 
-/// One that is about to leave its place, though nobody wants that any more.
+/// Returns a run that is being preempted although no run needs its place any more.
 fn leaves_for_nobody(state: &State, name: &LaneName) -> Option<RunId> {
     let lane = state.lanes.by_name.get(name)?;
     if lane.urgent().next().is_some() {
@@ -344,8 +341,8 @@ fn begin(state: &mut State, output: &mut Output, id: RunId) {
     settle::open(state, output, id);
 }
 
-/// Each live run stands in its lane where its status says; none waits where there is room; and
-/// no more go than one of them allows.
+/// Checks that each live run is filed by its status, that no run waits while a place is free, and
+/// that the active runs do not exceed the highest of their limits.
 pub(crate) fn check(state: &State) -> Result<(), String> {
     let mut filed = BTreeMap::new();
     for (&id, run) in &state.runs {
@@ -353,20 +350,20 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
     }
     filed.retain(|_, lane| !lane.is_empty());
     if filed != state.lanes.by_name {
-        return Err(format!("runs stand in {:?}, not {filed:?}", state.lanes.by_name));
+        return Err(format!("the lanes are {:?}, expected {filed:?}", state.lanes.by_name));
     }
     for (name, lane) in &filed {
         if let Some(run) = next(state, name) {
-            return Err(format!("run {run} waits, though there is room for it"));
+            return Err(format!("run {run} is queued although a place is free"));
         }
         if let Some(run) = in_the_way(state, name).or_else(|| leaves_for_nobody(state, name)) {
-            return Err(format!("run {run} makes way or not, and is to do otherwise"));
+            return Err(format!("run {run} has the wrong preemption state"));
         }
         let limits: BTreeSet<(u32, RunId)> =
             lane.begun.values().filter_map(|&run| Some((limits(state, run)?.limit, run))).collect();
         let most = limits.last().map_or(0, |&(limit, _)| limit as usize);
         if limits.len() > most {
-            return Err(format!("{} runs of {} go at once; {most} may", limits.len(), name.0));
+            return Err(format!("{} runs of {} are active, limit {most}", limits.len(), name.0));
         }
     }
     Ok(())

@@ -1,17 +1,17 @@
-//! What is about the past makes way for today, and goes on later.
+//! Preemption: low-priority work, such as a backfill, yields to other work and resumes later.
 //!
-//! Where a task that does not [give way](Run::gives_way) finds no room, an attempt of one that does
-//! is stopped for it, and begins again once there is room. Where a run has no place among those of
-//! its workflow, one that gives way stands back as a whole:
+//! When a task finds no capacity, an attempt of a [preemptible](Run::gives_way) run is stopped and
+//! restarts once capacity is free. When a run finds no place under its concurrency limit, a whole
+//! preemptible run is suspended:
 //!
 //! ```text
-//! goes ──another needs its place──► leaves ──nothing of it runs──► waits for its turn
-//!   ▲          nothing more of it starts, and what may begin again is stopped  │
-//!   └──────────────────────────────────────────────────────────────────────────┘
+//! active ──another run needs its place──► draining ──no task is running──► queued
+//!   ▲          no new task starts, and restartable attempts are stopped      │
+//!   └────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! What was done is done, and is not done again. What may begin only once is not stopped: whoever
-//! needs its place waits for its end.
+//! Finished tasks are not repeated. A task that must not run twice is never stopped, so the work
+//! that needs its place waits for it to finish.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,17 +22,16 @@ use crate::{
     TaskStatus, UnixMs, child, intervention, lane,
 };
 
-/// How a run that has begun makes way for others.
+/// The state of a preempted run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Preemption {
-    /// Since when its timeout stands still.
+    /// Since when the run's timeout has been suspended.
     pub since: UnixMs,
-    /// Whether nothing of it runs any more: others may have its place.
+    /// Whether no task is running any more, so that another run may take the place.
     pub is_quiet: bool,
 }
 
-/// Stops an attempt, so that its task begins again once there is room. Does nothing where that must
-/// not be, or where it ends already.
+/// Preempts an attempt. Does nothing if the task must not restart, or is already being stopped.
 pub(crate) fn stop(state: &mut State, output: &mut Output, task: TaskId) {
     let flies = state
         .task(task)
@@ -51,7 +50,7 @@ fn may_begin_again(state: &State, task: TaskId) -> bool {
     state.task_definition(task).is_ok_and(|said| said.on_lost == OnLost::Retry)
 }
 
-/// Has a run leave its place, with all that its tasks wait for.
+/// Preempts a run and its awaited child runs.
 pub(crate) fn stand_back(state: &mut State, output: &mut Output, id: RunId) {
     intervention::hold(state, id);
     let mark = state.mark();
@@ -67,7 +66,7 @@ pub(crate) fn stand_back(state: &mut State, output: &mut Output, id: RunId) {
     leave(state, output, id);
 }
 
-/// Stops what runs of a run and of those within it. Hooks that have begun are left to clean up.
+/// Preempts the attempts of a run and its descendants. Hooks that have started may finish.
 fn interrupt(state: &mut State, output: &mut Output, id: RunId) {
     for task in state.running_tasks(id) {
         stop(state, output, task);
@@ -79,13 +78,13 @@ fn interrupt(state: &mut State, output: &mut Output, id: RunId) {
     }
 }
 
-/// Whether a run is ending, and nothing holds that up.
+/// Whether a run is ending and is not held.
 fn cleans_up(state: &State, id: RunId) -> bool {
     state.runs.get(&id).is_some_and(|run| run.is_ending() && !run.is_held())
 }
 
-/// Whether a run that gave way when it was started still leaves its place to others. One that is held
-/// with a run around it does in any case: that may wait for them.
+/// Whether a run that started as preemptible still yields its place. A run that is held under a
+/// preempted ancestor always does, because the ancestor may be waiting for the other runs.
 pub(crate) fn yields(state: &State, id: RunId) -> bool {
     state.runs.get(&id).is_some_and(|run| {
         let is_held_with_another = run.is_held() && state.is_within_preempted(id);
@@ -93,13 +92,12 @@ pub(crate) fn yields(state: &State, id: RunId) -> bool {
     })
 }
 
-/// Whether it would do so before long.
+/// Whether a run could give up its place promptly: neither it nor a descendant is cleaning up.
 pub(crate) fn can_leave(state: &State, id: RunId) -> bool {
     !cleans_up(state, id) && state.children_of(id).into_iter().all(|child| can_leave(state, child))
 }
 
-/// Has others have the place of a run that leaves it, or of one around it, once nothing of that
-/// runs.
+/// Frees the place of a preempted run, or of a preempted ancestor, once nothing in it is running.
 pub(crate) fn leave(state: &mut State, output: &mut Output, run: RunId) {
     let leaves = |run: &Run| run.preemption().is_some_and(|found| !found.is_quiet);
     let leaving: Vec<RunId> =
@@ -114,21 +112,21 @@ pub(crate) fn leave(state: &mut State, output: &mut Output, run: RunId) {
     }
 }
 
-/// Whether anything runs of a run or of those within it, or is about to.
+/// Whether a run or a descendant has work that is running or about to run.
 fn works(state: &State, id: RunId) -> bool {
     let mut children = state.children_of(id).into_iter();
     !state.running_tasks(id).is_empty()
         || children.any(|child| cleans_up(state, child) || works(state, child))
 }
 
-/// Has a run go on whose turn has come again, unless it is paused.
+/// Ends a run's preemption. The run continues unless it is paused.
 pub(crate) fn come_back(state: &mut State, output: &mut Output, id: RunId) {
     let run = state.run_mut(id);
     let Some(preemption) = run.turn.as_mut().and_then(|turn| turn.preemption.take()) else {
         return;
     };
     if let Some(pause) = &mut run.pause {
-        // Its timeout has stood still since then.
+        // The timeout has been suspended since the earlier of the two.
         pause.mark.at = pause.mark.at.min(preemption.since);
         output.events.push(Event::Run(id));
         child::release(state, output, id);
@@ -138,8 +136,8 @@ pub(crate) fn come_back(state: &mut State, output: &mut Output, id: RunId) {
 }
 
 impl State {
-    /// Whether a run around this one makes way for others, and this one with it. The hooks of one that
-    /// ended before go on.
+    /// Whether the run is suspended because an ancestor is preempted. The hooks of a run that was
+    /// already ending continue.
     pub(crate) fn is_within_preempted(&self, run: RunId) -> bool {
         let mut around = self.outwards(run).skip(1).map(|(_, around)| around);
         let cleans_up = |around: &Run| around.is_ending() && around.pause.is_none();
@@ -147,7 +145,7 @@ impl State {
         decisive.is_some_and(|around| around.preemption().is_some())
     }
 
-    /// Keeps in mind whether the attempt at a task may be stopped for one that does not give way.
+    /// Updates the task's membership in the set of preemptible attempts.
     pub(crate) fn weigh(&mut self, task: TaskId) {
         let gives_way = self.runs.get(&task.run).is_some_and(|run| run.gives_way());
         let runs = self.task(task).is_ok_and(|found| found.flight().is_some());

@@ -1,8 +1,8 @@
-//! The tasks that wait for a worker.
+//! The ready queue: tasks that wait for a worker.
 //!
-//! Those that ask for the same stand in one line, the most urgent first. If the first of a line
-//! finds no worker, no other of it does: so a plan costs the number of lines and of assignments,
-//! however many tasks wait for a worker that is not there, and they hold up nobody.
+//! Tasks with equal requirements share a line, sorted by priority. If no worker fits the first task
+//! of a line, none fits the rest. The cost of a plan therefore depends only on the number of lines
+//! and assignments, and tasks that no worker fits do not block others.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,14 +15,14 @@ use crate::state::{State, Timer};
 use crate::workflow::{Definition, Demand};
 use crate::{DurationMs, LogIndex, Outcome, TaskId, TaskStatus, UnixMs};
 
-/// Where a task stands: what is less comes first.
+/// The sort key of a task in the ready queue; lower is dispatched first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Place {
     /// The priority of the run, then that of the task.
     urgency: (Reverse<i32>, Reverse<i32>),
-    /// The entry with which its turn came.
+    /// The log entry that made the task ready.
     pub(crate) since: LogIndex,
-    /// Whose place it is.
+    /// The task.
     pub task: TaskId,
 }
 
@@ -32,10 +32,10 @@ impl Place {
     }
 }
 
-/// Ready tasks of runs that go.
+/// The ready tasks of active runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Queue {
-    /// None is empty.
+    /// No line is empty.
     lines: BTreeMap<Demand, BTreeSet<Place>>,
 }
 
@@ -64,12 +64,12 @@ impl Queue {
         self.lines.values().map(BTreeSet::len).sum()
     }
 
-    /// Each line, by what its tasks ask for.
+    /// Returns each line with its requirements.
     pub(crate) fn lines(&self) -> impl Iterator<Item = (&Demand, &BTreeSet<Place>)> {
         self.lines.iter()
     }
 
-    /// All of them, the most urgent first. Costs the size of the queue.
+    /// Returns all tasks in dispatch order. Sorts the whole queue.
     pub(crate) fn sorted(&self) -> Vec<Place> {
         let mut all: Vec<Place> = self.lines.values().flatten().copied().collect();
         all.sort_unstable();
@@ -78,20 +78,19 @@ impl Queue {
 }
 
 impl State {
-    /// Tasks that wait for a worker, the most urgent first, of those the longest waiting. Costs
-    /// the number of them.
+    /// Returns the ready tasks by priority, then longest waiting first. Sorts the whole queue.
     pub fn ready(&self) -> impl Iterator<Item = TaskId> + '_ {
         self.ready_places().into_iter().map(|place| place.task)
     }
 
-    /// Their places, in the same order and at the same cost.
+    /// Like [`ready`](Self::ready), but returns the sort keys.
     #[must_use]
     pub fn ready_places(&self) -> Vec<Place> {
         self.ready.sorted()
     }
 
-    /// The most urgent task of each line, in that order: if one of them finds no worker, none behind
-    /// it does. Costs the number of lines.
+    /// Returns the first task of each line, in dispatch order. If no worker fits one of them, none
+    /// fits the tasks behind it. The cost depends only on the number of lines.
     #[must_use]
     pub fn ready_fronts(&self) -> Vec<Place> {
         let mut fronts: Vec<Place> =
@@ -100,8 +99,7 @@ impl State {
         fronts
     }
 
-    /// When the turn came of the task that has waited longest for a worker. Costs the number of
-    /// those that wait.
+    /// Returns when the longest-waiting ready task became ready. Linear in the size of the queue.
     #[must_use]
     pub fn ready_since(&self) -> Option<UnixMs> {
         let places = self.ready.lines().flat_map(|(_, line)| line);
@@ -109,7 +107,7 @@ impl State {
         Some(self.task(first.task).ok()?.ready?.at)
     }
 
-    /// Puts a task whose turn has come in its queue, for a worker or for a decision.
+    /// Queues a task for a worker or for a decision by the leader.
     pub(crate) fn enqueue(&mut self, task: TaskId) {
         let Some((place, said)) = self.place(task) else { return };
         if self.task(task).is_ok_and(|found| found.status != TaskStatus::Ready) {
@@ -123,14 +121,14 @@ impl State {
         }
     }
 
-    /// How long a ready task may wait for a worker. One that had one, and made way, for ever.
+    /// Returns how long a ready task may wait for a worker. A preempted task has no limit.
     pub(crate) fn dispatch_timeout(&self, id: TaskId) -> Option<DurationMs> {
         let last = self.task(id).ok()?.attempts.last().map(|past| &past.outcome);
         let timeout = self.task_definition(id).ok()?.dispatch_timeout;
         timeout.filter(|_| last != Some(&Outcome::Preempted))
     }
 
-    /// Takes a task out of the queue that it is in, for a worker or for a decision.
+    /// Removes a task from the ready queue or the decision queue.
     pub(crate) fn unmark_ready(&mut self, task: TaskId) {
         let Some((place, said)) = self.place(task) else { return };
         self.deciding.remove(&(place.since, task));
@@ -142,7 +140,7 @@ impl State {
         }
     }
 
-    /// Where a task whose turn has come stands in the queue, and the workflow that it is of.
+    /// Returns a ready task's sort key and the definition of its run.
     pub(crate) fn place(&self, id: TaskId) -> Option<(Place, Arc<Definition>)> {
         let run = self.runs.get(&id.run)?;
         let definition = self.definition(run.definition);

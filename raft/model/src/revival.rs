@@ -1,11 +1,11 @@
-//! The end of a task that has failed is taken back while its run goes on.
+//! Reopens a failed task while its run is still active.
 
 use crate::rule::{self, Judgement};
 use crate::state::{Output, State};
 use crate::{Event, RunStatus, Task, TaskEnd, TaskId, TaskStatus, settle, wait};
 
-/// Whether a task has failed by itself, and its run goes on. Where only so many items may be under
-/// way at once, its place is taken.
+/// Whether the task itself failed and its run is still active. An item under a parallelism limit
+/// cannot be reopened, because another item has taken its place.
 pub(crate) fn is_possible(state: &State, task: TaskId) -> bool {
     let Some(run) = state.runs.get(&task.run) else { return false };
     let has_room = run.items().is_none_or(|items| items.parallel.is_none());
@@ -14,17 +14,17 @@ pub(crate) fn is_possible(state: &State, task: TaskId) -> bool {
     run.status == RunStatus::Running && has_room && failed
 }
 
-/// Has its turn come again, with all its retries.
+/// Reopens and restarts a task with all its retries.
 pub(crate) fn begin(state: &mut State, output: &mut Output, task: TaskId) {
     undo(state, output, task);
     settle::wake(state, output, task);
 }
 
-/// Puts it back to where its turn had come. What was not to begin because of the failure waits for
-/// it as before; what did begin because of it goes on.
+/// Resets a task to the point where its dependencies were met. Downstream tasks that the failure
+/// blocked wait for it again. Tasks that started because of the failure continue.
 pub(crate) fn undo(state: &mut State, output: &mut Output, task: TaskId) {
     let Some((definition, graph)) = settle::plan_of(state, task.run) else { return };
-    // As behind a delay that is over.
+    // Treat the task as if its delay had just elapsed.
     let at = state.now();
     open(state, output, task, TaskStatus::Delayed { at });
     let mut opened = vec![task];
@@ -47,17 +47,17 @@ pub(crate) fn undo(state: &mut State, output: &mut Output, task: TaskId) {
             }
         }
     }
-    // Whoever waits for it saw it fail.
+    // Tasks that wait for this run have seen the failure and need an update.
     wait::stir(state, output, task.run);
 }
 
-/// Whether it was its rule that ended a task.
+/// Whether the task was ended by its trigger rule.
 fn never_had_its_turn(task: &Task) -> bool {
     let is_by_rule = matches!(task.end(), Some(TaskEnd::UpstreamFailed | TaskEnd::Skipped));
     is_by_rule && task.ready.is_none() && task.decision.is_none() && task.origin.is_none()
 }
 
-/// Takes the end of a task back. Its tries stay on record.
+/// Clears a task's result but keeps its attempts.
 fn open(state: &mut State, output: &mut Output, id: TaskId, status: TaskStatus) {
     let run = state.run_mut(id.run);
     let Some(task) = run.tasks.get_mut(id.position()) else { return };

@@ -1,27 +1,27 @@
-//! What the ends of its predecessors mean for a task, and a failure for its run.
+//! Evaluates trigger rules, and decides whether a task's failure fails its run.
 //!
-//! Asked again by the invariants, so all of it is a function of the definition and of the
-//! tasks as they are.
+//! The invariant checks repeat these evaluations, so they must depend only on the definition and
+//! the current tasks.
 
 use crate::workflow::{Definition, Graph, TaskDefinition, TriggerRule};
 use crate::{Run, Tally, Task, TaskEnd};
 
-/// What the end of a task counts as, for one that needs it.
+/// How an upstream task's result counts for a downstream task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Edge {
-    /// It did its work.
+    /// The upstream task succeeded, or counts as succeeded.
     Succeeded,
-    /// It did not.
+    /// The upstream task failed.
     Failed,
-    /// Nobody asked it to.
+    /// The upstream task was skipped.
     Skipped,
-    /// It was a switch, and chose others.
+    /// The upstream task is a switch that chose other targets.
     Untaken,
-    /// It was a switch, and let this one begin: that says nothing of how work went.
+    /// The upstream task is a switch that chose this task. Counts as neither success nor failure.
     Taken,
 }
 
-/// What a task counts as for one that needs it; `None` while it has not ended.
+/// Returns how task `before` counts for task `after`; `None` while it is unfinished.
 pub(crate) fn edge(definition: &Definition, run: &Run, before: u32, after: u32) -> Option<Edge> {
     let task = run.tasks.get(before as usize)?;
     let said = definition.tasks.get(before as usize)?;
@@ -39,7 +39,7 @@ pub(crate) fn edge(definition: &Definition, run: &Run, before: u32, after: u32) 
     })
 }
 
-/// Whether it is a failure of the task itself, and not of one before it.
+/// Whether the task itself failed, as opposed to an upstream task.
 fn is_its_own(end: TaskEnd) -> bool {
     end.is_failure() && end != TaskEnd::UpstreamFailed
 }
@@ -53,8 +53,8 @@ fn names(said: &TaskDefinition, after: u32) -> bool {
     said.action.switch().is_some_and(|switch| switch.names(after))
 }
 
-/// Whether the failure of a task is provided for, so that it does not fail the run: the task
-/// says so itself, or it has successors, each of them asks for failures, and not all were left out.
+/// Whether a task's failure is handled and so does not fail the run. That is the case if the task
+/// continues on failure, or if all its successors handle failures and at least one is not skipped.
 pub(crate) fn is_handled(
     definition: &Definition,
     graph: &Graph,
@@ -79,8 +79,8 @@ pub(crate) fn is_handled(
     after.iter().all(asks) && !after.iter().all(is_left_out)
 }
 
-/// Whether a task is there for the failure of one that it needs. A rule that merely lets it
-/// begin after a failure is not enough: that is how one cleans up.
+/// Whether `after` handles the failure of `before`. A rule that only allows it to start after a
+/// failure is not enough, because cleanup tasks use such rules.
 fn asks_for_failure(after: &TaskDefinition, before: u32) -> bool {
     match after.trigger_rule {
         _ if after.disabled => false,
@@ -93,7 +93,7 @@ fn asks_for_failure(after: &TaskDefinition, before: u32) -> bool {
     }
 }
 
-/// How the predecessors of a task have ended so far.
+/// Counts the results of a task's finished predecessors.
 pub(crate) fn tally(definition: &Definition, run: &Run, task: u32) -> Tally {
     let needs = definition.tasks.get(task as usize).map_or(&[][..], |said| &said.needs);
     let mut tally = Tally::default();
@@ -103,7 +103,7 @@ pub(crate) fn tally(definition: &Definition, run: &Run, task: u32) -> Tally {
     tally
 }
 
-/// What a trigger rule says of the predecessors so far.
+/// The result of evaluating a trigger rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Judgement {
     Wait,
@@ -111,7 +111,7 @@ pub(crate) enum Judgement {
     Never(TaskEnd),
 }
 
-/// Judges a task by its rule.
+/// Evaluates a task's trigger rule.
 pub(crate) fn judge(task: &TaskDefinition, tally: Tally) -> Judgement {
     let needs = u32::try_from(task.needs.len()).unwrap_or(u32::MAX);
     judge_rule(task.trigger_rule, tally, needs)
@@ -147,13 +147,13 @@ fn judge_rule(rule: TriggerRule, tally: Tally, needs: u32) -> Judgement {
     early.unwrap_or_else(late)
 }
 
-/// Judges a task whose predecessors have all ended, and did not decide it before.
+/// Evaluates a rule that was still undecided when the last predecessor finished.
 fn judge_late(rule: TriggerRule, tally: Tally) -> Judgement {
-    // Without predecessors that do work there is nothing to ask for: such a task just starts.
+    // If the only predecessors are switches that chose the task, every rule is met.
     if tally.ended() == tally.taken {
         return Judgement::Ready;
     }
-    // A switch chose others, and nothing else came to it: no rule brings it back.
+    // A switch chose other targets and no other predecessor ran, so every rule skips the task.
     if tally.untaken > 0 && tally.succeeded + tally.failed + tally.taken == 0 {
         return Judgement::Never(TaskEnd::Skipped);
     }
@@ -191,8 +191,7 @@ mod tests {
     const ENDS: [Edge; 5] =
         [Edge::Succeeded, Edge::Failed, Edge::Skipped, Edge::Untaken, Edge::Taken];
 
-    /// What a rule makes of four predecessors that end one after another; it is asked after
-    /// each, and its first answer counts.
+    /// Evaluates a rule after each of four predecessors ends, and returns the first decision.
     fn decided(rule: TriggerRule, ends: &[Edge]) -> Judgement {
         let mut tally = Tally::default();
         for &end in ends {
@@ -226,9 +225,9 @@ mod tests {
         }
     }
 
-    /// Else a task could begin because of the switch alone, whatever became of those it needs.
+    /// Otherwise the switch alone could start a task, regardless of its other dependencies.
     #[test]
-    fn a_switch_lets_begin_and_says_nothing_of_the_others() {
+    fn taken_branch_counts_as_neither_success_nor_failure() {
         let taken = |tally: Tally| Tally { taken: 1, ..tally };
         for rule in RULES {
             assert_eq!(judge_rule(rule, taken(Tally::default()), 1), Judgement::Ready, "{rule:?}");
@@ -245,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_switch_left_out_is_skipped_unless_something_else_came() {
+    fn untaken_branch_is_skipped_unless_another_predecessor_ran() {
         let untaken = Tally { skipped: 1, untaken: 1, ..Tally::default() };
         for rule in RULES.into_iter().filter(|&rule| rule != TriggerRule::Always) {
             let skipped = Judgement::Never(TaskEnd::Skipped);

@@ -1,8 +1,8 @@
-//! What follows from a change: who becomes ready, who never will, and when a run is over.
+//! Propagates changes through the DAG: which tasks become ready, which never will, and when a run
+//! ends.
 //!
-//! Called by commands, inside the entry that made the change, so that there is no state in
-//! which a task has ended and its successors do not know. Costs the successors of what
-//! ended, not the size of the DAG.
+//! Commands call this within the entry that made the change, so no state has a finished task whose
+//! successors are out of date. The cost depends on the number of successors, not on the DAG's size.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::{
     Tally, Task, TaskEnd, TaskId, TaskStatus, alert, child, lane, preemption, wait,
 };
 
-/// Starts a run: its first tasks begin with it, unless it has to wait for its turn.
+/// Creates a run and starts its first tasks, unless the concurrency limit queues it.
 pub(crate) fn start(state: &mut State, output: &mut Output, id: RunId, run: Run) {
     state.runs_of.entry(run.workflow.clone()).or_default().insert(id);
     state.runs.insert(id, Arc::new(run));
@@ -24,14 +24,14 @@ pub(crate) fn start(state: &mut State, output: &mut Output, id: RunId, run: Run)
     lane::enter(state, output, id);
 }
 
-/// Lets the first tasks of a new run begin, and those that come after what it has behind it.
+/// Starts the first tasks of a new run, and the successors of tasks that are already finished.
 pub(crate) fn open(state: &mut State, output: &mut Output, run: RunId) {
     let Some((definition, graph)) = plan_of(state, run) else { return };
     let Some(found) = state.runs.get(&run) else { return };
     let first = found.first;
-    // Where only some may be under way at once, they are let in one after another.
+    // Under a parallelism limit, `child::admit` starts the items one by one instead.
     let is_limited = found.items().is_some_and(|items| items.parallel.is_some());
-    // Among them those that a person had end while the run waited for its turn.
+    // Includes tasks that an operator ended while the run was queued.
     let mut ended = VecDeque::from(state.ended_tasks(run));
     for (position, said) in definition.tasks.iter().enumerate().filter(|_| !is_limited) {
         let task = TaskId::new(run, position);
@@ -51,7 +51,7 @@ pub(crate) fn plan_of(state: &State, run: RunId) -> Option<(Arc<Definition>, Arc
     Some((Arc::clone(&stored.definition), Arc::clone(&stored.graph)))
 }
 
-/// Lets a task begin whose rule is met. `true` if that was all, and it has ended.
+/// Starts a task whose trigger rule is met. Returns `true` if the task finished immediately.
 pub(crate) fn begin(
     state: &mut State,
     output: &mut Output,
@@ -72,10 +72,10 @@ pub(crate) fn begin(
     false
 }
 
-/// Lets a task go on whose time has come: after its delay, or for another try.
+/// Continues a task after its start delay or retry delay.
 pub(crate) fn wake(state: &mut State, output: &mut Output, task: TaskId) {
     let found = state.task_mut(task);
-    // Who looks again has been through all that comes before the first try.
+    // A sensor between checks has already passed the steps before its first attempt.
     let is_delayed =
         matches!(found.status, TaskStatus::Delayed { .. }) && found.attempts_begun == Attempt(0);
     let Some((definition, graph)) = plan_of(state, task.run) else { return };
@@ -111,7 +111,7 @@ fn begin_now(state: &mut State, output: &mut Output, task: TaskId, said: &TaskDe
     }
 }
 
-/// Lets a task go on whose condition holds. It must have been taken out of the queue.
+/// Releases a task whose condition is true. The task must already be dequeued.
 pub(crate) fn pass(state: &mut State, output: &mut Output, task: TaskId) {
     let does_nothing = state.task_definition(task).is_ok_and(|said| said.action == Action::Noop);
     if does_nothing {
@@ -121,8 +121,8 @@ pub(crate) fn pass(state: &mut State, output: &mut Output, task: TaskId) {
     }
 }
 
-/// Puts a task in the queue for a worker; or for the leader, who starts the run that it is, or says
-/// what it waits for. One that waits already goes on with that.
+/// Queues a task for a worker, or for the leader if it needs a child run or a wait. A task that is
+/// already waiting continues its wait.
 pub(crate) fn make_ready(state: &mut State, output: &mut Output, task: TaskId) {
     if state.task(task).is_ok_and(|found| found.awaited.is_some()) {
         wait::go_on(state, output, task);
@@ -139,7 +139,7 @@ pub(crate) fn queue(state: &mut State, output: &mut Output, task: TaskId, status
     let looks_again = state.task_definition(task).is_ok_and(|said| said.poll.is_some());
     let found = state.task_mut(task);
     found.status = status;
-    // What looks for something has waited since its first look.
+    // A sensor's wait counts from its first check.
     found.ready = found.ready.filter(|_| looks_again).or(Some(mark));
     if state.runs.get(&task.run).is_some_and(|run| run.is_going()) {
         state.enqueue(task);
@@ -147,9 +147,9 @@ pub(crate) fn queue(state: &mut State, output: &mut Output, task: TaskId, status
     output.events.push(Event::Task(task));
 }
 
-/// Ends a task for good, then whatever that decides downstream, then perhaps the run.
+/// Ends a task, propagates the result downstream, and ends the run if no task is left.
 ///
-/// A task that is ready or running must have been taken out of the queue or off its worker.
+/// A ready or running task must already be dequeued or removed from its worker.
 pub(crate) fn end_task(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
     let Some((definition, graph)) = plan_of(state, task.run) else { return };
     mark_ended(state, output, task, end);
@@ -157,14 +157,14 @@ pub(crate) fn end_task(state: &mut State, output: &mut Output, task: TaskId, end
     go_on(state, output, task.run, &ended);
 }
 
-/// What the end of some of its tasks means for a run: it goes on, is over, or stops for a failure
-/// if that is how it was defined.
+/// Updates a run after some tasks ended: it continues, finishes, or stops on a failure if the
+/// workflow is configured to.
 fn go_on(state: &mut State, output: &mut Output, id: RunId, ended: &[TaskId]) {
     let Some(run) = state.runs.get(&id) else { return };
     let stored = state.stored(run.definition);
     let stops = run.status == RunStatus::Running && stored.definition.on_failure == OnFailure::Stop;
     let ended = ended.iter().filter(|_| stops).map(|task| task.index);
-    // What was to provide for a failure may just have been left out.
+    // The task that would have handled an upstream failure may just have been skipped.
     let before = |at: u32| {
         let needs = stored.definition.tasks.get(at as usize).map_or(&[][..], |said| &said.needs);
         std::iter::once(at).chain(needs.iter().copied())
@@ -180,7 +180,7 @@ fn go_on(state: &mut State, output: &mut Output, id: RunId, ended: &[TaskId]) {
     }
 }
 
-/// Tells those that come after tasks that have ended. Answers all that have then.
+/// Propagates results to successors. Returns all tasks that ended, including the given ones.
 fn spread(
     state: &mut State,
     output: &mut Output,
@@ -198,8 +198,8 @@ fn spread(
             let after = TaskId { run: before.run, index: after };
             let TaskStatus::Waiting(tally) = &mut state.task_mut(after).status else { continue };
             tally.count(edge);
-            // It ends here and not when its turn comes: a second predecessor in the queue would
-            // find it waiting still, and end it for its successors again.
+            // End the successor now, not when it is popped. Otherwise a second predecessor in the
+            // queue would find it still waiting and propagate its result twice.
             let has_ended = match rule::judge(said, *tally) {
                 Judgement::Wait => false,
                 Judgement::Ready => begin(state, output, after, said),
@@ -221,7 +221,7 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     let Some(found) = run.tasks.get_mut(task.position()) else { return };
     found.status = TaskStatus::Ended(end);
     found.ended = Some(mark);
-    // What another run has done of it is good for the next try, too.
+    // A cancelled task keeps its reused work for the next rerun.
     found.origin = found.origin.filter(|_| end == TaskEnd::Cancelled);
     run.tasks_open = run.tasks_open.saturating_sub(1);
     output.events.push(Event::Task(task));
@@ -284,7 +284,7 @@ fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
     preemption::leave(state, output, id);
 }
 
-/// Has no pause hold up the end of a run. Within one that makes way its hooks wait for that.
+/// Clears the pause of a run that is ending. Under a preempted ancestor, its hooks keep waiting.
 fn unpause(state: &mut State, output: &mut Output, id: RunId) {
     if !state.is_within_preempted(id) {
         state.run_mut(id).pause = None;
@@ -292,7 +292,7 @@ fn unpause(state: &mut State, output: &mut Output, id: RunId) {
     }
 }
 
-/// The hooks of a run that wait for its end, at most one for each way to end.
+/// Returns the hooks that wait for the run's end; at most one of each kind.
 fn waiting_hooks(state: &State, id: RunId) -> Vec<(TaskId, Hook)> {
     let Some(run) = state.runs.get(&id) else { return Vec::new() };
     let definition = state.definition(run.definition);
@@ -303,7 +303,7 @@ fn waiting_hooks(state: &State, id: RunId) -> Vec<(TaskId, Hook)> {
     hooks.map(|(at, _, hook)| (TaskId::new(id, at), hook)).collect()
 }
 
-/// Lets the hooks begin that are for an end, and ends the others.
+/// Starts the hooks that match the run's result and skips the others.
 fn begin_hooks(state: &mut State, output: &mut Output, hooks: &[(TaskId, Hook)], end: RunEnd) {
     for &(task, hook) in hooks {
         if hook.is_for(end) {
@@ -314,7 +314,7 @@ fn begin_hooks(state: &mut State, output: &mut Output, hooks: &[(TaskId, Hook)],
     }
 }
 
-/// Those of some tasks of a run that failed, and nobody provided for it.
+/// Returns the unhandled failures among `tasks`.
 fn failures(
     stored: &StoredDefinition,
     run: &Run,
@@ -326,9 +326,8 @@ fn failures(
     })
 }
 
-/// Has a run end before its tasks are through: what has not started never will, and what
-/// runs is stopped. The run ends with the last of the latter. Of one that stops already the first
-/// reason counts.
+/// Stops a run early: unstarted tasks are cancelled and running tasks are stopped. The run ends
+/// when the last of them has exited. If the run is already stopping, the first reason stays.
 pub(crate) fn stop_run(state: &mut State, output: &mut Output, run: RunId, why: RunStop) {
     match state.runs.get(&run).map(|found| &found.status) {
         Some(RunStatus::Queued | RunStatus::Running | RunStatus::Ending { .. }) => {}
@@ -339,19 +338,19 @@ pub(crate) fn stop_run(state: &mut State, output: &mut Output, run: RunId, why: 
     unpause(state, output, run);
     let found = state.run_mut(run);
     let has_begun = found.status != RunStatus::Queued;
-    // What it has come to, it has come to: then only its hooks are stopped.
+    // A run that is in its final hooks keeps its result; only the hooks are stopped.
     if !matches!(found.status, RunStatus::Ending { .. }) {
         found.status = RunStatus::Stopping(why);
     }
     output.events.push(Event::Run(run));
-    // Hooks clean up after what was begun: there is nothing if it was not.
+    // Hooks clean up after started work, so a run that never started needs none.
     let hooks = waiting_hooks(state, run).into_iter().filter(|_| has_begun);
     let hooks: BTreeSet<TaskId> = hooks.map(|(id, _)| id).collect();
     let open = state.open_tasks(run).into_iter().filter(|task| !hooks.contains(task));
     let is_nested = |&task: &TaskId| state.task(task).is_ok_and(|found| found.child().is_some());
     let (nested, others): (Vec<TaskId>, Vec<TaskId>) = open.partition(is_nested);
-    // A run that a task waits for may end here, and the task with it: by then nothing may be
-    // left that would begin after it.
+    // Stop nested tasks last. Their child runs may end immediately, and by then no downstream task
+    // may be left to start.
     for task in others.into_iter().chain(nested) {
         stop_task(state, output, task);
     }
@@ -364,8 +363,8 @@ fn stop_task(state: &mut State, output: &mut Output, task: TaskId) {
     }
 }
 
-/// Ends a task by the word of a person, or as what it waits for has come to. What runs is killed
-/// first, and ends so once it is gone.
+/// Forces a task's result, for an operator or a decided wait condition. A running attempt is killed
+/// first, and the result applies once it has exited.
 pub(crate) fn overrule(state: &mut State, output: &mut Output, task: TaskId, ruling: Ruling) {
     if state.task(task).is_ok_and(|found| found.child().is_some()) {
         child::overrule(state, output, task, ruling);
@@ -380,20 +379,20 @@ pub(crate) fn overrule(state: &mut State, output: &mut Output, task: TaskId, rul
     }
     found.outputs = ruling.outputs;
     if state.runs.get(&task.run).is_some_and(|run| run.status == RunStatus::Queued) {
-        // Those after it learn of it when the run begins.
+        // The result is propagated when the run starts.
         mark_ended(state, output, task, ruling.end);
     } else {
         end_task(state, output, task, ruling.end);
     }
 }
 
-/// Takes a task out of its queue and off the clock. `true` if it runs: its worker is told to stop
-/// it, and it ends once that has. So does one that waits for a run.
+/// Dequeues a task and cancels its timers. Returns `true` if it has a running attempt or a child
+/// run; that is asked to stop, and the task ends once it has.
 pub(crate) fn withdraw(state: &mut State, output: &mut Output, task: TaskId) -> bool {
     wait::leave(state, task);
     match &mut state.task_mut(task).status {
         TaskStatus::Running(flight) => {
-            // Also where a timeout has stopped it already: what becomes of it is different.
+            // Override an earlier stop for a timeout, because the task's result differs.
             flight.stop = Some(StopReason::Cancelled);
             let dispatch = Dispatch::of(task, flight);
             output.effects.push(Effect::Stop(dispatch, StopReason::Cancelled));

@@ -1,10 +1,11 @@
-//! Runs that begin because something happened.
+//! Event triggers: runs that start because something happened.
 //!
-//! What happens outside is told by whoever saw it, in the request that starts the run, under a
-//! key by which it is known again. To be refused is no answer to that: what cannot begin now may
-//! begin later, and then does so once. That a run has ended is known here: the entry that ends it
-//! notes what is to begin with that, and the leader, who knows what parameters come to, has it
-//! begin. So nothing is lost with a leader, and nothing begins twice.
+//! The node that observes an external event proposes the run under an idempotency key for that
+//! event. A rejection is not cached, so the event can still start its run later, exactly once.
+//!
+//! The end of a run is an internal event. The entry that ends the run records the pending triggers,
+//! and the leader evaluates their parameters and fires them. A leader change therefore neither
+//! loses nor repeats a trigger.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,60 +16,59 @@ use crate::state::State;
 use crate::workflow::{EventSource, TriggerDefinition};
 use crate::{DurationMs, Mark, Name, RunEnd, RunId, UnixMs};
 
-/// Runs that begin with the end of one another, in a row. Past it, workflows most likely begin
-/// each other for ever.
+/// Maximum length of a chain of runs that trigger each other. A longer chain is probably a loop.
 pub const CHAIN_MAX: u32 = 100;
 
-/// For how long a trigger that fails for one reason time and again has said so.
+/// How long a repeated refusal with the same reason is not reported again.
 const SAID_FOR: DurationMs = DurationMs(3_600_000);
 
-/// Events of a trigger that are known again, however long ago they were: a request whose time is not
-/// signed could be sent anew by whoever has recorded it.
+/// The number of events remembered per trigger, regardless of age. This prevents the replay of a
+/// captured request whose timestamp is not signed.
 const EVENTS_KNOWN_MAX: usize = 1_000;
 
-/// Names a trigger: its workflow, and what it is called there.
+/// Identifies a trigger by its workflow and name.
 pub type TriggerName = (Name, Name);
 
-/// A trigger of the newest version of a workflow.
+/// The state of a trigger in the latest version of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TriggerState {
-    /// Since when there is one of this name. What happened before starts nothing.
+    /// When the trigger was created. Earlier events start nothing.
     pub since: Mark,
-    /// The last run that could not begin.
+    /// The most recent failure to start a run.
     pub refusal: Option<Refusal>,
-    /// Hashes of what names the events that began a run, oldest first: the last 1,000.
+    /// Hashes of the ids of the last 1,000 events that started a run, oldest first.
     pub begun: VecDeque<u64>,
 }
 
-/// A run that something should have started.
+/// The record of an event that failed to start a run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Refusal {
-    /// Why it did not begin.
+    /// A human-readable reason.
     pub reason: String,
-    /// When, and by which entry.
+    /// When the refusal was recorded.
     pub mark: Mark,
 }
 
 impl TriggerState {
-    /// Whether it says already that no run began for this reason.
+    /// Whether a refusal with this reason was recorded recently.
     pub(crate) fn says(&self, reason: &str, now: UnixMs) -> bool {
         let refusal = self.refusal.as_ref().filter(|said| said.reason == reason);
         refusal.is_some_and(|said| now.since(said.mark.at) < SAID_FOR)
     }
 
-    /// Whether a run is known to have begun with an event.
+    /// Whether the event is known to have started a run.
     #[must_use]
     pub fn has_begun(&self, event: &str) -> bool {
         self.begun.contains(&xxh3_64(event.as_bytes()))
     }
 
-    /// Whether runs may have begun with events that are not known any more.
+    /// Whether older events may have been dropped from the record.
     #[must_use]
     pub fn has_forgotten(&self) -> bool {
         self.begun.len() >= EVENTS_KNOWN_MAX
     }
 
-    /// Notes an event that has begun a run.
+    /// Records an event that started a run.
     pub(crate) fn note(&mut self, event: &str) {
         if self.has_forgotten() {
             self.begun.pop_front();
@@ -78,25 +78,25 @@ impl TriggerState {
 }
 
 impl State {
-    /// A trigger of the newest version of a workflow.
+    /// Returns a trigger of the workflow's latest version.
     pub(crate) fn trigger(&mut self, workflow: &Name, name: &Name) -> Option<&mut TriggerState> {
         self.workflows.get_mut(workflow)?.triggers.get_mut(name)
     }
 
-    /// Whether a trigger says already that no run began for this reason.
+    /// Whether the trigger recently recorded a refusal with this reason.
     #[must_use]
     pub fn says_refusal(&self, workflow: &Name, trigger: &Name, reason: &str) -> bool {
         let found = self.workflows.get(workflow).and_then(|found| found.triggers.get(trigger));
         found.is_some_and(|found| found.says(reason, self.now()))
     }
 
-    /// The triggers that the newest version of a workflow has.
+    /// Returns the triggers of the workflow's latest version.
     fn triggers(&self, workflow: &Name) -> Vec<TriggerDefinition> {
         let latest = self.workflows.get(workflow).map(|found| found.latest().1.definition);
         latest.map(|id| self.definition(id).triggers.clone()).unwrap_or_default()
     }
 
-    /// Those that the version before it had.
+    /// Returns the triggers of the previous version.
     fn triggers_before(&self, workflow: &Name) -> Vec<TriggerDefinition> {
         let found = self.workflows.get(workflow);
         let before = found.and_then(|found| {
@@ -106,7 +106,7 @@ impl State {
         before.map(|id| self.definition(id).triggers.clone()).unwrap_or_default()
     }
 
-    /// Lets nothing begin any more with what the newest version of a workflow says.
+    /// Unregisters the triggers of the workflow's latest version.
     pub(crate) fn drop_triggers(&mut self, workflow: &Name) {
         for TriggerDefinition { name, source, .. } in self.triggers(workflow) {
             let id = (workflow.clone(), name);
@@ -124,7 +124,7 @@ impl State {
         }
     }
 
-    /// Has runs of a workflow begin with what its newest version says.
+    /// Registers the triggers of the workflow's latest version.
     pub(crate) fn follow_triggers(&mut self, workflow: &Name) {
         let said = self.triggers(workflow);
         let since = self.mark();
@@ -148,7 +148,7 @@ impl State {
             }
             let state = match before.remove(&name) {
                 Some(state) if is_as_before => state,
-                // What it looks for now may have happened long ago.
+                // The source changed, so ignore events from before this version.
                 other => TriggerState {
                     since,
                     refusal: None,
@@ -162,7 +162,7 @@ impl State {
         }
     }
 
-    /// Notes what is to begin now that a run has ended.
+    /// Marks the triggers that a finished run fires as pending.
     pub(crate) fn note_outcome(&mut self, run: RunId, end: RunEnd) {
         let Some(found) = self.runs.get(&run).filter(|found| found.items().is_none()) else {
             return;
@@ -180,19 +180,19 @@ impl State {
         self.due_triggers.extend(due);
     }
 
-    /// The triggers that wait for files.
+    /// Returns the file triggers.
     pub fn watched(&self) -> impl Iterator<Item = &TriggerName> {
         self.watched.iter()
     }
 
-    /// The newest listeners have their places, and nothing else has.
+    /// Checks that the trigger indexes match the latest workflow versions.
     pub(crate) fn check_triggers(&self) -> Result<(), String> {
         let mut expected = Self::default();
         for (name, workflow) in &self.workflows {
             let said = self.triggers(name);
             let names: Vec<&Name> = workflow.triggers.keys().collect();
             if said.len() != names.len() || !said.iter().all(|one| names.contains(&&one.name)) {
-                return Err(format!("{name} has triggers {names:?}, and says {said:?}"));
+                return Err(format!("workflow {name} has triggers {names:?}, expected {said:?}"));
             }
             for TriggerDefinition { name: trigger, source, .. } in said {
                 let id = (name.clone(), trigger);
@@ -208,6 +208,6 @@ impl State {
         if expected.watched == self.watched && expected.listeners == self.listeners {
             return Ok(());
         }
-        Err(format!("{:?} and {:?} are listened to", self.watched, self.listeners))
+        Err(format!("wrong trigger indexes: files {:?}, runs {:?}", self.watched, self.listeners))
     }
 }

@@ -1,18 +1,18 @@
-//! Tasks that wait for time to pass, or for what runs of other workflows come to.
+//! Tasks that wait for a time, for runs of other workflows, or for sensors.
 //!
 //! ```text
-//!               what a run is about
-//!   ├──── a day ────┼──── a day ────┤      each stretch has the run that was started last;
-//!      run 1  run 3      run 2             the wait is over when each of them came to what is wanted
+//!           logical date of the upstream run
+//!   ├──── a day ────┼──── a day ────┤      in each window, the most recently started run counts;
+//!      run 1  run 3      run 2             the wait ends when each has the expected result
 //! ```
 //!
-//! Nobody asks again and again: the entry that starts or ends a run tells those who wait for it.
-//! What was over before a task began to wait is in the history, which apply does not see. So the
-//! leader looks there, and says up to which entry it has seen what there was.
+//! Runs are not polled: the entry that starts or ends a run notifies the tasks that wait for it.
+//! Runs that finished before the wait began are in the history, which apply cannot see. The leader
+//! searches the history and reports the log index up to which it has searched.
 //!
-//! Where a part of a condition is for a worker to look for, one is asked as soon as its answer could
-//! decide the whole: so no slot is taken while only time or a run is missing. What the log tells
-//! meanwhile counts at once, also while a worker looks.
+//! A sensor is dispatched only when its answer could decide the whole condition, so it uses no slot
+//! while only a time or a run is missing. Changes in the log take effect immediately, even while a
+//! sensor runs.
 
 use std::sync::Arc;
 
@@ -26,74 +26,74 @@ use crate::{
     UnixMs, settle,
 };
 
-/// Stretches of time of one term: more than the words for them come to.
+/// Maximum number of windows per term; more than any window keyword produces.
 pub const STRETCHES_MAX: usize = 200;
 
-/// What is noted of a task whose time is up.
+/// The note of a task whose wait timed out.
+// Stored text: part of format 1, do not reword.
 const TOO_LONG: &str = "it has waited as long as it may";
 
-/// How far a task has come that waits.
+/// The progress of a wait task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Awaited {
-    /// How far each term of its condition has come, in their order.
+    /// The progress of each term of the condition, in order.
     pub terms: Vec<Progress>,
-    /// When it has waited too long.
+    /// When the wait times out.
     pub until: Option<UnixMs>,
-    /// From when on a worker may look, or look again.
+    /// The earliest time for the next sensor check.
     pub next_look: UnixMs,
-    /// When the clock looks at it next.
+    /// When the task's timer next fires.
     pub wakes: Option<UnixMs>,
 }
 
-/// How far a term has come.
+/// The progress of one term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Progress {
-    /// It holds from then on.
+    /// True from this time on.
     Time(UnixMs),
-    /// It holds when it does so for each of these.
+    /// True when every window has a run with the expected result.
     Runs(Vec<Stretch>),
-    /// It holds when a worker says so.
+    /// True when a sensor succeeds.
     Look,
 }
 
-/// A stretch of time that a run is to be about.
+/// A range of logical dates in which an upstream run is needed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stretch {
-    /// Its beginning.
+    /// The start, inclusive.
     pub from: UnixMs,
-    /// The first instant behind it.
+    /// The end, exclusive.
     pub to: UnixMs,
-    /// The run about it that was started last, if there is one.
+    /// The most recently started run in the window, if any.
     pub latest: Option<Sighting>,
 }
 
-/// What is known of a run that somebody waits for.
+/// An observed upstream run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Sighting {
     /// The run.
     pub run: RunId,
-    /// The entry that started it.
+    /// The log entry that started the run.
     pub started: LogIndex,
-    /// Whether it came to what is wanted; `None` while that is open.
+    /// Whether the run has the expected result; `None` while it has no result.
     pub holds: Option<bool>,
 }
 
-/// How a look ends that did not find what it looked for: as the C library numbers a failure that is
-/// over when one tries again.
+/// The exit code of a sensor check that found nothing: `EX_TEMPFAIL` from `sysexits.h`.
 const NOT_YET: i32 = 75;
 
-/// What a condition has come to.
+/// The state of a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Open,
     Holds,
-    /// It never will, for this reason.
+    /// The condition can never become true, for this reason.
     Fails(String),
 }
 
 impl Progress {
-    /// Takes in what is known of a run, if it is about one of the stretches and none was started
-    /// later. `false` if that changes nothing.
+    /// Records a run if it falls into a window and no run there started later. Returns whether
+    /// anything changed.
     pub fn take_in(
         &mut self,
         wanted: &Dependency,
@@ -102,7 +102,7 @@ impl Progress {
         definition: &Definition,
     ) -> bool {
         let Self::Runs(stretches) = self else { return false };
-        // What does a task for its items is no run of a workflow by itself.
+        // A `for_each` child run does not count as a run of the workflow.
         if run.workflow != wanted.workflow || run.items().is_some() {
             return false;
         }
@@ -120,12 +120,12 @@ impl Progress {
 }
 
 impl Dependency {
-    /// Whether a run came to what is wanted; `None` while that is open.
+    /// Whether a run has the expected result; `None` while it has no result.
     fn judge(&self, run: &Run, definition: &Definition) -> Option<bool> {
         let Some(task) = &self.task else {
             return run.end().map(|end| self.wanted.is_met(end == RunEnd::Succeeded));
         };
-        // It may have come with a later version, or be gone.
+        // The run's version may not have this task.
         let Some(position) = definition.position(task.as_str()) else { return Some(false) };
         let end = run.tasks.get(position)?.end()?;
         Some(self.wanted.is_met(matches!(end, TaskEnd::Succeeded | TaskEnd::Disabled)))
@@ -141,9 +141,10 @@ impl Wanted {
         }
     }
 
-    /// What it is to do.
+    /// Returns the expected result as a verb.
     #[must_use]
     pub fn verb(self) -> &'static str {
+        // Stored text: part of format 1, do not reword.
         match self {
             Self::Succeeded => "succeed",
             Self::Failed => "fail",
@@ -152,7 +153,7 @@ impl Wanted {
     }
 }
 
-/// The condition of a task that waits, with the definition that it stands in.
+/// Returns the definition of the task's run.
 fn said(state: &State, task: TaskId) -> Option<Arc<Definition>> {
     let run = state.runs.get(&task.run)?;
     Some(Arc::clone(state.definition(run.definition)))
@@ -162,7 +163,7 @@ fn wait_of(definition: &Definition, task: TaskId) -> Option<&Wait> {
     definition.tasks.get(task.position())?.action.wait()
 }
 
-/// Has a task wait, which must have been taken out of its queue.
+/// Starts the wait of a task, which must already be dequeued.
 pub(crate) fn begin(state: &mut State, output: &mut Output, task: TaskId, terms: Vec<Progress>) {
     let Some(definition) = said(state, task) else { return };
     let Some(wait) = wait_of(&definition, task) else { return };
@@ -184,14 +185,14 @@ pub(crate) fn begin(state: &mut State, output: &mut Output, task: TaskId, terms:
     go_on(state, output, task);
 }
 
-/// Has a task go on waiting that is in no queue, and with no worker.
+/// Continues the wait of a task that is neither queued nor running.
 pub(crate) fn go_on(state: &mut State, output: &mut Output, task: TaskId) {
     state.task_mut(task).status = TaskStatus::Awaiting;
     output.events.push(Event::Task(task));
     look(state, output, task);
 }
 
-/// Ends a wait that is over. Of any other, has a worker or the clock look at it when that may help.
+/// Ends the wait if it is decided or timed out. Otherwise schedules the next timer or sensor check.
 pub(crate) fn look(state: &mut State, output: &mut Output, task: TaskId) {
     let Some(definition) = said(state, task) else { return };
     let Some(wait) = wait_of(&definition, task) else { return };
@@ -220,7 +221,7 @@ pub(crate) fn look(state: &mut State, output: &mut Output, task: TaskId) {
     settle::overrule(state, output, task, Ruling { end, outputs: None });
 }
 
-/// Has a worker look for what is open, or none if that could decide nothing any more.
+/// Queues the sensor check if it is due, or dequeues it if it can no longer decide the condition.
 fn ask_worker(state: &mut State, output: &mut Output, task: TaskId, is_due: bool) {
     let Ok(status) = state.task(task).map(|found| &found.status) else { return };
     if is_due && *status == TaskStatus::Awaiting {
@@ -232,8 +233,7 @@ fn ask_worker(state: &mut State, output: &mut Output, task: TaskId, is_due: bool
     }
 }
 
-/// Takes it for nothing that a worker has found what it looked for, where that is but a part of what
-/// a task waits for, and another part has failed since, or is open again.
+/// Discards a sensor's success if another term of the condition has since failed or reopened.
 pub(crate) fn weigh(state: &State, task: TaskId, ruling: Option<&Ruling>, outcome: &mut Outcome) {
     let Some(definition) = said(state, task) else { return };
     let Some(wait) = wait_of(&definition, task) else { return };
@@ -260,7 +260,7 @@ impl OnOverdue {
     }
 }
 
-/// What the nodes of a tree come to together. A failure counts once nothing can outweigh it.
+/// Combines the states of subconditions. A failure counts only once no other operand can offset it.
 fn join(needs_all: bool, parts: Vec<Standing>) -> Standing {
     let is_open = parts.contains(&Standing::Open);
     let holds = parts.contains(&Standing::Holds);
@@ -273,7 +273,7 @@ fn join(needs_all: bool, parts: Vec<Standing>) -> Standing {
 }
 
 impl State {
-    /// What a condition has come to if this is what becomes of each look.
+    /// Evaluates a condition, assuming the state `looks` for every sensor.
     fn judge(&self, wait: &Wait, awaited: &Awaited, looks: &Standing) -> Standing {
         let standings = wait.terms().zip(&awaited.terms).map(|(term, progress)| match progress {
             Progress::Look => looks.clone(),
@@ -282,7 +282,7 @@ impl State {
         wait.fold(standings, join).unwrap_or(Standing::Open)
     }
 
-    /// What a term of a condition has come to.
+    /// Evaluates one term of a condition.
     pub(crate) fn standing(&self, wait: &Wait, term: &Term, progress: &Progress) -> Standing {
         let (wanted, stretches) = match (term, progress) {
             (Term::Runs(wanted), Progress::Runs(stretches)) => (wanted, stretches),
@@ -297,6 +297,7 @@ impl State {
         let is_gone = !self.workflows.contains_key(workflow);
         let goes_on = all().flatten().any(|run| run.holds.is_none());
         let failed = all().flatten().find(|run| run.holds == Some(false));
+        // Stored text: part of format 1, do not reword.
         match failed {
             Some(Sighting { run, .. }) if !wait.is_patient || is_gone => {
                 let task =
@@ -328,7 +329,7 @@ fn set_alarm(state: &mut State, task: TaskId, wakes: Option<UnixMs>) {
     }
 }
 
-/// Takes a task that waits off the clock, and has nobody tell it of runs any more.
+/// Ends a task's wait: removes its timer and its subscriptions to runs.
 pub(crate) fn leave(state: &mut State, task: TaskId) {
     if awaited(state, task).is_none() {
         return;
@@ -345,7 +346,7 @@ pub(crate) fn leave(state: &mut State, task: TaskId) {
     }
 }
 
-/// Notes that something happened to a run, for those who wait for it.
+/// Marks a run as changed, if any task waits for its workflow.
 pub(crate) fn stir(state: &State, output: &mut Output, run: RunId) {
     if !state.awaited.is_empty()
         && state.runs.get(&run).is_some_and(|found| state.awaited.contains_key(&found.workflow))
@@ -354,7 +355,7 @@ pub(crate) fn stir(state: &State, output: &mut Output, run: RunId) {
     }
 }
 
-/// Tells those who wait what a command did to runs. `false` if there is nothing to tell.
+/// Notifies waiting tasks of the runs that a command changed. Returns `false` if there were none.
 pub(crate) fn tell(state: &mut State, output: &mut Output) -> bool {
     let stirred = std::mem::take(&mut output.stirred);
     for &id in &stirred {
@@ -369,12 +370,12 @@ pub(crate) fn tell(state: &mut State, output: &mut Output) -> bool {
     !stirred.is_empty()
 }
 
-/// Has a task that waits know of a run. `false` if it is none the wiser.
+/// Records a run in a task's wait. Returns whether anything changed.
 fn take_in(state: &mut State, task: TaskId, id: RunId, run: &Run, definition: &Definition) -> bool {
     let Some(around) = said(state, task) else { return false };
     let Some(wait) = wait_of(&around, task) else { return false };
     let Some(awaited) = awaited(state, task) else { return false };
-    // Changed only if there is something new: that marks the run as changed.
+    // Work on a copy, because mutable access marks the waiting run as changed.
     let mut terms = awaited.terms.clone();
     let mut is_new = false;
     for (term, progress) in wait.terms().zip(&mut terms) {
@@ -388,18 +389,18 @@ fn take_in(state: &mut State, task: TaskId, id: RunId, run: &Run, definition: &D
     is_new
 }
 
-/// Has those look again who wait for runs of a workflow that is gone: there may never be one.
+/// Reevaluates the waits on a deleted workflow, whose runs may now never come.
 pub(crate) fn lose_workflow(state: &mut State, output: &mut Output, workflow: &Name) {
     for task in state.awaited.get(workflow).cloned().unwrap_or_default() {
         look(state, output, task);
     }
 }
 
-/// Has a task look again that did not find what it looks for, unless it has done so for too long.
+/// Schedules the next check of a sensor that found nothing, unless it has timed out.
 pub(crate) fn look_again(state: &mut State, output: &mut Output, task: TaskId, poll: Poll) {
     let now = state.now();
     if let Some(awaited) = &mut state.task_mut(task).awaited {
-        // The last one comes while there is time for it.
+        // Schedule the last check early enough to finish before the timeout.
         let last = awaited.until.map_or(now, |until| UnixMs(until.0.saturating_sub(PERIOD_MIN.0)));
         awaited.next_look = now.after(poll.every).min(last.max(now.after(PERIOD_MIN)));
         go_on(state, output, task);

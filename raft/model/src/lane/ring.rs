@@ -1,8 +1,8 @@
-//! Runs that would wait for each other for ever.
+//! Detects deadlocks between runs queued on concurrency limits.
 //!
-//! A run waits for those that its tasks have begun, and one that is queued for those in front of it.
-//! Where workflows with a limit run each other, that may close to a ring, of which no run ever ends.
-//! It closes where a task is about to begin a run that has to wait, so it is looked for there.
+//! A run waits for its child runs, and a queued run waits for the runs ahead of it. When workflows
+//! with limits call each other, these waits can form a cycle. A cycle closes only when a task
+//! starts a child run that has to queue, so the check happens there.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use super::{Lane, LaneName, Place, limits, name};
 use crate::workflow::{Concurrency, OnConflict};
 use crate::{Run, RunId, State, preemption};
 
-/// The run that a new one of a lane would wait for in vain, if the run `around` waits for the new
-/// one, which may give way to others; `None` if that has its turn some day.
+/// Returns the run that would block a new child run in lane `wanted` forever, given that `around`
+/// waits for the child. Returns `None` if the child would eventually start.
 pub(crate) fn closed_by(
     state: &State,
     around: RunId,
@@ -20,7 +20,7 @@ pub(crate) fn closed_by(
     gives_way: bool,
 ) -> Option<RunId> {
     let lane = state.lanes.by_name.get(wanted)?;
-    // Under `skip` it may have to wait as well, for runs that give way.
+    // Under `skip` a run may queue too, behind preemptible runs.
     let waits =
         |said: &&Concurrency| matches!(said.on_conflict, OnConflict::Queue | OnConflict::Skip);
     let said = concurrency.filter(waits)?;
@@ -29,7 +29,7 @@ pub(crate) fn closed_by(
     if has_room || !is_waited_for(state, around) {
         return None;
     }
-    // All are taken to wait in vain, until nobody is left who does not.
+    // Assume that all runs are stuck, then remove those that can progress until nothing changes.
     let mut stuck: BTreeSet<RunId> = state.runs.keys().copied().collect();
     loop {
         let mut still = stuck_within(state, &stuck);
@@ -49,8 +49,8 @@ pub(crate) fn closed_by(
     stuck.contains(&around).then(|| begun.next().copied()).flatten()
 }
 
-/// Whether a task waits for a run that is queued behind this one, or one around it. Most are not
-/// waited for so, and need not be looked at further.
+/// Whether an awaited run is queued behind this run or one of its ancestors. This is rare, so the
+/// check lets most starts skip the full search.
 fn is_waited_for(state: &State, id: RunId) -> bool {
     let is_awaited = |id: &RunId| state.runs.get(id).is_some_and(|run| run.is_awaited());
     state.outwards(id).any(|(_, run)| {
@@ -59,19 +59,19 @@ fn is_waited_for(state: &State, id: RunId) -> bool {
     })
 }
 
-/// The run that waits for this one.
+/// Returns the parent that waits for `run`.
 fn awaiting(run: &Run) -> Option<RunId> {
     run.parent.as_ref().filter(|parent| parent.is_awaited).map(|parent| parent.task.run)
 }
 
-/// Those that wait for a run that is stuck.
+/// Returns the runs that wait for a stuck child run.
 fn stuck_within(state: &State, stuck: &BTreeSet<RunId>) -> BTreeSet<RunId> {
     let runs = stuck.iter().filter_map(|id| state.runs.get(id));
     runs.filter(|run| !run.has_ended()).filter_map(|run| awaiting(run)).collect()
 }
 
-/// How many of the runs that go are stuck: their places are never free, unless they leave them to one
-/// that does not give way as they do.
+/// Counts the places that stuck runs hold. A preemptible run that would yield its place to the
+/// waiting run does not count.
 fn held(state: &State, lane: &Lane, stuck: &BTreeSet<RunId>, gives_way: bool) -> usize {
     let leaves = |place: &Place, run: &RunId| {
         let yields = || preemption::yields(state, *run) && preemption::can_leave(state, *run);
@@ -81,8 +81,8 @@ fn held(state: &State, lane: &Lane, stuck: &BTreeSet<RunId>, gives_way: bool) ->
     lane.begun.iter().filter(held).count()
 }
 
-/// Adds those that never have their turn. Answers where the first of them stands that is queued: so
-/// it is for whoever comes behind it.
+/// Adds the runs of a lane that can never start to `still`. Returns the position of the first such
+/// queued run, which also blocks every run behind it.
 fn stuck_in_lane(
     state: &State,
     lane: &Lane,
