@@ -1,4 +1,4 @@
-//! The key `alerts`: who is told of what.
+//! The `alerts` key: which events notify which channels.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::report::Path;
 use super::section::{Item, Reader, Schema};
 use super::{Code, name};
 
-/// Rules of one workflow.
+/// Maximum number of alert rules in a workflow.
 const RULES_MAX: usize = 32;
 
 pub(super) const ALERT: Schema = Schema {
@@ -16,14 +16,14 @@ pub(super) const ALERT: Schema = Schema {
     keys: &["when", "to"],
     spellings: &[("event", "when"), ("events", "when"), ("channels", "to"), ("channel", "to")],
     later: &[],
-    hints: &[("url", "channels are set for all workflows: quorate channel set NAME KIND")],
+    hints: &[("url", "channels are defined for the whole cluster: quorate channel set NAME KIND")],
 };
 
-/// `alerts: [{when: [failure, deadline], to: ops}]`; an empty list is told to nobody.
+/// Reads `alerts: [{when: [failure, deadline], to: ops}]`. An empty list disables alerts.
 pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Vec<AlertRule>> {
     let rules = reader.list(item, "a list of {when: ..., to: ...}")?;
     if rules.len() > RULES_MAX {
-        let message = format!("{} alerts; {RULES_MAX} is the most", rules.len());
+        let message = format!("too many alerts ({}); the limit is {RULES_MAX}", rules.len());
         reader.bad_value(item, Code::Limit, message);
         return None;
     }
@@ -33,11 +33,11 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Ve
         let Some(fields) = reader.fields(node, &path, &ALERT) else { continue };
         let (mut when, mut to) = (BTreeSet::new(), BTreeSet::new());
         if let Some(item) = fields.get("when") {
-            let what = "a word such as failure, or a list of them";
+            let what = "an event such as failure, or a list of events";
             reader.one_or_more(item, what, |reader, item| when.extend(kind(reader, item)));
         }
         if let Some(item) = fields.get("to") {
-            reader.one_or_more(item, "the name of a channel, or a list of them", |reader, item| {
+            reader.one_or_more(item, "a channel name or a list of names", |reader, item| {
                 let name = reader.fixed(item).map(name::any);
                 let place = item.node.place;
                 to.extend(name.and_then(|name| reader.name(name, place, &item.path)));
@@ -46,7 +46,7 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Ve
         for (key, example) in [("when", "failure"), ("to", "ops")] {
             if fields.get(key).is_none() && !fields.is_refused {
                 let message = format!("an alert needs `{key}`");
-                let help = format!("add, for example, `{key}: {example}`");
+                let help = format!("for example, add `{key}: {example}`");
                 reader.report.error_with_help(Code::MissingKey, node.place, &path, message, help);
             }
         }
@@ -62,13 +62,13 @@ fn kind<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<AlertKind> {
         return Some(found);
     }
     let help = if AlertKind::ALL.iter().any(|kind| kind.text() == text) {
-        format!("that is about all workflows: quorate channel set NAME KIND --when {text}")
+        format!("this is a cluster event; use `quorate channel set NAME KIND --when {text}`")
     } else if let Some(near) = name::nearest(text, known().map(AlertKind::text)) {
         format!("did you mean `{near}`?")
     } else {
-        format!("known are {}", known().map(AlertKind::text).collect::<Vec<_>>().join(", "))
+        format!("valid values: {}", known().map(AlertKind::text).collect::<Vec<_>>().join(", "))
     };
-    let message = format!("no workflow is told of {text:?}");
+    let message = format!("{text:?} is not a workflow alert event");
     reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
     None
 }

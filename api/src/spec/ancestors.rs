@@ -1,8 +1,8 @@
-//! What comes before what.
+//! Transitive dependencies between tasks.
 
 use quorate_model::workflow::{Graph, TaskDefinition};
 
-/// Which tasks come before which, a bit each: 12 MiB for ten thousand tasks.
+/// A bit matrix of the ancestors of each task. Takes 12 MiB for ten thousand tasks.
 #[derive(Debug)]
 pub(super) struct Ancestors {
     words: usize,
@@ -10,7 +10,7 @@ pub(super) struct Ancestors {
 }
 
 impl Ancestors {
-    /// Of tasks that do not wait for each other; `None` if they do.
+    /// Returns `None` if the tasks have a dependency cycle.
     pub(super) fn new(tasks: &[TaskDefinition]) -> Option<Self> {
         let graph = Graph::new(tasks);
         let words = tasks.len().div_ceil(64);
@@ -35,7 +35,7 @@ impl Ancestors {
         (sorted == tasks.len()).then_some(Self { words, bits })
     }
 
-    /// Whether `before` comes before `task`.
+    /// Whether `before` is an ancestor of `task`.
     pub(super) fn contains(&self, task: usize, before: usize) -> bool {
         self.bits[task * self.words + before / 64] & (1 << (before % 64)) != 0
     }

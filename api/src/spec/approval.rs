@@ -1,4 +1,4 @@
-//! The key `approval`: a question to a person.
+//! The `approval` key: a task that waits for a person to approve it.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use super::section::{Item, Reader, Schema};
 use super::template::Role;
 use super::{Code, params};
 
-/// Bytes of a question: it is shown in lists.
+/// Maximum size of the message, which is shown in lists.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024;
 
-/// People or groups who are asked.
+/// Maximum number of approvers (people or groups).
 const APPROVERS_MAX: usize = 32;
 
 pub(super) const APPROVAL: Schema = Schema {
@@ -26,7 +26,7 @@ pub(super) const APPROVAL: Schema = Schema {
     hints: &[],
 };
 
-/// `approval: Publish?`, or a mapping.
+/// Reads `approval: Publish?` or the mapping form.
 pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Approval {
     let mut approval = Approval {
         message: String::new(),
@@ -40,7 +40,7 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize
         return approval;
     }
     let Some(fields) = reader.fields(item.node, &item.path, &APPROVAL) else { return approval };
-    if let Some(item) = reader.need(&fields, "message", "add, for example, `message: Publish?`") {
+    if let Some(item) = reader.need(&fields, "message", "for example, add `message: Publish?`") {
         approval.message = message(reader, item, index);
     }
     if let Some(item) = fields.get("approvers") {
@@ -48,7 +48,7 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize
             approval.approvers.extend(reader.short(item).map(str::to_owned));
         });
         if approval.approvers.len() > APPROVERS_MAX {
-            let message = format!("more than {APPROVERS_MAX} approvers; name a group");
+            let message = format!("more than {APPROVERS_MAX} approvers; use a group instead");
             reader.bad_value(item, Code::Limit, message);
         }
     }
@@ -57,14 +57,15 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize
     if let Some(item) = fields.get("on_timeout") {
         const CHOICES: [(&str, OnTimeout); 2] =
             [("reject", OnTimeout::Reject), ("approve", OnTimeout::Approve)];
-        approval.on_timeout = reader.one_of(item, &CHOICES, "choice for `on_timeout`");
+        approval.on_timeout = reader.one_of(item, &CHOICES, "value for `on_timeout`");
         if approval.timeout.is_none() {
             let message = "`on_timeout` needs a `timeout`".to_owned();
             reader.bad_value(item, Code::Conflict, message);
         }
         let open = approval.inputs.iter().find(|(_, input)| input.default.is_none());
         if let (OnTimeout::Approve, Some((name, _))) = (approval.on_timeout, open) {
-            let message = format!("nobody fills in `{name}` then: give it a `default`");
+            let message =
+                format!("input `{name}` needs a `default` when `on_timeout` is `approve`");
             reader.bad_value(item, Code::Conflict, message);
         }
     }
@@ -74,17 +75,21 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize
 fn message<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> String {
     let text = reader.text(item).unwrap_or("");
     if text.trim().is_empty() || text.len() > MESSAGE_BYTES_MAX {
-        let message = format!("a question has 1 to {MESSAGE_BYTES_MAX} bytes");
+        let message = format!("the approval message must be 1 to {MESSAGE_BYTES_MAX} bytes");
         reader.bad_value(item, Code::BadValue, message);
     }
     if quorate_expression::secrets(text).next().is_some() {
-        reader.bad_value(item, Code::BadValue, "a question cannot show a secret".to_owned());
+        reader.bad_value(
+            item,
+            Code::BadValue,
+            "the approval message cannot contain a secret".to_owned(),
+        );
     }
     reader.template(item, text, Role::Env(index));
     text.to_owned()
 }
 
-/// Reports words that are a type but for a slip: as the default of a text nobody would notice them.
+/// Reports misspelled type names, which would otherwise silently become string defaults.
 fn refuse_slips<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) {
     let Value::Map(entries) = &item.node.value else { return };
     for (key, node) in entries.iter() {
@@ -93,16 +98,15 @@ fn refuse_slips<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) {
             && let Some(near) = params::kind_near(&scalar.text)
         {
             let (path, text) = (Path::Key(&item.path, &key.text), &scalar.text);
-            let message = format!("{text:?} is no type of an input");
-            let help = format!(
-                "did you mean `{near}`? a text that is filled in already is {{default: {text}}}"
-            );
+            let message = format!("{text:?} is not a valid input type");
+            let help =
+                format!("did you mean `{near}`? to set a default string, use {{default: {text}}}");
             reader.report.error_with_help(Code::BadValue, node.place, &path, message, help);
         }
     }
 }
 
-/// As the parameters of a workflow; the word of a type alone stands for one to be filled in.
+/// Reads inputs like workflow parameters. A bare type name declares a required input.
 fn inputs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<Name, Param> {
     let mut inputs = params::read(reader, item, &Zone::default());
     refuse_slips(reader, item);

@@ -1,4 +1,4 @@
-//! The parameters that a run is given, against those that its workflow declares.
+//! Validates the parameters of a run against the declarations in its workflow.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use serde_json::{Map, Value, json};
 use super::value::{broken, kind_name, of_kind, of_text};
 use super::{Code, Diagnostic, Severity, default, name};
 
-/// Bytes of all parameters of a run, as the model takes them.
+/// The model's limit on the total size of a run's parameters.
 const PARAMS_BYTES_MAX: usize = quorate_model::command::PARAMS_BYTES_MAX;
 
-/// What a run is told that is given some of its parameters.
+/// Resolves the parameters and the concurrency key of a new run.
 ///
 /// # Errors
 ///
-/// As [`resolve_params`], or if the key of its concurrency does not evaluate.
+/// Fails like [`resolve_params`], or if the concurrency key cannot be evaluated.
 pub fn given_to_run(
     workflow: &Name,
     definition: &Definition,
@@ -31,7 +31,7 @@ pub fn given_to_run(
     let mut context = Context::default();
     context.set_run(facts);
     context.set_lookup("vars", Arc::new(vars));
-    // Not its version: one that comes along gets it from the log.
+    // The version is left out: an inline workflow only gets its version from the log.
     context.set("workflow", &json!({"name": workflow, "labels": definition.labels}));
     let params = with_task_fuel(|| resolve_params(definition, given, context.clone()))?;
     let concurrency_key = concurrency_key(definition, &params, context).map_err(|error| {
@@ -40,13 +40,12 @@ pub fn given_to_run(
     Ok(Given { params, concurrency_key })
 }
 
-/// Completes what a run is given with the defaults, and checks types and rules. Defaults are
-/// evaluated in a context that knows the run; what is given is taken as it is.
+/// Fills in defaults and checks types and constraints. Defaults are evaluated in the run's context.
+/// Values passed by the caller are not evaluated.
 ///
 /// # Errors
 ///
-/// Everything that is wrong: parameters that are missing, not declared, of another type or
-/// against a rule.
+/// Returns every parameter that is missing, undeclared, of the wrong type or violates a constraint.
 pub fn resolve_params(
     definition: &Definition,
     given: &Map<String, Value>,
@@ -77,13 +76,14 @@ pub fn resolve_params(
     let params = Json::new(&Value::Object(resolved));
     if params.as_str().len() > PARAMS_BYTES_MAX {
         let bytes = params.as_str().len();
-        let message = format!("the parameters take {bytes} bytes; {PARAMS_BYTES_MAX} is the most");
+        let message =
+            format!("the parameters total {bytes} bytes; the limit is {PARAMS_BYTES_MAX}");
         found.push(Diagnostic::new(Severity::Error, Code::Limit, message));
     }
     if found.is_empty() { Ok(params) } else { Err(found) }
 }
 
-/// A parameter that the run is not given.
+/// A parameter whose default still has to be evaluated.
 struct Open<'a> {
     name: &'a Name,
     param: &'a Param,
@@ -91,8 +91,8 @@ struct Open<'a> {
     waits_for: BTreeSet<String>,
 }
 
-/// Evaluates the defaults, each after those it refers to. One that refers to a parameter
-/// that is wrong itself is passed over: one report of it is enough.
+/// Evaluates the defaults in dependency order. A default that refers to an invalid parameter is
+/// skipped, so that the mistake is reported once.
 fn complete(
     mut open: Vec<Open<'_>>,
     resolved: &mut Map<String, Value>,
@@ -103,7 +103,7 @@ fn complete(
     while !open.is_empty() {
         let waits =
             |one: &Open<'_>| open.iter().any(|other| one.waits_for.contains(other.name.as_str()));
-        // All wait: they refer to each other, which the file is not allowed to say.
+        // If none is ready, the defaults form a cycle, which validation rejects.
         let at = open.iter().position(|one| !waits(one)).unwrap_or(0);
         let Open { name, param, mut default, .. } = open.remove(at);
         if default::is_template(&default) {
@@ -111,13 +111,14 @@ fn complete(
             let evaluated = default::evaluate(&mut default, &|text| evaluate(text, &context));
             if let Err(error) = evaluated {
                 if found.is_empty() {
-                    let message = format!("the default of the parameter `{name}`: {error}");
+                    let message =
+                        format!("cannot evaluate the default of parameter `{name}`: {error}");
                     found.push(about(Code::BadValue, name.as_str(), message));
                 }
                 continue;
             }
         }
-        // What a template comes to may be text where the type is not.
+        // A template may evaluate to a string even if the parameter has another type.
         let text = default.as_str().filter(|_| param.kind != ParamKind::String);
         let read = text.and_then(|text| of_text(param.kind, text, zone));
         match typed(name, param, &read.unwrap_or(default), zone) {
@@ -127,28 +128,29 @@ fn complete(
     }
 }
 
-/// Reads the value of `-p key=text` by the declared type: lists and maps as JSON.
+/// Parses the value of `-p key=text` as the declared type. Lists and maps are parsed as JSON.
 ///
 /// # Errors
 ///
-/// If there is no such parameter, or the text is no value of its type.
+/// Fails if the parameter does not exist or the text is not valid for its type.
 pub fn coerce(definition: &Definition, key: &str, text: &str) -> Result<Value, Diagnostic> {
     let Some((name, param)) = definition.params.get_key_value(key) else {
         return Err(unknown(definition, key));
     };
     let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     of_text(param.kind, text, &zone).ok_or_else(|| {
-        let message = format!("{text:?} is no value of the parameter `{name}`");
-        let help = format!("say {}", example(name, param));
+        let message = format!("{text:?} is not a valid value for parameter `{name}`");
+        let help = format!("for example: {}", example(name, param));
         about(Code::WrongType, name.as_str(), message).with_help(help)
     })
 }
 
-/// The same of all that a run is given, by name. Of one that is given twice, the last counts.
+/// Applies [`coerce`] to all parameters of a run. If a name is repeated, the last value wins.
 ///
 /// # Errors
 ///
-/// Everything that is wrong with them: also values against a rule, and beside those what is missing.
+/// Returns every invalid value, including constraint violations. If there are any, missing
+/// parameters are reported too.
 pub fn coerce_all(
     definition: &Definition,
     given: &[(String, String)],
@@ -178,7 +180,7 @@ pub fn coerce_all(
 }
 
 fn missing(name: &Name, param: &Param) -> Diagnostic {
-    let message = format!("the parameter `{name}` is missing");
+    let message = format!("missing required parameter `{name}`");
     let mut help = format!("add {}", example(name, param));
     if !param.description.is_empty() {
         help = format!("{help}: {}", param.description);
@@ -193,14 +195,14 @@ pub(super) fn typed(
     zone: &Zone,
 ) -> Result<Value, Diagnostic> {
     let Some(value) = of_kind(param.kind, value, zone) else {
-        let message = format!("the parameter `{name}` must be of type {}", kind_name(param.kind));
-        let help = format!("say, for example, {}", example(name, param));
+        let message = format!("parameter `{name}` must be of type {}", kind_name(param.kind));
+        let help = format!("for example: {}", example(name, param));
         return Err(about(Code::WrongType, name.as_str(), message).with_help(help));
     };
     match broken(&param.rules, param.kind, &value, zone) {
         None => Ok(value),
         Some(rule) => {
-            let message = format!("the parameter `{name}` must {rule}");
+            let message = format!("parameter `{name}` must {rule}");
             Err(about(Code::BadValue, name.as_str(), message))
         }
     }
@@ -211,8 +213,8 @@ fn unknown(definition: &Definition, key: &str) -> Diagnostic {
     let names = || definition.params.keys().map(Name::as_str);
     let help = match name::nearest(key, names()) {
         Some(near) => format!("did you mean `{near}`?"),
-        None if definition.params.is_empty() => "it has none".to_owned(),
-        None => format!("it has {}", names().collect::<Vec<_>>().join(", ")),
+        None if definition.params.is_empty() => "the workflow declares no parameters".to_owned(),
+        None => format!("declared parameters: {}", names().collect::<Vec<_>>().join(", ")),
     };
     about(Code::UnknownParam, key, message).with_help(help)
 }
@@ -223,7 +225,7 @@ fn about(code: Code, key: &str, message: String) -> Diagnostic {
     found
 }
 
-/// How to give a parameter on the command line.
+/// An example of passing the parameter on the command line.
 fn example(name: &Name, param: &Param) -> String {
     match param.kind {
         ParamKind::String => format!("-p {name}=..."),
@@ -234,6 +236,6 @@ fn example(name: &Name, param: &Param) -> String {
         ParamKind::Datetime => format!("-p {name}=2026-02-28T09:30"),
         ParamKind::List => format!("-p {name}='[\"a\", \"b\"]'"),
         ParamKind::Map => format!("-p {name}='{{\"a\": 1}}'"),
-        ParamKind::Secret => format!("-p {name}=PG_URL, the name of a secret"),
+        ParamKind::Secret => format!("-p {name}=PG_URL (the name of a secret)"),
     }
 }

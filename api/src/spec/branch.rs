@@ -1,4 +1,4 @@
-//! What decides whether a task begins, and which of those after it: `when` and `switch`.
+//! Conditional execution: the `when` and `switch` keys.
 
 use quorate_expression::words::{self, Word};
 use quorate_model::workflow::validate::{ARMS_MAX, CONDITION_BYTES_MAX};
@@ -11,14 +11,14 @@ use super::task::{Draft, Need};
 use super::{Code, Diagnostic, Severity, state};
 
 pub(super) const ARM: Schema = Schema {
-    what: "an arm of `switch`",
+    what: "a `switch` branch",
     keys: &["when", "then", "else"],
     spellings: &[("if", "when"), ("condition", "when"), ("default", "else"), ("otherwise", "else")],
     later: &[],
     hints: &[],
 };
 
-/// The targets of each arm of a switch, as written; those of `else` are last, and always there.
+/// The targets of each switch arm, as written. The last entry is for `else` and is always present.
 pub(super) type Targets<'n> = Vec<Vec<Need<'n>>>;
 
 /// Reads `when`: an expression, with or without `${{ }}` around it.
@@ -26,7 +26,7 @@ pub(super) fn condition<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: 
     let Some(text) = reader.text(item) else { return String::new() };
     if text.len() > CONDITION_BYTES_MAX {
         let bytes = text.len();
-        let message = format!("a condition of {bytes} bytes; {CONDITION_BYTES_MAX} is the most");
+        let message = format!("the condition is {bytes} bytes; the limit is {CONDITION_BYTES_MAX}");
         reader.bad_value(item, Code::Limit, message);
     } else {
         reader.condition(item, text, index);
@@ -34,8 +34,8 @@ pub(super) fn condition<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: 
     text.to_owned()
 }
 
-/// The rule of a task that names none. What asks whether something before it has failed would
-/// never come to ask after a failure by the usual one.
+/// The trigger rule of a task that sets none. A condition that checks for an upstream failure needs
+/// `all_done`: under the default rule it would never be evaluated after a failure.
 pub(super) fn trigger_rule(
     when: Option<&str>,
     action: &Action,
@@ -43,7 +43,7 @@ pub(super) fn trigger_rule(
 ) -> TriggerRule {
     let arms = action.switch().into_iter().flat_map(|switch| &switch.arms);
     let arms = arms.map(|arm| arm.when.as_str());
-    // Beside an arm for success, `else` is for the failure.
+    // If an arm checks for success, `else` handles the failure.
     let has_else = targets.last().is_some_and(|otherwise| !otherwise.is_empty());
     let chooses_by_state = has_else && arms.clone().any(state::is_asked);
     let mut conditions = when.into_iter().chain(arms);
@@ -57,7 +57,7 @@ pub(super) fn trigger_rule(
     if asks { TriggerRule::AllDone } else { TriggerRule::default() }
 }
 
-/// Reads `switch`: the conditions, and the names of what they choose among.
+/// Reads `switch`: its conditions and the ids of its targets.
 pub(super) fn switch<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -68,10 +68,14 @@ pub(super) fn switch<'n>(
     let what = "a list of `- when: CONDITION` with `then: [TASK]`";
     let Some(nodes) = reader.list(item, what) else { return (switch, vec![Vec::new()]) };
     if nodes.is_empty() {
-        reader.bad_value(item, Code::BadValue, "`switch` chooses nothing; add an arm".to_owned());
+        reader.bad_value(
+            item,
+            Code::BadValue,
+            "`switch` has no branches; add at least one".to_owned(),
+        );
     }
     if nodes.len() > ARMS_MAX {
-        let message = format!("{} arms; {ARMS_MAX} is the most", nodes.len());
+        let message = format!("too many branches ({}); the limit is {ARMS_MAX}", nodes.len());
         reader.bad_value(item, Code::Limit, message);
         return (switch, vec![Vec::new()]);
     }
@@ -81,13 +85,14 @@ pub(super) fn switch<'n>(
         if let Some(last) = fields.get("else") {
             let stands_alone = fields.get("when").is_none() && fields.get("then").is_none();
             if !stands_alone || otherwise.is_some() || at + 1 < nodes.len() {
-                let message = "`else` is the last arm, and has no `when`".to_owned();
+                let message =
+                    "`else` must be the last branch and cannot have `when` or `then`".to_owned();
                 reader.bad_value(last, Code::Conflict, message);
             }
             otherwise = Some(needs::ids(reader, last));
             continue;
         }
-        let help = "say `- when: CONDITION` and `then: [TASK]`, or `- else: [TASK]`";
+        let help = "use `- when: CONDITION` and `then: [TASK]`, or `- else: [TASK]`";
         let when = reader.need(&fields, "when", help).map(|item| condition(reader, item, index));
         switch.arms.push(Arm { when: when.unwrap_or_default(), then: Vec::new() });
         let then = reader.need(&fields, "then", help).map(|item| needs::ids(reader, item));
@@ -97,7 +102,7 @@ pub(super) fn switch<'n>(
     (switch, targets)
 }
 
-/// Fills in what each switch chooses among, which needs it from then on without saying so.
+/// Resolves the targets of each switch. Each target implicitly depends on its switch.
 pub(super) fn resolve(
     reader: &mut Reader<'_>,
     drafts: &[Draft<'_>],
@@ -110,7 +115,7 @@ pub(super) fn resolve(
             let mut arm = Vec::with_capacity(names.len());
             for name in names {
                 let Some(&target) = positions.get(&*name.id) else {
-                    needs::unknown(reader, drafts, &draft.id, "chooses", name, positions);
+                    needs::unknown(reader, drafts, &draft.id, "branches to", name, positions);
                     continue;
                 };
                 arm.push(u32::try_from(target).unwrap_or(u32::MAX));
@@ -120,7 +125,7 @@ pub(super) fn resolve(
                 }
                 if task.trigger_rule == TriggerRule::Always {
                     let message = format!(
-                        "`{}` is chosen by `{}`, so its trigger rule cannot be `always`",
+                        "`{}` is a branch of `{}`, so its trigger rule cannot be `always`",
                         name.id, draft.id
                     );
                     let found = Diagnostic::new(Severity::Error, Code::Conflict, message);
@@ -140,7 +145,7 @@ pub(super) fn resolve(
     }
 }
 
-/// Notes the predecessors whose state the conditions of a task look at.
+/// Records the upstream tasks whose state a task's conditions read.
 pub(super) fn judge(tasks: &mut [TaskDefinition], judged: &[(usize, usize)]) {
     for &(task, before) in judged {
         let Some(task) = tasks.get_mut(task) else { continue };

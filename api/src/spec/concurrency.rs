@@ -1,4 +1,4 @@
-//! The key `concurrency`: how many runs go at once.
+//! The `concurrency` key: how many runs may be active at once.
 
 use quorate_model::workflow::{Concurrency, LIMIT_MAX, OnConflict};
 
@@ -12,10 +12,11 @@ pub(super) const CONCURRENCY: Schema = Schema {
     keys: &["limit", "on_conflict", "key"],
     spellings: &[("group", "key"), ("overlap_policy", "on_conflict")],
     later: &[],
-    hints: &[("cancel-in-progress", "say `on_conflict: replace`")],
+    hints: &[("cancel-in-progress", "use `on_conflict: replace`")],
 };
 
-/// What becomes of one more, in the words of Argo and Kubernetes, of DolphinScheduler and of Temporal.
+/// Conflict policy names from Argo, Kubernetes, DolphinScheduler and Temporal, with our
+/// equivalents.
 const SPELLINGS: [(&str, &str); 14] = [
     ("queue", "queue"),
     ("SERIAL_WAIT", "queue"),
@@ -53,7 +54,7 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Co
 fn limit<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<u32> {
     let limit = reader.whole(item, LIMIT_MAX)?;
     if limit == 0 {
-        let message = "a limit of 0 would let no run begin; to have none begin, pause the workflow";
+        let message = "the limit must be at least 1; to stop new runs, pause the workflow";
         reader.bad_value(item, Code::BadValue, message.to_owned());
         return None;
     }
@@ -71,10 +72,10 @@ fn on_conflict<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> OnConflict {
     let other = SPELLINGS.iter().find(|(other, _)| other.eq_ignore_ascii_case(text));
     let found = other.and_then(|(_, ours)| CHOICES.iter().find(|(known, _)| known == ours));
     let Some(&(ours, choice)) = found else {
-        return reader.one_of(item, &CHOICES, "choice for `on_conflict`");
+        return reader.one_of(item, &CHOICES, "value for `on_conflict`");
     };
     if ours != text {
-        let message = format!("`{text}` is read as `{ours}`");
+        let message = format!("`{text}` is treated as `{ours}`");
         let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }

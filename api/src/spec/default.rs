@@ -1,4 +1,4 @@
-//! Defaults of parameters that are templates, over the run and other parameters.
+//! Parameter defaults that are templates over the run and other parameters.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::reference::{Reference, references_in};
 
-/// Whether some string in a default is to be evaluated.
+/// Whether any string in the default is a template.
 pub(super) fn is_template(default: &Value) -> bool {
     match default {
         Value::String(text) => quorate_expression::is_template(text),

@@ -1,43 +1,43 @@
-//! What is wrong with a workflow file, and where.
+//! Errors, warnings and notes about a workflow file, with their positions.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One finding in a document, or about the parameters of a run.
+/// A problem found in a workflow file or in the parameters of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diagnostic {
-    /// How bad it is.
+    /// Whether this is an error, a warning or a note.
     pub severity: Severity,
-    /// What it is about, for programs.
+    /// Machine-readable error code.
     pub code: Code,
-    /// What it is about, for people; lower case, no full stop.
+    /// Human-readable message, in lower case and without a final full stop.
     pub message: String,
-    /// Where it stands in the text; `None` if it is not about a place in a text.
+    /// Position in the source text, or `None` if the problem has no position.
     #[serde(flatten)]
     pub span: Option<Span>,
-    /// Where it stands in the tree: a JSON pointer such as `/tasks/0/needs`.
+    /// Position in the document as a JSON pointer, such as `/tasks/0/needs`.
     pub pointer: String,
-    /// Other places that it is about.
+    /// Related positions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<Label>,
-    /// The way out.
+    /// Suggested fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub help: Option<String>,
 }
 
-/// A place that a finding is about beside its own.
+/// A secondary position related to a diagnostic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Label {
-    /// Where it stands in the text.
+    /// Position in the source text.
     #[serde(flatten)]
     pub span: Span,
-    /// What it has to do with the finding; lower case, no full stop.
+    /// How the position relates to the diagnostic, in lower case and without a final full stop.
     pub message: String,
 }
 
 impl Diagnostic {
-    /// A finding about no place in particular.
+    /// Creates a diagnostic without a position.
     #[must_use]
     pub fn new(severity: Severity, code: Code, message: impl Into<String>) -> Self {
         let message = message.into();
@@ -45,21 +45,21 @@ impl Diagnostic {
         Self { severity, code, message, span: None, pointer, labels, help: None }
     }
 
-    /// The same, with another place that it is about.
+    /// Adds a related position.
     #[must_use]
     pub fn with_label(mut self, span: Span, message: impl Into<String>) -> Self {
         self.labels.push(Label { span, message: message.into() });
         self
     }
 
-    /// The same, with the way out.
+    /// Adds a suggested fix.
     #[must_use]
     pub fn with_help(mut self, help: impl Into<String>) -> Self {
         self.help = Some(help.into());
         self
     }
 
-    /// The same, at a place of the text and the tree.
+    /// Sets the position in the source text and in the document.
     #[must_use]
     pub fn at(mut self, span: Span, pointer: impl Into<String>) -> Self {
         self.span = Some(span);
@@ -68,37 +68,37 @@ impl Diagnostic {
     }
 }
 
-/// What findings say, on one line, for where there is room for no more.
+/// Joins the messages of the diagnostics into one line.
 #[must_use]
 pub fn one_line(found: Vec<Diagnostic>) -> String {
     found.into_iter().map(|one| one.message).collect::<Vec<_>>().join("; ")
 }
 
-/// A piece of a text. Lines and columns count from 1, columns in characters; the end is the
-/// first column behind it.
+/// A range in the source text. Lines and columns start at 1, and columns count characters. The end
+/// column is exclusive.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Span {
-    /// The line it begins on.
+    /// First line.
     pub line: u32,
-    /// The column it begins at.
+    /// First column.
     pub column: u32,
-    /// The line it ends on.
+    /// Last line.
     pub end_line: u32,
-    /// The column behind its end.
+    /// Column after the last character.
     pub end_column: u32,
 }
 
-/// How bad a finding is.
+/// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// The document is refused.
+    /// The document is rejected.
     Error,
-    /// The document is taken, but likely does not do what was meant.
+    /// The document is accepted, but probably does not do what was intended.
     Warning,
-    /// The document is taken, and could say it better.
+    /// The document is accepted, but could be written better.
     Note,
 }
 
@@ -112,52 +112,52 @@ impl fmt::Display for Severity {
     }
 }
 
-/// What a finding is about. Stable: programs may rely on it.
+/// The kind of a diagnostic. These codes are stable, so programs may rely on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
-    /// It is no YAML, or uses a part of it that workflow files do without.
+    /// The file is not valid YAML, or uses an unsupported YAML feature.
     Syntax,
-    /// It is larger, deeper or longer than allowed.
+    /// A size, depth or length limit is exceeded.
     Limit,
-    /// A mapping has a key twice.
+    /// A mapping has a duplicate key.
     DuplicateKey,
-    /// A key that is not known here.
+    /// A key is not valid here.
     UnknownKey,
-    /// A key or a value that a later release will know.
+    /// A key or value is reserved for a later release.
     NotSupportedYet,
-    /// Another program's word for a key, understood.
+    /// Another tool's name for a key was accepted as an alias.
     OtherSpelling,
-    /// A key that must be there is not.
+    /// A required key is missing.
     MissingKey,
-    /// Keys that exclude each other.
+    /// Keys are mutually exclusive.
     Conflict,
-    /// A list where a text is expected, and the like.
+    /// A value has the wrong type, such as a list instead of a string.
     WrongType,
-    /// A value outside of what the key takes.
+    /// A value is not valid for its key.
     BadValue,
-    /// A name with characters that names do not have.
+    /// A name contains invalid characters.
     BadName,
-    /// A time span without its unit, and the like.
+    /// A duration is invalid, for example because it has no unit.
     BadDuration,
-    /// Two tasks have one id.
+    /// Two tasks have the same id.
     DuplicateTask,
     /// A reference to a task that does not exist.
     UnknownTask,
-    /// A reference to a pool, a channel or a calendar that the cluster does not have.
+    /// A reference to a pool, channel or calendar that does not exist in the cluster.
     UnknownName,
-    /// Tasks that wait for each other.
+    /// A dependency cycle.
     Cycle,
-    /// A task that can never begin.
+    /// A task can never start.
     Unreachable,
-    /// A template that is not well formed.
+    /// A template has a syntax error.
     TemplateSyntax,
-    /// A template looks up something that will not be there.
+    /// A template refers to a value that will not be available.
     UnknownReference,
     /// A value becomes part of a script and could run as code.
     ScriptInjection,
-    /// A parameter that the workflow does not have.
+    /// A parameter is not declared by the workflow.
     UnknownParam,
-    /// A parameter that must be given is not.
+    /// A required parameter is missing.
     MissingParam,
 }

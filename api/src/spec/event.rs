@@ -1,4 +1,4 @@
-//! The run that an event starts.
+//! Builds the run that an event triggers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,24 +13,24 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Code, Diagnostic, Severity, coerce, given_to_run};
 
-/// Something that happened, for which a workflow has a trigger.
+/// An event that matches a workflow's trigger.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// What names it: a run, a file, or a request.
+    /// Identifies the run, file or request that caused the event.
     pub id: String,
-    /// What templates of the trigger can look up as `event`.
+    /// The value of `event` in the trigger's templates.
     pub about: Value,
-    /// What the run is about.
+    /// The logical date of the run.
     pub logical_time: UnixMs,
-    /// Where its data begin.
+    /// The start of the run's data interval.
     pub since: UnixMs,
-    /// How many runs began with the end of one another before.
+    /// The length of the chain of runs that triggered each other before this event.
     pub depth: u32,
 }
 
 impl Event {
-    /// Tells it from others, for as long as such keys are remembered: it starts one run of a
-    /// workflow, whoever tells of it and however often.
+    /// The idempotency key of the event. While the key is retained, the event starts one run of the
+    /// workflow, no matter how often or by which server it is reported.
     #[must_use]
     pub fn key(&self, found: &FoundTrigger) -> IdempotencyKey {
         let FoundTrigger { workflow, name, .. } = found;
@@ -39,11 +39,11 @@ impl Event {
     }
 }
 
-/// What starts a run of a trigger's workflow for an event.
+/// Builds the command that starts a run of the trigger's workflow for an event.
 ///
 /// # Errors
 ///
-/// What is wrong with the parameters that come of it.
+/// Returns diagnostics if the parameters derived from the event are invalid.
 pub fn run_of_event(
     found: &FoundTrigger,
     run: RunId,
@@ -57,8 +57,8 @@ pub fn run_of_event(
     })?;
     let mut given = params.as_object().cloned().unwrap_or_default();
     for (name, value) in &mut given {
-        // What happened elsewhere may be told as text, whatever it stands for, and an order may be
-        // a number there and a text here.
+        // The sender's types may differ from ours: a number may arrive as a string, and an order id
+        // may arrive as a number for a string parameter.
         let param = definition.params.get(name.as_str());
         let is_text = param.is_some_and(|param| param.kind == ParamKind::String);
         if is_text && (value.is_number() || value.is_boolean()) {

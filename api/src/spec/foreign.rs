@@ -1,5 +1,5 @@
-//! What other programs would evaluate in a text, and this one leaves as it is: `{{ ds }}`,
-//! `$[yyyyMMdd]`. Somebody would find it in the result, or not at all.
+//! Detects template syntax of other tools, such as `{{ ds }}` and `$[yyyyMMdd]`. Quorate does not
+//! evaluate it, so without a warning the mistake would show up late or never.
 
 use super::document::{Node, Value};
 use super::report::Path;
@@ -7,47 +7,47 @@ use super::section::{Item, Reader};
 use super::template::{AIRFLOW_WORDS, ROOTS};
 use super::{Code, Diagnostic, Severity};
 
-/// Names of Airflow, and what to write instead.
+/// Airflow names and what to write instead.
 const AIRFLOW: [(&str, &str); 14] = [
-    ("execution_date", "say `run.logical_time`"),
-    ("logical_date", "say `run.logical_time`"),
-    ("ts", "say `run.logical_time`"),
-    ("yesterday_ds", "say `ds | add_days(-1)`"),
-    ("prev_ds", "say `data_interval_start | date`"),
-    ("tomorrow_ds", "say `ds | add_days(1)`"),
-    ("next_ds", "say `data_interval_end | date`"),
-    ("macros", "filters do that: `ds | add_days(-1)`, `ds | date(\"yyyyMM\")`"),
-    ("ti", "what a task puts out is `tasks.ID.outputs.NAME`"),
-    ("task_instance", "what a task puts out is `tasks.ID.outputs.NAME`"),
-    ("dag_run", "say `run.id` or `run.logical_time`; what a run is given is under `params`"),
-    ("dag", "say `workflow.name`"),
-    ("var", "say `vars.NAME`"),
-    ("conn", "say `secrets.NAME`"),
+    ("execution_date", "use `run.logical_time`"),
+    ("logical_date", "use `run.logical_time`"),
+    ("ts", "use `run.logical_time`"),
+    ("yesterday_ds", "use `ds | add_days(-1)`"),
+    ("prev_ds", "use `data_interval_start | date`"),
+    ("tomorrow_ds", "use `ds | add_days(1)`"),
+    ("next_ds", "use `data_interval_end | date`"),
+    ("macros", "use filters: `ds | add_days(-1)`, `ds | date(\"yyyyMM\")`"),
+    ("ti", "read task outputs with `tasks.ID.outputs.NAME`"),
+    ("task_instance", "read task outputs with `tasks.ID.outputs.NAME`"),
+    ("dag_run", "use `run.id` or `run.logical_time`; run parameters are under `params`"),
+    ("dag", "use `workflow.name`"),
+    ("var", "use `vars.NAME`"),
+    ("conn", "use `secrets.NAME`"),
 ];
 
-/// The same of GitHub.
+/// GitHub Actions names and what to write instead.
 const GITHUB: [(&str, &str); 11] = [
-    ("github", "say `run.id` or `workflow.name`; what a run is given is under `params`"),
-    ("matrix", "say `for_each: [a, b]` beside what the task does, and `item`"),
-    ("job", "how what comes before has ended is `success()` and `failure()`, or `tasks.ID.state`"),
-    ("runner", "a script finds out by itself: `uname -s`"),
-    ("toJSON", "say `params | json`"),
-    ("fromJSON", "say `tasks.ID.outputs.NAME | from_json`"),
-    ("format", "say `\"%s.csv\" | format(params.day)`, or join texts by `~`"),
-    ("contains", "say `\"a\" in params.text`"),
-    ("startsWith", "say `params.text is startingwith(\"a\")`"),
-    ("endsWith", "say `params.text is endingwith(\"a\")`"),
-    ("null", "say `none`"),
+    ("github", "use `run.id` or `workflow.name`; run parameters are under `params`"),
+    ("matrix", "add `for_each: [a, b]` to the task and use `item`"),
+    ("job", "check upstream results with `success()`, `failure()` or `tasks.ID.state`"),
+    ("runner", "detect the platform in the script, for example with `uname -s`"),
+    ("toJSON", "use `params | json`"),
+    ("fromJSON", "use `tasks.ID.outputs.NAME | from_json`"),
+    ("format", "use `\"%s.csv\" | format(params.day)`, or join strings with `~`"),
+    ("contains", "use `\"a\" in params.text`"),
+    ("startsWith", "use `params.text is startingwith(\"a\")`"),
+    ("endsWith", "use `params.text is endingwith(\"a\")`"),
+    ("null", "use `none`"),
 ];
 
-/// Where the steps of GitHub put their outputs.
+/// The ways GitHub Actions steps write outputs.
 const OUTPUTS: [(&str, &str); 3] = [
-    ("$GITHUB_OUTPUT", "say `$QUORATE_OUTPUT`"),
-    ("${GITHUB_OUTPUT}", "say `$QUORATE_OUTPUT`"),
-    ("::set-output", "say `echo \"NAME=VALUE\" >> \"$QUORATE_OUTPUT\"`"),
+    ("$GITHUB_OUTPUT", "use `$QUORATE_OUTPUT`"),
+    ("${GITHUB_OUTPUT}", "use `$QUORATE_OUTPUT`"),
+    ("::set-output", "use `echo \"NAME=VALUE\" >> \"$QUORATE_OUTPUT\"`"),
 ];
 
-/// The variables that DolphinScheduler sets, and what they are here.
+/// DolphinScheduler's built-in variables and their equivalents.
 const SYSTEM: [(&str, &str); 8] = [
     ("system.biz.date", "${{ ds | add_days(-1) | date(\"yyyyMMdd\") }}"),
     ("system.biz.curdate", "${{ ds_nodash }}"),
@@ -59,13 +59,13 @@ const SYSTEM: [(&str, &str); 8] = [
     ("system.task.execute.path", "$PWD"),
 ];
 
-/// What to write in a template for a name of another program.
+/// The hint for a template name from another tool.
 pub(super) fn ours(name: &str) -> Option<&'static str> {
     let mut names = AIRFLOW.iter().chain(&GITHUB);
     names.find(|(other, _)| *other == name).map(|(_, help)| *help)
 }
 
-/// What others have under `needs` or `steps`, as it is called here.
+/// Translates a `needs.*` or `steps.*` reference to its `tasks.*` equivalent.
 pub(super) fn of_task(fields: &[&str]) -> String {
     match fields {
         [id, "result" | "outcome" | "conclusion", ..] => {
@@ -75,24 +75,24 @@ pub(super) fn of_task(fields: &[&str]) -> String {
     }
 }
 
-/// Reports a file that is for Kubernetes, once: none of its keys is one of ours.
+/// Reports a Kubernetes manifest with a single error, because all of its keys would be unknown.
 pub(super) fn is_manifest<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> bool {
     let Value::Map(entries) = &root.value else { return false };
     let Some((key, _)) = entries.iter().find(|(key, _)| key.text == "apiVersion") else {
         return false;
     };
-    let message = "this is a file for Argo or Kubernetes".to_owned();
-    let help = "make each step of its templates one of `tasks`, with an `id`, its `needs` and \
-                `run`; `quorate init NAME` begins a file";
+    let message = "this is an Argo or Kubernetes manifest, not a Quorate workflow".to_owned();
+    let help = "turn each template step into an entry of `tasks` with `id`, `needs` and `run`; \
+         `quorate init NAME` creates a starter file";
     let path = Path::Key(&Path::Root, &key.text);
     reader.report.error_with_help(Code::UnknownKey, key.place, &path, message, help);
     true
 }
 
-/// Where the others stand in a table.
-const TABLE: &str = "`quorate help expressions` has what to write for each";
+/// The hint for syntax that has no direct translation here.
+const TABLE: &str = "see `quorate help expressions` for the equivalents";
 
-/// Warns of what stands in a text that others would evaluate.
+/// Warns about template syntax of other tools.
 pub(super) fn check<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, text: &'n str) {
     let mut found = Vec::new();
     if text.contains("{{") {
@@ -115,15 +115,15 @@ pub(super) fn check<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, text: &'n s
     let outputs = OUTPUTS.iter().filter(|(mark, _)| is_whole(mark));
     found.extend(outputs.map(|(mark, help)| (*mark, (*help).to_owned())));
     for (whole, help) in found {
-        let message = format!("`{whole}` stays as it is: it is another program's");
+        let message = format!("`{whole}` is another tool's syntax and will not be evaluated");
         let found = Diagnostic::new(Severity::Warning, Code::TemplateSyntax, message);
         let span = reader.report.locate(item.node.place, whole);
         reader.report.add(found.with_help(help).at(span, item.path.to_string()));
     }
 }
 
-/// What stands between two marks on a line: where, with them and without. Goes through the text
-/// once, whatever there is of either mark.
+/// Finds single-line spans between two delimiters. Yields the offset and the span with and without
+/// the delimiters. Scans the text once, however many delimiters it has.
 fn between<'t>(
     text: &'t str,
     open: &'static str,
@@ -133,7 +133,7 @@ fn between<'t>(
     let all = std::iter::from_fn(move || {
         let opened = from + text[from..].find(open)? + open.len();
         let end = opened + text[opened..].find(close)?;
-        // Of several that open, the last is meant.
+        // With several opening delimiters, use the last.
         let at = text[opened..end].rfind(open).map_or(opened - open.len(), |at| opened + at);
         from = end + close.len();
         Some((at, &text[at..from], &text[at + open.len()..end]))
@@ -141,7 +141,7 @@ fn between<'t>(
     all.filter(|(_, _, inner)| !inner.contains('\n'))
 }
 
-/// `{{ ds }}` without its `$`, where the name is known.
+/// Finds `{{ ds }}` without the leading `$`, if the name is a known one.
 fn braces(text: &str) -> Vec<(&str, String)> {
     let is_ours = |at: usize| text[..at].ends_with(['$', '{']);
     let found = between(text, "{{", "}}").filter(|(at, ..)| !is_ours(*at));
@@ -150,10 +150,10 @@ fn braces(text: &str) -> Vec<(&str, String)> {
         let length = inner.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let (root, rest) = inner.split_at(length.unwrap_or(inner.len()));
         if let Some((_, help)) = AIRFLOW.iter().find(|(name, _)| *name == root) {
-            return Some((whole, format!("{help}, between `${{{{` and `}}}}`")));
+            return Some((whole, format!("{help}, inside `${{{{` and `}}}}`")));
         }
         let is_field = rest.starts_with(['.', '[']);
-        // Templates of Go have words, too: `{{index .Tags 0}}`.
+        // Go templates use the same words: `{{index .Tags 0}}`.
         let is_alone = ["", "|"].contains(&rest.trim_start().get(..1).unwrap_or_default());
         let is_known = AIRFLOW_WORDS.contains(&root)
             || ["item", "index"].contains(&root) && is_alone
@@ -168,12 +168,12 @@ fn braces(text: &str) -> Vec<(&str, String)> {
             _ if is_known => inner.to_owned(),
             _ => return None,
         };
-        Some((whole, format!("say `${{{{ {ours} }}}}`")))
+        Some((whole, format!("use `${{{{ {ours} }}}}`")))
     });
     known.collect()
 }
 
-/// `$[yyyyMMdd-1]`, and not the `$[1+2]` of a shell.
+/// Translates `$[yyyyMMdd-1]`, but not shell arithmetic such as `$[1+2]`.
 fn date(inner: &str) -> Option<String> {
     let has_pattern = ["yyyy", "HHmm", "HH:mm"].iter().any(|part| inner.contains(part));
     if !has_pattern {
@@ -190,20 +190,20 @@ fn date(inner: &str) -> Option<String> {
         return Some(TABLE.to_owned());
     }
     let moved = if days.is_empty() { String::new() } else { format!("| add_days({days}) ") };
-    Some(format!("say `${{{{ run.logical_time {moved}| date(\"{pattern}\") }}}}`"))
+    Some(format!("use `${{{{ run.logical_time {moved}| date(\"{pattern}\") }}}}`"))
 }
 
 /// `${system.biz.date}`.
 fn variable(inner: &str) -> Option<String> {
     inner.strip_prefix("system.")?;
     let known = SYSTEM.iter().find(|(name, _)| *name == inner);
-    Some(known.map_or_else(|| TABLE.to_owned(), |(_, ours)| format!("say `{ours}`")))
+    Some(known.map_or_else(|| TABLE.to_owned(), |(_, ours)| format!("use `{ours}`")))
 }
 
 /// `${setValue(rows=7)}`.
 fn output(inner: &str) -> Option<String> {
     let said = inner.strip_prefix("setValue(")?.trim_end_matches(')');
-    Some(format!("say `echo \"{said}\" >> \"$QUORATE_OUTPUT\"`"))
+    Some(format!("use `echo \"{said}\" >> \"$QUORATE_OUTPUT\"`"))
 }
 
 #[cfg(test)]
@@ -211,28 +211,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn knows_the_words_of_others_from_those_of_shells() {
+    fn distinguishes_foreign_templates_from_shell_syntax() {
         let help = |text: &str| braces(text).into_iter().map(|(_, help)| help).collect::<Vec<_>>();
         let go = "{{.ID}} {{index .Tags 0}}";
         assert_eq!(
             help(&format!("a {{{{ ds }}}} ${{{{ ds }}}} {go} {{{{ state }}}}")),
-            ["say `${{ ds }}`"]
+            ["use `${{ ds }}`"]
         );
         assert_eq!(help("{{ item }} {{ {{ index | int }}").len(), 2);
         assert_eq!(help(&"{{".repeat(1 << 20)), Vec::<String>::new());
-        assert_eq!(help("{{inputs.parameters.day}}"), ["say `${{ params.day }}`"]);
+        assert_eq!(help("{{inputs.parameters.day}}"), ["use `${{ params.day }}`"]);
         assert_eq!(
             help("{{tasks.a.outputs.parameters.rows}}"),
-            ["say `${{ tasks.a.outputs.rows }}`"]
+            ["use `${{ tasks.a.outputs.rows }}`"]
         );
         assert_eq!(date("1+2"), None);
-        let days = "say `${{ run.logical_time | add_days(-1) | date(\"yyyyMMdd\") }}`";
+        let days = "use `${{ run.logical_time | add_days(-1) | date(\"yyyyMMdd\") }}`";
         assert_eq!(date("yyyyMMdd-1").as_deref(), Some(days));
-        let plain = "say `${{ run.logical_time | date(\"yyyy-MM-dd\") }}`";
+        let plain = "use `${{ run.logical_time | date(\"yyyy-MM-dd\") }}`";
         assert_eq!(date("yyyy-MM-dd").as_deref(), Some(plain));
         assert_eq!(date("add_months(yyyyMMdd,-1)").as_deref(), Some(TABLE));
         assert_eq!(variable("HOME"), None);
-        let said = "say `echo \"rows=7\" >> \"$QUORATE_OUTPUT\"`";
+        let said = "use `echo \"rows=7\" >> \"$QUORATE_OUTPUT\"`";
         assert_eq!(output("setValue(rows=7)").as_deref(), Some(said));
     }
 }

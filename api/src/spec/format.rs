@@ -1,13 +1,13 @@
-//! The canonical form of a workflow file, comments kept.
+//! Formats a workflow file in canonical form and preserves its comments.
 //!
-//! What it does, and all that it does: our words for other programs', keys that the reader knows
-//! in the order of its tables, two spaces a level, lists indented below their key, no more than
-//! one blank line in a row, no space at the end of a line, one line end at the end of the file.
-//! What stands in `{}` or `[]`, quotes, long lines and the insides of scripts stay as they are
-//! written. Where a text has anchors, keys stay where they are: an alias must come later.
+//! The formatter replaces key aliases with canonical names, orders known keys as in the key tables,
+//! indents by two spaces, indents lists below their key, collapses blank lines, removes trailing
+//! spaces and ends the file with one newline. It leaves flow collections (`{}`, `[]`), quotes, long
+//! lines and script bodies unchanged. If the file has anchors, keys are not reordered, because an
+//! alias must follow its anchor.
 //!
-//! It works on lines, for no YAML writer keeps comments. So it does not trust itself: what
-//! comes out must mean what went in, and have the same comments, or the text is left alone.
+//! It works on lines, because YAML writers drop comments. To be safe it verifies its output: if the
+//! meaning or the comments differ from the input, the file is left unchanged.
 
 mod respell;
 
@@ -18,16 +18,14 @@ use super::document::{self, Key, Marks, Node, Scalar, Style, Value};
 use super::section::{Reader, Schema};
 use super::{Code, Diagnostic, Severity, parse, workflow};
 
-/// Spaces a level.
+/// Spaces per indentation level.
 const INDENT: usize = 2;
 
-/// Writes a workflow file in its canonical form. `default_name` is its name if it does not say
-/// so itself.
+/// Formats a workflow file in canonical form. `default_name` is used if the file has no `name`.
 ///
 /// # Errors
 ///
-/// What is wrong with it, if it is no workflow; or that it is laid out in a way that cannot be
-/// followed.
+/// Returns diagnostics if the workflow is invalid or its layout cannot be formatted safely.
 pub fn format(text: &str, default_name: Option<&str>) -> Result<String, Vec<Diagnostic>> {
     let before = parse(text, default_name)?;
     let in_form = |text: &str| laid_out(&respell::ours(text, default_name), default_name);
@@ -36,24 +34,24 @@ pub fn format(text: &str, default_name: Option<&str>) -> Result<String, Vec<Diag
         after.definition.source.clone_from(&before.definition.source);
         (&after.name, &after.definition) == (&before.name, &before.definition)
             && comments(formatted) == comments(text)
-            // Whoever formats it again changes nothing.
+            // Formatting must be idempotent.
             && in_form(formatted).as_ref() == Some(formatted)
     };
     in_form(text).filter(is_kept).ok_or_else(|| {
-        let message = "it is laid out in a way that cannot be kept; it stays as it is";
+        let message = "file left unchanged: its meaning or comments cannot be kept when formatting";
         let found = Diagnostic::new(Severity::Error, Code::Syntax, message);
-        vec![found.with_help("indent with two spaces a level, each key on a line of its own")]
+        vec![found.with_help("indent by two spaces per level and put each key on its own line")]
     })
 }
 
-/// What comments say, in the order of the alphabet: keys may change places.
+/// The comments of a file, sorted because keys may be reordered.
 fn comments(text: &str) -> Vec<String> {
     let mut comments = document::marks(text).comments;
     comments.sort_unstable();
     comments
 }
 
-/// The text with its lines where they belong; `None` if it has a form that is not known here.
+/// Reorders and reindents the lines. Returns `None` for an unsupported layout.
 fn laid_out(text: &str, default_name: Option<&str>) -> Option<String> {
     let root = document::read(text).ok()?;
     let mut reader = Reader::new(text);
@@ -77,14 +75,14 @@ fn laid_out(text: &str, default_name: Option<&str>) -> Option<String> {
     Some(out)
 }
 
-/// A text that is being laid out.
+/// The formatter's state for one file.
 #[derive(Debug)]
 struct Format<'t> {
     text: &'t str,
     lines: Vec<&'t str>,
-    /// Lines with nothing but a comment, from 0.
+    /// Zero-based numbers of the lines that contain only a comment.
     comment_lines: BTreeSet<usize>,
-    /// The table of keys that a mapping was read by, by its first byte.
+    /// The key table of each mapping, indexed by the mapping's byte offset.
     tables: HashMap<usize, &'static Schema>,
     out: String,
 }
@@ -94,12 +92,12 @@ struct Format<'t> {
 struct Part {
     /// Comments and blank lines before it.
     leading: Range<usize>,
-    /// Its own, with comments that stand deeper than it.
+    /// The entry's own lines, including comments that are indented deeper.
     body: Range<usize>,
 }
 
 impl<'t> Format<'t> {
-    /// A mapping in block style. `dash` is what stands before its first key in a list.
+    /// Formats a block mapping. In a list, `dash` is the text between the dash and the first key.
     fn mapping(
         &mut self,
         node: &Node<'t>,
@@ -114,11 +112,11 @@ impl<'t> Format<'t> {
         let mut order: Vec<usize> = (0..entries.len()).collect();
         if let Some(table) = self.tables.get(&node.place.from) {
             let rank = |at: &usize| table.keys.iter().position(|key| *key == entries[*at].0.text);
-            // What the table does not know is an error, and those are not laid out.
+            // Unknown keys are errors, so such files never get here.
             order.sort_by_key(|at| rank(at).unwrap_or(usize::MAX));
         }
         if dash.is_none() && order.first() != Some(&0) {
-            // What stands above the first key is about the whole.
+            // Comments above the first key describe the whole mapping and stay on top.
             let head = std::mem::replace(&mut parts[0].leading, 0..0);
             self.remarks(head, indent, true);
         }
@@ -146,7 +144,7 @@ impl<'t> Format<'t> {
         Some(())
     }
 
-    /// A list in block style.
+    /// Formats a block list.
     fn sequence(&mut self, items: &[Node<'t>], region: Range<usize>, indent: usize) -> Option<()> {
         let first = region.clone().find(|line| self.is_content(*line))?;
         let column = indent_of(self.lines[first]);
@@ -180,8 +178,8 @@ impl<'t> Format<'t> {
         Some(())
     }
 
-    /// If an item of a list is a mapping whose first key can stand on the line of the dash: the
-    /// lines of its keys, and what stands between the dash and the first.
+    /// If a list item is a mapping whose first key can go on the dash line, returns the lines of
+    /// its keys and the text between the dash and the first key.
     fn compact(
         &self,
         item: &Node<'t>,
@@ -201,7 +199,7 @@ impl<'t> Format<'t> {
         (is_bare && !opens_flow).then_some((below, ""))
     }
 
-    /// What stands behind a key or a dash, which is at `column` and goes to `indent`.
+    /// Formats the value after a key or dash that moves from `column` to `indent`.
     fn value(
         &mut self,
         rest: &str,
@@ -241,7 +239,7 @@ impl<'t> Format<'t> {
         }
     }
 
-    /// The lines of a text behind `|` or `>`. They are moved, and nothing else.
+    /// Reindents a block scalar (`|` or `>`) without changing its content.
     fn script(&mut self, header: &str, lines: Range<usize>, column: usize, indent: usize) {
         let end = self.content_end(lines.clone());
         let is_fixed =
@@ -256,7 +254,7 @@ impl<'t> Format<'t> {
         };
         for line in lines.start..end {
             match self.lines[line].get(least..).filter(|_| self.lines[line].trim().is_empty()) {
-                // Spaces beyond those of the indentation belong to the text.
+                // Spaces beyond the indentation are part of the content.
                 Some(spaces) if !spaces.is_empty() => {
                     let indent = least.saturating_add_signed(shift);
                     self.out.push_str(&format!("{:indent$}{spaces}\n", ""));
@@ -267,7 +265,7 @@ impl<'t> Format<'t> {
         self.remarks(end..lines.end, indent, false);
     }
 
-    /// A line with its beginning moved.
+    /// Writes a line with its indentation shifted.
     fn shifted(&mut self, line: usize, shift: isize) {
         let text = self.lines[line];
         let (blank, content) = text.split_at(indent_of(text));
@@ -279,7 +277,7 @@ impl<'t> Format<'t> {
         self.out.push('\n');
     }
 
-    /// Comments and blank lines: at most one of these in a row, and none at the beginning.
+    /// Writes comments and blank lines. Collapses runs of blank lines and drops leading ones.
     fn remarks(&mut self, lines: Range<usize>, indent: usize, is_beginning: bool) {
         let mut is_begun = !is_beginning;
         for line in lines {
@@ -293,8 +291,8 @@ impl<'t> Format<'t> {
         }
     }
 
-    /// Divides a region among the entries that start on these lines; answers also what stands
-    /// behind the last.
+    /// Splits a region into the entries that start on these lines. Also returns the lines after the
+    /// last entry.
     fn parts(
         &self,
         starts: &[usize],
@@ -320,7 +318,7 @@ impl<'t> Format<'t> {
         Some((parts, leading))
     }
 
-    /// The line behind the last that is neither blank nor a comment.
+    /// The line after the last line that is neither blank nor a comment.
     fn content_end(&self, lines: Range<usize>) -> usize {
         let start = lines.start;
         lines.rev().find(|line| self.is_content(*line)).map_or(start, |line| line + 1)
@@ -340,14 +338,14 @@ fn column_of(key: &Key<'_>) -> usize {
     (key.place.span.column as usize).saturating_sub(1)
 }
 
-/// The byte of a line behind a key that stands on it.
+/// The byte offset in `line` just after the key.
 fn column_after(line: &str, key: &Key<'_>) -> Option<usize> {
     let start = line.char_indices().nth(column_of(key))?.0;
     let end = start + (key.place.to - key.place.from);
     line.is_char_boundary(end).then_some(end)
 }
 
-/// Whether what stands behind a key is no value, but an anchor, a tag or a comment.
+/// Whether the text after a key has only anchors, tags or a comment, and no value.
 fn is_property(rest: &str) -> bool {
     let mut words = rest.split(' ').filter(|word| !word.is_empty());
     words.find(|word| !word.starts_with(['&', '!'])).is_none_or(|word| word.starts_with('#'))
@@ -379,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn brings_keys_indentation_blank_lines_and_words_into_form() {
+    fn normalizes_key_order_indentation_blank_lines_and_aliases() {
         let messy = include_str!("../../testdata/format/messy.yaml");
         let expected = include_str!("../../testdata/format/messy.formatted.yaml");
         assert_eq!(formatted(messy), expected);
@@ -387,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_stays_before_what_refers_to_it() {
+    fn anchor_stays_before_its_alias() {
         let text = "tasks:\n  - run: &hello echo hello\n    id: a\n  - {id: b, run: *hello}\n";
         assert_eq!(formatted(text), text);
     }
@@ -400,18 +398,18 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_followed_is_refused() {
+    fn unsupported_layout_is_rejected() {
         let found = format("? run\n: 'true'\n", Some("w")).unwrap_err();
         assert!(found[0].message.contains("cannot be kept"), "{found:?}");
         assert_eq!(format("run: ''\n", Some("w")).unwrap_err()[0].code, Code::BadValue);
     }
 
     #[test]
-    fn every_workflow_that_is_read_can_be_formatted_once() {
+    fn formatting_is_idempotent_for_all_sample_workflows() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let mut count = 0;
         for folder in ["../examples", "../examples/postgres", "testdata/spec"] {
-            for path in fs::read_dir(root.join(folder)).expect("it is there").flatten() {
+            for path in fs::read_dir(root.join(folder)).expect("the directory exists").flatten() {
                 let Some(file) = path.path().to_str().map(str::to_owned) else { continue };
                 let Some(name) = name_of_file(&file).filter(|_| file.ends_with(".yaml")) else {
                     continue;
@@ -424,14 +422,18 @@ mod tests {
                     Ok(once) => once,
                     Err(found) => panic!("{}", render_text(&found, &file, &text)),
                 };
-                assert_eq!(format(&once, Some(&name)).expect("it was read"), once, "{file}");
+                assert_eq!(
+                    format(&once, Some(&name)).expect("the formatted file is valid"),
+                    once,
+                    "{file}"
+                );
                 count += 1;
             }
         }
         assert!(count >= 10, "{count} files");
     }
 
-    /// Writes a value in block style, each level indented and remarked upon as the dice fall.
+    /// Writes a value in block style with random indentation and comments.
     fn write(out: &mut String, value: &Json, indent: usize, roll: &mut dyn FnMut() -> u8) {
         match value {
             Json::Object(fields) if !fields.is_empty() => {
@@ -477,7 +479,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn form_is_reached_at_once_and_keeps_meaning_and_comments(
+        fn formatting_is_idempotent_and_keeps_meaning_and_comments(
             document in generate::document(&serde_json::from_str(JSON_SCHEMA).unwrap()),
             dice in proptest::collection::vec(any::<u8>(), 64),
         ) {
@@ -485,8 +487,8 @@ mod tests {
             let mut dice = dice.into_iter().cycle();
             write(&mut text, &document, 0, &mut || dice.next().unwrap_or(0));
             let Ok(before) = parse(&text, Some("w")) else { return Ok(()) };
-            let once = format(&text, Some("w")).expect("it was read");
-            prop_assert_eq!(&format(&once, Some("w")).expect("it was read"), &once);
+            let once = format(&text, Some("w")).expect("a valid file can be formatted");
+            prop_assert_eq!(&format(&once, Some("w")).expect("the formatted file is valid"), &once);
             let mut after = parse(&once, Some("w")).unwrap();
             after.definition.source.clone_from(&before.definition.source);
             prop_assert_eq!(after.definition, before.definition);

@@ -1,13 +1,12 @@
-//! `H` in a cron pattern: a number that the name of the workflow picks, so that a hundred
-//! workflows that come "once an hour" do not all come at the full hour.
+//! `H` in a cron expression: a number derived from a hash of the workflow name. It spreads load, so
+//! that a hundred hourly workflows do not all start at minute zero.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The least and the greatest number of each field behind the seconds. Days stop where every
-/// month has them.
+/// The range of each field after the seconds. Days stop at 28, which every month has.
 const RANGES: [(u64, u64); 5] = [(0, 59), (0, 23), (1, 28), (1, 12), (0, 6)];
 
-/// A pattern with numbers in place of `H`, `H/15` and `H(0-7)`.
+/// Replaces `H`, `H/15` and `H(0-7)` with numbers.
 pub(super) fn settle(pattern: &str, name: &str) -> String {
     let fields: Vec<&str> = pattern.split_whitespace().collect();
     if !fields.iter().any(|field| field.starts_with('H')) {
@@ -24,7 +23,7 @@ pub(super) fn settle(pattern: &str, name: &str) -> String {
     settled.collect::<Vec<_>>().join(" ")
 }
 
-/// `None` if a field has no `H`, or one that is left for the parser to refuse.
+/// Returns `None` if the field has no `H`, or an invalid one that the cron parser will reject.
 fn number(field: &str, (least, most): (u64, u64), chance: u64) -> Option<String> {
     let rest = field.strip_prefix('H')?;
     if let Some(step) = rest.strip_prefix('/') {
@@ -48,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_picks_its_own_numbers_and_keeps_them() {
+    fn hash_is_stable_and_varies_by_name() {
         assert_eq!(settle("H H * * *", "etl"), settle("H H * * *", "etl"));
         let minutes: std::collections::BTreeSet<String> =
             (0..100).map(|n| settle("H * * * *", &format!("w{n}"))).collect();

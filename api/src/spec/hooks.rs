@@ -1,4 +1,4 @@
-//! The key `hooks`: tasks at moments of a run, beside the DAG.
+//! The `hooks` key: tasks outside the DAG that run at points in a run's life cycle.
 
 use quorate_model::workflow::{Hook, TaskDefinition};
 
@@ -46,10 +46,10 @@ pub(super) const HOOK: Schema = Schema {
     ],
     spellings: &[("call", "workflow")],
     later: &["docker", "ssh", "email", "uses", "with"],
-    hints: &[("needs", "a hook comes when all tasks have ended, and needs none")],
+    hints: &[("needs", "a hook runs before or after all tasks and cannot have dependencies")],
 };
 
-/// Reads `hooks`. They come behind the `first` tasks of the DAG.
+/// Reads `hooks`. Their task indexes start at `first`, after the tasks of the DAG.
 pub(super) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -65,7 +65,7 @@ pub(super) fn read<'n>(
         let index = first + hooks.len();
         let (task, _) = task::body(reader, &fields, &path, index, defaults);
         let env = variable::env(reader, &fields, Role::Env(index));
-        let id = format!("hook_{key}").parse().expect("it is a name");
+        let id = format!("hook_{key}").parse().expect("the name is valid");
         hooks.push(TaskDefinition { id, hook: Some(hook), env, ..task });
     }
     hooks

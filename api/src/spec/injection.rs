@@ -1,4 +1,4 @@
-//! Values that become part of a script, and could run as code.
+//! Warns about script injection: values that are interpolated into a script and could run as code.
 
 use quorate_expression::words;
 use quorate_model::workflow::{Action, ParamKind};
@@ -9,7 +9,7 @@ use super::section::Reader;
 use super::template::{Scope, Template};
 use super::{Code, Diagnostic, Severity};
 
-/// Warns of a value that becomes code, unless a shell is given it as a word.
+/// Warns about an untrusted value in a script, unless it is shell-quoted.
 pub(super) fn check(
     reader: &mut Reader<'_>,
     scope: &Scope<'_>,
@@ -26,13 +26,14 @@ pub(super) fn check(
     }
     let field = reference.fields.last().map_or("value", String::as_str);
     let variable = field.to_ascii_uppercase().replace('-', "_");
-    let message = format!("the value of `{text}` becomes part of the script, and can run as code");
+    let message =
+        format!("the value of `{text}` is inserted into the script and could run as code");
     let help = match (reference.root == "env", is_shell) {
         (true, true) => format!("use \"${field}\""),
         (true, false) => format!("read {field} from the environment"),
         (false, true) => format!(
-            "pass it through `env: {{{variable}: ...}}` and use \"${variable}\", or say \
-             `{text} | shell_quote` outside of quotes"
+            "pass it through `env: {{{variable}: ...}}` and use \"${variable}\", or write \
+                 `{text} | shell_quote` outside quotes"
         ),
         (false, false) => format!(
             "pass it through `env: {{{variable}: ...}}` and read {variable} from the environment"
@@ -42,7 +43,7 @@ pub(super) fn check(
     template.report(reader, found.with_help(help), text);
 }
 
-/// Whether the script of a task is read by a shell, and not by Python or the like.
+/// Whether a shell runs the task's script, rather than Python or another interpreter.
 fn is_given_to_a_shell(scope: &Scope<'_>, task: usize) -> bool {
     const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "ksh", "zsh"];
     let Some(Action::Work { params, .. }) = scope.tasks.get(task).map(|task| &task.action) else {
@@ -54,13 +55,13 @@ fn is_given_to_a_shell(scope: &Scope<'_>, task: usize) -> bool {
     };
     match params.value().get("shell") {
         None | Some(Value::Null) => true,
-        // Another program may start it, as `env` does.
+        // The shell may be started through another program, such as `env`.
         Some(Value::Array(words)) => words.iter().any(is_shell),
         Some(program) => is_shell(program),
     }
 }
 
-/// Whether a name is that of an item, and someone else says what that is.
+/// Whether `root` names a `for_each` item whose value comes from a template.
 fn is_open_item(scope: &Scope<'_>, task: usize, root: &str) -> bool {
     let each = scope.tasks.get(task).and_then(|task| task.for_each.as_ref());
     each.is_some_and(|each| {
@@ -68,7 +69,7 @@ fn is_open_item(scope: &Scope<'_>, task: usize, root: &str) -> bool {
     })
 }
 
-/// Whether someone else says what the value is. The name of a secret is a plain word.
+/// Whether the value is controlled from outside the file. A secret's name is a safe identifier.
 fn can_inject(scope: &Scope<'_>, reference: &Reference) -> bool {
     let param = reference.fields.first().filter(|_| reference.root == "params");
     if param.is_some_and(|param| scope.kind_of(param) == Some(ParamKind::Secret)) {

@@ -1,4 +1,4 @@
-//! What a task waits for that only a worker can see: a file, a response, rows of a table.
+//! Sensors: wait conditions that a worker polls, such as a file, an HTTP response or table rows.
 
 use quorate_model::plan::RESPONSE;
 use quorate_model::workflow::validate::{PATTERN_BYTES_MAX, PERIOD_MIN};
@@ -12,16 +12,16 @@ use super::kind::Kind;
 use super::section::{Item, Reader, Schema};
 use super::template::Role;
 
-/// How long after a look the next one comes where the file does not say.
+/// The default poll interval.
 const POLL_DEFAULT: DurationMs = DurationMs(60_000);
 
-/// What there is in a database once it is there, where the file does not say.
+/// The default condition of a SQL sensor.
 const HAS_ROWS: &str = "response.count > 0";
 
-/// How long one look may take: whoever does not answer by then is asked again.
+/// The timeout of one poll. A poll that times out is repeated.
 const LOOK_MAX: DurationMs = DurationMs(60_000);
 
-/// What one look may look for: each asks somebody, all at once.
+/// Maximum number of checks in one poll. They all run concurrently.
 pub(super) const LOOKS_MAX: usize = 20;
 
 pub(super) const ARRIVAL: Schema = Schema {
@@ -32,7 +32,7 @@ pub(super) const ARRIVAL: Schema = Schema {
     hints: &[],
 };
 
-/// What a task is that looks for something: each look is short, and to have another does no harm.
+/// Applies the settings of a sensor task: each poll is short and safe to repeat.
 pub(super) fn of_looks(task: TaskDefinition) -> TaskDefinition {
     let (retry, on_lost, on_master_loss) = (Retry::default(), OnLost::Retry, OnMasterLoss::Stop);
     TaskDefinition {
@@ -45,7 +45,7 @@ pub(super) fn of_looks(task: TaskDefinition) -> TaskDefinition {
     }
 }
 
-/// What a task does that looks for one thing: `kind` is the key that says it.
+/// Reads a sensor with a single check. `kind` is the key that selects the check.
 pub(super) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -54,10 +54,10 @@ pub(super) fn read<'n>(
     kind: &str,
 ) -> Action {
     let params = Json::new(&one(reader, item, outputs, index, kind));
-    Action::Work { kind: kind.parse().expect("it is a name"), params }
+    Action::Work { kind: kind.parse().expect("the name is valid"), params }
 }
 
-/// The same as a part of a condition.
+/// Reads a check that is part of a compound condition.
 pub(super) fn term<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -66,24 +66,24 @@ pub(super) fn term<'n>(
 ) -> Term {
     let mut params = one(reader, item, None, index, kind);
     if kind == "sql" {
-        // Else it would put out its rows, and fail where they are many.
+        // Otherwise the check would output its rows, and fail if there are many.
         params[RESPONSE]["outputs"] = json!({});
     }
-    Term::Look { kind: kind.parse().expect("it is a name"), params: Json::new(&params) }
+    Term::Look { kind: kind.parse().expect("the name is valid"), params: Json::new(&params) }
 }
 
-/// How long after a look the next one comes.
+/// Reads the poll interval.
 pub(super) fn every<'n>(reader: &mut Reader<'n>, item: Option<Item<'n, '_>>) -> DurationMs {
     let Some(item) = item else { return POLL_DEFAULT };
     let Some(every) = reader.duration(item) else { return POLL_DEFAULT };
     if every < PERIOD_MIN {
-        let message = "a second is the shortest time from one look to the next".to_owned();
+        let message = "the poll interval must be at least one second".to_owned();
         reader.bad_value(item, Code::Limit, message);
     }
     every
 }
 
-/// One thing that a worker looks for. Answers what it is told.
+/// Reads one check. Returns the parameters for the worker.
 fn one<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -101,7 +101,8 @@ fn one<'n>(
         }
         None => {
             if let Some(item) = outputs {
-                let message = "a file that is there puts out `path`, `size` and `count` by itself";
+                let message =
+                    "a file sensor cannot set `outputs`; it outputs `path`, `size` and `count`";
                 reader.bad_value(item, Code::Conflict, message.to_owned());
             }
             file(reader, item, index)
@@ -119,7 +120,7 @@ fn file<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Tree {
     json!({"path": path, "unchanged_for_ms": unchanged_for.0})
 }
 
-/// A file that is looked for before there is a run: its path is fixed.
+/// Reads the file of a trigger. No run exists yet, so the path cannot be a template.
 pub(super) fn arrival<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -130,8 +131,8 @@ pub(super) fn arrival<'n>(
     Some((path.to_owned(), unchanged_for))
 }
 
-/// `/data/in/*.csv`, or a mapping that says more: where the path stands, and how long nobody may
-/// have written to it.
+/// Reads `/data/in/*.csv` or the mapping form. Returns the path and how long the file must have
+/// been unchanged.
 fn parts_of_arrival<'n: 'p, 'p>(
     reader: &mut Reader<'n>,
     item: &'p Item<'n, 'p>,
@@ -149,15 +150,15 @@ fn parts_of_arrival<'n: 'p, 'p>(
     Some((path?, unchanged_for.unwrap_or_default()))
 }
 
-/// An absolute path: what is looked for is there before the task is.
+/// Requires an absolute path, because the file exists before the task's working directory does.
 fn check_path(reader: &mut Reader<'_>, item: Item<'_, '_>, text: &str) {
     if text.len() > PATTERN_BYTES_MAX {
-        let message = format!("a path of {} bytes; {PATTERN_BYTES_MAX} is the most", text.len());
+        let message = format!("the path is {} bytes; the limit is {PATTERN_BYTES_MAX}", text.len());
         reader.bad_value(item, Code::Limit, message);
         return;
     }
     if !text.starts_with('/') && !text.starts_with("${{") {
-        let message = format!("{text:?} is no absolute path, such as /data/in/*.csv");
+        let message = format!("{text:?} must be an absolute path, such as /data/in/*.csv");
         reader.bad_value(item, Code::BadValue, message);
     }
 }

@@ -1,4 +1,4 @@
-//! What becomes of a task whose worker, or every leader, is lost.
+//! The policies for a task whose worker is lost or cannot reach a leader.
 
 use quorate_model::workflow::{OnLost, OnMasterLoss};
 
@@ -8,12 +8,12 @@ use super::section::{Item, Reader};
 pub(super) fn on_master_loss<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> OnMasterLoss {
     const CHOICES: [(&str, OnMasterLoss); 2] =
         [("stop", OnMasterLoss::Stop), ("continue", OnMasterLoss::Continue)];
-    reader.one_of(item, &CHOICES, "choice for `on_master_loss`")
+    reader.one_of(item, &CHOICES, "value for `on_master_loss`")
 }
 
 /// `on_lost: hold`.
 pub(super) fn on_lost<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> OnLost {
     const CHOICES: [(&str, OnLost); 3] =
         [("retry", OnLost::Retry), ("fail", OnLost::Fail), ("hold", OnLost::Hold)];
-    reader.one_of(item, &CHOICES, "choice for `on_lost`")
+    reader.one_of(item, &CHOICES, "value for `on_lost`")
 }

@@ -1,9 +1,9 @@
-//! The workflow file: YAML or JSON in, a [`Definition`] out, or everything that is wrong with
-//! it, each with its place and the way out.
+//! The workflow file compiler. Turns YAML or JSON into a [`Definition`], or into diagnostics with
+//! positions and suggested fixes.
 //!
-//! Holds what a file may say in this release. Keys that later releases will know are refused
-//! by name, never passed over. What a definition means is the model's business; what a script
-//! does, the worker's.
+//! This module defines the file syntax of this release. Keys reserved for later releases are
+//! rejected by name, never ignored. The model defines what a definition means, and the worker runs
+//! the scripts.
 
 mod alerts;
 mod ancestors;
@@ -66,23 +66,22 @@ pub use schema::JSON_SCHEMA;
 
 use section::Reader;
 
-/// A workflow file that can be put and run.
+/// A valid workflow file, ready to be stored and run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parsed {
-    /// What the workflow is called.
+    /// The workflow's name.
     pub name: Name,
-    /// What it says. Valid: the model takes it.
+    /// The compiled definition. It has passed the model's validation.
     pub definition: Definition,
-    /// Warnings and notes, in the order of the text.
+    /// Warnings and notes, in source order.
     pub warnings: Vec<Diagnostic>,
 }
 
-/// Reads a workflow file. `default_name` is its name if it does not say so itself, as from
-/// [`name_of_file`].
+/// Parses a workflow file. `default_name` is used if the file has no `name`; see [`name_of_file`].
 ///
 /// # Errors
 ///
-/// Everything that is wrong with it, warnings and notes included, in the order of the text.
+/// Returns all errors, warnings and notes in source order if there is at least one error.
 pub fn parse(text: &str, default_name: Option<&str>) -> Result<Parsed, Vec<Diagnostic>> {
     let root = document::read(text).map_err(|found| vec![found])?;
     let mut reader = Reader::new(text);
@@ -93,7 +92,7 @@ pub fn parse(text: &str, default_name: Option<&str>) -> Result<Parsed, Vec<Diagn
         Some(read) if !is_refused => read,
         Some(_) | None => return Err(found),
     };
-    // The same rules are checked above, with positions; the model has the last word.
+    // The same rules were checked above with positions, but the model is authoritative.
     if let Err(error) = definition.validate() {
         found.push(Diagnostic::new(Severity::Error, Code::BadValue, error.to_string()));
         return Err(found);

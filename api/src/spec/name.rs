@@ -1,8 +1,8 @@
-//! Names, and the one that was probably meant.
+//! Name validation and "did you mean" suggestions.
 
 use quorate_model::{NAME_BYTES_MAX, Name};
 
-/// The nearest of some known words: near enough to be a slip of the fingers.
+/// The closest known word, if it is close enough to be a typo.
 pub(super) fn nearest<'w>(word: &str, known: impl IntoIterator<Item = &'w str>) -> Option<&'w str> {
     let length = word.chars().count();
     let slips_max = (length / 3).clamp(1, 3).min(length.saturating_sub(1));
@@ -20,28 +20,28 @@ pub(super) fn workflow(text: &str) -> Result<Name, String> {
     let narrow = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"._-".contains(&b);
     checked(text, text.bytes().all(narrow) && !text.starts_with('_')).ok_or_else(|| {
         format!(
-            "{text:?} is no name of a workflow: use 1 to {NAME_BYTES_MAX} lower-case letters, \
-             digits, '.', '_' or '-', and begin with a letter or a digit"
+            "{text:?} is not a valid workflow name; use 1 to {NAME_BYTES_MAX} lower-case \
+                 letters, digits, '.', '_' or '-', starting with a letter or a digit"
         )
     })
 }
 
-/// The id of a task: `[A-Za-z0-9_][A-Za-z0-9_-]*`. No dots: they separate it in templates.
+/// The id of a task: `[A-Za-z0-9_][A-Za-z0-9_-]*`. Dots are separators in templates.
 pub(super) fn task(text: &str) -> Result<Name, String> {
     checked(text, !text.contains('.')).ok_or_else(|| {
         format!(
-            "{text:?} is no task id: use 1 to {NAME_BYTES_MAX} letters, digits, '_' or '-', and \
-             begin with a letter, a digit or '_'"
+            "{text:?} is not a valid task id; use 1 to {NAME_BYTES_MAX} letters, digits, \
+                 '_' or '-', starting with a letter, a digit or '_'"
         )
     })
 }
 
-/// The name of a parameter or a variable: an identifier, as templates take it.
+/// The name of a parameter or a variable, which must be a valid identifier in templates.
 pub(crate) fn param(text: &str) -> Result<Name, String> {
     checked(text, is_identifier(text)).ok_or_else(|| {
         format!(
-            "{text:?} is no name of a parameter or a variable: use letters, digits and '_', and do not begin \
-             with a digit"
+            "{text:?} is not a valid parameter or variable name; use letters, digits and \
+                 '_', and do not start with a digit"
         )
     })
 }
@@ -51,9 +51,9 @@ pub(super) fn any(text: &str) -> Result<Name, String> {
     text.parse().map_err(|error: quorate_model::NameError| error.to_string())
 }
 
-/// The name of an environment variable that a task may be given.
+/// The name of an environment variable that a task may set.
 pub(crate) fn variable(text: &str) -> Result<(), String> {
-    // What workers refuse: LD_* could have a task run code before its program does.
+    // Workers reject these too. LD_* could make a task run code before its program starts.
     if text.starts_with("QUORATE_") || text.starts_with("LD_") {
         return Err(format!("{text:?} cannot be set: QUORATE_* and LD_* are reserved"));
     }
@@ -61,8 +61,8 @@ pub(crate) fn variable(text: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{text:?} is no name of an environment variable: use 1 to {NAME_BYTES_MAX} letters, digits \
-         and '_', and do not begin with a digit"
+        "{text:?} is not a valid environment variable name; use 1 to {NAME_BYTES_MAX} \
+             letters, digits and '_', and do not start with a digit"
     ))
 }
 
@@ -76,8 +76,8 @@ fn is_identifier(text: &str) -> bool {
         && !text.is_empty()
 }
 
-/// The name that a file gives to the workflow in it: `Daily Sales.quorate.yaml` is
-/// `daily-sales`. `None` if nothing is left.
+/// Derives a workflow name from a file name: `Daily Sales.quorate.yaml` becomes `daily-sales`.
+/// Returns `None` if no valid characters remain.
 #[must_use]
 pub fn name_of_file(file: &str) -> Option<String> {
     let file = file.rsplit('/').next().unwrap_or(file);
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_the_word_that_was_meant() {
+    fn suggests_the_nearest_word() {
         let keys = ["needs", "name", "run", "retry", "runs_on"];
         assert_eq!(nearest("need", keys), Some("needs"));
         assert_eq!(nearest("rnu", keys), Some("run"));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_names_up_to_their_limit() {
+    fn accepts_names_up_to_the_length_limit() {
         let long = "a".repeat(NAME_BYTES_MAX);
         for check in [workflow, task, param, any] {
             assert!(check(&long).is_ok());

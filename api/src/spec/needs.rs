@@ -1,4 +1,4 @@
-//! Turns names in `needs` into positions, and finds what keeps the tasks from being a DAG.
+//! Resolves the ids in `needs` to task indexes and checks that the tasks form a DAG.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,18 +9,18 @@ use super::section::{Item, Reader};
 use super::task::{Draft, Need};
 use super::{Code, Diagnostic, Severity, name};
 
-/// Tasks of a cycle that are named.
+/// Maximum number of tasks listed for one cycle.
 const CYCLE_SHOWN_MAX: usize = 20;
 
-/// Cycles that are shown: more are likely one mistake.
+/// Maximum number of cycles reported. More are probably caused by the same mistake.
 const CYCLES_SHOWN_MAX: usize = 10;
 
-/// The position of every task by its id. Of tasks with one id, the first.
+/// The index of each task by id. For a duplicate id, the first task wins.
 pub(super) type Positions<'n> = HashMap<&'n str, usize>;
 
-/// Has each task that does not say what it needs need the one before it. What a switch chooses
-/// among needs the switch; and the first behind all of that comes when those have ended that were
-/// chosen, whichever they are.
+/// Implements `order: sequential`: a task without `needs` depends on the previous task. The targets
+/// of a switch depend on the switch. The first task after the branches waits for whichever branches
+/// were chosen.
 pub(super) fn in_sequence(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition]) {
     let mut chosen: HashMap<&str, usize> = HashMap::new();
     for (switch, draft) in drafts.iter().enumerate() {
@@ -28,14 +28,14 @@ pub(super) fn in_sequence(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition]
     }
     let places: HashMap<&str, usize> =
         drafts.iter().enumerate().map(|(at, draft)| (&*draft.id, at)).collect();
-    // Where the last task stands that a switch chooses, if all stand behind it.
+    // The index of a switch's last target, if all its targets come after it.
     let end = |(switch, draft): (usize, &Draft<'_>)| {
         let mut targets = draft.targets.iter().flatten().map(|target| places.get(&*target.id));
         targets
             .try_fold(switch, |end, place| place.filter(|&&at| at > switch).map(|&at| end.max(at)))
     };
     let ends: Vec<Option<usize>> = drafts.iter().enumerate().map(end).collect();
-    // What each comes after, as far as that is known.
+    // The known dependencies of each task.
     let mut before: Vec<Vec<usize>> = vec![Vec::new(); drafts.len()];
     let mut found = Vec::new();
     for (at, draft) in drafts.iter().enumerate() {
@@ -66,8 +66,7 @@ pub(super) fn in_sequence(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition]
     }
 }
 
-/// The switch whose branches all end right before the task `at`; of switches within branches, the
-/// outermost.
+/// The switch whose branches all end just before task `at`. With nested switches, the outermost.
 fn finished_switch(
     drafts: &[Draft<'_>],
     chosen: &HashMap<&str, usize>,
@@ -81,8 +80,8 @@ fn finished_switch(
     std::iter::successors(switch_of(at - 1), |&switch| switch_of(switch)).last()
 }
 
-/// A switch, and the last of all that comes after it up to the task `at`. Behind a failure, what is
-/// there for that is not the last.
+/// The switch and the last task of each of its branches before task `at`. A task that is followed
+/// only by a failure handler still counts as last.
 fn ends_behind(
     switch: usize,
     at: usize,
@@ -98,12 +97,12 @@ fn ends_behind(
             before[place].iter().filter(|&&one| one < at).for_each(|&one| is_followed[one] = true);
         }
     }
-    // Where nothing was chosen, the switch is what has succeeded.
+    // Include the switch itself: if no branch is chosen, it is the only task that succeeded.
     let is_last = |&place: &usize| place == switch || is_behind[place] && !is_followed[place];
     (switch..at).filter(is_last).collect()
 }
 
-/// Finds the positions, and reports ids that come twice.
+/// Indexes the tasks by id and reports duplicate ids.
 pub(super) fn positions<'d>(reader: &mut Reader<'_>, drafts: &'d [Draft<'_>]) -> Positions<'d> {
     let mut positions = Positions::with_capacity(drafts.len());
     for (index, draft) in drafts.iter().enumerate() {
@@ -112,9 +111,9 @@ pub(super) fn positions<'d>(reader: &mut Reader<'_>, drafts: &'d [Draft<'_>]) ->
         }
         if let Some(&first) = positions.get(&*draft.id) {
             let line = drafts[first].place.span.line;
-            let message = format!("two tasks have the id `{}`; first on line {line}", draft.id);
+            let message = format!("duplicate task id `{}`, first defined on line {line}", draft.id);
             let found = Diagnostic::new(Severity::Error, Code::DuplicateTask, message);
-            let found = found.with_label(drafts[first].place.span, "first here");
+            let found = found.with_label(drafts[first].place.span, "first defined here");
             reader.report.add(found.at(draft.place.span, format!("/tasks/{index}/id")));
         } else {
             positions.insert(&draft.id, index);
@@ -123,7 +122,7 @@ pub(super) fn positions<'d>(reader: &mut Reader<'_>, drafts: &'d [Draft<'_>]) ->
     positions
 }
 
-/// Fills in [`TaskDefinition::needs`], and reports what cannot be.
+/// Fills in [`TaskDefinition::needs`] and reports invalid dependencies.
 pub(super) fn resolve(
     reader: &mut Reader<'_>,
     drafts: &[Draft<'_>],
@@ -143,7 +142,7 @@ pub(super) fn resolve(
         let listed = needs.len();
         needs.dedup();
         if needs.len() < listed {
-            let message = format!("`{}` lists a task twice in its needs", draft.id);
+            let message = format!("`{}` lists the same task twice in `needs`", draft.id);
             let found = Diagnostic::new(Severity::Warning, Code::Conflict, message);
             let need = &draft.needs[0];
             reader.report.add(found.at(need.place.span, need.pointer.clone()));
@@ -172,7 +171,7 @@ pub(super) fn ids<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Need<'
     ids
 }
 
-/// Reports that a task which another one `needs` is not there.
+/// Reports a reference to a task that does not exist.
 pub(super) fn unknown(
     reader: &mut Reader<'_>,
     drafts: &[Draft<'_>],
@@ -186,26 +185,27 @@ pub(super) fn unknown(
     let ids = ids_within(&need.id, positions);
     if !ids.is_empty() {
         let asks = need.id.contains(['.', '|', '!']);
-        let rest = if asks { "; what they must have come to is for `trigger_rule`" } else { "" };
-        found = found.with_help(format!("tasks are a list: `[{}]`{rest}", ids.join(", ")));
+        let rest = if asks { "; use `trigger_rule` to require a result" } else { "" };
+        found = found.with_help(format!("write the tasks as a list: `[{}]`{rest}", ids.join(", ")));
     } else if !reader.report.is_full()
         && let Some(near) = name::nearest(&need.id, positions.keys().copied())
     {
         let place = drafts[positions[near]].place;
-        found =
-            found.with_help(format!("did you mean `{near}`?")).with_label(place.span, "is here");
+        found = found
+            .with_help(format!("did you mean `{near}`?"))
+            .with_label(place.span, "defined here");
     }
     reader.report.add(found.at(need.place.span, need.pointer.clone()));
 }
 
-/// The tasks in an expression over them, as Argo has it: `a && b.Failed`.
+/// The task ids in an Argo dependency expression such as `a && b.Failed`.
 fn ids_within<'t>(text: &'t str, positions: &Positions<'_>) -> Vec<&'t str> {
     let words = text.split(['&', '|', ',', '!', '(', ')', ' ']);
     let ids = words.filter_map(|word| word.split('.').next());
     ids.filter(|id| positions.contains_key(id)).collect()
 }
 
-/// Reports each cycle by its path, with every need that is part of it.
+/// Reports each cycle with its path and all of its edges.
 pub(super) fn check_cycles(
     reader: &mut Reader<'_>,
     drafts: &[Draft<'_>],
@@ -213,7 +213,7 @@ pub(super) fn check_cycles(
 ) {
     let Some(first) = Graph::cycle(tasks) else { return };
     report_cycle(reader, drafts, first.clone());
-    // The others come to light once each cycle that was found is cut.
+    // Break each reported cycle to find the next one.
     let mut rest = tasks.to_vec();
     cut(&mut rest, &first);
     for _ in 1..CYCLES_SHOWN_MAX {
@@ -223,14 +223,14 @@ pub(super) fn check_cycles(
     }
 }
 
-/// Takes the need away that closes a cycle.
+/// Removes the edge that closes a cycle.
 fn cut(tasks: &mut [TaskDefinition], cycle: &[usize]) {
     if let Some((&first, &last)) = cycle.first().zip(cycle.last()) {
         tasks[first].needs.retain(|&need| need as usize != last);
     }
 }
 
-/// `cycle`: positions, each needing the one before it, and the first the last.
+/// `cycle` holds task indexes. Each task needs the previous one, and the first needs the last.
 fn report_cycle(reader: &mut Reader<'_>, drafts: &[Draft<'_>], mut cycle: Vec<usize>) {
     let first = (0..cycle.len()).min_by_key(|&at| cycle[at]);
     cycle.rotate_left(first.unwrap_or(0));
@@ -240,9 +240,9 @@ fn report_cycle(reader: &mut Reader<'_>, drafts: &[Draft<'_>], mut cycle: Vec<us
         ids.push("...");
     }
     ids.extend(cycle.first().map(id));
-    let message = format!("tasks wait for each other: {}", ids.join(" -> "));
+    let message = format!("dependency cycle: {}", ids.join(" -> "));
     let mut found = Diagnostic::new(Severity::Error, Code::Cycle, message)
-        .with_help("an arrow leads from a task to one that needs it; take one of them away");
+        .with_help("each arrow points from a task to a task that needs it; remove one dependency");
     let before = cycle.iter().cycle().skip(cycle.len().saturating_sub(1));
     for (&at, &before) in cycle.iter().zip(before).take(CYCLE_SHOWN_MAX) {
         let need = drafts[at].needs.iter().find(|need| need.id == drafts[before].id);
@@ -257,26 +257,28 @@ fn report_cycle(reader: &mut Reader<'_>, drafts: &[Draft<'_>], mut cycle: Vec<us
     reader.report.add(found);
 }
 
-/// Warns of tasks that can never begin.
+/// Warns about tasks that can never start.
 pub(super) fn check_reach(reader: &mut Reader<'_>, drafts: &[Draft<'_>], tasks: &[TaskDefinition]) {
     let arms = arms(tasks);
     for (draft, task) in drafts.iter().zip(tasks) {
         let waits_for_failure =
             matches!(task.trigger_rule, TriggerRule::OneFailed | TriggerRule::AllFailed);
         let (message, help) = if task.needs.is_empty() && waits_for_failure {
-            let message = format!("`{}` waits for a failure, and needs no task", draft.id);
-            (message, "name the tasks that may fail in its `needs`")
+            let message =
+                format!("`{}` waits for an upstream failure but has no `needs`", draft.id);
+            (message, "list the tasks that may fail in its `needs`")
         } else if waits_for_failure && task.needs.iter().all(|&need| cannot_fail(tasks, need)) {
-            let message = format!("`{}` never begins: nothing that it needs can fail", draft.id);
-            (message, "name a task in its `needs` that does something, or drop its `trigger_rule`")
+            let message =
+                format!("`{}` can never start: none of its upstream tasks can fail", draft.id);
+            (message, "add a task that can fail to its `needs`, or remove its `trigger_rule`")
         } else if task.trigger_rule == TriggerRule::AllSuccess
             && let Some([one, other]) = excluded(&task.needs, &arms)
         {
             let message = format!(
-                "`{}` never begins: it needs `{}` and `{}`, of which a switch takes one",
+                "`{}` can never start: it needs `{}` and `{}`, but a switch chooses only one",
                 draft.id, tasks[one].id, tasks[other].id
             );
-            (message, "say `trigger_rule: none_failed_min_one_success`")
+            (message, "use `trigger_rule: none_failed_min_one_success`")
         } else {
             continue;
         };
@@ -285,7 +287,7 @@ pub(super) fn check_reach(reader: &mut Reader<'_>, drafts: &[Draft<'_>], tasks: 
     }
 }
 
-/// Whether a task does nothing, and needs none that could fail before it.
+/// Whether a task does no work and has no upstream task that could fail.
 fn cannot_fail(tasks: &[TaskDefinition], task: u32) -> bool {
     tasks.get(task as usize).is_some_and(|task| {
         let does_nothing = task.disabled || task.action == Action::Noop && task.when.is_none();
@@ -293,7 +295,7 @@ fn cannot_fail(tasks: &[TaskDefinition], task: u32) -> bool {
     })
 }
 
-/// Of each task that exactly one arm of a switch names: the position of the switch, and the arm.
+/// Maps each task that appears in exactly one switch arm to the index of the switch and the arm.
 type Arms = HashMap<usize, (usize, usize)>;
 
 fn arms(tasks: &[TaskDefinition]) -> Arms {
@@ -313,7 +315,7 @@ fn arms(tasks: &[TaskDefinition]) -> Arms {
     arms
 }
 
-/// Two tasks of which a switch takes one.
+/// Finds two tasks among `needs` that are in different arms of the same switch.
 fn excluded(needs: &[u32], arms: &Arms) -> Option<[usize; 2]> {
     let mut taken: HashMap<usize, (usize, usize)> = HashMap::new();
     for need in needs.iter().map(|&need| need as usize) {

@@ -1,4 +1,4 @@
-//! Tasks that are runs: `workflow`, which names one, and `for_each`, which makes one of a task.
+//! Tasks that start child runs: sub-workflows (`workflow`) and mapped tasks (`for_each`).
 
 use quorate_model::workflow::{Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition};
 use quorate_model::{Json, Name};
@@ -16,7 +16,7 @@ pub(super) const CALL: Schema = Schema {
     keys: &["name", "version", "params", "wait"],
     spellings: &[("with", "params"), ("inputs", "params"), ("arguments", "params")],
     later: &[],
-    hints: &[("tasks", "a workflow has a file of its own; name it here")],
+    hints: &[("tasks", "define the sub-workflow in its own file and refer to it by `name`")],
 };
 
 pub(super) const EACH: Schema = Schema {
@@ -30,10 +30,10 @@ pub(super) const EACH: Schema = Schema {
         ("fail-fast", "fail_fast"),
     ],
     later: &[],
-    hints: &[("run", "it belongs to the task, beside `for_each`")],
+    hints: &[("run", "put `run` on the task, next to `for_each`")],
 };
 
-/// What a template calls the item unless told otherwise, and where it stands.
+/// The default template names of the item and its index.
 const ITEM: &str = "item";
 pub(super) const INDEX: &str = "index";
 
@@ -52,7 +52,7 @@ pub(super) fn call<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize
     let Some(fields) = reader.fields(item.node, &item.path, &CALL) else {
         return Action::Workflow(call);
     };
-    if let Some(item) = reader.need(&fields, "name", "add, for example, `name: bulk-load`") {
+    if let Some(item) = reader.need(&fields, "name", "for example, add `name: bulk-load`") {
         call.workflow = named(reader, item).unwrap_or(call.workflow);
     }
     call.version = fields.get("version").and_then(|item| version(reader, item));
@@ -79,7 +79,7 @@ fn named<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Name> {
 
 /// `latest`, or a number.
 fn version<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<u32> {
-    let what = "`latest` or a number from 1";
+    let what = "`latest` or a positive integer";
     let value = reader.scalar(item, what)?.json();
     if value == "latest" {
         return None;
@@ -92,7 +92,7 @@ fn version<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<u32> {
     number
 }
 
-/// `for_each: [a, b]`, `for_each: "${{ params.regions }}"`, or a mapping with more to say.
+/// Reads `for_each: [a, b]`, `for_each: "${{ params.regions }}"` or the mapping form.
 pub(super) fn for_each<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -100,7 +100,7 @@ pub(super) fn for_each<'n>(
 ) -> Option<ForEach> {
     let mut each = ForEach {
         items: Json::list([]),
-        name: ITEM.parse().expect("it is a name"),
+        name: ITEM.parse().expect("the name is valid"),
         parallel: None,
         fail_fast: false,
     };
@@ -109,7 +109,7 @@ pub(super) fn for_each<'n>(
         return Some(each);
     };
     let fields = reader.fields(item.node, &item.path, &EACH)?;
-    let help = "add, for example, `items: [eu, us]` or `items: \"${{ params.regions }}\"`";
+    let help = "for example, add `items: [eu, us]` or `items: \"${{ params.regions }}\"`";
     if let Some(item) = reader.need(&fields, "items", help) {
         each.items = items(reader, item, index)?;
     }
@@ -120,14 +120,14 @@ pub(super) fn for_each<'n>(
     if let Some(item) = fields.get("max_parallel") {
         each.parallel = reader.whole(item, u32::try_from(ITEMS_MAX).unwrap_or(u32::MAX));
         if each.parallel == Some(0) {
-            let message = "with `max_parallel` of 0 nothing would begin; 1 is the least".to_owned();
+            let message = "`max_parallel` must be at least 1".to_owned();
             reader.bad_value(item, Code::BadValue, message);
         }
     }
     Some(each)
 }
 
-/// A list, or a template of one.
+/// Reads a list, or a template that evaluates to a list.
 fn items<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<Json> {
     let value = kind::value(reader, item, Role::Items(index));
     let is_template = value.as_str().is_some_and(|text| text.contains("${{"));
@@ -139,28 +139,29 @@ fn items<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Optio
     let items = Json::new(&value);
     let bytes = items.as_str().len();
     if count > ITEMS_MAX {
-        let message = format!("{count} items; {ITEMS_MAX} is the most: group them");
+        let message =
+            format!("too many items ({count}); the limit is {ITEMS_MAX}, so group them in batches");
         reader.bad_value(item, Code::Limit, message);
     } else if bytes > ITEMS_BYTES_MAX {
-        let message = format!("the items take {bytes} bytes; {ITEMS_BYTES_MAX} is the most");
+        let message = format!("the items total {bytes} bytes; the limit is {ITEMS_BYTES_MAX}");
         reader.bad_value(item, Code::Limit, message);
     }
     Some(items)
 }
 
-/// What templates call the item.
+/// Reads `as`, the name of the item in templates.
 fn variable<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Name> {
     let text = reader.fixed(item)?;
     let mut taken = ROOTS.iter().chain(&AIRFLOW_WORDS).chain(&LATER_ROOTS);
     if text == INDEX || text != ITEM && taken.any(|taken| *taken == text) {
-        let message = format!("`{text}` means something else in a template; take another word");
+        let message = format!("`{text}` is reserved in templates; choose another name");
         reader.bad_value(item, Code::Conflict, message);
         return None;
     }
     reader.name(name::param(text), item.node.place, &item.path)
 }
 
-/// Whether templates of a task know a name for what it has of each item.
+/// Whether `root` is the name of the task's `for_each` item or index.
 pub(super) fn is_of_item(task: &TaskDefinition, root: &str) -> bool {
     task.for_each.as_ref().is_some_and(|each| root == INDEX || root == each.name.as_str())
 }

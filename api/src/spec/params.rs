@@ -14,13 +14,13 @@ use super::template::Role;
 use super::value::{KINDS, broken, compare, compile, kind_name, kind_of, of_kind};
 use super::{Code, Diagnostic, Severity, default, name};
 
-/// Parameters of one workflow.
+/// Maximum number of parameters in a workflow.
 const PARAMS_MAX: usize = 256;
 
-/// Values that one parameter may be limited to.
+/// Maximum number of values in `enum`.
 const CHOICES_MAX: usize = 256;
 
-/// Bounds of a length. Beyond, the parameters of a run are too large together.
+/// Upper bound for length constraints. A longer value would exceed the total size limit.
 const LENGTH_MAX: u32 = 256 * 1024;
 
 pub(super) const PARAM: Schema = Schema {
@@ -48,10 +48,10 @@ pub(super) const PARAM: Schema = Schema {
         ("maxLength", "max_length"),
     ],
     later: &[],
-    hints: &[("secret", "say `type: secret`; the value is the name of one")],
+    hints: &[("secret", "use `type: secret`; the value is then the name of a secret")],
 };
 
-/// The types of other programs, and ours.
+/// Type names of other tools and their equivalents.
 const OTHER_KINDS: [(&str, &str); 12] = [
     ("str", "string"),
     ("text", "string"),
@@ -67,16 +67,16 @@ const OTHER_KINDS: [(&str, &str); 12] = [
     ("choice", "enum"),
 ];
 
-/// Not a type of its own: a text that is one of some.
+/// `enum` is not a separate type. It means a string with a fixed set of values.
 const ENUM: &str = "enum";
 
-/// The type that is called so in the file.
+/// Looks up a type by name or alias.
 pub(super) fn kind_named(name: &str) -> Option<ParamKind> {
     let ours = OTHER_KINDS.iter().find(|(other, _)| *other == name).map_or(name, |(_, ours)| ours);
     KINDS.iter().find(|(known, _)| *known == ours).map(|&(_, kind)| kind)
 }
 
-/// The type that a word is but for a slip of the fingers.
+/// The type name that `word` is probably a typo of.
 pub(super) fn kind_near(word: &str) -> Option<&'static str> {
     name::nearest(word, KINDS.map(|(known, _)| known))
 }
@@ -96,8 +96,8 @@ pub(super) fn read<'n>(
             Value::Scalar(scalar) if !scalar.is_null() => default_only(reader, node, &path),
             Value::List(_) => default_only(reader, node, &path),
             Value::Scalar(_) => {
-                let message = format!("the parameter `{}` has no default", key.text);
-                let help = format!("say `{}: {{type: string, required: true}}`", key.text);
+                let message = format!("parameter `{}` has no default", key.text);
+                let help = format!("use `{}: {{type: string, required: true}}`", key.text);
                 reader.report.error_with_help(Code::MissingKey, key.place, &path, message, help);
                 None
             }
@@ -108,7 +108,7 @@ pub(super) fn read<'n>(
     params
 }
 
-/// Reports defaults that refer to each other, so that none can be evaluated first.
+/// Reports defaults that refer to each other in a cycle.
 fn check_circles(reader: &mut Reader<'_>, item: Item<'_, '_>, params: &BTreeMap<Name, Param>) {
     let mut open: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (name, param) in params {
@@ -128,7 +128,7 @@ fn check_circles(reader: &mut Reader<'_>, item: Item<'_, '_>, params: &BTreeMap<
     }
     if !open.is_empty() {
         let names: Vec<&str> = open.into_keys().collect();
-        let message = format!("defaults that wait for each other: {}", names.join(", "));
+        let message = format!("parameter defaults form a cycle: {}", names.join(", "));
         reader.bad_value(item, Code::Cycle, message);
     }
 }
@@ -162,17 +162,21 @@ fn declared<'n>(
     };
     match (&default, required) {
         (Some(_), Some(true)) => {
-            refuse(Code::Conflict, "`required` and `default` exclude each other", "drop one");
+            refuse(
+                Code::Conflict,
+                "`required` and `default` cannot be used together",
+                "remove one of them",
+            );
         }
         (None, Some(false)) => {
             refuse(
                 Code::MissingKey,
                 "a parameter that is not required needs a `default`",
-                "add it",
+                "add a `default`",
             );
         }
         (None, _) if kind.is_none() => {
-            let help = "add `type: string`, for example";
+            let help = "for example, add `type: string`";
             refuse(Code::MissingKey, "a parameter needs a `type` or a `default`", help);
         }
         _ => {}
@@ -206,14 +210,14 @@ fn kind<'n>(
         if fields.get("enum").is_some() {
             return Some(ParamKind::String);
         }
-        let message = "a parameter of type enum needs its values".to_owned();
-        let help = "add them: `enum: [eu, us]`";
+        let message = "a parameter of type enum needs a list of values".to_owned();
+        let help = "for example, add `enum: [eu, us]`";
         reader.report.error_with_help(Code::MissingKey, item.node.place, &item.path, message, help);
         return None;
     }
     if let Some((_, kind)) = KINDS.iter().find(|(name, _)| *name == word) {
         if let Some(ours) = ours {
-            let message = format!("`{text}` is read as `{ours}`");
+            let message = format!("`{text}` is treated as `{ours}`");
             let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
             reader.report.add(found.at(item.node.place.span, item.path.to_string()));
         }
@@ -222,9 +226,9 @@ fn kind<'n>(
     let names = KINDS.map(|(name, _)| name);
     let help = match name::nearest(text, names) {
         Some(near) => format!("did you mean `{near}`?"),
-        None => format!("known are {}", names.join(", ")),
+        None => format!("valid types: {}", names.join(", ")),
     };
-    let message = format!("{text:?} is no type of a parameter");
+    let message = format!("{text:?} is not a valid parameter type");
     let place = item.node.place;
     reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
     None
@@ -239,7 +243,8 @@ fn flag<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> bool {
     })
 }
 
-/// A default, of the type declared, if one is. Of a template the type shows later.
+/// Reads a default and checks it against the declared type. A template is checked when it is
+/// evaluated.
 fn default<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -247,7 +252,7 @@ fn default<'n>(
     zone: &Zone,
 ) -> Option<serde_json::Value> {
     let value = match (&item.node.value, kind) {
-        // A declared text is what is written: `1.10` stays `1.10`.
+        // A declared string is kept as written: `1.10` stays `1.10`.
         (Value::Scalar(Scalar { .. }), Some(Some(ParamKind::String))) => {
             let text = reader.text(item)?;
             reader.template(item, text, Role::Default);
@@ -269,7 +274,7 @@ fn default<'n>(
     }
 }
 
-/// The rules beyond the type.
+/// Reads the constraints of a parameter.
 fn rules<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -282,16 +287,16 @@ fn rules<'n>(
     let is_word = matches!(kind, ParamKind::Bool | ParamKind::Secret);
     let is_ordered = !is_text && !is_tree && !is_word;
     for (key, is_fit, of) in [
-        ("enum", !is_tree && kind != ParamKind::Bool, "texts, numbers and times"),
-        ("pattern", is_text, "texts"),
-        ("min", is_ordered, "numbers and times"),
-        ("max", is_ordered, "numbers and times"),
-        ("min_length", is_text || is_tree, "texts, lists and maps"),
-        ("max_length", is_text || is_tree, "texts, lists and maps"),
+        ("enum", !is_tree && kind != ParamKind::Bool, "strings, numbers and dates"),
+        ("pattern", is_text, "strings"),
+        ("min", is_ordered, "numbers and dates"),
+        ("max", is_ordered, "numbers and dates"),
+        ("min_length", is_text || is_tree, "strings, lists and maps"),
+        ("max_length", is_text || is_tree, "strings, lists and maps"),
     ] {
         let Some(item) = fields.get(key) else { continue };
         if !is_fit {
-            let message = format!("`{key}` is for {of}, not for type {}", kind_name(kind));
+            let message = format!("`{key}` applies to {of}, not to type {}", kind_name(kind));
             reader.bad_value(item, Code::Conflict, message);
             continue;
         }
@@ -312,7 +317,7 @@ fn rules<'n>(
     if is_crossed || lengths.is_some_and(|(min, max)| min > max) {
         let key = if is_crossed { "max" } else { "max_length" };
         if let Some(item) = fields.get(key) {
-            let message = "no value is between these limits".to_owned();
+            let message = "the minimum is greater than the maximum".to_owned();
             reader.bad_value(item, Code::Conflict, message);
         }
     }
@@ -327,7 +332,7 @@ fn choices<'n>(
 ) -> Vec<Json> {
     let nodes = reader.list(item, "a list of values").unwrap_or_default();
     if nodes.is_empty() || nodes.len() > CHOICES_MAX {
-        let message = format!("`enum` has {} values; give 1 to {CHOICES_MAX}", nodes.len());
+        let message = format!("`enum` has {} values; it must have 1 to {CHOICES_MAX}", nodes.len());
         reader.bad_value(item, Code::Limit, message);
         return Vec::new();
     }
@@ -339,7 +344,7 @@ fn choices<'n>(
     choices
 }
 
-/// A fixed value of a type.
+/// Reads a literal value of the given type.
 fn limit<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -359,7 +364,7 @@ fn limit<'n>(
 fn pattern<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<String> {
     let text = reader.fixed(item)?;
     if let Err(reason) = compile(text) {
-        let message = format!("`pattern` is no regular expression: {reason}");
+        let message = format!("`pattern` is not a valid regular expression: {reason}");
         reader.bad_value(item, Code::BadValue, message);
         return None;
     }

@@ -1,5 +1,5 @@
-//! What a template consists of, as far as it can be read: where not all of it is well formed, each
-//! `${{ }}` by itself, so that one mistake does not hide the others.
+//! Splits a template into the parts that are validated. If the template has a syntax error, each
+//! `${{ }}` is parsed separately, so that one mistake does not hide the others.
 
 use std::collections::BTreeSet;
 
@@ -11,27 +11,27 @@ use super::condition;
 /// The parts of a template.
 #[derive(Debug, Default)]
 pub(super) struct Parts<'t> {
-    /// The names that it looks up, as the engine tells them.
+    /// The names it refers to, as reported by the template engine.
     pub(super) names: BTreeSet<String>,
     /// The filters that it uses.
     pub(super) filters: Vec<&'t str>,
-    /// The formats that it gives to dates.
+    /// The formats it passes to the `date` filter.
     pub(super) formats: Vec<&'t str>,
     pub(super) faults: Vec<Fault<'t>>,
 }
 
-/// Something that is not well formed.
+/// A syntax error.
 #[derive(Debug)]
 pub(super) struct Fault<'t> {
-    /// The `${{ }}` that it is; `None` if it is the text as a whole.
+    /// The `${{ }}` block with the error, or `None` if it applies to the whole text.
     pub(super) block: Option<&'t str>,
     pub(super) error: SyntaxError,
-    /// What to write instead, where that can be told.
+    /// Suggested fixes, if any.
     pub(super) help: Vec<String>,
 }
 
 impl<'t> Parts<'t> {
-    /// Reads a condition, or another text.
+    /// Parses a condition or a template.
     pub(super) fn of(text: &'t str, is_condition: bool) -> Self {
         let read = if is_condition { references_of_condition(text) } else { references(text) };
         let blocks = if is_condition && !text.contains("${{") {
@@ -47,7 +47,7 @@ impl<'t> Parts<'t> {
             }
             Err(error) => error,
         };
-        // What a statement defines is known in the text as a whole alone.
+        // Statements can define names, so a template with statements must be parsed as a whole.
         let can_be_divided = !is_condition && !text.contains("${%");
         for (at, inner) in blocks.iter().copied().filter(|_| can_be_divided) {
             let end = at + inner.len();
@@ -79,7 +79,7 @@ impl<'t> Parts<'t> {
         parts
     }
 
-    /// Adds what stands in an expression that is well formed.
+    /// Adds the filters and date formats of a valid expression.
     fn add(&mut self, inner: &'t str) {
         self.filters.extend(words::filters_of(inner));
         if !inner.contains("date") {

@@ -1,4 +1,4 @@
-//! What a task asks for: `runs_on`, `group`, `resources`, `pool`, and how urgent it is.
+//! A task's scheduling requirements: `runs_on`, `group`, `resources`, `pool` and `priority`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::document::Value;
 use super::section::{Fields, Item, Reader, Schema};
 use super::{Code, name};
 
-/// The label that `group` stands for.
+/// The worker label that `group` is shorthand for.
 const GROUP: &str = "group";
 
 pub(super) const RESOURCES: Schema = Schema {
@@ -17,7 +17,7 @@ pub(super) const RESOURCES: Schema = Schema {
     keys: &["cpu", "memory"],
     spellings: &[("cpus", "cpu"), ("mem", "memory")],
     later: &[],
-    hints: &[("gpu", "say `runs_on: {gpu: NAME}`, and start workers with `--label gpu=NAME`")],
+    hints: &[("gpu", "use `runs_on: {gpu: NAME}`, and start workers with `--label gpu=NAME`")],
 };
 
 pub(super) const POOL: Schema = Schema {
@@ -28,7 +28,7 @@ pub(super) const POOL: Schema = Schema {
     hints: &[],
 };
 
-/// Reads what a task asks for; the defaults stand for what it does not say.
+/// Reads a task's requirements and takes unset ones from `defaults`.
 pub(super) fn demand<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -41,10 +41,10 @@ pub(super) fn demand<'n>(
     if let Some(item) = fields.get(GROUP)
         && let Some(group) = reader.short(item)
     {
-        let label = GROUP.parse().expect("it is a name");
+        let label = GROUP.parse().expect("the name is valid");
         let other = demand.labels.insert(label, group.to_owned());
         if fields.has("runs_on") && other.is_some_and(|other| other != group) {
-            let message = "`group` and the group in `runs_on` differ; leave one out".to_owned();
+            let message = "`group` conflicts with the group in `runs_on`; remove one".to_owned();
             reader.bad_value(item, Code::Conflict, message);
         }
     }
@@ -57,15 +57,14 @@ pub(super) fn demand<'n>(
     demand
 }
 
-/// The labels of the worker, by their names: `ubuntu-latest` alone says no name.
+/// Reads the required worker labels. A bare value such as `ubuntu-latest` has no label name.
 fn labels<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<Name, String> {
     let Value::Scalar(scalar) = &item.node.value else { return reader.labels(item) };
     if scalar.is_null() {
         return BTreeMap::new();
     }
-    let message = "`runs_on` must be a mapping such as {os: ubuntu}, not a text".to_owned();
-    let help =
-        "workers have such labels by `quorate worker --label os=ubuntu`; leave it out for any";
+    let message = "`runs_on` must be a mapping such as {os: ubuntu}, not a string".to_owned();
+    let help = "set labels with `quorate worker --label os=ubuntu`; omit `runs_on` for any worker";
     reader.report.error_with_help(Code::WrongType, item.node.place, &item.path, message, help);
     BTreeMap::new()
 }
@@ -74,15 +73,15 @@ fn resources<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Resources {
     let Some(fields) = reader.fields(item.node, &item.path, &RESOURCES) else {
         return Resources::default();
     };
-    let cpu = "number of cores; say 2, 0.5 or 500m";
-    let memory = "amount of memory; say 512Mi or 2G";
+    let cpu = "number of cores; use 2, 0.5 or 500m";
+    let memory = "amount of memory; use 512Mi or 2G";
     Resources {
         cpu_millis: amount(reader, fields.get("cpu"), Resources::read_cpu, cpu),
         memory_bytes: amount(reader, fields.get("memory"), Resources::read_memory, memory),
     }
 }
 
-/// Reads how much of something is wanted; nothing, if it is not said or cannot be read.
+/// Reads a resource amount. Returns zero if it is missing or invalid.
 fn amount<'n, T: Default>(
     reader: &mut Reader<'n>,
     item: Option<Item<'n, '_>>,
@@ -93,7 +92,7 @@ fn amount<'n, T: Default>(
         return T::default();
     };
     read(text).unwrap_or_else(|| {
-        reader.bad_value(item, Code::BadValue, format!("{text:?} is no {what}"));
+        reader.bad_value(item, Code::BadValue, format!("{text:?} is not a valid {what}"));
         T::default()
     })
 }
@@ -106,26 +105,27 @@ fn pool<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<PoolShare> {
         return Some(PoolShare { name, slots: 1 });
     }
     let fields = reader.fields(item.node, &item.path, &POOL)?;
-    let help = "say, for example, `pool: {name: reports, slots: 2}`";
+    let help = "for example: `pool: {name: reports, slots: 2}`";
     let named = reader.need(&fields, "name", help)?;
     let name = reader.fixed(named).map(name::any);
     let name = name.and_then(|read| reader.name(read, named.node.place, &named.path));
     let slots = fields.get("slots").map_or(Some(1), |item| reader.whole(item, POOL_SLOTS_MAX));
     if slots == Some(0) {
-        let message = "a task takes 1 slot at least; leave `pool` out if it needs none".to_owned();
+        let message =
+            "`slots` must be at least 1; omit `pool` if the task needs no slot".to_owned();
         reader.bad_value(item, Code::BadValue, message);
     }
     Some(PoolShare { name: name?, slots: slots? })
 }
 
-/// A whole number, the greater the more urgent.
+/// Reads a priority. Higher values run first.
 pub(super) fn priority<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> i32 {
-    let Some(scalar) = reader.scalar(item, "a whole number") else { return 0 };
+    let Some(scalar) = reader.scalar(item, "an integer") else { return 0 };
     let number = scalar.json().as_i64().and_then(|number| i32::try_from(number).ok());
     let number = number.filter(|number| (-PRIORITY_MAX..=PRIORITY_MAX).contains(number));
     if number.is_none() {
         let message =
-            format!("`priority` must be a whole number from -{PRIORITY_MAX} to {PRIORITY_MAX}");
+            format!("`priority` must be an integer from -{PRIORITY_MAX} to {PRIORITY_MAX}");
         reader.bad_value(item, Code::BadValue, message);
     }
     number.unwrap_or_default()

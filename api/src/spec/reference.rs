@@ -2,29 +2,29 @@
 
 use std::collections::BTreeSet;
 
-/// One of them.
+/// One reference in a template.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Reference {
-    /// As it stands in the text, to find it there.
+    /// The reference as written, used to locate it in the source.
     pub(super) text: String,
     pub(super) root: String,
     pub(super) fields: Vec<String>,
 }
 
 impl Reference {
-    /// The parameter that it is, if it is one.
+    /// The parameter's name, if this refers to a parameter.
     pub(super) fn param(self) -> Option<String> {
         let is_param = self.root == "params";
         self.fields.into_iter().next().filter(|_| is_param)
     }
 }
 
-/// What a text looks up, given the names that the engine finds in it.
+/// The references in a template, given the names that the template engine found in it.
 pub(super) fn references_in(names: BTreeSet<String>, text: &str) -> BTreeSet<Reference> {
     references(names, expressions(text).flat_map(subscripts).collect())
 }
 
-/// The same of a condition.
+/// Like [`references_in`], for a condition.
 pub(super) fn references_of_condition(names: BTreeSet<String>, text: &str) -> BTreeSet<Reference> {
     references(names, subscripts(text).into_iter().collect())
 }
@@ -34,7 +34,7 @@ fn references(names: BTreeSet<String>, mut found: BTreeSet<Reference>) -> BTreeS
         let mut parts = name.split('.').map(str::to_owned);
         let root = parts.next().unwrap_or_default();
         let fields: Vec<String> = parts.collect();
-        // `tasks` alone is what is left of `tasks["load"]`.
+        // The engine reports `tasks["load"]` as a bare `tasks`.
         if !fields.is_empty() || !found.iter().any(|other| other.root == root) {
             found.insert(Reference { text: name, root, fields });
         }
@@ -42,7 +42,7 @@ fn references(names: BTreeSet<String>, mut found: BTreeSet<Reference>) -> BTreeS
     found
 }
 
-/// What stands within `${{ }}`.
+/// The contents of each `${{ }}`.
 fn expressions(text: &str) -> impl Iterator<Item = &str> {
     text.split("${{").skip(1).map(|rest| rest.split("}}").next().unwrap_or(rest))
 }

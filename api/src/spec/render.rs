@@ -1,16 +1,16 @@
-//! Findings as a compiler prints them.
+//! Renders diagnostics in the style of a compiler.
 
 use std::fmt::Write;
 
 use super::{Diagnostic, Label, Severity, Span};
 
-/// Columns of a source line that are shown; of a longer one, those around the finding.
+/// Maximum width of a source excerpt. Longer lines are cut around the diagnostic.
 const LINE_CHARS_MAX: usize = 120;
 
-/// Columns shown before a finding far to the right.
+/// Columns of context shown before the diagnostic in a cut line.
 const LEAD_CHARS: usize = 40;
 
-/// Sequences that set the parts of a finding apart.
+/// The escape sequences for each part of a diagnostic.
 #[derive(Clone, Copy, Debug, Default)]
 struct Colours {
     strong: &'static str,
@@ -40,14 +40,14 @@ impl Colours {
     }
 }
 
-/// Prints findings for people: `file:line:column: error: message`, the line it stands on with
-/// the place underlined, other places that it is about, and the way out. Without colours.
+/// Renders diagnostics without colours: `file:line:column: error: message`, the source line with
+/// the position underlined, related positions, and the suggested fix.
 #[must_use]
 pub fn render_text(diagnostics: &[Diagnostic], file: &str, source: &str) -> String {
     render(diagnostics, file, source, Colours::default())
 }
 
-/// The same with the colours of a terminal.
+/// Like [`render_text`], with terminal colours.
 #[must_use]
 pub fn render_ansi(diagnostics: &[Diagnostic], file: &str, source: &str) -> String {
     render(diagnostics, file, source, ANSI)
@@ -56,18 +56,18 @@ pub fn render_ansi(diagnostics: &[Diagnostic], file: &str, source: &str) -> Stri
 fn render(diagnostics: &[Diagnostic], file: &str, source: &str, colours: Colours) -> String {
     let mut page = Page { out: String::new(), lines: source.lines().collect(), colours, margin: 0 };
     for found in diagnostics {
-        // A string takes all that is written to it.
+        // Writing to a `String` cannot fail.
         let _ = page.finding(found, file);
     }
     page.out
 }
 
-/// What is printed so far, and of what.
+/// The output so far and the source lines.
 struct Page<'s> {
     out: String,
     lines: Vec<&'s str>,
     colours: Colours,
-    /// Columns of the largest line number of a finding.
+    /// The width of the largest line number in the current diagnostic.
     margin: usize,
 }
 
@@ -97,7 +97,7 @@ impl Page<'_> {
         })
     }
 
-    /// A line with a place of it underlined by `mark`, and a word about it.
+    /// Writes a source line with the span underlined by `mark`, followed by `message`.
     fn excerpt(&mut self, span: Span, colour: &str, mark: char, message: &str) -> std::fmt::Result {
         let Some(line) = self.lines.get(span.line.saturating_sub(1) as usize) else {
             return Ok(());
@@ -112,8 +112,8 @@ impl Page<'_> {
     }
 }
 
-/// The part of a line around a span, the column in it where the span begins, and how wide it
-/// is. One column a character.
+/// Returns the part of a line around a span, and the span's column and width in it. Assumes one
+/// column per character.
 fn excerpt(line: &str, span: Span) -> (String, usize, usize) {
     let column = (span.column as usize).saturating_sub(1);
     let length = line.chars().count();
@@ -140,7 +140,7 @@ fn printable(text: &str) -> String {
     text.chars().map(visible).collect()
 }
 
-/// What a document says must not steer the terminal it is printed on.
+/// Replaces control characters, so that a file cannot inject terminal escape sequences.
 fn visible(char: char) -> char {
     match char {
         '\t' => ' ',
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn colours_add_nothing_but_themselves() {
+    fn coloured_output_matches_plain_output() {
         let text = "tasks:\n  - {id: a, needs: b, run: 'true'}\n  - {id: b, needs: a, rnu: 'x'}\n";
         let found = parse(text, Some("w")).unwrap_err();
         let coloured = render_ansi(&found, "w.yaml", text);
@@ -164,7 +164,7 @@ mod tests {
             .fold(coloured.clone(), |text, colour| text.replace(colour, ""));
         assert_ne!(coloured, stripped);
         assert_eq!(stripped, render_text(&found, "w.yaml", text));
-        let first = "w.yaml:2:20: error: tasks wait for each other: a -> b -> a\n";
+        let first = "w.yaml:2:20: error: dependency cycle: a -> b -> a\n";
         assert!(stripped.starts_with(first), "{stripped}");
         let beside = format!(" | {}- `b` needs `a`\n", " ".repeat(19));
         assert!(stripped.contains(&beside), "{stripped}");

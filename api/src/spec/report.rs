@@ -1,4 +1,4 @@
-//! Gathers what is found, up to a limit.
+//! Collects diagnostics, up to a limit.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use quorate_expression::words;
 use super::document::Place;
 use super::{Code, Diagnostic, Severity, Span};
 
-/// Errors reported of one document, and as many warnings and notes; more do not help.
+/// Maximum number of errors reported per document. Warnings and notes have the same limit.
 pub(super) const DIAGNOSTICS_MAX: usize = 200;
 
-/// The way from the root of a document to a node of it. Shown as a JSON pointer.
+/// The path from the document root to a node. Displayed as a JSON pointer.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Path<'p> {
     /// The document.
@@ -22,7 +22,7 @@ pub(super) enum Path<'p> {
 }
 
 impl Path<'_> {
-    /// How to call the node: `needs`, or `needs[2]`.
+    /// The node's name in messages, such as `needs` or `needs[2]`.
     pub(super) fn label(&self) -> String {
         match self {
             Self::Root => "workflow".to_owned(),
@@ -45,7 +45,7 @@ impl fmt::Display for Path<'_> {
     }
 }
 
-/// Everything found so far.
+/// The diagnostics collected so far.
 #[derive(Debug)]
 pub(super) struct Report<'t> {
     source: &'t str,
@@ -59,7 +59,7 @@ impl<'t> Report<'t> {
         Self { source, found: Vec::new(), errors: 0, remarks: 0 }
     }
 
-    /// Adds a finding; counts it only, if there are too many.
+    /// Adds a diagnostic. Beyond the limit, it is only counted.
     pub(super) fn add(&mut self, found: Diagnostic) {
         let count = match found.severity {
             Severity::Error => &mut self.errors,
@@ -81,7 +81,7 @@ impl<'t> Report<'t> {
         }
     }
 
-    /// Adds an error at a node, with the way out.
+    /// Adds an error at a node, with a suggested fix.
     pub(super) fn error_with_help(
         &mut self,
         code: Code,
@@ -94,12 +94,12 @@ impl<'t> Report<'t> {
         self.add(found.at(place.span, path.to_string()));
     }
 
-    /// No further error will be shown: what costs time to word can be left out.
+    /// Whether the error limit is reached, so callers can skip building expensive messages.
     pub(super) fn is_full(&self) -> bool {
         self.errors >= DIAGNOSTICS_MAX
     }
 
-    /// Whether another finding of this kind is shown, and not only counted.
+    /// Whether another diagnostic of this severity would be shown.
     pub(super) fn shows_more(&self, severity: Severity) -> bool {
         match severity {
             Severity::Error => !self.is_full(),
@@ -107,18 +107,18 @@ impl<'t> Report<'t> {
         }
     }
 
-    /// Whether the document is refused.
+    /// Whether the document is rejected.
     pub(super) fn has_errors(&self) -> bool {
         self.errors > 0
     }
 
-    /// Where `needle` stands in the source of a node; the node itself, if not to be found as
-    /// such.
+    /// The span of `needle` in the source of a node, or the node's span if it is not found.
     pub(super) fn locate(&self, place: Place, needle: &str) -> Span {
         self.locate_by(place, needle, |text| text.find(needle))
     }
 
-    /// The same of a word within `${{ }}`, if there is any: around it, the same word is text.
+    /// Like [`Self::locate`], but prefers a match inside `${{ }}`, because outside it the word is
+    /// plain text.
     pub(super) fn locate_looked_up(&self, place: Place, word: &str) -> Span {
         self.locate_by(place, word, |text| {
             let blocks = words::blocks(text);
@@ -141,7 +141,7 @@ impl<'t> Report<'t> {
         Span { line, column, end_line: line, end_column: column.saturating_add(length) }
     }
 
-    /// What is written on a line.
+    /// The span of a line without leading and trailing whitespace.
     pub(super) fn line(&self, line: u32) -> Span {
         let text = self.source.lines().nth(line.saturating_sub(1) as usize).unwrap_or("");
         let column = |bytes: usize| {
@@ -153,7 +153,7 @@ impl<'t> Report<'t> {
         Span { line, column: column(indent), end_line: line, end_column }
     }
 
-    /// All findings, in the order of the text, and how many more there were.
+    /// Returns the diagnostics in source order, followed by a count of those omitted.
     pub(super) fn finish(mut self) -> Vec<Diagnostic> {
         self.found.sort_by_key(|found| found.span);
         for (count, severity, what) in [
@@ -169,7 +169,7 @@ impl<'t> Report<'t> {
     }
 }
 
-/// Where a word begins that is no part of a longer one.
+/// The offset of the first whole-word match.
 fn whole(text: &str, word: &str) -> Option<usize> {
     let is_part = |char: char| char.is_alphanumeric() || char == '_';
     let mut found = text.match_indices(word).map(|(at, _)| at);

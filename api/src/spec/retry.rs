@@ -7,7 +7,7 @@ use super::Code;
 use super::document::Value;
 use super::section::{Item, Reader, Schema};
 
-/// The largest factor that delays may grow by: more is a slip.
+/// The largest backoff factor. A larger one is probably a typo.
 const BACKOFF_MAX: f64 = 100.0;
 
 pub(super) const RETRY: Schema = Schema {
@@ -21,8 +21,8 @@ pub(super) const RETRY: Schema = Schema {
     ],
     later: &[],
     hints: &[
-        ("attempts", "say `limit`: attempts after the first"),
-        ("max_attempts", "say `limit`: attempts after the first"),
+        ("attempts", "use `limit`, the number of retries after the first attempt"),
+        ("max_attempts", "use `limit`, the number of retries after the first attempt"),
     ],
 };
 
@@ -34,7 +34,7 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Retry {
         return retry;
     }
     let Some(fields) = reader.fields(item.node, &item.path, &RETRY) else { return retry };
-    let help = "add, for example, `limit: 3`: attempts after the first";
+    let help = "for example, add `limit: 3` for three retries after the first attempt";
     if let Some(item) = reader.need(&fields, "limit", help) {
         retry.limit = reader.whole(item, RETRIES_MAX).unwrap_or(0);
     }
@@ -58,7 +58,7 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Retry {
         retry.jitter_permille = jitter(reader, item);
     }
     if let Some(item) = fields.get("on") {
-        reader.one_or_more(item, "a failure or a list of them", |reader, item| {
+        reader.one_or_more(item, "a failure cause or a list of causes", |reader, item| {
             retry.on.extend(cause(reader, item));
         });
     }
@@ -93,7 +93,8 @@ fn cause<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<RetryCause> 
     };
     if known.is_none() {
         let message = format!(
-            "{text:?} is no failure; say exit, exit:75 (1 to 255), signal, timeout or worker_lost"
+            "{text:?} is not a valid failure cause; use exit, exit:75 (1 to 255), signal, \
+                 timeout or worker_lost"
         );
         reader.bad_value(item, Code::BadValue, message);
     }

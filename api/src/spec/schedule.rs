@@ -1,4 +1,4 @@
-//! The keys `schedule` and `catchup`: when runs begin by themselves.
+//! The `schedule` and `catchup` keys.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ pub(super) const SCHEDULE: Schema = Schema {
         ("end_time", "end"),
     ],
     later: &[],
-    hints: &[("catchup", "it stands beside `schedule`, and is for all of them")],
+    hints: &[("catchup", "put `catchup` next to `schedule`; it applies to all schedules")],
 };
 
 pub(super) const CATCH_UP: Schema = Schema {
@@ -50,16 +50,16 @@ pub(super) const CATCH_UP: Schema = Schema {
 const MODES: [(&str, CatchUpMode); 3] =
     [("none", CatchUpMode::None), ("last", CatchUpMode::Last), ("all", CatchUpMode::All)];
 
-/// What a schedule may be told that stands elsewhere in the file.
+/// Workflow-level settings that schedules depend on.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Around<'a> {
-    /// The workflow: `H` in a pattern depends on it.
+    /// The workflow's name, which determines `H` in a cron expression.
     pub(super) workflow: &'a str,
-    /// Its time zone: that of its schedules, unless they have their own.
+    /// The default time zone of the schedules.
     pub(super) timezone: Option<&'a str>,
-    /// What its runs may be given.
+    /// The declared parameters.
     pub(super) params: &'a BTreeMap<Name, Param>,
-    /// What `catchup` says.
+    /// The value of `catchup`.
     pub(super) catch_up: CatchUp,
 }
 
@@ -68,16 +68,16 @@ pub(super) fn catch_up<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Catch
     let mut catch_up = CatchUp::default();
     if let Value::Scalar(scalar) = &item.node.value {
         catch_up.mode = match scalar.json().as_bool() {
-            // As Airflow says it.
+            // Airflow's boolean form.
             Some(true) => CatchUpMode::All,
             Some(false) => CatchUpMode::None,
-            None => reader.one_of(item, &MODES, "way to catch up"),
+            None => reader.one_of(item, &MODES, "catch-up mode"),
         };
         return catch_up;
     }
     let Some(fields) = reader.fields(item.node, &item.path, &CATCH_UP) else { return catch_up };
-    if let Some(item) = reader.need(&fields, "mode", "say `mode: last` or `mode: all`") {
-        catch_up.mode = reader.one_of(item, &MODES, "way to catch up");
+    if let Some(item) = reader.need(&fields, "mode", "use `mode: last` or `mode: all`") {
+        catch_up.mode = reader.one_of(item, &MODES, "catch-up mode");
     }
     catch_up.window = fields.get("window").and_then(|item| reader.duration(item));
     if let Some(limit) = fields.get("limit").and_then(|item| reader.whole(item, CATCH_UP_MAX)) {
@@ -86,7 +86,7 @@ pub(super) fn catch_up<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Catch
     catch_up
 }
 
-/// Reads `schedule`: a pattern, a mapping, or a list of these.
+/// Reads `schedule`: a cron expression, a mapping, or a list of these.
 pub(super) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -98,7 +98,7 @@ pub(super) fn read<'n>(
         return schedules;
     };
     if nodes.len() > SCHEDULES_MAX {
-        let message = format!("{} schedules; {SCHEDULES_MAX} is the most", nodes.len());
+        let message = format!("too many schedules ({}); the limit is {SCHEDULES_MAX}", nodes.len());
         reader.bad_value(item, Code::Limit, message);
         return schedules;
     }
@@ -106,8 +106,8 @@ pub(super) fn read<'n>(
         let item = Item { node, key: None, path: Path::Index(&item.path, index) };
         let Some(schedule) = one(reader, item, index, around) else { continue };
         if schedules.iter().any(|other| other.name == schedule.name) {
-            let message = format!("two schedules are called {}", schedule.name);
-            let help = "give each a `name` of its own: under it, it goes on where it was";
+            let message = format!("duplicate schedule name {}", schedule.name);
+            let help = "give each schedule a unique `name`, which identifies it across versions";
             let place = node.place;
             reader.report.error_with_help(Code::BadName, place, &item.path, message, help);
         }
@@ -155,7 +155,7 @@ fn one<'n>(
     said.timing = timing(reader, item, &fields, &zone, around)?;
     said.clock_change = clock_change(&said.timing);
     if let Some(item) = fields.get("dst") {
-        reader.one_or_more(item, "a word or a list of them", |reader, item| {
+        reader.one_or_more(item, "a policy or a list of policies", |reader, item| {
             set_clock_change(reader, item, &mut said.clock_change);
         });
     }
@@ -173,7 +173,7 @@ fn one<'n>(
     comes(reader, item, said)
 }
 
-/// Which of `cron`, `every` and `at` it is.
+/// Reads whichever of `cron`, `every` and `at` is set.
 fn timing<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -189,13 +189,16 @@ fn timing<'n>(
         [None, Some(item), None] => every(reader, item),
         [None, None, Some(item)] => {
             let mut instants = Vec::new();
-            reader.one_or_more(item, "a point in time or a list of them", |reader, item| {
+            reader.one_or_more(item, "a timestamp or a list of timestamps", |reader, item| {
                 instants.extend(instant(reader, item, zone, Zone::unix_ms));
             });
             instants.sort_unstable();
             instants.dedup();
             if instants.len() > INSTANTS_MAX {
-                let message = format!("{} instants; {INSTANTS_MAX} is the most", instants.len());
+                let message = format!(
+                    "too many scheduled times ({}); the limit is {INSTANTS_MAX}",
+                    instants.len()
+                );
                 reader.bad_value(item, Code::Limit, message);
             }
             (!instants.is_empty()).then_some(Timing::At { instants })
@@ -204,11 +207,15 @@ fn timing<'n>(
         _ => {
             let has_several = said.iter().flatten().count() > 1;
             let (code, message, help) = if has_several {
-                let message = "`cron`, `every` and `at` exclude each other";
-                (Code::Conflict, message, "make a list of schedules, each with one and a `name`")
+                let message = "`cron`, `every` and `at` cannot be used together";
+                (
+                    Code::Conflict,
+                    message,
+                    "use a list of schedules, each with one of these keys and a `name`",
+                )
             } else {
                 let message = "a schedule needs one of `cron`, `every` and `at`";
-                (Code::MissingKey, message, "say, for example, `cron: \"0 2 * * *\"`")
+                (Code::MissingKey, message, "for example: `cron: \"0 2 * * *\"`")
             };
             let place = fields.place;
             reader.report.error_with_help(code, place, &item.path, message.to_owned(), help);
@@ -232,14 +239,14 @@ fn pattern<'n>(
         });
         return at_least(reader, item, period.ok()?);
     }
-    // As cron itself calls it, too.
+    // A standard cron alias.
     let text = if text.trim() == "@midnight" { "@daily" } else { text };
     let pattern = hashed::settle(text, around.workflow);
     if let Err(error) = Cron::read(&pattern, dialect) {
         let (message, help) = match text.trim() {
             "@reboot" => (
-                "a schedule goes by the clock, and `@reboot` names no time".to_owned(),
-                "say when, as @daily; or have something else start a run: `triggers`".to_owned(),
+                "`@reboot` is not supported, because it is not a time".to_owned(),
+                "use a time such as @daily, or start runs on events with `triggers`".to_owned(),
             ),
             text => (error.to_string(), way_out(text)),
         };
@@ -250,15 +257,15 @@ fn pattern<'n>(
     Some(Timing::Cron { pattern, is_quartz: dialect == Dialect::Quartz })
 }
 
-/// What to say instead of a text that is no pattern.
+/// The hint for an invalid cron expression.
 fn way_out(text: &str) -> String {
     if let Some(period) = text.strip_prefix("every ") {
-        return format!("say @every {}", period.trim());
+        return format!("use @every {}", period.trim());
     }
     let mut parts = text.split([' ', ',']);
     match parts.find(|part| part.starts_with("L-") || part.starts_with("l-")) {
-        Some(part) => format!("{part} is not supported: say L for the last day, or a number"),
-        None => "say, for example, \"0 2 * * MON-FRI\": at two on weekdays".to_owned(),
+        Some(part) => format!("{part} is not supported; use L for the last day, or a number"),
+        None => "for example, \"0 2 * * MON-FRI\" runs at 02:00 on weekdays".to_owned(),
     }
 }
 
@@ -269,13 +276,14 @@ fn every<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Timing> {
 
 fn at_least(reader: &mut Reader<'_>, item: Item<'_, '_>, period: DurationMs) -> Option<Timing> {
     if period < PERIOD_MIN {
-        reader.bad_value(item, Code::Limit, "a second is the shortest period".to_owned());
+        reader.bad_value(item, Code::Limit, "the interval must be at least one second".to_owned());
         return None;
     }
     Some(Timing::Every { period })
 }
 
-/// What comes every hour follows the clock; a time of day is kept once a day.
+/// The default daylight saving policy. An hourly schedule follows the clock, and a schedule with a
+/// fixed time of day fires once per day.
 fn clock_change(timing: &Timing) -> ClockChange {
     let Timing::Cron { pattern, is_quartz } = timing else { return ClockChange::default() };
     let dialect = if *is_quartz { Dialect::Quartz } else { Dialect::Posix };
@@ -296,8 +304,8 @@ fn set_clock_change<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, change: &mu
         "both" => change.repeated = RepeatedTime::Both,
         _ => {
             let message = format!(
-                "{text:?} is nothing to do when clocks change; say skip or shift for times that \
-                 they skip, and first, last or both for those that they show twice"
+                "{text:?} is not a valid daylight saving policy; use skip or shift for \
+                     skipped times, and first, last or both for repeated times"
             );
             reader.bad_value(item, Code::BadValue, message);
         }
@@ -313,7 +321,7 @@ fn instant<'n>(
     let text = reader.fixed(item)?;
     let found = read(zone, text).map(UnixMs);
     if found.is_none() {
-        let message = format!("{text:?} is no point in time");
+        let message = format!("{text:?} is not a valid date or timestamp");
         let help = "write 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
         let place = item.node.place;
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
@@ -321,7 +329,7 @@ fn instant<'n>(
     found
 }
 
-/// What the runs are given, of the types that the workflow declares.
+/// Reads the parameters for scheduled runs and checks them against the declared types.
 fn params<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, around: Around<'_>) -> Option<Json> {
     let mut given = Map::new();
     for (key, node) in reader.entries(item, "a mapping of parameters to values")? {
@@ -331,7 +339,8 @@ fn params<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, around: Around<'_>) -
         if default::is_template(&value) {
             given.insert(key.text.clone().into_owned(), value);
             let message = format!("not supported yet: a template in `{}` here", key.text);
-            let help = "give the parameter a template as its default: it knows the instant";
+            let help =
+                "use the template as the parameter's default, which can read the scheduled time";
             let place = node.place;
             reader.report.error_with_help(Code::NotSupportedYet, place, &path, message, help);
             continue;
@@ -341,7 +350,7 @@ fn params<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, around: Around<'_>) -
             let near = name::nearest(&key.text, names);
             let help = match near {
                 Some(near) => format!("did you mean `{near}`?"),
-                None => "declare it under `params` at the top".to_owned(),
+                None => "declare it under `params` at the top of the file".to_owned(),
             };
             let message = format!("the workflow has no parameter `{}`", key.text);
             reader.report.error_with_help(Code::UnknownParam, key.place, &path, message, help);
@@ -359,7 +368,7 @@ fn params<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, around: Around<'_>) -
     Some(Json::new(&given.into()))
 }
 
-/// Reports a parameter that a run must be given and this schedule does not give.
+/// Reports required parameters that the schedule does not set.
 fn check_params(
     reader: &mut Reader<'_>,
     node: &Node<'_>,
@@ -372,13 +381,13 @@ fn check_params(
         param.default.is_none() && given.get(name.as_str()).is_none()
     };
     for (name, _) in around.params.iter().filter(lacks) {
-        let message = format!("its runs lack the parameter `{name}`, which has no default");
-        let help = format!("say `params: {{{name}: ...}}` in the schedule, or give it a default");
+        let message = format!("the schedule does not set required parameter `{name}`");
+        let help = format!("add `params: {{{name}: ...}}` to the schedule, or set a default");
         reader.report.error_with_help(Code::MissingParam, node.place, path, message, help);
     }
 }
 
-/// Refuses what never comes, and warns of what does not come again.
+/// Rejects a schedule that never fires, and warns about one that will not fire again.
 fn comes(
     reader: &mut Reader<'_>,
     item: Item<'_, '_>,
@@ -391,16 +400,16 @@ fn comes(
         } else {
             ""
         };
-        let message = format!("this schedule never comes{bounds}");
-        let help = "look at what comes when: `quorate schedule next --cron PATTERN`";
+        let message = format!("this schedule never fires{bounds}");
+        let help = "preview the scheduled times with `quorate schedule next --cron PATTERN`";
         let place = item.node.place;
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
         return None;
     }
     if is_over(time::now()) {
-        let message = "this schedule does not come again: all its times are past";
+        let message = "this schedule will not fire again: all its times are in the past";
         let found = Diagnostic::new(Severity::Warning, Code::BadValue, message);
-        let found = found.with_help("say a later `at` or `end`, or drop it");
+        let found = found.with_help("set a later `at` or `end`, or remove the schedule");
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
     Some(said)

@@ -1,12 +1,12 @@
-//! The JSON Schema of the workflow file, for editors: completion, hover, and red lines.
+//! The JSON Schema of the workflow file. Editors use it for completion, hover text and validation.
 //!
-//! `workflow.schema.json` is written by hand, for it says more than a table of keys can: types,
-//! patterns, defaults, examples. The tests hold it to the tables that [`super::section`] reads
-//! by, so that neither knows a key that the other does not, and to the reader itself: what
-//! suits the schema is read, as far as a schema can say.
+//! `workflow.schema.json` is not generated, because it has more than the key tables do: types,
+//! patterns, defaults and examples. Tests check that it has the same keys as the tables that
+//! [`super::section`] uses, and that the parser accepts documents that match the schema, as far as
+//! a schema can express the rules.
 //!
-//! It knows our words alone. Other programs' are understood by the reader, and `fmt` makes ours
-//! of them.
+//! The schema has only canonical key names. The parser also accepts other tools' names, and `fmt`
+//! replaces them.
 
 /// The schema: draft 2020-12.
 pub const JSON_SCHEMA: &str = include_str!("workflow.schema.json");
@@ -33,7 +33,7 @@ mod tests {
     };
     use super::{JSON_SCHEMA, generate};
 
-    /// Each table of keys, and the mapping in the schema that it is of.
+    /// Each key table, with the JSON pointer of its definition in the schema.
     const TABLES: [(&str, &Schema); 27] = [
         ("", &workflow::FILE),
         ("/$defs/schedule", &schedule::SCHEDULE),
@@ -65,11 +65,11 @@ mod tests {
     ];
 
     fn schema() -> Value {
-        serde_json::from_str(JSON_SCHEMA).expect("it is JSON")
+        serde_json::from_str(JSON_SCHEMA).expect("the schema is valid JSON")
     }
 
     #[test]
-    fn knows_the_keys_that_the_reader_knows() {
+    fn schema_and_parser_have_the_same_keys() {
         let schema = schema();
         for (pointer, table) in TABLES {
             let mapping = schema.pointer(pointer).expect("the mapping is described");
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn every_table_of_keys_is_held_to_it() {
+    fn every_key_table_is_checked() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/spec");
         let tables: usize = sources(&folder)
             .iter()
@@ -92,7 +92,7 @@ mod tests {
     }
 
     fn sources(folder: &Path) -> Vec<PathBuf> {
-        let entries = fs::read_dir(folder).expect("the folder is there").flatten();
+        let entries = fs::read_dir(folder).expect("the directory exists").flatten();
         let (folders, mut files): (Vec<_>, Vec<_>) =
             entries.map(|entry| entry.path()).partition(|path| path.is_dir());
         files.retain(|path| path.extension().is_some_and(|ending| ending == "rs"));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_explained() {
+    fn every_key_has_a_description() {
         let schema = schema();
         for (pointer, _) in TABLES {
             let mapping = schema.pointer(pointer).expect("the mapping is described");
@@ -110,23 +110,23 @@ mod tests {
                 while property["description"].is_null() {
                     let path = property["$ref"].as_str().and_then(|path| path.strip_prefix('#'));
                     let path =
-                        path.unwrap_or_else(|| panic!("{pointer}: `{key}` is not explained"));
-                    property = schema.pointer(path).expect("what is referred to is there");
+                        path.unwrap_or_else(|| panic!("{pointer}: `{key}` has no description"));
+                    property = schema.pointer(path).expect("the reference resolves");
                 }
             }
         }
     }
 
     #[test]
-    fn is_a_schema_and_takes_what_the_reader_takes_without_a_remark() {
+    fn schema_is_valid_and_accepts_files_without_diagnostics() {
         let schema = schema();
-        jsonschema::draft202012::meta::validate(&schema).expect("it is a schema");
-        let validator = jsonschema::draft202012::new(&schema).expect("it can be used");
+        jsonschema::draft202012::meta::validate(&schema).expect("the schema is valid");
+        let validator = jsonschema::draft202012::new(&schema).expect("the schema compiles");
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let folders = ["", "postgres", "sql"].map(|name| root.join("../examples").join(name));
         let mut checked = 0;
         for folder in folders.iter().chain([&root.join("testdata/spec")]) {
-            for path in fs::read_dir(folder).expect("the folder is there").flatten() {
+            for path in fs::read_dir(folder).expect("the directory exists").flatten() {
                 let path = path.path();
                 let Some(file) = path.to_str().filter(|file| file.ends_with(".yaml")) else {
                     continue;
@@ -136,7 +136,7 @@ mod tests {
                 if !read.is_ok_and(|read| read.warnings.is_empty()) {
                     continue;
                 }
-                let root = document::read(&text).expect("it was read before");
+                let root = document::read(&text).expect("the file was parsed above");
                 let wrong: Vec<String> = validator
                     .iter_errors(&json(&root))
                     .map(|error| format!("{}: {error}", error.instance_path()))
@@ -158,8 +158,8 @@ mod tests {
         }
     }
 
-    /// What no schema says: which tasks there are, what comes before what, what a template
-    /// looks up, and how much it is in all.
+    /// Errors that a schema cannot express: task references, ordering, template references and
+    /// total sizes.
     const BEYOND: [Code; 8] = [
         Code::DuplicateTask,
         Code::UnknownTask,
@@ -173,19 +173,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_suits_the_schema_is_read(document in generate::document(&schema())) {
+        fn parser_accepts_schema_valid_documents(document in generate::document(&schema())) {
             let text = document.to_string();
             let found = parse(&text, Some("generated")).err().unwrap_or_default();
             let wrong: Vec<_> = found
                 .into_iter()
                 .filter(|found| found.severity == Severity::Error)
-                // Whether a default is of its type is for the reader to say.
+                // Only the parser checks a default against its type.
                 .filter(|found| !found.pointer.starts_with("/params/"))
                 .filter(|found| !found.pointer.contains("/inputs"))
-                // What a pattern comes to is for the calendar.
+                // The schema cannot evaluate cron expressions.
                 .filter(|found| !found.pointer.starts_with("/schedule"))
                 .filter(|found| !found.pointer.starts_with("/catchup"))
-                // Which parameters there are to be given, no schema says.
+                // The schema does not know which parameters are declared.
                 .filter(|found| !found.pointer.starts_with("/triggers"))
                 .filter(|found| !BEYOND.contains(&found.code))
                 .collect();

@@ -1,4 +1,4 @@
-//! What a process is started with: the script, its environment, and the program it is given to.
+//! Reads a task's script, environment variables and interpreter.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ use super::section::{Item, Reader};
 use super::template::Role;
 use super::{Code, Diagnostic, Severity, name};
 
-/// Bytes of a script, as workers take them.
+/// The maximum script size that workers accept.
 const SCRIPT_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bytes of the command that scripts are given to: every task keeps a copy of the default.
+/// Maximum size of the interpreter command. Every task stores a copy of the default.
 const SHELL_BYTES_MAX: usize = 1024;
 
-/// What the default can stand in for.
+/// Shebang interpreters that the default shell can replace.
 const SHELLS: [&str; 3] = ["bash", "sh", "dash"];
 
 impl<'n> Reader<'n> {
-    /// The commands of a shell, or of another program.
+    /// Reads a script for a shell or another interpreter.
     pub(super) fn script(&mut self, item: Item<'n, '_>, index: usize) -> &'n str {
         if let Value::List(_) = item.node.value {
-            let message = format!("`{}` must be a text, not a list", item.path.label());
-            let help = "write it as in a shell: `run: echo hello`";
+            let message = format!("`{}` must be a string, not a list", item.path.label());
+            let help = "write it as a shell command: `run: echo hello`";
             let place = item.node.place;
             self.report.error_with_help(Code::WrongType, place, &item.path, message, help);
             return "";
@@ -37,16 +37,14 @@ impl<'n> Reader<'n> {
             self.bad_value(item, Code::BadValue, "`run` is empty".to_owned());
         }
         if text.len() > SCRIPT_BYTES_MAX {
-            let message =
-                format!("`run` takes {} bytes; {SCRIPT_BYTES_MAX} is the most", text.len());
+            let message = format!("`run` is {} bytes; the limit is {SCRIPT_BYTES_MAX}", text.len());
             self.bad_value(item, Code::Limit, message);
         }
         self.template(item, text, Role::Script(index));
         text
     }
 
-    /// Warns of a script whose first line names another program, where no `shell` does: nobody
-    /// reads that line.
+    /// Warns if the shebang names another interpreter and `shell` is not set. Shebangs are ignored.
     pub(super) fn check_first_line(&mut self, item: Item<'n, '_>, script: &str) {
         let Some(line) = script.lines().next().and_then(|line| line.strip_prefix("#!")) else {
             return;
@@ -57,10 +55,11 @@ impl<'n> Reader<'n> {
         if SHELLS.contains(&program) {
             return;
         }
-        let message = format!("this is given to a shell, not to {program}");
+        let message =
+            format!("the shebang is ignored: this script runs in a shell, not in {program}");
         let found = Diagnostic::new(Severity::Warning, Code::MissingKey, message);
         let span = self.report.locate(item.node.place, line);
-        let found = found.with_help(format!("say `{}`", shell_of(&words)));
+        let found = found.with_help(format!("use `{}`", shell_of(&words)));
         self.report.add(found.at(span, item.path.to_string()));
     }
 
@@ -81,32 +80,32 @@ impl<'n> Reader<'n> {
             env.insert(key.text.clone().into_owned(), text.to_owned());
         }
         if bytes > ENV_BYTES_MAX {
-            let message = format!("`env` takes {bytes} bytes; {ENV_BYTES_MAX} is the most");
+            let message = format!("`env` is {bytes} bytes; the limit is {ENV_BYTES_MAX}");
             self.bad_value(item, Code::Limit, message);
         }
         env
     }
 
-    /// What a script is given to: a program by its name or path, or a command as words.
+    /// Reads the interpreter: a program name, a path, or a command as a list of arguments.
     pub(super) fn shell(&mut self, item: Item<'n, '_>, role: Role) -> serde_json::Value {
         let mut words = Vec::new();
-        self.one_or_more(item, "a program or a list of words", |reader, item| {
+        self.one_or_more(item, "a program or a list of arguments", |reader, item| {
             let Some(word) = reader.text(item) else { return };
             reader.template(item, word, role);
             words.push(word);
         });
         let bytes: usize = words.iter().map(|word| word.len()).sum();
         if bytes > SHELL_BYTES_MAX {
-            let message = format!("`shell` takes {bytes} bytes; {SHELL_BYTES_MAX} is the most");
+            let message = format!("`shell` is {bytes} bytes; the limit is {SHELL_BYTES_MAX}");
             self.bad_value(item, Code::Limit, message);
         } else if words.first().is_none_or(|program| program.is_empty()) {
-            self.bad_value(item, Code::BadValue, "`shell` names no program".to_owned());
+            self.bad_value(item, Code::BadValue, "`shell` must name a program".to_owned());
         }
         if let Value::List(_) = item.node.value {
             let last = words.last().filter(|word| word.starts_with('-') && !word.starts_with("--"));
             if let Some(flag) = last.filter(|flag| flag.ends_with('c')) {
                 let message =
-                    format!("the script comes as a file, and not as a word behind `{flag}`");
+                    format!("remove `{flag}`: the script is passed as a file, not as a string");
                 self.bad_value(item, Code::BadValue, message);
             }
             return json!(words);
@@ -114,11 +113,14 @@ impl<'n> Reader<'n> {
         let program = words.pop().unwrap_or_default();
         let is_program = program.starts_with('/') || !program.contains('/');
         if !is_program || program.contains(char::is_whitespace) {
-            let message =
-                format!("{program:?} is neither a name nor an absolute path of a program");
+            let message = format!("{program:?} is not a program name or an absolute path");
             let help = match before_file(program)[..] {
-                [only] if only == program => "name it alone, or begin with /".to_owned(),
-                ref words => format!("say `{}`: the script comes behind it", shell_of(words)),
+                [only] if only == program => {
+                    "use only the program's name, or a path that starts with /".to_owned()
+                }
+                ref words => {
+                    format!("use `{}`; the script file is appended to it", shell_of(words))
+                }
             };
             let place = item.node.place;
             self.report.error_with_help(Code::BadValue, place, &item.path, message, help);
@@ -127,8 +129,8 @@ impl<'n> Reader<'n> {
     }
 }
 
-/// The words of a command that is given a script as a file. Others say where by `{0}`, or have the
-/// script itself behind `-c`.
+/// Converts an interpreter command to arguments that take a script file. Removes the `{0}`
+/// placeholder and the `-c` flag that other tools use.
 fn before_file(command: &str) -> Vec<&str> {
     let are_flags = |word: &str| {
         word.strip_prefix('-').is_some_and(|rest| rest.bytes().all(|b| b.is_ascii_lowercase()))
@@ -138,7 +140,7 @@ fn before_file(command: &str) -> Vec<&str> {
     words.filter(|word| !matches!(*word, "-" | "{0}")).collect()
 }
 
-/// How a file says that a script is for a program, with what it is given before.
+/// Formats the `shell` key for a program and its arguments.
 fn shell_of(words: &[&str]) -> String {
     match words {
         [program] => format!("shell: {program}"),

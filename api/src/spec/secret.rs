@@ -1,4 +1,4 @@
-//! Secrets in templates, where they would be seen.
+//! Rejects secrets in templates whose result would be visible.
 
 use quorate_expression::words;
 use quorate_model::workflow::{Action, ParamKind};
@@ -7,7 +7,7 @@ use super::section::Reader;
 use super::template::{Role, Scope, Template};
 use super::{Code, Diagnostic, Severity};
 
-/// Reports secrets where they would be seen.
+/// Reports a secret that the template would expose.
 pub(super) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Template<'_>) {
     let is_work = |task: usize| {
         let found = scope.tasks.get(task);
@@ -17,32 +17,29 @@ pub(super) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Templ
         Role::WorkflowEnv => return,
         Role::Env(task) if is_work(task) => return,
         Role::Script(_) | Role::Shell(_) => {
-            "a script can be seen by whoever looks at the processes of the machine"
+            "anyone who can list the machine's processes could read the script"
         }
         Role::Env(_)
         | Role::Items(_)
         | Role::Condition(_)
         | Role::Output
         | Role::Default
-        | Role::ConcurrencyKey => "what it comes to is not kept secret",
+        | Role::ConcurrencyKey => "the result is not kept secret",
     };
     let (secret, help) = if let Some(secret) = quorate_expression::secrets(template.text).next() {
-        (secret, format!("say `secrets: [{secret}]` for the task, and use \"${secret}\""))
+        (secret, format!("add `secrets: [{secret}]` to the task and use \"${secret}\""))
     } else if let Some(param) = secret_in_script(scope, template) {
         let name = param.to_ascii_uppercase();
-        (
-            param,
-            format!("say `env: {{{name}: \"${{{{ params.{param} }}}}\"}}`, and use \"${name}\""),
-        )
+        (param, format!("add `env: {{{name}: \"${{{{ params.{param} }}}}\"}}` and use \"${name}\""))
     } else {
         return;
     };
-    let message = format!("the secret `{secret}` cannot be here: {why}");
+    let message = format!("secret `{secret}` cannot be used here: {why}");
     let found = Diagnostic::new(Severity::Error, Code::BadValue, message).with_help(help);
     template.report(reader, found, secret);
 }
 
-/// A parameter that names a secret, and alone between `${{` and `}}` stands for its value.
+/// Finds a secret parameter that is alone in a `${{ }}`, where it evaluates to the secret's value.
 fn secret_in_script<'t>(scope: &Scope<'_>, template: &Template<'t>) -> Option<&'t str> {
     if !matches!(template.role, Role::Script(_) | Role::Shell(_)) {
         return None;

@@ -1,4 +1,4 @@
-//! Reads mappings and values of the tree, and reports whatever is not as it should be.
+//! Reads typed values and mappings from the document tree and reports invalid ones.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -10,13 +10,13 @@ use super::report::{Path, Report};
 use super::template::Template;
 use super::{Code, Diagnostic, Severity, duration, name};
 
-/// Bytes of a label's value, or of a title.
+/// Maximum size of a label value or a title.
 pub(super) const LABEL_BYTES_MAX: usize = 256;
 
-/// Labels of a workflow, or of the worker that a task asks for.
+/// Maximum number of labels on a workflow or in `runs_on`.
 pub(super) const LABELS_MAX: usize = 16;
 
-/// Other programs' words for keys that mean the same wherever they stand, and ours.
+/// Key aliases that apply in every mapping, with their canonical names.
 const SPELLINGS: [(&str, &str); 10] = [
     ("command", "run"),
     ("script", "run"),
@@ -33,21 +33,21 @@ const SPELLINGS: [(&str, &str); 10] = [
 /// The keys that a mapping may have.
 #[derive(Debug)]
 pub(super) struct Schema {
-    /// What the mapping is, for messages.
+    /// The name of the mapping in messages.
     pub(super) what: &'static str,
-    /// Its keys, in the order in which they are best written.
+    /// The keys in canonical order.
     pub(super) keys: &'static [&'static str],
-    /// Other programs' words, and ours, besides [`SPELLINGS`].
+    /// Key aliases and their canonical names, in addition to [`SPELLINGS`].
     pub(super) spellings: &'static [(&'static str, &'static str)],
-    /// Keys that a later release will know.
+    /// Keys reserved for a later release.
     pub(super) later: &'static [&'static str],
-    /// Keys that belong elsewhere, and where.
+    /// Hints for keys that belong elsewhere.
     pub(super) hints: &'static [(&'static str, &'static str)],
 }
 
 impl Schema {
-    /// Our word for a key, be it ours already. Where no word is just that, `retryPolicy` and
-    /// `retry-policy` count as `retry_policy`.
+    /// The canonical name of a key. If there is no exact match, `retryPolicy` and `retry-policy`
+    /// are treated as `retry_policy`.
     pub(super) fn word(&self, text: &str) -> Option<&'static str> {
         let ours = self.keys.iter().chain(self.later).map(|key| (*key, *key));
         let of_all = SPELLINGS.iter().filter(|(_, ours)| self.keys.contains(ours));
@@ -62,22 +62,22 @@ impl Schema {
     }
 }
 
-/// A key without what tells `retryPolicy`, `retry-policy` and `retry_policy` apart.
+/// Normalizes a key, so that `retryPolicy`, `retry-policy` and `retry_policy` are equal.
 fn folded(key: &str) -> String {
     key.chars().filter(|c| !matches!(c, '_' | '-')).flat_map(char::to_lowercase).collect()
 }
 
-/// A node, and the way to it.
+/// A node and its path.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Item<'n, 'p> {
     pub(super) node: &'n Node<'n>,
-    /// The key it stands behind, if it does.
+    /// The node's key, if it is a mapping value.
     pub(super) key: Option<&'n Key<'n>>,
     pub(super) path: Path<'p>,
 }
 
 impl Item<'_, '_> {
-    /// How to call it in a message.
+    /// The node's name in messages.
     fn label(&self) -> String {
         self.path.label()
     }
@@ -89,14 +89,14 @@ pub(super) struct Fields<'n, 'p> {
     /// As in the [`Schema`].
     what: &'static str,
     pub(super) place: Place,
-    /// Some key is not known here; what seems to be missing may be that one.
+    /// Whether the mapping has an unknown key, which may be a misspelling of a missing one.
     pub(super) is_refused: bool,
     parent: &'p Path<'p>,
     found: Vec<(&'static str, &'n Key<'n>, &'n Node<'n>)>,
 }
 
 impl<'n, 'p> Fields<'n, 'p> {
-    /// Whether a key is there, with a value or without.
+    /// Whether a key is present, even with a null value.
     pub(super) fn has(&self, key: &str) -> bool {
         self.found.iter().any(|(name, ..)| *name == key)
     }
@@ -114,27 +114,27 @@ impl<'n, 'p> Fields<'n, 'p> {
     }
 }
 
-/// What reads a document: what it found wrong, and the templates to look at in the end.
+/// The parser's state: the diagnostics so far, and the templates to check at the end.
 #[derive(Debug)]
 pub(super) struct Reader<'n> {
     pub(super) report: Report<'n>,
     pub(super) templates: Vec<Template<'n>>,
-    /// Tasks and those whose state their conditions look at, by position.
+    /// Pairs of task indexes: a task, and a task whose state its conditions read.
     pub(super) judged: Vec<(usize, usize)>,
-    /// The mappings that were read by a table of keys, each by its first byte.
+    /// The byte offset and key table of each mapping that was read.
     pub(super) shapes: Vec<(usize, &'static Schema)>,
-    /// The keys that are other programs' words.
+    /// The keys that were written as aliases.
     pub(super) respellings: Vec<Respelling>,
 }
 
-/// A key in another program's word.
+/// A key written as an alias.
 #[derive(Debug)]
 pub(super) struct Respelling {
-    /// Where it stands.
+    /// The position of the key.
     pub(super) key: Place,
-    /// Our word for it.
+    /// The canonical name.
     pub(super) ours: &'static str,
-    /// The unit that the other word implies, and the byte where the value ends that lacks it.
+    /// The byte offset where the value ends, and the unit that the alias implies.
     pub(super) unit: Option<(usize, &'static str)>,
 }
 
@@ -149,7 +149,7 @@ impl<'n> Reader<'n> {
         }
     }
 
-    /// Opens a mapping and reports every key that should not be there.
+    /// Reads a mapping and reports unknown and duplicate keys.
     pub(super) fn fields<'p>(
         &mut self,
         node: &'n Node<'n>,
@@ -176,7 +176,7 @@ impl<'n> Reader<'n> {
                     .iter()
                     .all(|key| ["command", "script"].contains(&key.as_ref()))
                 {
-                    let help = "the program that is given a script goes under `shell`";
+                    let help = "set the script's interpreter with `shell`";
                     found = found.with_help(help);
                 }
                 let path = Path::Key(path, &key.text).to_string();
@@ -195,7 +195,7 @@ impl<'n> Reader<'n> {
         Some(fields)
     }
 
-    /// Our word for a key of a mapping.
+    /// The canonical name of a key. Reports aliases and unknown keys.
     fn known(&mut self, key: &Key<'_>, path: &Path<'_>, schema: &Schema) -> Option<&'static str> {
         let text = key.text.as_ref();
         let path = Path::Key(path, text);
@@ -207,7 +207,7 @@ impl<'n> Reader<'n> {
         }
         if let Some(&ours) = schema.keys.iter().find(|known| **known == word) {
             if ours != text {
-                let message = format!("`{text}` is read as `{ours}`");
+                let message = format!("`{text}` is treated as `{ours}`");
                 let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
                 self.report.add(found.at(key.place.span, path.to_string()));
             }
@@ -225,12 +225,13 @@ impl<'n> Reader<'n> {
         let help = match (hint, name::nearest(text, known)) {
             (Some((_, hint)), _) => (*hint).to_owned(),
             (None, Some(near)) => format!("did you mean `{near}`?"),
-            (None, None) => format!("known are {}", schema.keys.join(", ")),
+            (None, None) => format!("valid keys: {}", schema.keys.join(", ")),
         };
         self.report.error_with_help(Code::UnknownKey, key.place, path, message, help);
     }
 
-    /// The value of a key that must be there. Where another key is not known, it may be that one.
+    /// The value of a required key. A missing key is not reported if the mapping has an unknown
+    /// key, which may be a misspelling of it.
     pub(super) fn need<'p>(
         &mut self,
         fields: &Fields<'n, 'p>,
@@ -249,7 +250,7 @@ impl<'n> Reader<'n> {
         found
     }
 
-    /// The entries of a mapping that has at most so many; none if it has more, or is none.
+    /// The entries of a mapping. Empty if there are more than `max` or the node is not a mapping.
     pub(super) fn entries_up_to(
         &mut self,
         max: usize,
@@ -261,12 +262,12 @@ impl<'n> Reader<'n> {
             return entries;
         }
         let (label, count) = (item.label(), entries.len());
-        let message = format!("`{label}` has {count} entries; {max} is the most");
+        let message = format!("`{label}` has {count} entries; the limit is {max}");
         self.bad_value(item, Code::Limit, message);
         Vec::new()
     }
 
-    /// The entries of a mapping, each key once.
+    /// The entries of a mapping, without duplicate keys.
     pub(super) fn entries(
         &mut self,
         item: Item<'n, '_>,
@@ -279,7 +280,7 @@ impl<'n> Reader<'n> {
         entries
     }
 
-    /// `[{a: 1}, {b: 2}]`, which others write for `{a: 1, b: 2}`.
+    /// Accepts `[{a: 1}, {b: 2}]`, which other tools use for `{a: 1, b: 2}`.
     fn pairs(&mut self, item: Item<'n, '_>) -> Option<Vec<(&'n Key<'n>, &'n Node<'n>)>> {
         let Value::List(items) = &item.node.value else { return None };
         let pair = |item: &'n Node<'n>| match &item.value {
@@ -287,7 +288,7 @@ impl<'n> Reader<'n> {
             Value::Map(_) | Value::List(_) | Value::Scalar(_) => None,
         };
         let pairs: Vec<&(Key<'n>, Node<'n>)> = items.iter().map(pair).collect::<Option<_>>()?;
-        let message = format!("`{}` is read as one mapping", item.label());
+        let message = format!("`{}` is treated as one mapping", item.label());
         let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
         let place = item.key.map_or(item.node.place, |key| key.place);
         self.report.add(found.at(place.span, item.path.to_string()));
@@ -313,7 +314,7 @@ impl<'n> Reader<'n> {
         for (key, node) in entries {
             if let Some(first) = seen.insert(key) {
                 let line = first.place.span.line;
-                let message = format!("`{}` is given twice; first on line {line}", key.text);
+                let message = format!("duplicate key `{}`, first defined on line {line}", key.text);
                 let path = Path::Key(path, &key.text);
                 self.report.error(Code::DuplicateKey, key.place, &path, message);
             } else {
@@ -341,7 +342,7 @@ impl<'n> Reader<'n> {
         self.report.error(code, item.node.place, &item.path, message);
     }
 
-    /// A scalar that is there.
+    /// A non-null scalar.
     pub(super) fn scalar(&mut self, item: Item<'n, '_>, what: &str) -> Option<&'n Scalar<'n>> {
         match &item.node.value {
             Value::Scalar(scalar) if !scalar.is_null() => Some(scalar),
@@ -354,16 +355,16 @@ impl<'n> Reader<'n> {
 
     /// A scalar as it is written: `1.10` stays `1.10`.
     pub(super) fn text(&mut self, item: Item<'n, '_>) -> Option<&'n str> {
-        let text = self.scalar(item, "a text")?.text.as_ref();
+        let text = self.scalar(item, "a string")?.text.as_ref();
         if text.contains('\0') {
-            let message = format!("`{}` contains a zero byte", item.label());
+            let message = format!("`{}` contains a NUL byte", item.label());
             self.bad_value(item, Code::BadValue, message);
             return None;
         }
         Some(text)
     }
 
-    /// A text that is not a template, and will not be taken for one.
+    /// A string that must not be a template.
     pub(super) fn fixed(&mut self, item: Item<'n, '_>) -> Option<&'n str> {
         let text = self.text(item)?;
         if quorate_expression::is_template(text) {
@@ -374,20 +375,20 @@ impl<'n> Reader<'n> {
         Some(text)
     }
 
-    /// A fixed text of limited length.
+    /// A literal string of limited length.
     pub(super) fn short(&mut self, item: Item<'n, '_>) -> Option<&'n str> {
         let text = self.fixed(item)?;
         if text.len() > LABEL_BYTES_MAX {
             let bytes = text.len();
             let label = item.label();
-            let message = format!("`{label}` takes {bytes} bytes; {LABEL_BYTES_MAX} is the most");
+            let message = format!("`{label}` is {bytes} bytes; the limit is {LABEL_BYTES_MAX}");
             self.bad_value(item, Code::Limit, message);
             return None;
         }
         Some(text)
     }
 
-    /// `true` or `false`; `false` for what is neither.
+    /// A boolean. Returns `false` for an invalid value.
     pub(super) fn flag(&mut self, item: Item<'n, '_>) -> bool {
         let flag = self.scalar(item, "true or false").map(|scalar| scalar.json().as_bool());
         if flag == Some(None) {
@@ -396,9 +397,9 @@ impl<'n> Reader<'n> {
         flag.flatten().unwrap_or(false)
     }
 
-    /// A whole number from 0 to `max`.
+    /// An integer from 0 to `max`.
     pub(super) fn whole(&mut self, item: Item<'n, '_>, max: u32) -> Option<u32> {
-        let what = "a whole number";
+        let what = "an integer";
         let number = self.scalar(item, what)?.json();
         let Some(number) = number.as_number() else {
             self.wrong_type(item, what);
@@ -407,20 +408,20 @@ impl<'n> Reader<'n> {
         let found = number.as_u64().and_then(|whole| u32::try_from(whole).ok());
         let found = found.filter(|&whole| whole <= max);
         if found.is_none() {
-            let message = format!("`{}` must be a whole number from 0 to {max}", item.label());
+            let message = format!("`{}` must be an integer from 0 to {max}", item.label());
             self.bad_value(item, Code::BadValue, message);
         }
         found
     }
 
-    /// A time span. Keys that name their unit take a number.
+    /// A duration. Keys that name their unit, such as `timeout_sec`, accept a number.
     pub(super) fn duration(&mut self, item: Item<'n, '_>) -> Option<DurationMs> {
-        let scalar = self.scalar(item, "a time span such as 90s")?;
+        let scalar = self.scalar(item, "a duration such as 90s")?;
         let unit_ms = item.key.and_then(|key| implied_unit(&key.text)).map(|(_, ms)| ms);
         let count = scalar.json().as_f64();
         let read = match unit_ms.zip(count) {
             Some((unit_ms, count)) => {
-                let help = "say, for example, 90s, 1h 30m or PT5M".to_owned();
+                let help = "for example: 90s, 1h 30m or PT5M".to_owned();
                 duration::from_ms(count * unit_ms).map_err(|message| (message, help))
             }
             None => duration::parse(&scalar.text),
@@ -434,18 +435,18 @@ impl<'n> Reader<'n> {
         .ok()
     }
 
-    /// A time span after which something is killed.
+    /// A duration greater than zero.
     pub(super) fn timeout(&mut self, item: Item<'n, '_>) -> Option<DurationMs> {
         let timeout = self.duration(item)?;
         if timeout.0 == 0 {
-            let message = format!("`{}` of 0 would kill it before it starts", item.label());
+            let message = format!("`{}` must be greater than 0", item.label());
             self.bad_value(item, Code::BadDuration, message);
             return None;
         }
         Some(timeout)
     }
 
-    /// A mapping of names to short texts.
+    /// A mapping of names to short strings.
     pub(super) fn labels(&mut self, item: Item<'n, '_>) -> BTreeMap<Name, String> {
         let mut labels = BTreeMap::new();
         for (key, node) in self.entries_up_to(LABELS_MAX, item, "a mapping such as {zone: eu}") {
@@ -457,7 +458,7 @@ impl<'n> Reader<'n> {
         labels
     }
 
-    /// One of a few words; the default if it is none of them.
+    /// One of a fixed set of values. Returns the default for an invalid value.
     pub(super) fn one_of<T: Copy + Default>(
         &mut self,
         item: Item<'n, '_>,
@@ -471,15 +472,15 @@ impl<'n> Reader<'n> {
         let names = || known.iter().map(|(name, _)| *name);
         let help = match name::nearest(text, names()) {
             Some(near) => format!("did you mean `{near}`?"),
-            None => format!("known are {}", names().collect::<Vec<_>>().join(", ")),
+            None => format!("valid values: {}", names().collect::<Vec<_>>().join(", ")),
         };
-        let message = format!("{text:?} is no {what}");
+        let message = format!("{text:?} is not a valid {what}");
         let place = item.node.place;
         self.report.error_with_help(Code::BadValue, place, &item.path, message, help);
         T::default()
     }
 
-    /// Shows a node itself, or each item of it if it is a list.
+    /// Calls `each` for a scalar, or for every item of a list.
     pub(super) fn one_or_more(
         &mut self,
         item: Item<'n, '_>,
@@ -498,7 +499,7 @@ impl<'n> Reader<'n> {
         }
     }
 
-    /// A name, or a report of what is wrong with it.
+    /// Unwraps a validated name, or reports its error.
     pub(super) fn name<T>(
         &mut self,
         read: Result<T, String>,
@@ -509,7 +510,7 @@ impl<'n> Reader<'n> {
     }
 }
 
-/// The unit that a key in another program's word implies, and its milliseconds.
+/// The unit that a key alias implies, and its length in milliseconds.
 fn implied_unit(key: &str) -> Option<(&'static str, f64)> {
     if key.ends_with("_sec") || key.ends_with("Sec") || key.ends_with("Seconds") {
         Some(("s", 1_000.0))
@@ -520,7 +521,7 @@ fn implied_unit(key: &str) -> Option<(&'static str, f64)> {
     }
 }
 
-/// Keys seen so far. Most mappings have a few: those are compared one by one.
+/// The keys seen so far. Most mappings are small, so the first keys are searched linearly.
 #[derive(Default)]
 struct Seen<'n> {
     few: Vec<&'n Key<'n>>,
@@ -530,7 +531,7 @@ struct Seen<'n> {
 impl<'n> Seen<'n> {
     const FEW: usize = 16;
 
-    /// Adds a key; answers the same key, if it was seen before.
+    /// Adds a key. Returns the earlier key if it is a duplicate.
     fn insert(&mut self, key: &'n Key<'n>) -> Option<&'n Key<'n>> {
         let before = self.few.iter().copied().find(|few| few.text == key.text);
         if before.is_some() {
@@ -550,18 +551,18 @@ impl<'n> Seen<'n> {
     }
 }
 
-/// What a node is, for messages.
+/// The node's type, for messages.
 fn kind(node: &Node<'_>) -> &'static str {
     match &node.value {
         Value::List(_) => "a list",
         Value::Map(_) => "a mapping",
         Value::Scalar(scalar) => match scalar.json() {
-            serde_json::Value::Null => "nothing",
+            serde_json::Value::Null => "null",
             serde_json::Value::Bool(_) => "a boolean",
             serde_json::Value::Number(_) => "a number",
             serde_json::Value::String(_)
             | serde_json::Value::Array(_)
-            | serde_json::Value::Object(_) => "a text",
+            | serde_json::Value::Object(_) => "a string",
         },
     }
 }

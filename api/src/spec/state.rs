@@ -1,11 +1,11 @@
-//! The states of tasks that conditions ask for: one that no task is ever in never holds, and
-//! nobody would notice.
+//! Checks the task states used in conditions. A comparison with a state that does not exist would
+//! silently never be true.
 
 use quorate_expression::words::{self, Word};
 
 use super::name;
 
-/// What `tasks.ID.state` can be.
+/// The possible values of `tasks.ID.state`.
 const STATES: [&str; 12] = [
     "succeeded",
     "failed",
@@ -21,10 +21,10 @@ const STATES: [&str; 12] = [
     "asking",
 ];
 
-/// Those that are failures.
+/// The states that count as failures.
 const FAILURES: [&str; 5] = ["failed", "timed_out", "upstream_failed", "cancelled", "lost"];
 
-/// The same in the words of others.
+/// Other tools' state names and their equivalents.
 const SPELLINGS: [(&str, &str); 7] = [
     ("success", "succeeded"),
     ("completed", "succeeded"),
@@ -35,20 +35,19 @@ const SPELLINGS: [(&str, &str); 7] = [
     ("removed", "cancelled"),
 ];
 
-/// Texts beside the state of a task that are no states, each with what may be meant.
+/// The invalid state names that the expression compares a task's state with, each with a hint.
 pub(super) fn unknown(expression: &str) -> Vec<(&str, String)> {
     let asked = asked(expression).into_iter().flat_map(|asked| asked.states);
     let unknown = asked.filter(|text| !STATES.contains(text));
     unknown.map(|text| (text, meant(text))).collect()
 }
 
-/// Whether a condition looks at the state of a task.
+/// Whether a condition reads the state of a task.
 pub(super) fn is_asked(expression: &str) -> bool {
     !asked(expression).is_empty()
 }
 
-/// Whether a condition looks at the state of a task, and may hold because that has failed.
-/// `tasks.a.state == "succeeded"` does not.
+/// Whether a condition may be true because a task failed. False for `tasks.a.state == "succeeded"`.
 pub(super) fn expects_failure(expression: &str) -> bool {
     asked(expression).iter().any(|Asked { states, is_other }| {
         let names = |some: &[&str]| states.iter().any(|state| some.contains(state));
@@ -56,11 +55,11 @@ pub(super) fn expects_failure(expression: &str) -> bool {
     })
 }
 
-/// What a condition says of the state of a task.
+/// One use of a task's state in a condition.
 struct Asked<'t> {
-    /// The states that it is compared with; none if something else is done with it.
+    /// The states it is compared with. Empty if it is used in another way.
     states: Vec<&'t str>,
-    /// Whether it is to be any other state than those.
+    /// Whether the comparison is negated.
     is_other: bool,
 }
 
@@ -93,8 +92,8 @@ fn asked(expression: &str) -> Vec<Asked<'_>> {
     found
 }
 
-/// Whether what follows on these words counts the other way round: behind a `not`, or within
-/// brackets behind one.
+/// Whether the expression after these tokens is negated: it follows `not`, or is inside parentheses
+/// that follow `not`.
 fn is_turned(before: &[Word<'_>]) -> bool {
     let is_not = |word: Option<&Word<'_>>| word == Some(&Word::Name("not"));
     let (mut is_turned, mut closed) = (is_not(before.last()), 0);
@@ -109,7 +108,7 @@ fn is_turned(before: &[Word<'_>]) -> bool {
     is_turned
 }
 
-/// How many words name the state of a task, if these begin with one.
+/// The number of tokens in a leading `tasks.ID.state` reference, if there is one.
 fn length_of_state(words: &[Word<'_>]) -> Option<usize> {
     use Word::{Name, Sign, Text};
     match words {
@@ -119,7 +118,7 @@ fn length_of_state(words: &[Word<'_>]) -> Option<usize> {
     }
 }
 
-/// The texts of a list, up to its end.
+/// The strings in a list literal.
 fn texts<'w, 't>(words: &'w [Word<'t>]) -> impl Iterator<Item = &'t str> + use<'w, 't> {
     let items = words.iter().take_while(|word| matches!(word, Word::Text(_) | Word::Sign(',')));
     items.filter_map(|word| if let Word::Text(text) = word { Some(*text) } else { None })
@@ -130,7 +129,7 @@ fn meant(text: &str) -> String {
     let other = SPELLINGS.iter().find(|(other, _)| *other == lower).map(|(_, ours)| *ours);
     match other.or_else(|| name::nearest(text, STATES)) {
         Some(near) => format!("did you mean {near:?}?"),
-        None => format!("it is one of {}", STATES.join(", ")),
+        None => format!("valid states: {}", STATES.join(", ")),
     }
 }
 
@@ -139,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_what_is_no_state() {
+    fn finds_invalid_state_names() {
         let found = |text| unknown(text).into_iter().map(|(text, _)| text).collect::<Vec<_>>();
         assert_eq!(
             found("tasks.a.state == 'success' or tasks['b'].state != \"ok\""),
@@ -157,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_who_asks_for_a_failure() {
+    fn detects_conditions_that_expect_a_failure() {
         for asks in [
             "tasks.a.state == 'failed'",
             "'timed_out' == tasks['a'].state",

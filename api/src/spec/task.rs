@@ -19,19 +19,19 @@ use super::{
     Code, Diagnostic, Severity, look, loss, name, needs, nested, placement, retry, variable, wait,
 };
 
-/// Files that a task may keep with the run.
+/// Maximum number of artifact paths in a task.
 const ARTIFACTS_MAX: usize = 100;
 
-/// Bytes of the path of such a file.
+/// Maximum size of an artifact path.
 const ARTIFACT_BYTES_MAX: usize = 512;
 
-/// The keys that say what a task does, besides those of [`KINDS`]; each task has one of them.
+/// The action keys besides those in [`KINDS`]. Each task has exactly one action key.
 const ACTIONS: [&str; 6] = ["run", "noop", "switch", "approval", "workflow", "wait"];
 
-/// Keys for what a worker carries out, and for the tasks of a workflow that it runs.
+/// Keys for tasks that run on a worker. On a sub-workflow task they apply to the child's tasks.
 const PLACE_KEYS: [&str; 3] = ["env", "runs_on", "group"];
 
-/// Keys for what a worker carries out.
+/// Keys that only apply to tasks that run on a worker.
 const WORK_KEYS: [&str; 12] = [
     "shell",
     "capture",
@@ -47,7 +47,7 @@ const WORK_KEYS: [&str; 12] = [
     "artifacts",
 ];
 
-/// Keys for what can be tried again: that, and what another workflow does.
+/// Keys for tasks that can be retried: worker tasks and sub-workflows.
 const TRY_KEYS: [&str; 3] = ["retry", "timeout", "deadline"];
 
 pub(super) const TASK: Schema = Schema {
@@ -116,44 +116,44 @@ pub(super) const TASK: Schema = Schema {
     hints: &[
         ("params", "parameters are declared for the whole workflow, at the top of the file"),
         ("inputs", "parameters are declared under `params`, at the top of the file"),
-        ("working-directory", "begin the script with `cd DIR`"),
-        ("working_dir", "begin the script with `cd DIR`"),
+        ("working-directory", "start the script with `cd DIR`"),
+        ("working_dir", "start the script with `cd DIR`"),
         ("parameters", "parameters are declared under `params`, at the top of the file"),
-        ("description", "say `name`, which is its title, or write a comment"),
-        ("max_parallel", "say `for_each: {items: [a, b], max_parallel: 2}`"),
-        ("output", "say `capture: stdout`, and look up `tasks.ID.outputs.stdout`"),
-        ("start_date", "a schedule has a `start`, at the top of the file"),
-        ("tags", "say `labels`, at the top of the file"),
-        ("retry_delay", "say `retry: {limit: 3, delay: 5m}`"),
-        ("fail_retry_interval", "say `retry: {limit: 3, delay: 5m}`"),
-        ("pool_slots", "say `pool: {name: reports, slots: 2}`"),
-        ("task_type", "`run`, `http`, `sql` and so on say what a task does"),
-        ("delay_time", "say `delay: 5m`"),
-        ("flag", "say `disabled: true`"),
-        ("task_priority", "say `priority: 10`, the greater the sooner"),
-        ("strategy", "say `for_each: [a, b]`, and `${{ item }}` in what the task does"),
-        ("matrix", "say `for_each: [a, b]`, and `${{ item }}` in what the task does"),
-        ("retryStrategy", "say `retry: 3`, or `retry: {limit: 3, delay: 10s, backoff: 2}`"),
-        ("steps", "a task does one thing: make each step a task, or a line of `run`"),
-        ("type", "`run`, `http`, `sql` and so on say what a task does"),
-        ("executor", "`run`, `http`, `sql` and so on say what a task does"),
-        ("interpreter", "say `shell: python3`"),
-        ("cwd", "begin the script with `cd DIR`"),
-        ("container", "say `run: docker run --rm IMAGE COMMAND`"),
-        ("image", "say `run: docker run --rm IMAGE COMMAND`"),
-        ("args", "say them behind the program: `run: ./load --all`"),
-        ("concurrency", "say `pool`, or `for_each: {items: [a, b], max_parallel: 2}`"),
-        ("max_attempts", "say `retry: 2`: attempts after the first"),
-        ("on_failure", "say `continue_on_failure: true`, or have a task ask for the failure"),
-        ("suspend", "say `approval: Go on?`, or `wait: 10m`"),
-        ("router", "say `switch: [{when: CONDITION, then: a}, {else: b}]`"),
+        ("description", "use `name` for a display name, or write a comment"),
+        ("max_parallel", "use `for_each: {items: [a, b], max_parallel: 2}`"),
+        ("output", "use `capture: stdout` and read `tasks.ID.outputs.stdout`"),
+        ("start_date", "set `start` in `schedule`, at the top of the file"),
+        ("tags", "use `labels` at the top of the file"),
+        ("retry_delay", "use `retry: {limit: 3, delay: 5m}`"),
+        ("fail_retry_interval", "use `retry: {limit: 3, delay: 5m}`"),
+        ("pool_slots", "use `pool: {name: reports, slots: 2}`"),
+        ("task_type", "the task kind is set by its key, such as `run`, `http` or `sql`"),
+        ("delay_time", "use `delay: 5m`"),
+        ("flag", "use `disabled: true`"),
+        ("task_priority", "use `priority: 10`; higher values run first"),
+        ("strategy", "use `for_each: [a, b]`, and `${{ item }}` in the task"),
+        ("matrix", "use `for_each: [a, b]`, and `${{ item }}` in the task"),
+        ("retryStrategy", "use `retry: 3`, or `retry: {limit: 3, delay: 10s, backoff: 2}`"),
+        ("steps", "a task has one action; make each step a task or a line of `run`"),
+        ("type", "the task kind is set by its key, such as `run`, `http` or `sql`"),
+        ("executor", "the task kind is set by its key, such as `run`, `http` or `sql`"),
+        ("interpreter", "use `shell: python3`"),
+        ("cwd", "start the script with `cd DIR`"),
+        ("container", "use `run: docker run --rm IMAGE COMMAND`"),
+        ("image", "use `run: docker run --rm IMAGE COMMAND`"),
+        ("args", "put the arguments after the program: `run: ./load --all`"),
+        ("concurrency", "use `pool`, or `for_each: {items: [a, b], max_parallel: 2}`"),
+        ("max_attempts", "use `retry: 2`, the number of retries after the first attempt"),
+        ("on_failure", "use `continue_on_failure: true`, or add a task with `when: failure()`"),
+        ("suspend", "use `approval: Continue?` or `wait: 10m`"),
+        ("router", "use `switch: [{when: CONDITION, then: a}, {else: b}]`"),
     ],
 };
 
-/// What tasks do that do not say otherwise.
+/// The workflow's defaults for its tasks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Defaults {
-    /// `None` if nobody says: then it depends on what the task asks.
+    /// `None` if unset. The rule then depends on the task's conditions.
     pub(super) trigger_rule: Option<TriggerRule>,
     pub(super) retry: Retry,
     pub(super) on_lost: OnLost,
@@ -165,23 +165,23 @@ pub(super) struct Defaults {
     pub(super) shell: serde_json::Value,
 }
 
-/// What a task is called and needs, as written.
+/// A task's id and dependencies as written, before they are resolved.
 #[derive(Debug)]
 pub(super) struct Draft<'n> {
-    /// The id as written, or made from the name; empty if there is neither.
+    /// The id as written or derived from the name. Empty if there is neither.
     pub(super) id: Cow<'n, str>,
-    /// Where the id stands.
+    /// The position of the id.
     pub(super) place: Place,
     pub(super) needs: Vec<Need<'n>>,
-    /// What it chooses among, if it is a switch.
+    /// The branch targets, if the task is a switch.
     pub(super) targets: Targets<'n>,
-    /// Whether the task says what it needs, be it nothing.
+    /// Whether the task sets `needs`, even to an empty list.
     pub(super) says_needs: bool,
-    /// Whether the task or the file says its trigger rule.
+    /// Whether the task or `defaults` sets a trigger rule.
     pub(super) says_rule: bool,
 }
 
-/// One of the needs of a task.
+/// One entry of a task's `needs`.
 #[derive(Clone, Debug)]
 pub(super) struct Need<'n> {
     pub(super) id: Cow<'n, str>,
@@ -189,7 +189,7 @@ pub(super) struct Need<'n> {
     pub(super) pointer: String,
 }
 
-/// Reads an item of `tasks`. The task does not have its needs yet.
+/// Reads an item of `tasks`. Its dependencies are resolved later.
 pub(super) fn read<'n>(
     reader: &mut Reader<'n>,
     (key, node): (Option<&'n Key<'n>>, &'n Node<'n>),
@@ -202,7 +202,7 @@ pub(super) fn read<'n>(
         Some(key) => id_of_key(reader, &fields, key, path),
         None => id(reader, &fields, path),
     };
-    // A name in place of the id is no title beside it.
+    // A name that serves as the id is not also a title.
     let title = fields.get("name").and_then(|item| reader.short(item));
     let title = title.filter(|title| *title != text).unwrap_or("");
     let (task, targets) = body(reader, &fields, path, index, defaults);
@@ -226,7 +226,7 @@ pub(super) fn read<'n>(
         ..task
     };
     if let (Some(item), Action::Switch(_)) = (fields.get("for_each"), &task.action) {
-        reader.bad_value(item, Code::Conflict, "a `switch` chooses once, for all items".to_owned());
+        reader.bad_value(item, Code::Conflict, "a `switch` cannot have `for_each`".to_owned());
     }
     let needs = fields.get("needs").map(|item| needs::ids(reader, item));
     let says_needs = needs.is_some();
@@ -234,7 +234,7 @@ pub(super) fn read<'n>(
     Some((Draft { id: text, place, needs, targets, says_needs, says_rule }, task))
 }
 
-/// The id of a task that stands under it, as [`id`] tells it.
+/// Like [`id`], for a task whose id is its key in a mapping.
 fn id_of_key<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -242,16 +242,15 @@ fn id_of_key<'n>(
     path: &Path<'_>,
 ) -> (Cow<'n, str>, Place, Name) {
     if let Some(item) = fields.get("id") {
-        let message =
-            format!("its id is the key that it stands under, `{}`; remove this", key.text);
+        let message = format!("the task's id is already its key `{}`; remove `id`", key.text);
         reader.bad_value(item, Code::Conflict, message);
     }
     let name = reader.name(name::task(&key.text), key.place, path);
     (Cow::Borrowed(&key.text), key.place, name.unwrap_or_else(placeholder))
 }
 
-/// The id of a task: as written, where it stands, and as a name. One that is wrong is
-/// replaced: the document is refused in any case, and its other mistakes are of interest.
+/// Returns the id as written, its position, and the id as a name. An invalid id is replaced by a
+/// placeholder, so that the other errors in the file are still reported.
 fn id<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -261,7 +260,7 @@ fn id<'n>(
     let Some(item) = fields.get("id").or(named) else {
         if !fields.is_refused {
             let message = "a task needs an `id`".to_owned();
-            let help = "add, for example, `id: load`";
+            let help = "for example, add `id: load`";
             let place = fields.place;
             reader.report.error_with_help(Code::MissingKey, place, path, message, help);
         }
@@ -275,11 +274,12 @@ fn id<'n>(
         let found = match (&read, name::task(&made)) {
             (Ok(_), _) => {
                 reader.respellings.push(Respelling { key: key.place, ours: "id", unit: None });
-                let message = "a task without an `id` goes by its `name`";
+                let message = "the task has no `id`, so its `name` is used as the id";
                 Diagnostic::new(Severity::Note, Code::OtherSpelling, message)
             }
             (Err(_), Ok(name)) => {
-                let message = format!("a task without an `id` goes by its `name`, as `{made}`");
+                let message =
+                    format!("the task has no `id`, so `{made}` is derived from its `name`");
                 let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
                 let found = found.with_help(format!("add `id: {made}`"));
                 reader.report.add(found.at(place.span, item.path.to_string()));
@@ -300,7 +300,7 @@ fn id<'n>(
 }
 
 pub(super) fn placeholder() -> Name {
-    "unnamed".parse().expect("it is a name")
+    "unnamed".parse().expect("the name is valid")
 }
 
 /// An id made from a title.
@@ -309,8 +309,8 @@ fn slug(title: &str) -> String {
     title.trim().chars().take(32).map(keep).collect()
 }
 
-/// The keys that make up what a task does; they stand at the top of the file where that is
-/// the only task.
+/// Reads a task's action and its settings. In a single-task workflow these keys are at the top of
+/// the file.
 pub(super) fn body<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -324,7 +324,7 @@ pub(super) fn body<'n>(
         key => (action(reader, fields, path, (key, index), defaults, &mut targets), None),
     };
     let task = TaskDefinition { poll, ..TaskDefinition::new(placeholder(), action) };
-    // Also what joins it with time, or with runs.
+    // This includes a wait that combines a sensor with a time or with other runs.
     let works = matches!(task.action, Action::Work { .. }) || task.poll.is_some();
     if !works {
         refuse_keys(reader, fields, task.action.kind(), &WORK_KEYS);
@@ -341,7 +341,7 @@ pub(super) fn body<'n>(
         retry: fields
             .get("retry")
             .map_or_else(|| defaults.retry.clone(), |item| retry::read(reader, item)),
-        // At the top of a file it is that of the run, and so is the deadline.
+        // At the top of the file, `timeout` and `deadline` apply to the run.
         timeout: match fields.get("timeout").filter(|_| !matches!(path, Path::Root)) {
             Some(item) => reader.timeout(item),
             None => defaults.timeout,
@@ -353,12 +353,12 @@ pub(super) fn body<'n>(
         ..task
     };
     if !works {
-        // Defaults are for the tasks of this file, not for those of another.
+        // Defaults apply to this file's tasks, not to those of a sub-workflow.
         let demand = placement::demand(reader, fields, &Demand::default());
         return (TaskDefinition { demand, ..task }, targets);
     }
     let task = TaskDefinition {
-        // At the top of a file it is that of the workflow.
+        // At the top of the file, `environment` applies to the workflow.
         environment: fields
             .get("environment")
             .filter(|_| !matches!(path, Path::Root))
@@ -368,7 +368,7 @@ pub(super) fn body<'n>(
             .get("on_master_loss")
             .map_or(defaults.on_master_loss, |item| loss::on_master_loss(reader, item)),
         demand: placement::demand(reader, fields, &defaults.demand),
-        // At the top of a file it is that of the run.
+        // At the top of the file, `priority` applies to the run.
         priority: match fields.get("priority").filter(|_| !matches!(path, Path::Root)) {
             Some(item) => placement::priority(reader, item),
             None => defaults.priority,
@@ -383,7 +383,7 @@ pub(super) fn body<'n>(
     (if task.poll.is_some() { look::of_looks(task) } else { task }, targets)
 }
 
-/// What a task does that does not wait.
+/// Reads any action except `wait`.
 fn action<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -409,7 +409,7 @@ fn action<'n>(
     }
 }
 
-/// The key that says what a task does: there must be one.
+/// Finds the task's action key and reports if there is not exactly one.
 fn action_key(
     reader: &mut Reader<'_>,
     fields: &Fields<'_, '_>,
@@ -419,44 +419,44 @@ fn action_key(
     let mut found = all.filter(|key| fields.has(key));
     let (first, second) = (found.next(), found.next());
     if let (Some(first), Some(second)) = (first, second) {
-        let message = format!("`{first}` and `{second}` exclude each other");
-        let help = "a task does one thing; make two tasks of it";
+        let message = format!("`{first}` and `{second}` cannot be used together");
+        let help = "a task has one action; split it into two tasks";
         reader.report.error_with_help(Code::Conflict, fields.place, path, message, help);
     }
     if first.is_none() && !fields.is_refused {
-        let message = "a task needs something to do".to_owned();
-        let help = "add `run:` with the commands of a shell";
+        let message = "the task has no action".to_owned();
+        let help = "add `run:` with a shell command";
         reader.report.error_with_help(Code::MissingKey, fields.place, path, message, help);
     }
     if let Some(key) = first.filter(|key| !matches!(*key, "run" | "noop"))
         && fields.get(key).is_none()
     {
-        let message = format!("`{key}` says nothing");
+        let message = format!("`{key}` is empty");
         reader.report.error(Code::MissingKey, fields.place, path, message);
     }
     first
 }
 
-/// Reports what is said of work that there is not.
+/// Reports worker keys on a task that does not run on a worker.
 fn refuse_keys(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, kind: &str, keys: &[&str]) {
     for key in keys {
         if let Some(item) = fields.get(key) {
             let message =
-                format!("`{key}` means nothing to a `{kind}`, which no worker carries out");
+                format!("`{key}` does not apply to `{kind}` tasks, which do not run on a worker");
             reader.bad_value(item, Code::Conflict, message);
         }
     }
 }
 
-/// Reports a key that means nothing to what this task does.
+/// Reports a key that does not apply to this kind of task.
 fn refuse(reader: &mut Reader<'_>, item: Option<Item<'_, '_>>, only: &str, help: &str) {
     let Some(item) = item else { return };
-    let message = format!("`{}` is for a task with {only}", item.path.label());
+    let message = format!("`{}` only applies to a task with {only}", item.path.label());
     let place = item.key.map_or(item.node.place, |key| key.place);
     reader.report.error_with_help(Code::Conflict, place, &item.path, message, help);
 }
 
-/// What a worker asks of somebody else, and what it does with the response.
+/// Reads a task of one of the [`KINDS`], with the outputs it takes from the response.
 fn request<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -465,8 +465,8 @@ fn request<'n>(
     index: usize,
 ) -> Action {
     let outputs = fields.get("outputs").filter(|_| !kind.response.is_empty());
-    let instead = if kind.response.is_empty() { "drop it" } else { "say `outputs`" };
-    refuse(reader, fields.get("shell"), "`run`", "drop it");
+    let instead = if kind.response.is_empty() { "remove it" } else { "use `outputs`" };
+    refuse(reader, fields.get("shell"), "`run`", "remove it");
     refuse(reader, fields.get("capture"), "`run`", instead);
     if outputs.is_none() {
         refuse(reader, fields.get("outputs"), "`run`", instead);
@@ -475,9 +475,9 @@ fn request<'n>(
     work(kind.key, &params.unwrap_or_default())
 }
 
-/// What a worker carries out.
+/// An action that runs on a worker.
 fn work(kind: &str, params: &serde_json::Value) -> Action {
-    Action::Work { kind: kind.parse().expect("it is a name"), params: Json::new(params) }
+    Action::Work { kind: kind.parse().expect("the name is valid"), params: Json::new(params) }
 }
 
 fn script<'n>(
@@ -487,7 +487,7 @@ fn script<'n>(
     index: usize,
     defaults: &Defaults,
 ) -> Action {
-    // At the top of a file they are those of the run.
+    // At the top of the file, `outputs` belongs to the run.
     let outputs = fields.get("outputs").filter(|_| !matches!(path, Path::Root));
     refuse(
         reader,
@@ -506,7 +506,7 @@ fn script<'n>(
     let mut params = json!({"run": run, "shell": shell});
     if let Some(item) = fields.get("capture") {
         const CHOICES: [(&str, &str); 2] = [("stdout", "stdout"), ("json", "json")];
-        params["capture"] = reader.one_of(item, &CHOICES, "choice for `capture`").into();
+        params["capture"] = reader.one_of(item, &CHOICES, "value for `capture`").into();
     }
     work("run", &params)
 }
@@ -514,7 +514,8 @@ fn script<'n>(
 /// `continue_on_failure: true`.
 fn continue_on_failure<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> bool {
     if matches!(item.node.value, Value::Map(_)) {
-        let (message, help) = ("it is true or false", "say `continue_on_failure: true`");
+        let (message, help) =
+            ("the value must be true or false", "use `continue_on_failure: true`");
         let place = item.node.place;
         reader.report.error_with_help(Code::WrongType, place, &item.path, message.to_owned(), help);
         return false;
@@ -544,8 +545,8 @@ fn artifacts<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<String> {
         let inside = path.split('/').all(|part| !matches!(part, "" | "." | ".."));
         if !inside || path.len() > ARTIFACT_BYTES_MAX {
             let message = format!(
-                "{path:?} is no path below the working directory of the task, such as out/a.csv, \
-                 of at most {ARTIFACT_BYTES_MAX} bytes"
+                "{path:?} must be a path inside the task's working directory, such as \
+                     out/a.csv, and at most {ARTIFACT_BYTES_MAX} bytes"
             );
             reader.bad_value(item, Code::BadValue, message);
         } else {
@@ -553,7 +554,7 @@ fn artifacts<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<String> {
         }
     });
     if paths.len() > ARTIFACTS_MAX {
-        let message = format!("{} artifacts; {ARTIFACTS_MAX} is the most", paths.len());
+        let message = format!("too many artifacts ({}); the limit is {ARTIFACTS_MAX}", paths.len());
         reader.bad_value(item, Code::Limit, message);
     }
     paths

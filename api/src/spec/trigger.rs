@@ -1,4 +1,4 @@
-//! The key `triggers`: what has runs begin because something happened.
+//! The `triggers` key: events that start runs.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use super::report::Path;
 use super::section::{Fields, Item, Reader, Schema};
 use super::{Code, look, name, wait};
 
-/// How often a file is looked for where the file of the workflow does not say.
+/// The default poll interval of a file trigger.
 const POLL_DEFAULT: DurationMs = DurationMs(30_000);
 
-/// What a template of a trigger can look up.
+/// The only name available in a trigger's templates.
 const EVENT: &str = "event";
 
 pub(super) const TRIGGER: Schema = Schema {
@@ -23,10 +23,10 @@ pub(super) const TRIGGER: Schema = Schema {
     keys: &["name", "webhook", "workflow", "state", "file", "poll", "params"],
     spellings: &[("secret", "webhook"), ("path", "file"), ("interval", "poll")],
     later: &[],
-    hints: &[("cron", "it stands under `schedule`"), ("schedule", "it stands beside `triggers`")],
+    hints: &[("cron", "put `cron` under `schedule`"), ("schedule", "put it next to `triggers`")],
 };
 
-/// Reads `triggers`: a list, or the only one.
+/// Reads `triggers`: one trigger or a list.
 pub(super) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -38,7 +38,7 @@ pub(super) fn read<'n>(
         return triggers;
     };
     if nodes.len() > TRIGGERS_MAX {
-        let message = format!("{} triggers; {TRIGGERS_MAX} is the most", nodes.len());
+        let message = format!("too many triggers ({}); the limit is {TRIGGERS_MAX}", nodes.len());
         reader.bad_value(item, Code::Limit, message);
         return triggers;
     }
@@ -46,7 +46,7 @@ pub(super) fn read<'n>(
         let item = Item { node, key: None, path: Path::Index(&item.path, index) };
         let Some(trigger) = one(reader, item, index, params) else { continue };
         if triggers.iter().any(|other| other.name == trigger.name) {
-            let message = format!("two triggers are called {}", trigger.name);
+            let message = format!("duplicate trigger name {}", trigger.name);
             reader.report.error(Code::BadName, node.place, &item.path, message);
         }
         triggers.push(trigger);
@@ -74,16 +74,16 @@ fn one<'n>(
         param.default.is_none() && !params.contains_key(name.as_str())
     };
     for (missing, _) in declared.iter().filter(lacks) {
-        let message = format!("its runs lack the parameter `{missing}`, which has no default");
+        let message = format!("the trigger does not set required parameter `{missing}`");
         let help =
-            format!("say `params: {{{missing}: \"${{{{ event... }}}}\"}}`, or give it a default");
+            format!("add `params: {{{missing}: \"${{{{ event... }}}}\"}}`, or set a default");
         let place = fields.place;
         reader.report.error_with_help(Code::MissingParam, place, &item.path, message, help);
     }
     Some(TriggerDefinition { name, source, params: Json::new(&params.into()) })
 }
 
-/// Which of `webhook`, `workflow` and `file` it is.
+/// Reads whichever of `webhook`, `workflow` and `file` is set.
 fn source<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -110,8 +110,7 @@ fn source<'n>(
         _ if fields.is_refused => return None,
         _ => {
             let message = "a trigger needs one of `webhook`, `workflow` and `file`".to_owned();
-            let help =
-                "say, for example, `workflow: etl`: each run of that which succeeds starts one";
+            let help = "for example, `workflow: etl` starts a run after each successful run of etl";
             let place = fields.place;
             reader.report.error_with_help(Code::MissingKey, place, &item.path, message, help);
             return None;
@@ -121,14 +120,15 @@ fn source<'n>(
     let is_of_file = matches!(source, EventSource::File { .. });
     for (key, fits, of) in [("state", is_of_runs, "workflow"), ("poll", is_of_file, "file")] {
         if let Some(item) = fields.get(key).filter(|_| !fits) {
-            let message = format!("`{key}` says something of a `{of}`, and there is none");
+            let message = format!("`{key}` only applies to a `{of}` trigger");
             reader.bad_value(item, Code::Conflict, message);
         }
     }
     Some(source)
 }
 
-/// What the runs are given. What a template comes to is read as what the parameter takes.
+/// Reads the parameters for triggered runs. Template results are later coerced to the declared
+/// types.
 fn params<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -139,7 +139,8 @@ fn params<'n>(
     for (key, node) in entries {
         let path = Path::Key(&item.path, &key.text);
         let at = Item { node, key: Some(key), path };
-        // Its templates are over what happened, not over what a run knows.
+        // These templates refer to the event, so exclude them from the checks against the run's
+        // scope.
         let others = reader.templates.len();
         let value = reader.json(at);
         reader.templates.truncate(others);
@@ -148,7 +149,7 @@ fn params<'n>(
             let near = name::nearest(&key.text, declared.keys().map(Name::as_str));
             let help = match near {
                 Some(near) => format!("did you mean `{near}`?"),
-                None => "declare it under `params` at the top".to_owned(),
+                None => "declare it under `params` at the top of the file".to_owned(),
             };
             let message = format!("the workflow has no parameter `{}`", key.text);
             reader.report.error_with_help(Code::UnknownParam, key.place, &path, message, help);
@@ -159,7 +160,7 @@ fn params<'n>(
     given
 }
 
-/// Reports what texts look up that is not of the event.
+/// Reports template references to anything but the event.
 fn check_templates(reader: &mut Reader<'_>, item: Item<'_, '_>, value: &Tree) {
     let text = match value {
         Tree::String(text) => text,
@@ -174,15 +175,17 @@ fn check_templates(reader: &mut Reader<'_>, item: Item<'_, '_>, value: &Tree) {
     let names = match quorate_expression::references(text) {
         Ok(names) => names,
         Err(error) => {
-            let message = format!("not a template: {}", error.reason);
+            let message = format!("invalid template: {}", error.reason);
             reader.bad_value(item, Code::TemplateSyntax, message);
             return;
         }
     };
     let strange = names.iter().find(|name| name.split('.').next() != Some(EVENT));
     if let Some(strange) = strange {
-        let message = format!("`{strange}` is not known here: the run has yet to begin");
-        let help = "it can look up event; for more, give the parameter a template as its default";
+        let message =
+            format!("`{strange}` is not available here, because the run has not started yet");
+        let help = "only `event` is available; for other values, use a template as the \
+             parameter's default";
         let place = item.node.place;
         reader.report.error_with_help(Code::UnknownReference, place, &item.path, message, help);
     }

@@ -1,4 +1,4 @@
-//! The values that a parameter takes: types, and the rules beyond them.
+//! Parameter types and constraints.
 
 use std::cmp::Ordering;
 
@@ -10,16 +10,16 @@ use serde_json::Value;
 
 use super::name;
 
-/// What a compiled pattern may take, in bytes. Matching takes time linear in the text.
+/// Memory limit of a compiled pattern, in bytes. Matching takes linear time.
 const PATTERN_COMPILED_MAX: usize = 1 << 20;
 
 /// The longest pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1024;
 
-/// Values shown of those that a parameter takes.
+/// Maximum number of allowed values listed in an error.
 const CHOICES_SHOWN_MAX: usize = 20;
 
-/// How a type is called in the file.
+/// The type names used in workflow files.
 pub(super) const KINDS: [(&str, ParamKind); 9] = [
     ("string", ParamKind::String),
     ("int", ParamKind::Int),
@@ -36,7 +36,7 @@ pub(super) fn kind_name(kind: ParamKind) -> &'static str {
     KINDS.iter().find(|(_, other)| *other == kind).map_or("", |(name, _)| name)
 }
 
-/// The type of a value that says of none.
+/// Infers the type of a value that has no declared type.
 pub(super) fn kind_of(value: &Value) -> ParamKind {
     match value {
         Value::Null | Value::String(_) => ParamKind::String,
@@ -48,8 +48,8 @@ pub(super) fn kind_of(value: &Value) -> ParamKind {
     }
 }
 
-/// A value as a run keeps it, if it is of the type: a date in its one form, everything else
-/// as it is. A whole number is a float, too.
+/// Returns the value as a run stores it, if it has the given type. Dates are normalized, and other
+/// values are unchanged. An integer is also a valid float.
 pub(super) fn of_kind(kind: ParamKind, value: &Value, zone: &Zone) -> Option<Value> {
     let fits = match kind {
         ParamKind::String => value.is_string(),
@@ -65,7 +65,7 @@ pub(super) fn of_kind(kind: ParamKind, value: &Value, zone: &Zone) -> Option<Val
     fits.then(|| value.clone())
 }
 
-/// The value that a text stands for, if it is of the type; of lists and maps it is JSON.
+/// Parses a string as the given type. Lists and maps are parsed as JSON.
 pub(super) fn of_text(kind: ParamKind, text: &str, zone: &Zone) -> Option<Value> {
     let value: Value = match kind {
         ParamKind::String | ParamKind::Date | ParamKind::Datetime | ParamKind::Secret => {
@@ -79,7 +79,7 @@ pub(super) fn of_text(kind: ParamKind, text: &str, zone: &Zone) -> Option<Value>
     of_kind(kind, &value, zone)
 }
 
-/// What a value of the right type breaks, in words that follow "must".
+/// The constraint that a well-typed value violates, worded to follow "must".
 pub(super) fn broken(rules: &Rules, kind: ParamKind, value: &Value, zone: &Zone) -> Option<String> {
     let is = |one: &Json| {
         let one = one.value();
@@ -91,7 +91,7 @@ pub(super) fn broken(rules: &Rules, kind: ParamKind, value: &Value, zone: &Zone)
     if let (Some(pattern), Some(text)) = (&rules.pattern, value.as_str())
         && compile(pattern).is_ok_and(|pattern| !pattern.is_match(text))
     {
-        return Some(format!("match {pattern} as a whole"));
+        return Some(format!("fully match {pattern}"));
     }
     let is_beyond = |limit: &Option<Json>, beyond| {
         let limit = limit.as_ref().map(Json::value)?;
@@ -113,16 +113,16 @@ pub(super) fn broken(rules: &Rules, kind: ParamKind, value: &Value, zone: &Zone)
     Some(format!("have at most {max} {of}, not {length}"))
 }
 
-/// A pattern that the whole of a text must match.
+/// Compiles a pattern that must match the whole string.
 pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > PATTERN_BYTES_MAX {
         let bytes = pattern.len();
-        return Err(format!("it takes {bytes} bytes; {PATTERN_BYTES_MAX} is the most"));
+        return Err(format!("it is {bytes} bytes; the limit is {PATTERN_BYTES_MAX}"));
     }
-    // Alone first: one that closes a group of its own would slip out of ours.
+    // Compile it alone first: an unbalanced parenthesis could escape the wrapping group.
     let build = |text: &str| RegexBuilder::new(text).size_limit(PATTERN_COMPILED_MAX).build();
     let built = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
-    // The last line says what; those before it draw it.
+    // The error's last line has the reason. The earlier lines only mark the position.
     built.map_err(|error| {
         let text = error.to_string();
         let last = text.lines().last().unwrap_or_default();
@@ -169,7 +169,7 @@ fn choices(choices: &[Json]) -> String {
     shown.join(", ")
 }
 
-/// Without quotation marks where it is text.
+/// Formats a value, without quotes if it is a string.
 fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
@@ -181,11 +181,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_for_the_whole_text() {
+    fn pattern_must_match_the_whole_string() {
         let matches = |pattern: &str, text: &str| compile(pattern).unwrap().is_match(text);
         assert!(matches("[a-z]+", "abc") && matches("a|b", "b") && matches("^x$", "x"));
         assert!(!matches("[a-z]+", "abc;") && !matches("a|b", "ab"));
-        assert!(!matches("[a-z]+", "abc\n"), "a line end is no end of the text");
+        assert!(!matches("[a-z]+", "abc\n"), "`$` must not match before a trailing newline");
         assert_eq!(compile("a)|(b").unwrap_err(), "unopened group");
         assert_eq!(compile("[a-").unwrap_err(), "unclosed character class");
         assert!(compile(r"(?:\w{500}){500}").is_err(), "takes too much memory");
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_has_one_form() {
+    fn dates_are_normalized() {
         let zone = Zone::named("Europe/Paris").unwrap();
         let read = |kind, text: &str| of_text(kind, text, &zone);
         assert_eq!(read(ParamKind::Date, "20280229"), Some(json!("2028-02-29")));

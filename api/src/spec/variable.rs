@@ -1,4 +1,4 @@
-//! `vars`, `environment` and `secrets`: what a workflow makes of the settings of the cluster.
+//! The `vars`, `environment` and `secrets` keys, which use settings stored in the cluster.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::section::{Fields, Item, Reader};
 use super::template::Role;
 use super::{Code, default, name};
 
-/// Variables of one workflow.
+/// Maximum number of variables in a workflow.
 const VARS_MAX: usize = 256;
 
 /// Reads `vars`: names and values.
@@ -20,8 +20,8 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<
         let name = reader.name(name::param(&key.text), key.place, &path);
         let Some(value) = reader.json(Item { node, key: Some(key), path }) else { continue };
         if default::is_template(&value) {
-            let message = format!("the variable `{}` is a template", key.text);
-            let help = "say it as the default of a parameter, or where it is used";
+            let message = format!("variable `{}` cannot be a template", key.text);
+            let help = "use the template as a parameter's default, or where the value is needed";
             reader.report.error_with_help(Code::BadValue, node.place, &path, message, help);
         }
         vars.extend(name.map(|name| (name, Json::new(&value))));
@@ -29,10 +29,10 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<
     vars
 }
 
-/// Secrets that one workflow or task has in its environment.
+/// Maximum number of secrets in the environment of a workflow or task.
 const SECRETS_MAX: usize = 256;
 
-/// Reads `env`, and what `secrets` adds to it: each under its own name.
+/// Reads `env` and adds each entry of `secrets` under its own name.
 pub(super) fn env<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -49,8 +49,8 @@ pub(super) fn env<'n>(
             return;
         }
         if env.insert(name.to_owned(), format!("${{{{ secrets.{name} }}}}")).is_some() {
-            let message = format!("`{name}` is in `env` and in `secrets`, or twice");
-            let help = "drop one; the secret alone is enough";
+            let message = format!("`{name}` is in both `env` and `secrets`, or twice in `secrets`");
+            let help = "list it once, in `secrets`";
             reader.report.error_with_help(
                 Code::Conflict,
                 item.node.place,
@@ -61,12 +61,16 @@ pub(super) fn env<'n>(
         }
     });
     if count > SECRETS_MAX {
-        reader.bad_value(item, Code::Limit, format!("{count} secrets; {SECRETS_MAX} is the most"));
+        reader.bad_value(
+            item,
+            Code::Limit,
+            format!("too many secrets ({count}); the limit is {SECRETS_MAX}"),
+        );
     }
     env
 }
 
-/// Reads `environment`: the name of one, or a template that comes to it.
+/// Reads `environment`: a name, or a template that evaluates to a name.
 pub(super) fn environment<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -74,7 +78,7 @@ pub(super) fn environment<'n>(
 ) -> Option<String> {
     let text = reader.text(item)?;
     if quorate_expression::secrets(text).next().is_some() {
-        reader.bad_value(item, Code::BadValue, "a secret cannot name an environment".to_owned());
+        reader.bad_value(item, Code::BadValue, "`environment` cannot contain a secret".to_owned());
     } else if quorate_expression::is_template(text) {
         reader.template(item, text, role);
     } else {

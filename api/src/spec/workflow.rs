@@ -1,4 +1,4 @@
-//! The keys of the file, and how its parts come together.
+//! Reads the top-level keys of a workflow file and assembles the definition.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -21,17 +21,17 @@ use super::{
     params, placement, retry, schedule, task, template, trigger, variable, wait,
 };
 
-/// Outputs of one workflow.
+/// Maximum number of outputs of a workflow.
 const OUTPUTS_MAX: usize = 256;
 
 /// The id of the only task of a file that has `run` at its top.
 const ONLY_TASK: &str = "main";
 
-/// What to say for the policies of others.
+/// The hint for other tools' overlap policy keys.
 const ON_CONFLICT: &str =
-    "say `concurrency: {limit: 1, on_conflict: skip}`, or `queue`, `replace` or `allow`";
+    "use `concurrency: {limit: 1, on_conflict: skip}`, or `queue`, `replace` or `allow`";
 
-/// What stands behind `run` among its keys is said of the only task.
+/// The keys after `run` apply to the task of a single-task workflow.
 pub(super) const FILE: Schema = Schema {
     what: "a workflow",
     keys: &[
@@ -88,33 +88,33 @@ pub(super) const FILE: Schema = Schema {
     ],
     later: &[],
     hints: &[
-        ("on", "when runs begin by themselves stands under `schedule` and `triggers`"),
-        ("needs", "it belongs to a task"),
-        ("http", "make it one of the `tasks`"),
-        ("sql", "make it one of the `tasks`"),
-        ("id", "a workflow goes by its `name`"),
+        ("on", "use `schedule` or `triggers` to start runs automatically"),
+        ("needs", "put `needs` on a task"),
+        ("http", "put `http` on a task under `tasks`"),
+        ("sql", "put `sql` on a task under `tasks`"),
+        ("id", "use `name` to name the workflow"),
         (
             "start_date",
-            "a schedule has a `start`: `schedule: {cron: \"0 2 * * *\", start: 2026-01-01}`",
+            "set `start` in the schedule: `schedule: {cron: \"0 2 * * *\", start: 2026-01-01}`",
         ),
-        ("working_dir", "begin the scripts with `cd DIR`"),
+        ("working_dir", "start the scripts with `cd DIR`"),
         (
             "execution_type",
-            "say `concurrency: {limit: 1, on_conflict: queue}`, or `skip` or `replace`",
+            "use `concurrency: {limit: 1, on_conflict: queue}`, or `skip` or `replace`",
         ),
-        ("version", "versions are counted by the cluster"),
-        ("type", "tasks that name no `needs` begin at once, or say `order: sequential`"),
-        ("trigger_rule", "it belongs to a task"),
-        ("depends_on", "it belongs to a task, as `needs`"),
+        ("version", "the cluster assigns version numbers"),
+        ("type", "tasks without `needs` run in parallel, unless you set `order: sequential`"),
+        ("trigger_rule", "put `trigger_rule` on a task"),
+        ("depends_on", "use `needs` on a task"),
         ("concurrencyPolicy", ON_CONFLICT),
         ("overlap_policy", ON_CONFLICT),
-        ("prohibit_overlap", "say `concurrency: {limit: 1, on_conflict: skip}`"),
-        ("catchup_window", "say `catchup: {mode: all, window: 6h}`"),
-        ("onExit", "say `hooks: {finally: {run: ./clean-up}}`"),
-        ("warning_type", "say `alerts: [{when: failure, to: CHANNEL}]`"),
-        ("failure_strategy", "say `on_failure: continue`, or `stop`"),
-        ("suspend", "`quorate pause workflow/NAME` has no run begin"),
-        ("cwd", "begin the scripts with `cd DIR`"),
+        ("prohibit_overlap", "use `concurrency: {limit: 1, on_conflict: skip}`"),
+        ("catchup_window", "use `catchup: {mode: all, window: 6h}`"),
+        ("onExit", "use `hooks: {finally: {run: ./clean-up}}`"),
+        ("warning_type", "use `alerts: [{when: failure, to: CHANNEL}]`"),
+        ("failure_strategy", "use `on_failure: continue`, or `stop`"),
+        ("suspend", "use `quorate pause workflow/NAME` to stop new runs"),
+        ("cwd", "start the scripts with `cd DIR`"),
     ],
 };
 
@@ -137,14 +137,14 @@ pub(super) const DEFAULTS: Schema = Schema {
     spellings: &[],
     later: &[],
     hints: &[
-        ("env", "the `env` at the top of the file is for every task"),
-        ("retry_delay", "say `retry: {limit: 3, delay: 5m}`"),
-        ("owner", "say it under `labels`, at the top of the file"),
-        ("start_date", "a schedule has a `start`"),
+        ("env", "put `env` at the top of the file to apply it to every task"),
+        ("retry_delay", "use `retry: {limit: 3, delay: 5m}`"),
+        ("owner", "put it under `labels`, at the top of the file"),
+        ("start_date", "set `start` in `schedule`"),
     ],
 };
 
-/// Reads a whole file. What it answers is worth something only if nothing was reported.
+/// Reads a whole file. The result is only meaningful if no error was reported.
 pub(super) fn read<'n>(
     reader: &mut Reader<'n>,
     root: &'n Node<'n>,
@@ -217,7 +217,7 @@ pub(super) fn read<'n>(
     Some((name?, definition))
 }
 
-/// When its runs begin by themselves.
+/// Reads `schedule` and `catchup`.
 fn schedules<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -228,7 +228,7 @@ fn schedules<'n>(
     let catch_up = fields.get("catchup").map(|item| (item, schedule::catch_up(reader, item)));
     let Some(item) = fields.get("schedule") else {
         if let Some((item, _)) = catch_up {
-            let message = "`catchup` says something of a `schedule`, and there is none".to_owned();
+            let message = "`catchup` requires a `schedule`".to_owned();
             reader.bad_value(item, Code::Conflict, message);
         }
         return Vec::new();
@@ -237,22 +237,22 @@ fn schedules<'n>(
     schedule::read(reader, item, Around { workflow, timezone, params, catch_up })
 }
 
-/// Where days and times of day are.
+/// Reads an IANA time zone name.
 pub(super) fn timezone<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
     let text = reader.fixed(item)?;
     if Zone::named(text).is_some() {
         return Some(text);
     }
-    let message = format!("there is no time zone {text:?}");
-    let help = "zones go by their IANA names, as `Europe/Paris` or `Asia/Shanghai`";
+    let message = format!("unknown time zone {text:?}");
+    let help = "use an IANA name, such as `Europe/Paris` or `Asia/Shanghai`";
     reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
     None
 }
 
-/// What a task needs that does not say.
+/// The implicit dependency of a task without `needs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Order {
-    /// Nothing: it begins at once.
+    /// None: the task starts immediately.
     #[default]
     Dag,
     /// The task before it in the file.
@@ -261,19 +261,19 @@ enum Order {
 
 fn order<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Order {
     const ORDERS: [(&str, Order); 2] = [("dag", Order::Dag), ("sequential", Order::Sequential)];
-    reader.one_of(item, &ORDERS, "order of tasks")
+    reader.one_of(item, &ORDERS, "task order")
 }
 
-/// Warns of `steps` that say nothing of their order: to others, that is the order of the file.
+/// Warns about `steps` without dependencies, because other tools run steps in file order.
 fn check_order(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, drafts: &[Draft<'_>]) {
     let steps = fields.get("tasks").and_then(|item| item.key).filter(|key| key.text == "steps");
     let is_said = |draft: &Draft<'_>| draft.says_needs || !draft.targets.is_empty();
     let Some(key) = steps.filter(|_| drafts.len() > 1 && !drafts.iter().any(is_said)) else {
         return;
     };
-    let message = "all of these begin at once: none says what it `needs`";
+    let message = "these steps all start at the same time, because none has `needs`";
     let found = Diagnostic::new(Severity::Warning, Code::OtherSpelling, message);
-    let found = found.with_help("say `order: sequential` to have one after another");
+    let found = found.with_help("add `order: sequential` to run them one after another");
     reader.report.add(found.at(key.place.span, "/steps"));
 }
 
@@ -287,17 +287,17 @@ fn file_name<'n>(
         let read = name::workflow(text);
         let near = name::name_of_file(text).filter(|near| name::workflow(near).is_ok());
         if let (Err(message), Some(near)) = (&read, near) {
-            let (place, help) = (item.node.place, format!("say `name: {near}`"));
+            let (place, help) = (item.node.place, format!("use `name: {near}`"));
             reader.report.error_with_help(Code::BadName, place, &item.path, message.clone(), help);
             return None;
         }
         return reader.name(read, item.node.place, &item.path);
     }
-    // A default that is no name is nobody's mistake in the file: what lacks is the name.
+    // An invalid default name is not a mistake in the file, so report `name` as missing.
     let name = default_name.and_then(|name| name::workflow(name).ok());
     if name.is_none() {
         let message = "a workflow needs a `name`".to_owned();
-        let help = "add, for example, `name: daily-sales` at the top";
+        let help = "for example, add `name: daily-sales` at the top";
         let place = fields.place;
         reader.report.error_with_help(Code::MissingKey, place, &Path::Root, message, help);
     }
@@ -327,7 +327,7 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
     }
 }
 
-/// The tasks, under `tasks` or as the only one.
+/// Reads `tasks`, or the single task defined by a top-level `run`.
 fn tasks<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -336,15 +336,15 @@ fn tasks<'n>(
     let (list, run) = (fields.get("tasks"), fields.get("run"));
     match (list, run) {
         (Some(_), Some(run)) => {
-            let message = "`run` and `tasks` exclude each other".to_owned();
-            let help = "make `run` one of the tasks";
+            let message = "`run` and `tasks` cannot be used together".to_owned();
+            let help = "move `run` into a task under `tasks`";
             let place = run.key.map_or(run.node.place, |key| key.place);
             reader.report.error_with_help(Code::Conflict, place, &run.path, message, help);
         }
         (Some(_), None) => misplaced(reader, fields),
         (None, Some(run)) => {
             let (mut only, _) = task::body(reader, fields, &Path::Root, 0, defaults);
-            only.id = ONLY_TASK.parse().expect("it is a name");
+            only.id = ONLY_TASK.parse().expect("the name is valid");
             let draft = Draft {
                 id: ONLY_TASK.into(),
                 place: run.node.place,
@@ -357,8 +357,8 @@ fn tasks<'n>(
         }
         (None, None) if fields.is_refused => {}
         (None, None) => {
-            let message = "a workflow needs `tasks`, or `run` if there is only one".to_owned();
-            let help = "the smallest is `run: echo hello`";
+            let message = "a workflow needs `tasks`, or `run` for a single task".to_owned();
+            let help = "the smallest workflow is `run: echo hello`";
             let place = fields.place;
             reader.report.error_with_help(Code::MissingKey, place, &Path::Root, message, help);
         }
@@ -366,28 +366,28 @@ fn tasks<'n>(
     list.map(|list| task_list(reader, list, defaults)).unwrap_or_default()
 }
 
-/// Reports keys at the top that say something about the only task, if there is not only one.
+/// Reports top-level task keys in a workflow that has `tasks`.
 fn misplaced(reader: &mut Reader<'_>, fields: &Fields<'_, '_>) {
     let of_task = FILE.keys.iter().skip_while(|key| **key != "run").skip(1);
     for key in of_task.copied() {
         let Some(item) = fields.get(key) else { continue };
-        let message = format!("`{key}` belongs to a task");
+        let message = format!("`{key}` must be set on a task");
         let help = if key == "artifacts" {
-            "move it into one".to_owned()
+            "move it into a task".to_owned()
         } else {
-            format!("for all tasks, say `defaults: {{{key}: ...}}`")
+            format!("to apply it to all tasks, use `defaults: {{{key}: ...}}`")
         };
         let place = item.key.map_or(item.node.place, |key| key.place);
         reader.report.error_with_help(Code::UnknownKey, place, &item.path, message, help);
     }
 }
 
-/// Tasks under their ids, as others write them.
+/// Reads tasks written as a mapping by id, as other tools allow.
 fn named_tasks<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
 ) -> Vec<(Option<&'n Key<'n>>, &'n Node<'n>)> {
-    let message = "a mapping of tasks is read as a list, each with its key as `id`";
+    let message = "a mapping of tasks is treated as a list, each with its key as `id`";
     let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
     let place = item.key.map_or(item.node.place, |key| key.place);
     reader.report.add(found.at(place.span, item.path.to_string()));
@@ -403,7 +403,7 @@ fn task_list<'n>(
     let nodes: Vec<(Option<&'n Key<'n>>, &'n Node<'n>)> = match &item.node.value {
         Value::Map(_) => named_tasks(reader, item),
         Value::List(_) | Value::Scalar(_) => {
-            let list = reader.list(item, "a list of tasks, each begun by `- id: NAME`");
+            let list = reader.list(item, "a list of tasks, each starting with `- id: NAME`");
             let Some(nodes) = list else { return (Vec::new(), Vec::new()) };
             nodes.iter().map(|node| (None, node)).collect()
         }
@@ -413,7 +413,7 @@ fn task_list<'n>(
     }
     if nodes.len() > TASKS_MAX {
         let message = format!(
-            "{} tasks; {TASKS_MAX} is the most: split the workflow into several",
+            "too many tasks ({}); the limit is {TASKS_MAX}, so split the workflow",
             nodes.len()
         );
         let place = item.key.map_or(item.node.place, |key| key.place);
@@ -427,7 +427,8 @@ fn task_list<'n>(
             Some(key) => Path::Key(&item.path, &key.text),
             None => Path::Index(&item.path, index),
         };
-        // Those that are no tasks are reported, and refuse the document: positions may shift.
+        // Skipping an invalid task shifts the indexes. That is harmless, since the file is
+        // rejected.
         if let Some((draft, task)) = task::read(reader, (key, node), &path, tasks.len(), defaults) {
             drafts.push(draft);
             tasks.push(task);
@@ -436,7 +437,7 @@ fn task_list<'n>(
     (drafts, tasks)
 }
 
-/// Reports tasks whose environment is too large together with that of all tasks.
+/// Reports tasks whose `env` exceeds the limit when combined with the workflow's `env`.
 fn check_env(
     reader: &mut Reader<'_>,
     env: &BTreeMap<String, String>,
@@ -449,11 +450,11 @@ fn check_env(
     let shared = size(env);
     for (draft, task) in drafts.iter().zip(tasks) {
         let own = size(&task.env);
-        // Either alone is reported where it stands.
+        // If either exceeds the limit alone, it is reported at its own position.
         if own.max(shared) <= ENV_BYTES_MAX && own + shared > ENV_BYTES_MAX {
             let message = format!(
-                "the environment of `{}` takes {} bytes, with that of all tasks; {ENV_BYTES_MAX} \
-                 is the most",
+                "the environment of `{}` is {} bytes including the workflow's `env`; the \
+                     limit is {ENV_BYTES_MAX}",
                 draft.id,
                 own + shared
             );
@@ -467,7 +468,7 @@ fn check_env(
 fn on_failure<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> OnFailure {
     const CHOICES: [(&str, OnFailure); 2] =
         [("continue", OnFailure::Continue), ("stop", OnFailure::Stop)];
-    reader.one_of(item, &CHOICES, "choice for `on_failure`")
+    reader.one_of(item, &CHOICES, "value for `on_failure`")
 }
 
 fn outputs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<Name, String> {

@@ -1,4 +1,4 @@
-//! Our words in place of other programs'.
+//! Replaces other tools' key names with the canonical ones.
 
 use std::ops::Range;
 
@@ -6,20 +6,20 @@ use super::super::document::{self, Key, Node, Value};
 use super::super::section::{Reader, Respelling};
 use super::super::workflow;
 
-/// The text with each key as we call it. A text that is no workflow stays as it is.
+/// Returns the text with canonical key names. Text that cannot be parsed is returned unchanged.
 pub(super) fn ours(text: &str, default_name: Option<&str>) -> String {
     let Ok(root) = document::read(text) else { return text.to_owned() };
     let mut reader = Reader::new(text);
     workflow::read(&mut reader, &root, text, default_name);
     let mut edits = listed(text, &root).unwrap_or_default();
     for Respelling { key, ours, unit } in reader.respellings {
-        // A document that is JSON stays JSON.
+        // Keep the quotes, so that JSON stays JSON.
         let quote = text[key.from..].chars().next().filter(|first| matches!(first, '"' | '\''));
         let quote = quote.map(String::from).unwrap_or_default();
         edits.push((key.from..key.to, format!("{quote}{ours}{quote}")));
         edits.extend(unit.map(|(end, unit)| (end..end, unit.to_owned())));
     }
-    // From the end, so that places stay true. What aliases stand for is found more than once.
+    // Edit from the end, so that offsets stay valid. YAML aliases cause duplicate edits.
     edits.sort_by_key(|(place, _)| (place.start, place.end));
     edits.dedup();
     let mut text = text.to_owned();
@@ -29,8 +29,8 @@ pub(super) fn ours(text: &str, default_name: Option<&str>) -> String {
     text
 }
 
-/// What makes a list of a mapping of tasks; `None` if there is none, or it is in a form that is not
-/// known here.
+/// The edits that turn a mapping of tasks into a list. Returns `None` if there is no such mapping
+/// or its layout is unsupported.
 fn listed(text: &str, root: &Node<'_>) -> Option<Vec<(Range<usize>, String)>> {
     let Value::Map(keys) = &root.value else { return None };
     let is_tasks = |key: &Key<'_>| matches!(key.text.as_ref(), "tasks" | "jobs" | "steps");
@@ -53,13 +53,14 @@ fn listed(text: &str, root: &Node<'_>) -> Option<Vec<(Range<usize>, String)>> {
         let quote = if name.starts_with('"') { "\"" } else { "" };
         let id = format!("{quote}id{quote}: {name}");
         let between = text.get(colon + 1..task.place.from)?;
-        // Anchors and tags would be in the way of the id, and what they name has none of its own.
+        // Anchors and tags would collide with the inserted id, and an aliased task cannot have its
+        // own id.
         if text[task.place.from..].starts_with('*') || between.contains(['&', '!']) {
             return None;
         } else if opens(task) {
             edits.push((from..task.place.from + 1, format!("{dash}{{{id}, ")));
         } else {
-            // Its keys stay where they are, and the new one stands above them.
+            // The task's keys stay in place, and `id` goes above them.
             let blank = column(task.place.from).checked_sub(column(from) + 1)?;
             edits.push((from..colon + 1, format!("-{:blank$}{id}", "")));
         }

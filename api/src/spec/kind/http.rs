@@ -1,4 +1,4 @@
-//! `http`: a request.
+//! The `http` task kind.
 
 use quorate_expression::is_template;
 use serde_json::{Map, Value as Json, json};
@@ -8,10 +8,10 @@ use super::super::section::{Item, Reader, Schema};
 use super::super::{Code, name};
 use super::{Response, template, templates, tree};
 
-/// Redirects that a request may follow: more is a loop.
+/// Maximum number of redirects. More than this indicates a loop.
 const REDIRECTS_MAX: u32 = 20;
 
-/// Statuses that a task may name.
+/// Maximum number of expected status codes.
 const STATUSES_MAX: usize = 50;
 
 const METHODS: [&str; 7] = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
@@ -34,7 +34,10 @@ pub(in crate::spec) const HTTP: Schema = Schema {
     ],
     spellings: &[("uri", "url"), ("data", "body"), ("params", "query")],
     later: &[],
-    hints: &[("auth", "say it in `headers`, as `authorization: Bearer ...`, from a secret")],
+    hints: &[(
+        "auth",
+        "set `authorization: Bearer ...` in `headers` and take the token from a secret",
+    )],
 };
 
 pub(in crate::spec) const EXPECT: Schema = Schema {
@@ -42,7 +45,7 @@ pub(in crate::spec) const EXPECT: Schema = Schema {
     keys: &["status", "condition"],
     spellings: &[("when", "condition")],
     later: &[],
-    hints: &[("body", "say `condition: response.text == \"ok\"`")],
+    hints: &[("body", "use `condition: response.text == \"ok\"`")],
 };
 
 pub(in crate::spec) const TLS: Schema = Schema {
@@ -80,7 +83,7 @@ pub(super) fn read<'n>(
     };
     let get = |key| fields.get(key);
     put("method", get("method").and_then(|item| method(reader, item)));
-    let url = reader.need(&fields, "url", "say, for example, `url: https://example.com`");
+    let url = reader.need(&fields, "url", "for example: `url: https://example.com`");
     put("url", url.and_then(|item| address(reader, item, index)).map(Json::from));
     put("query", get("query").map(|item| templates(reader, item, index).into()));
     put("headers", get("headers").map(|item| headers(reader, item, index)));
@@ -99,20 +102,20 @@ pub(super) fn read<'n>(
     params
 }
 
-/// A template, or what a worker can ask.
+/// Reads a URL, which must be a template or use HTTP or HTTPS.
 fn address<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<&'n str> {
     let text = template(reader, item, index)?;
     let scheme = text.split_once("://").map(|(scheme, _)| scheme.trim().to_ascii_lowercase());
     let scheme = scheme.filter(|scheme| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()));
     let is_known = matches!(scheme.as_deref(), Some("http" | "https"));
     if !is_known && !is_template(text) {
-        let message = format!("{text:?} begins with neither http:// nor https://");
+        let message = format!("{text:?} must start with http:// or https://");
         let help = match scheme {
-            Some(_) => format!("say `run: curl {text}`"),
+            Some(_) => format!("use `run: curl {text}`"),
             None if text.starts_with(['/', ':']) || text.starts_with("http") => {
-                "say https://HOST/...".to_owned()
+                "use https://HOST/...".to_owned()
             }
-            None => format!("say https://{text}"),
+            None => format!("use https://{text}"),
         };
         let place = item.node.place;
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
@@ -128,9 +131,9 @@ fn method<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Json> {
     }
     let help = match name::nearest(text, METHODS) {
         Some(near) => format!("did you mean {near}?"),
-        None => format!("known are {}", METHODS.join(", ")),
+        None => format!("valid methods: {}", METHODS.join(", ")),
     };
-    let message = format!("{text:?} is no method");
+    let message = format!("{text:?} is not a supported HTTP method");
     reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
     None
 }
@@ -139,13 +142,13 @@ fn headers<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Jso
     let texts = templates(reader, item, index);
     let is_token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
     for header in texts.keys().filter(|name| name.is_empty() || !name.bytes().all(is_token)) {
-        let message = format!("{header:?} is no name of a header");
+        let message = format!("{header:?} is not a valid header name");
         reader.bad_value(item, Code::BadName, message);
     }
     texts.into()
 }
 
-/// `body` as it is, `json` or `form`: one of them.
+/// Reads the request body from one of `body`, `json` and `form`.
 fn body<'n>(
     reader: &mut Reader<'n>,
     given: &[Option<(&str, Item<'n, '_>)>],
@@ -154,7 +157,7 @@ fn body<'n>(
     let mut given = given.iter().flatten();
     let (key, item) = *given.next()?;
     if let Some((other, item)) = given.next() {
-        let message = format!("`{key}` and `{other}` exclude each other");
+        let message = format!("`{key}` and `{other}` cannot be used together");
         let place = item.key.map_or(item.node.place, |key| key.place);
         reader.report.error(Code::Conflict, place, &item.path, message);
     }
@@ -177,7 +180,7 @@ fn tls<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Json> {
         fields.get("verify").is_none_or(|item| reader.flag(item)).into(),
     );
     if fields.has("cert") != fields.has("key") {
-        let message = "`cert` and `key` belong together".to_owned();
+        let message = "`cert` and `key` must be set together".to_owned();
         reader.report.error(Code::Conflict, fields.place, &item.path, message);
     }
     Some(tls.into())
@@ -193,18 +196,21 @@ fn expect<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, response: &mut Respon
 
 fn statuses<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Json {
     let mut statuses = Vec::new();
-    reader.one_or_more(item, "a status or a list of them", |reader, item| {
-        match reader.whole(item, 599) {
+    reader.one_or_more(
+        item,
+        "a status code or a list of status codes",
+        |reader, item| match reader.whole(item, 599) {
             Some(status) if status >= 200 => statuses.push(status),
             Some(status) => {
-                let message = format!("{status} is no status of a response: 200 to 599 are");
+                let message = format!("{status} is not a valid response status; use 200 to 599");
                 reader.bad_value(item, Code::BadValue, message);
             }
             None => {}
-        }
-    });
+        },
+    );
     if statuses.len() > STATUSES_MAX {
-        let message = format!("{} statuses; {STATUSES_MAX} is the most", statuses.len());
+        let message =
+            format!("too many statuses ({}); the limit is {STATUSES_MAX}", statuses.len());
         reader.bad_value(item, Code::Limit, message);
     }
     json!(statuses)
@@ -217,10 +223,11 @@ fn job<'n>(
     response: &mut Response,
 ) -> Option<Json> {
     let fields = reader.fields(item.node, &item.path, &JOB)?;
-    let help = "where the state of the job is: a URL that is the same for every attempt";
+    let help = "set it to the URL of the job's status, which must be the same for every attempt";
     let poll = reader.need(&fields, "poll", help);
     let poll = poll.and_then(|item| template(reader, item, index));
-    let help = "a condition over that state, as `response.json.state == \"done\"`";
+    let help =
+        "set it to a condition on the job's status, such as `response.json.state == \"done\"`";
     let done = reader.need(&fields, "done", help);
     response.condition(reader, "done", done);
     response.condition(reader, "failed", fields.get("failed"));

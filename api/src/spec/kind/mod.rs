@@ -1,7 +1,7 @@
-//! The kinds of task that workers carry out: what a file may say of each, a file a kind.
+//! Parsers for the task kinds that workers execute, one module per kind.
 //!
-//! What is read here is what the worker is told, as JSON; what it does with it is written down
-//! where it is done.
+//! Each parser produces the JSON parameters that the worker receives. The worker's code documents
+//! how they are used.
 
 pub(super) mod docker;
 pub(super) mod http;
@@ -21,8 +21,8 @@ use super::section::{Item, Reader};
 use super::template::Role;
 use super::{Code, name};
 
-/// What workers carry out besides scripts. A new kind is a file and a line here, and its key in the
-/// table of those that a task has.
+/// The task kinds besides scripts. To add a kind, add a module, a line here, and its key to the
+/// task key table.
 #[rustfmt::skip]
 pub(super) static KINDS: [Kind; 3] = [
     Kind { key: "http", response: "status, headers, text, json, url", is_ahead: false, read: http::read },
@@ -30,25 +30,24 @@ pub(super) static KINDS: [Kind; 3] = [
     Kind { key: "docker", response: "", is_ahead: true, read: docker::read },
 ];
 
-/// A kind of task, as files have it.
+/// A task kind as it appears in workflow files.
 pub(super) struct Kind {
-    /// The key by which a task is one; also what workers call it.
+    /// The key that selects this kind. Workers use the same name.
     pub(super) key: &'static str,
-    /// What its response has, for those who look for something else. Empty if there is none.
+    /// The fields of its response, for hints. Empty if it has no response.
     pub(super) response: &'static str,
-    /// Whether a file may name it before there is a worker that knows it.
+    /// Whether files may use the kind although no worker supports it yet.
     is_ahead: bool,
     read: for<'n> fn(&mut Reader<'n>, Item<'n, '_>, usize, &mut Response) -> Map<String, Json>,
 }
 
 impl Kind {
-    /// The kind that a key stands for.
+    /// Finds a kind by its key.
     pub(super) fn find(key: &str) -> Option<&'static Self> {
         KINDS.iter().find(|kind| kind.key == key)
     }
 
-    /// Reads what a task says of it, and what of the response the task puts out. Answers what the
-    /// worker is told.
+    /// Reads the kind's settings and the task's `outputs`. Returns the parameters for the worker.
     pub(super) fn read<'n>(
         &self,
         reader: &mut Reader<'n>,
@@ -66,20 +65,20 @@ impl Kind {
     }
 }
 
-/// The tasks that no worker of this release carries out.
+/// The enabled tasks whose kind no worker of this release supports.
 pub fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = &TaskDefinition> {
     let tasks = definition.tasks.iter().filter(|task| !task.disabled);
     tasks.filter(|task| Kind::find(task.action.kind()).is_some_and(|kind| kind.is_ahead))
 }
 
-/// Outputs that a task may take from a response.
+/// Maximum number of outputs taken from a response.
 const OUTPUTS_MAX: usize = 256;
 
-/// Texts that are evaluated over the response, once there is one.
+/// Expressions that the worker evaluates against the response.
 #[derive(Debug)]
 pub(super) struct Response {
     texts: Map<String, Json>,
-    /// What a response has, for those who look for something else.
+    /// The fields of the response, for hints.
     fields: &'static str,
 }
 
@@ -92,7 +91,7 @@ impl Response {
         self.texts.insert(key.to_owned(), json!(text));
     }
 
-    /// What of it the task puts out.
+    /// Reads the outputs that the task takes from the response.
     fn outputs<'n>(&mut self, reader: &mut Reader<'n>, item: Option<Item<'n, '_>>) {
         let Some(item) = item else { return };
         let mut outputs = Map::new();
@@ -114,7 +113,7 @@ impl Response {
         self.texts.insert("outputs".to_owned(), outputs.into());
     }
 
-    /// Reports a text that cannot be evaluated over a response alone.
+    /// Reports an expression that is invalid or refers to anything but the response.
     fn check(
         &self,
         reader: &mut Reader<'_>,
@@ -124,7 +123,7 @@ impl Response {
         let names = match names {
             Ok(names) => names,
             Err(error) => {
-                let message = format!("not a template: {}", error.reason);
+                let message = format!("invalid template: {}", error.reason);
                 reader.bad_value(item, Code::TemplateSyntax, message);
                 return;
             }
@@ -133,25 +132,27 @@ impl Response {
         let strange: BTreeSet<String> =
             names.iter().map(root).filter(|name| name != RESPONSE).collect();
         for name in strange {
-            let message = format!("`{name}` is not known here: this is evaluated by the worker");
-            let help = format!("it can look up response: {}", self.fields);
+            let message = format!(
+                "`{name}` is not available here, because the worker evaluates this expression"
+            );
+            let help = format!("only `response` is available, with the fields {}", self.fields);
             let place = item.node.place;
             reader.report.error_with_help(Code::UnknownReference, place, &item.path, message, help);
         }
     }
 }
 
-/// A text that the leader evaluates before the worker is told.
+/// Reads a template that the leader evaluates before it dispatches the task.
 fn template<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<&'n str> {
     let text = reader.text(item)?;
     reader.template(item, text, Role::Env(index));
     Some(text)
 }
 
-/// A mapping of names to such texts.
+/// Reads a mapping of names to such templates.
 fn templates<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Map<String, Json> {
     let mut texts = Map::new();
-    for (key, node) in reader.entries(item, "a mapping of names to texts").unwrap_or_default() {
+    for (key, node) in reader.entries(item, "a mapping of names to strings").unwrap_or_default() {
         let path = Path::Key(&item.path, &key.text);
         if let Some(text) = template(reader, Item { node, key: Some(key), path }, index) {
             texts.insert(key.text.clone().into_owned(), json!(text));
@@ -160,12 +161,12 @@ fn templates<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> M
     texts
 }
 
-/// Any value; the texts in it are evaluated by the leader.
+/// Reads any value. The leader evaluates the strings in it.
 fn tree<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Json {
     value(reader, item, Role::Env(index))
 }
 
-/// The same, of texts that stand elsewhere.
+/// Like [`tree`], for templates in another role.
 pub(super) fn value<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, role: Role) -> Json {
     match &item.node.value {
         Value::Scalar(scalar) => {

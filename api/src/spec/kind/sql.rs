@@ -1,4 +1,4 @@
-//! `sql`: statements for a database.
+//! The `sql` task kind.
 
 use serde_json::{Map, Value as Json, json};
 
@@ -9,13 +9,13 @@ use super::super::{Code, Diagnostic, Severity, name};
 use super::statement::{self, Statement};
 use super::{Response, template, tree};
 
-/// Bytes of all statements. What is longer belongs in a file of the database's own program.
+/// Maximum total size of the statements. Longer SQL belongs in a file run by the database's client.
 const QUERY_BYTES_MAX: usize = 256 * 1024;
 
-/// Statements of one task.
+/// Maximum number of statements in a task.
 const STATEMENTS_MAX: usize = 1_000;
 
-/// Values that can be referred to without a word under `params`: the worker knows them.
+/// Bind parameters that the worker provides, so they need no entry in `params`.
 const GIVEN: [&str; 2] = ["quorate_fencing_token", "quorate_idempotency_key"];
 
 pub(in crate::spec) const SQL: Schema = Schema {
@@ -31,7 +31,7 @@ pub(in crate::spec) const SQL: Schema = Schema {
         ("parameters", "params"),
     ],
     later: &[],
-    hints: &[("outputs", "it stands beside `sql`, not within")],
+    hints: &[("outputs", "put `outputs` on the task, next to `sql`")],
 };
 
 /// Reads `sql`.
@@ -43,12 +43,12 @@ pub(super) fn read<'n>(
 ) -> Map<String, Json> {
     let mut params = Map::new();
     let Some(fields) = reader.fields(item.node, &item.path, &SQL) else { return params };
-    let help = "name a variable of `env` or `secrets` that holds its URL";
+    let help = "set it to the name of an `env` or `secrets` entry that holds the database URL";
     if let Some(item) = reader.need(&fields, "connection", help) {
         params.insert("connection".to_owned(), json!(connection(reader, item, index)));
     }
     let values = fields.get("params").map(|item| (item, values(reader, item, index)));
-    if let Some(item) = reader.need(&fields, "query", "say what the database is to do") {
+    if let Some(item) = reader.need(&fields, "query", "set it to the SQL statements to run") {
         let statements = query(reader, item);
         check_names(reader, item, &statements, values.as_ref());
         params.insert("statements".to_owned(), json!(statements));
@@ -62,21 +62,23 @@ pub(super) fn read<'n>(
     params
 }
 
-/// A variable that holds a URL, or a URL that everybody may read.
+/// Reads the name of a variable that holds a URL, or a URL without a password.
 fn connection<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<&'n str> {
     let text = template(reader, item, index)?;
     let authority = text.split_once("://").and_then(|(_, rest)| rest.split('/').next());
     let user = authority.and_then(|authority| authority.rsplit_once('@')).map(|(user, _)| user);
     if user.is_some_and(|user| user.contains(':')) {
-        let message = "everybody who sees the workflow could read this password".to_owned();
-        let help = "put the URL into a variable, and say `connection: ITS_NAME`";
+        let message =
+            "the URL contains a password that anyone who can view the workflow could read"
+                .to_owned();
+        let help = "store the URL in a secret, list it in `secrets`, and use `connection: NAME`";
         let place = item.node.place;
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
     }
     Some(text)
 }
 
-/// What the statements refer to.
+/// Reads the bind parameters.
 fn values<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Map<String, Json> {
     let mut values = Map::new();
     for (key, node) in reader.entries(item, "a mapping of names to values").unwrap_or_default() {
@@ -88,22 +90,23 @@ fn values<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Map<
     values
 }
 
-/// The statements: of a text apart by semicolons, of a list one an item.
+/// Reads the statements. A string is split at semicolons; a list has one statement per item.
 fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
     let (mut statements, mut bytes, mut is_refused) = (Vec::new(), 0, false);
     let is_list = matches!(item.node.value, Value::List(_));
-    reader.one_or_more(item, "a text or a list of statements", |reader, item| {
+    reader.one_or_more(item, "a string or a list of statements", |reader, item| {
         let Some(text) = reader.text(item) else { return };
         bytes += text.len();
         if quorate_expression::is_template(text) {
-            let message = "a value does not become part of a statement".to_owned();
-            let help = "write `:day` where it goes, and `params: {day: ...}` beside `query`";
+            let message = "templates are not allowed in SQL statements".to_owned();
+            let help =
+                "use a bind parameter such as `:day`, and add `params: {day: ...}` next to `query`";
             let place = item.node.place;
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
             is_refused = true;
             return;
         }
-        // In a list, a trigger can have semicolons of its own.
+        // List items are not split, because a trigger body can contain semicolons.
         match statement::split(text, (!is_list).then_some(';')) {
             Ok(found) => statements.extend(found),
             Err(message) => {
@@ -114,8 +117,8 @@ fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
     });
     if bytes > QUERY_BYTES_MAX || statements.len() > STATEMENTS_MAX {
         let message = format!(
-            "`query` has {} statements of {bytes} bytes; {STATEMENTS_MAX} of {QUERY_BYTES_MAX} \
-             are the most",
+            "`query` has {} statements and {bytes} bytes; the limits are {STATEMENTS_MAX} \
+                 statements and {QUERY_BYTES_MAX} bytes",
             statements.len()
         );
         reader.bad_value(item, Code::Limit, message);
@@ -125,7 +128,7 @@ fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
     statements
 }
 
-/// Reports names without a value, and values that nothing refers to.
+/// Reports bind parameters without a value, and unused values.
 fn check_names(
     reader: &mut Reader<'_>,
     query: Item<'_, '_>,
@@ -143,16 +146,16 @@ fn check_names(
         let given = values.iter().flat_map(|(_, values)| values.keys()).map(String::as_str);
         let help = match name::nearest(unknown, given) {
             Some(near) => format!("did you mean `:{near}`?"),
-            None => format!("say `params: {{{unknown}: ...}}` beside `query`"),
+            None => format!("add `params: {{{unknown}: ...}}` next to `query`"),
         };
-        let message = format!("`:{unknown}` has no value");
+        let message = format!("bind parameter `:{unknown}` has no value");
         let span = reader.report.locate(query.node.place, &format!(":{unknown}"));
         let found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
         reader.report.add(found.with_help(help).at(span, query.path.to_string()));
     }
     let Some((item, values)) = values else { return };
     for unused in values.keys().filter(|name| !names().any(|used| used == *name)) {
-        let message = format!("no statement refers to `:{unused}`");
+        let message = format!("bind parameter `:{unused}` is not used by any statement");
         let found = Diagnostic::new(Severity::Warning, Code::UnknownReference, message);
         let span = reader.report.locate(item.node.place, unused);
         reader.report.add(found.at(span, item.path.to_string()));

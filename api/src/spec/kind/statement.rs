@@ -1,16 +1,15 @@
-//! SQL, as far as it is read before a database does: where a statement ends, and where a value
-//! goes.
+//! A minimal SQL scanner that finds statement boundaries and named bind parameters.
 //!
-//! Which database it is for is not known here. What two of them read differently is refused.
+//! The target database is unknown here, so syntax that databases interpret differently is rejected.
 
-/// A statement: text and the names of values by turns, text first and last.
+/// Alternating SQL fragments and bind parameter names. Starts and ends with a fragment.
 pub(super) type Statement = Vec<String>;
 
-/// The statements of a text, each up to an `end`; all of it is one where there is none.
+/// Splits SQL into statements at `end`. Without `end`, the text is one statement.
 ///
 /// # Errors
 ///
-/// What cannot be read, in words for people.
+/// Returns a human-readable message if the text cannot be scanned.
 pub(super) fn split(text: &str, end: Option<char>) -> Result<Vec<Statement>, String> {
     let (mut found, mut at) = (Found::default(), 0);
     while let Some(char) = text[at..].chars().next() {
@@ -31,7 +30,7 @@ pub(super) fn split(text: &str, end: Option<char>) -> Result<Vec<Statement>, Str
             _ if comment > 0 => comment,
             '\'' | '"' | '`' => quoted(rest, char)?,
             '$' if !text[..at].ends_with(is_word) => dollar(rest)?,
-            // A change of type.
+            // A type cast.
             ':' if rest.starts_with("::") => 2,
             _ => char.len_utf8(),
         };
@@ -40,20 +39,20 @@ pub(super) fn split(text: &str, end: Option<char>) -> Result<Vec<Statement>, Str
     Ok(found.statements)
 }
 
-/// What was read so far.
+/// The scanner's state.
 #[derive(Default)]
 struct Found {
     statements: Vec<Statement>,
-    /// Of the statement that is open.
+    /// The pieces of the current statement.
     pieces: Statement,
-    /// Where its next piece begins.
+    /// The offset of its next piece.
     from: usize,
-    /// Whether there is more to it than blanks and comments.
+    /// Whether it contains more than whitespace and comments.
     has_words: bool,
 }
 
 impl Found {
-    /// Ends a piece at the name of a value; the next one begins at `from`.
+    /// Ends a fragment at a bind parameter. The next fragment starts at `from`.
     fn value(&mut self, before: &str, name: &str, from: usize) {
         self.pieces.extend([before.to_owned(), name.to_owned()]);
         self.from = from;
@@ -74,7 +73,7 @@ fn is_word(char: char) -> bool {
     char.is_alphanumeric() || char == '_'
 }
 
-/// The length of what begins with a quote, up to the one that closes it, and with it.
+/// The length of a quoted token, including both quotes.
 fn quoted(text: &str, quote: char) -> Result<usize, String> {
     let mut at = 1;
     while let Some(found) = text[at..].find(quote) {
@@ -82,8 +81,8 @@ fn quoted(text: &str, quote: char) -> Result<usize, String> {
         let backslashes = before.len() - before.trim_end_matches('\\').len();
         if backslashes % 2 == 1 {
             return Err(format!(
-                "a backslash before {quote} ends the text in one database and not in another: \
-                 double the quote, or give the text under `params`"
+                "databases interpret a backslash before {quote} differently; double the \
+                     quote, or pass the string in `params`"
             ));
         }
         if !text[next..].starts_with(quote) {
@@ -91,7 +90,7 @@ fn quoted(text: &str, quote: char) -> Result<usize, String> {
         }
         at = next + 1;
     }
-    Err(format!("a {quote} is not closed"))
+    Err(format!("the quote {quote} is not closed"))
 }
 
 fn closed(text: &str, from: usize, close: &str) -> Result<usize, String> {
@@ -99,10 +98,13 @@ fn closed(text: &str, from: usize, close: &str) -> Result<usize, String> {
     found.ok_or_else(|| format!("{} is not closed by {close}", &text[..from]))
 }
 
-/// `$$ ... $$` and `$tag$ ... $tag$`, as the bodies of functions are written.
+/// The length of `$$ ... $$` or `$tag$ ... $tag$`, the quoting used for function bodies.
 fn dollar(text: &str) -> Result<usize, String> {
     if text[1..].starts_with(|char: char| char.is_ascii_digit()) {
-        return Err("a value has a name, not a number: write :day in place of $1".to_owned());
+        return Err(
+            "positional parameters are not supported; use a name such as :day instead of $1"
+                .to_owned(),
+        );
     }
     match text[1..].find(|char| !is_word(char)) {
         Some(end) if text[1 + end..].starts_with('$') => closed(text, end + 2, &text[..end + 2]),
@@ -110,14 +112,14 @@ fn dollar(text: &str) -> Result<usize, String> {
     }
 }
 
-/// What follows a colon, if it is a name: `x::int`, `x := 1` and `x[1:2]` mean something else.
+/// The bind parameter name after a colon. `x::int`, `x := 1` and `x[1:2]` are not parameters.
 fn name_of_value(text: &str) -> Option<&str> {
     let name = text.strip_prefix(':')?;
     let name = &name[..name.find(|char| !is_word(char)).unwrap_or(name.len())];
     (!name.is_empty() && !name.starts_with(|char: char| char.is_ascii_digit())).then_some(name)
 }
 
-/// The length of the comment that begins here; 0 if none does.
+/// The length of the comment at the start of `text`, or 0 if there is none.
 fn comment(text: &str) -> Result<usize, String> {
     match text {
         _ if text.starts_with("--") => Ok(text.find('\n').unwrap_or(text.len())),
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stand_where_a_name_follows_a_colon() {
+    fn finds_named_bind_parameters() {
         let read = split("select :a, :b_2::int from t", None).unwrap();
         assert_eq!(read, [["select ", "a", ", ", "b_2", "::int from t"]]);
         assert_eq!(names("call f(:x)"), ["x"]);
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_end_with_a_semicolon_that_stands_for_itself() {
+    fn splits_at_semicolons_outside_quotes_and_comments() {
         let texts = |text| -> Vec<String> {
             split(text, Some(';')).unwrap().into_iter().map(|pieces| pieces.concat()).collect()
         };
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_databases_read_differently_or_not_at_all() {
+    fn rejects_ambiguous_or_malformed_sql() {
         for (text, word) in [
             (r"select 'it\'s'", "backslash"),
             ("select 'open", "not closed"),

@@ -1,4 +1,4 @@
-//! Documents that suit a schema, by chance. Takes the part of JSON Schema that ours is made of.
+//! Generates random documents that match a schema. Supports only the JSON Schema features we use.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -6,13 +6,13 @@ use proptest::sample::select;
 use proptest::string::string_regex;
 use serde_json::{Map, Value, json};
 
-/// Items of a list, and entries of a mapping without fixed keys.
+/// Maximum number of items in a list or entries in a free-form mapping.
 const ITEMS_MAX: usize = 3;
 
-/// Texts in which YAML, templates and names could go wrong.
+/// Strings with characters that are special in YAML, templates or names.
 const TEXT: &str = "[ a-zA-Z0-9.:#{}'\"|>&*!%@`,?~-]{1,24}";
 
-/// Documents that suit `schema`.
+/// Generates documents that match `schema`.
 pub(in crate::spec) fn document(schema: &Value) -> BoxedStrategy<Value> {
     value(schema, schema)
 }
@@ -22,9 +22,9 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
         return match path {
             "#/$defs/duration" | "#/$defs/timeout" => durations(),
             "#/$defs/task/properties/when" => conditions(),
-            // Whether a point in time is one, no schema says.
+            // The schema cannot express which timestamps are valid.
             "#/$defs/moment" => select(vec![json!("06:00"), json!("2026-11-20T09:30")]).boxed(),
-            // They can have others within.
+            // Terms are recursive, so use a fixed value.
             "#/$defs/terms" => Just(json!(["10m", {"any": [{"workflow": "a"}, "06:00"]}])).boxed(),
             path => value(root, resolve(root, path)),
         };
@@ -58,7 +58,7 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
 }
 
 fn resolve<'s>(root: &'s Value, path: &str) -> &'s Value {
-    root.pointer(path.trim_start_matches('#')).expect("what is referred to is there")
+    root.pointer(path.trim_start_matches('#')).expect("the reference resolves")
 }
 
 fn union(branches: Vec<BoxedStrategy<Value>>) -> BoxedStrategy<Value> {
@@ -86,11 +86,11 @@ fn of_kind(root: &Value, node: &Value, kind: &str) -> BoxedStrategy<Value> {
 fn text(node: &Value) -> BoxedStrategy<Value> {
     let pattern = match node["pattern"].as_str() {
         None => TEXT,
-        // One that is to be found somewhere in the text.
+        // An unanchored pattern.
         Some(pattern) if !pattern.starts_with('^') => "echo [a-z]{1,9}",
         Some(pattern) => pattern,
     };
-    // Look-ahead is not generated; what is left of the pattern suits it but for reserved names.
+    // The generator does not support look-ahead, so reserved names are filtered out below.
     let pattern = pattern.replace("(?!QUORATE_|LD_)", "");
     let pattern = pattern.trim_start_matches('^').trim_end_matches('$');
     let longest = usize::try_from(node["maxLength"].as_u64().unwrap_or(u64::MAX)).unwrap_or(0);
@@ -103,7 +103,7 @@ fn text(node: &Value) -> BoxedStrategy<Value> {
         .boxed()
 }
 
-/// What a condition is in, no schema says.
+/// Fixed conditions, because the schema cannot express their syntax.
 fn conditions() -> BoxedStrategy<Value> {
     select(vec![json!("true"), json!("1 < 2"), json!("${{ run.id == \"x\" }}")]).boxed()
 }
@@ -120,13 +120,13 @@ fn object(root: &Value, node: &Value) -> BoxedStrategy<Value> {
     union(branches.iter().map(|branch| fields(root, node, branch)).collect())
 }
 
-/// Whether a branch has no place for a key.
+/// Whether a branch forbids a key.
 fn banned(root: &Value, branch: &Value, key: &str) -> bool {
     let also = branch["$ref"].as_str().map(|path| &resolve(root, path)["properties"][key]);
     branch["properties"][key] == false || also.is_some_and(|also| *also == false)
 }
 
-/// The fields of a mapping, as one branch of it wants them.
+/// Generates the fields of a mapping for one branch of its schema.
 fn fields(root: &Value, node: &Value, branch: &Value) -> BoxedStrategy<Value> {
     let is_in = |of: &Value, key: &str| {
         of["required"].as_array().is_some_and(|keys| keys.iter().any(|one| one == key))
