@@ -1,8 +1,8 @@
 //! The agent: decides what runs on this worker.
 //!
-//! It lives on a thread of its own, which may wait for the disk, so that the session can
-//! renew the lease whatever the disk does. All about attempts is here: which live, which
-//! have ended, what is to be told. What may be told to start is judged by rule R6.
+//! The agent has its own thread, which may block on the disk, so a slow disk never delays the
+//! session's lease renewals. It tracks which attempts are running, which have finished and which
+//! results must be reported. It checks every start request against rule R6.
 
 mod ended;
 mod living;
@@ -34,71 +34,73 @@ use living::Living;
 
 pub(crate) use wish::Wish;
 
-/// How long what was accepted may wait for its keeper, or for room, before it is handed back: longer
-/// than either takes where all is well.
+/// How long an accepted attempt may wait for its keeper or for resources before it is returned to
+/// the leader. On a healthy machine neither takes this long.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// How the agent is set up.
+/// Agent configuration and shared state.
 pub(crate) struct Setup {
-    /// How many attempts at once.
+    /// Maximum number of concurrent attempts.
     pub(crate) slots: usize,
-    /// Who starts tasks.
+    /// The processes that start tasks.
     pub(crate) keepers: Keepers,
-    /// How long a task may take to end once it was asked to.
+    /// Grace period between SIGTERM and SIGKILL.
     pub(crate) kill_after: DurationMs,
-    /// What attempts share.
+    /// State shared by all attempts.
     pub(crate) host: Host,
-    /// The registration.
+    /// The current registration and lease.
     pub(crate) standing: Arc<Standing>,
-    /// Where reports go.
+    /// The queue of reports for the leader.
     pub(crate) outbox: Arc<Outbox>,
-    /// Its file.
+    /// The file that backs the outbox.
     pub(crate) journal: Journal,
-    /// Told how tasks are contained once a keeper is ready.
+    /// Receives the containment mode once a keeper is ready.
     pub(crate) ready: watch::Sender<Option<Containment>>,
-    /// What is missing for new work.
+    /// The resource shortage that blocks new attempts, if any.
     pub(crate) lack: watch::Receiver<Option<Lack>>,
-    /// Told of each start that this machine did not allow.
+    /// Notified whenever a start fails because of this machine.
     pub(crate) failures: mpsc::Sender<()>,
-    /// Told what happens.
+    /// Metrics.
     pub(crate) counters: Arc<Counters>,
 }
 
 /// See the [module](self).
 pub(crate) struct Agent {
     setup: Setup,
-    /// The keepers have told all that earlier agents had left, and work may begin. What this agent
-    /// knows of the lease is newer from then on.
+    /// The keepers have listed everything that earlier agents left, so attempts may start. From
+    /// then on this agent's view of the lease is newer than the keepers'.
     has_begun: bool,
     living: Living,
     watched: JoinSet<Finished>,
-    /// Those that were ready know the lease. Not so from when one gets ready until it is told.
+    /// Every ready keeper knows the lease. False from when a keeper becomes ready until the lease
+    /// is sent to it.
     is_attached: bool,
-    /// Accepted while there was no keeper, or no room.
+    /// Attempts accepted while a keeper or a resource was unavailable.
     waiting: Vec<Waiting>,
-    /// Of attempts whose reports are in memory only: the next agent may have to judge them again.
+    /// Workspaces of attempts whose reports are only in memory. The next agent may need them to
+    /// determine the outcome again.
     unsettled: Vec<Workspace>,
     ended: Ended,
     quiesce: Vec<oneshot::Sender<()>>,
     drain: Option<Drain>,
 }
 
-/// An order to start, that may have to wait.
+/// A start request that may have to wait.
 struct Waiting {
     start: StartTask,
-    /// When it is handed back.
+    /// When the attempt is returned to the leader.
     until: Instant,
 }
 
 struct Drain {
-    /// When what still runs is stopped; `None` once that was done.
+    /// When the remaining tasks are stopped; `None` after that.
     until: Option<Instant>,
-    /// Taken when it is answered.
+    /// Taken when the drain completes.
     done: Option<oneshot::Sender<()>>,
 }
 
 impl Agent {
-    /// Sets it up; nothing happens before [`run`](Self::run).
+    /// Creates the agent. It does nothing until [`run`](Self::run) is called.
     pub(crate) fn new(setup: Setup) -> Self {
         Self {
             setup,
@@ -114,8 +116,8 @@ impl Agent {
         }
     }
 
-    /// Works until the session has gone; then has the keeper kill what runs and end, unless it
-    /// was told to leave it running.
+    /// Runs until the session ends, then tells the keepers to kill all tasks and exit. After a
+    /// detach, the keepers and their tasks keep running instead.
     pub(crate) async fn run(mut self, mut wishes: mpsc::Receiver<Wish>) {
         let is_detached = loop {
             let timer = self.next_timer();
@@ -128,8 +130,8 @@ impl Agent {
                 said = self.setup.keepers.next() => self.heed(said).await,
                 Some(finished) = self.watched.join_next() => match finished {
                     Ok(finished) => self.finish(finished),
-                    // A fault of ours, and nobody can tell how the attempt ended: better to
-                    // fall over. What runs ends with the lease, or is taken over.
+                    // This is a bug, and the attempt's outcome is unknown, so crash. Running tasks
+                    // are killed when the lease expires, or the next agent adopts them.
                     Err(error) => std::panic::resume_unwind(error.into_panic()),
                 },
                 Ok(()) = self.setup.lack.changed() => self.heed_room().await,
@@ -140,13 +142,13 @@ impl Agent {
         };
         self.setup.standing.detach();
         if is_detached {
-            tracing::info!(running = self.living.count(), "leaving what runs to the next agent");
+            tracing::info!(running = self.living.count(), "leaving tasks to the next agent");
             self.forget_settled().await;
         } else {
             self.setup.keepers.end().await;
         }
         if let Err(error) = self.setup.journal.close(&self.setup.outbox) {
-            tracing::warn!(%error, "the outbox cannot be closed");
+            tracing::warn!(%error, "cannot close the outbox file");
         }
     }
 
@@ -161,7 +163,7 @@ impl Agent {
                 self.quiesce.push(done);
                 self.quiesce(all).await;
             }
-            Wish::Detach => {} // It ends the loop.
+            Wish::Detach => {} // Handled by the main loop.
             Wish::Drain { patience, done } => {
                 self.hand_back_waiting(|_| true);
                 let until = Some(Instant::now() + patience);
@@ -170,14 +172,14 @@ impl Agent {
         }
     }
 
-    /// Kills what must not outlive the registration, or everything.
+    /// Kills the tasks that must not outlive the registration, or every task if `all` is set.
     async fn quiesce(&mut self, all: bool) {
         self.hand_back_waiting(|_| true);
         let running = self.living.condemn(all);
         if running == 0 {
             return;
         }
-        tracing::warn!(running, "killing what runs: no registration");
+        tracing::warn!(running, "the worker is no longer registered; killing running tasks");
         self.order(OnMasterLoss::Stop, &Order::KillAll).await;
         if all {
             self.order(OnMasterLoss::Continue, &Order::KillAll).await;
@@ -188,7 +190,7 @@ impl Agent {
         let dispatch = waiting.start.dispatch;
         self.start(waiting).await;
         if !self.is_under_way(&dispatch) {
-            // Nobody waits for a log that will not be written.
+            // Wake readers of a log that will never be written.
             self.setup.host.logs.end(dispatch.task, dispatch.attempt);
         }
     }
@@ -200,30 +202,30 @@ impl Agent {
             if refusal == Refusal::Earlier && start.on_master_loss == OnMasterLoss::Continue {
                 self.disown(dispatch);
             } else {
-                tracing::info!(%dispatch, %refusal, "not started");
+                tracing::info!(%dispatch, %refusal, "attempt not started");
             }
             return;
         }
         if self.knows(&dispatch) && !mutant::is("M24") {
-            tracing::debug!(%dispatch, "already started");
+            tracing::debug!(%dispatch, "ignoring duplicate start request");
             return;
         }
         if self.drain.is_some() && self.ended.admits(&dispatch) {
-            tracing::info!(%dispatch, "handed back: this worker is stopping");
+            tracing::info!(%dispatch, "worker is stopping; returning the attempt");
             self.tell(dispatch, Outcome::Returned, Usage::default());
             return;
         }
         let refusal = if self.living.has(dispatch.task) {
-            Some("another attempt of the task is alive")
+            Some("another attempt of the task is still running")
         } else if !self.ended.admits(&dispatch) {
-            Some("its token is not newer than the last")
+            Some("the fencing token is not newer than that of the previous attempt")
         } else if self.living.count() + self.waiting.len() >= self.setup.slots {
-            Some("every slot is taken")
+            Some("all slots are in use")
         } else {
             None
         };
         if let Some(reason) = refusal {
-            tracing::error!(%dispatch, reason, "refused to start");
+            tracing::error!(%dispatch, reason, "refusing to start the attempt");
             self.tell(dispatch, Outcome::Lost, Usage::default());
         } else if !self.setup.keepers.provide(start.on_master_loss)
             || !self.is_attached
@@ -235,33 +237,34 @@ impl Agent {
         }
     }
 
-    /// Says of an attempt of an earlier registration that it is not here, unless it is. It would have
-    /// gone on without a leader, and the log waits for its end.
+    /// Reports an attempt of an earlier registration as lost, unless this worker knows it. Such an
+    /// attempt has `on_master_loss: continue`, so the cluster keeps waiting for its result.
     fn disown(&mut self, dispatch: Dispatch) {
         if !self.knows(&dispatch) || mutant::is("M26") {
-            tracing::warn!(%dispatch, "it was to go on without a leader, and is not here");
+            tracing::warn!(%dispatch, "attempt lost: it should have continued and is not here");
             self.tell(dispatch, Outcome::Lost, Usage::default());
         }
     }
 
-    /// Whether this very attempt runs, or ran. If its report is not recorded, sends it again.
+    /// Returns whether this exact attempt is running or has run. Resends its report if that is not
+    /// committed yet.
     fn knows(&self, dispatch: &Dispatch) -> bool {
         self.is_under_way(dispatch)
             || self.setup.outbox.send_again(dispatch)
             || self.ended.is(dispatch)
     }
 
-    /// Whether this very attempt runs, or will.
+    /// Returns whether this exact attempt is running or waiting to start.
     fn is_under_way(&self, dispatch: &Dispatch) -> bool {
         self.living.key_of(dispatch).is_some()
             || self.waiting.iter().any(|waiting| waiting.start.dispatch == *dispatch)
     }
 
-    /// What has not begun may begin elsewhere.
+    /// Returns waiting attempts to the leader. They never started, so they can run elsewhere.
     fn hand_back_waiting(&mut self, is_due: impl Fn(&Waiting) -> bool) {
         let due: Vec<Waiting> = self.waiting.extract_if(.., |waiting| is_due(waiting)).collect();
         for Waiting { start, .. } in due {
-            tracing::info!(dispatch = %start.dispatch, "handed back: it has not begun");
+            tracing::info!(dispatch = %start.dispatch, "returning a waiting attempt to the leader");
             self.setup.host.logs.end(start.dispatch.task, start.dispatch.attempt);
             self.tell(start.dispatch, Outcome::Returned, Usage::default());
         }
@@ -269,7 +272,7 @@ impl Agent {
 
     async fn launch(&mut self, start: StartTask) {
         let (dispatch, of, begun) = (start.dispatch, start.on_master_loss, Instant::now());
-        // What has ended is forgotten with this start, so it must be told for good.
+        // This start makes the keeper forget finished attempts, so persist their reports first.
         if let Err(error) = self.catch_up() {
             return self.give_back(dispatch, &error);
         }
@@ -278,21 +281,22 @@ impl Agent {
             match attempt::prepare(start, key, &self.setup.host) {
                 Ok(prepared) => prepared,
                 Err(attempt::Refusal::Task(reason)) => {
-                    tracing::info!(%dispatch, %reason, "cannot be started");
+                    tracing::info!(%dispatch, %reason, "cannot start the attempt");
                     self.tell(dispatch, Outcome::Broken { reason }, Usage::default());
                     return;
                 }
                 Err(attempt::Refusal::Machine(error)) => return self.give_back(dispatch, &error),
             };
         let fds: Vec<_> = pipes.iter().map(AsFd::as_fd).chain(attempt.pipes()).collect();
-        // What these had is lent again from here on: an agent that comes next must not clear it.
+        // The workspaces of these attempts are reused from here on, so a later agent must not learn
+        // of the attempts and clean those workspaces.
         let settled = self.living.take_settled(of);
         spawn.forget.clone_from(&settled);
         let sent = self.setup.keepers.send(of, &Order::Start(spawn), &fds).await;
         drop(fds);
         drop(pipes);
         self.setup.counters.took(begun.elapsed());
-        tracing::debug!(%dispatch, "starting");
+        tracing::debug!(%dispatch, "starting attempt");
         self.watch(key, attempt);
         let Err(error) = sent else { return };
         self.living.put_back_settled(of, settled);
@@ -300,20 +304,20 @@ impl Agent {
         self.living.depart(key, departure);
     }
 
-    /// What becomes of an attempt that its keeper was not given.
+    /// Classifies a failure to send a start order to the keeper.
     fn not_sent(&self, dispatch: &Dispatch, error: &io::Error) -> Departure {
         use ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, TimedOut};
         if error.kind() == ErrorKind::ArgumentListTooLong {
             return Departure::Refused(error.to_string());
         }
-        // A keeper that is lost or stopped is no fault of the machine.
+        // A lost or stopped keeper does not indicate a resource shortage.
         if !matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | TimedOut) {
             self.rest(dispatch, &error.to_string());
         }
         Departure::NotBegun
     }
 
-    /// Hands an attempt back that this machine cannot start.
+    /// Returns an attempt that this machine cannot start to the leader.
     fn give_back(&mut self, dispatch: Dispatch, error: &io::Error) {
         self.rest(&dispatch, &error.to_string());
         self.tell(dispatch, Outcome::Returned, Usage::default());
@@ -325,7 +329,7 @@ impl Agent {
         self.setup.counters.started(self.living.count());
     }
 
-    /// Takes over a task that an earlier agent had started.
+    /// Adopts a task that an earlier agent started.
     async fn take_over(
         &mut self,
         (key, of): (Key, OnMasterLoss),
@@ -333,18 +337,19 @@ impl Agent {
         exit: Option<Exit>,
         pipes: Vec<OwnedFd>,
     ) {
-        // One may have ended for the earlier agent too, which had no time to say so.
+        // The earlier agent may have reported this attempt and exited before it could tell the
+        // keeper to forget it.
         let is_known = self.living.confirm(key)
             || attempt::dispatch_of(memo).is_ok_and(|dispatch| self.knows(&dispatch));
         if !is_known {
             match attempt::take_over(memo, of, pipes, &self.setup.host) {
                 Ok(attempt) => {
-                    tracing::info!(dispatch = %attempt.dispatch(), "taken over");
+                    tracing::info!(dispatch = %attempt.dispatch(), "attempt taken over");
                     self.watch(key, attempt);
                 }
-                // Nobody can tell what it is, so nobody could tell that it runs already.
+                // An unidentified task could be started a second time, so kill everything.
                 Err(reason) => {
-                    tracing::error!(?key, reason, "a task cannot be taken over: all is given up");
+                    tracing::error!(?key, reason, "cannot adopt a task; dropping the lease");
                     let cleared = self.setup.keepers.clear(of).await;
                     warn_of_deaf_keeper(cleared);
                     self.setup.standing.forsake();
@@ -356,10 +361,10 @@ impl Agent {
         }
     }
 
-    /// Stops an attempt, or sees to it that it never begins.
+    /// Stops an attempt, or makes sure that it never starts.
     async fn stop(&mut self, dispatch: Dispatch, reason: StopReason) {
         if let Some(key) = self.living.key_of(&dispatch) {
-            tracing::info!(%dispatch, ?reason, "stopping");
+            tracing::info!(%dispatch, ?reason, "stopping attempt");
             let grace = match reason {
                 StopReason::CancelledWithin(grace) => grace,
                 StopReason::Cancelled | StopReason::TimedOut | StopReason::Preempted => {
@@ -379,11 +384,11 @@ impl Agent {
             Ok(()) => {}
             Err(Refusal::Earlier) => return self.disown(dispatch),
             Err(refusal) => {
-                tracing::info!(%dispatch, %refusal, "nothing to stop");
+                tracing::info!(%dispatch, %refusal, "ignoring stop request");
                 return;
             }
         }
-        tracing::info!(%dispatch, ?reason, "stopped before it began");
+        tracing::info!(%dispatch, ?reason, "attempt stopped before it started");
         self.tell(dispatch, Outcome::Stopped, Usage::default());
     }
 
@@ -393,14 +398,15 @@ impl Agent {
         }
     }
 
-    /// Takes in that an attempt has ended and everything about it is written.
+    /// Handles an attempt that has finished and whose log and artifacts are written.
     fn finish(&mut self, finished: Finished) {
         let Finished { dispatch, outcome, usage, workspace } = finished;
         let is_asked_for = self.living.end(&dispatch);
         self.setup.host.logs.end(dispatch.task, dispatch.attempt);
         self.setup.counters.ended(self.living.count());
-        tracing::debug!(%dispatch, ?outcome, "ended");
-        // Without a registration there is nobody to tell: the next one says that it is lost.
+        tracing::debug!(%dispatch, ?outcome, "attempt finished");
+        // Without a registration there is nobody to report to. The next registration marks the
+        // attempt as lost.
         if is_asked_for {
             self.tell(dispatch, outcome, usage);
         } else {
@@ -413,30 +419,30 @@ impl Agent {
         }
     }
 
-    /// Reports the end of an attempt, which then never starts again.
+    /// Reports the outcome of an attempt and prevents it from starting again.
     fn tell(&mut self, dispatch: Dispatch, outcome: Outcome, usage: Usage) {
         self.ended.insert(&dispatch);
         let report = attempt::report(dispatch, outcome, usage);
         let Setup { outbox, journal, .. } = &mut self.setup;
-        // On its way while it is written down: the log is the better place for it.
+        // Send before writing to disk: the Raft log is a safer place for the report.
         let sequence = outbox.add(report.clone());
         if let Err(error) = journal.append(sequence, &report, outbox) {
-            tracing::warn!(%error, "a report is in memory only until it is recorded");
+            tracing::warn!(%error, "cannot save a report to disk; keeping it in memory");
         }
     }
 
-    /// Goes on where there was no room.
+    /// Resumes work after a resource shortage has ended.
     async fn heed_room(&mut self) {
         if self.setup.lack.borrow_and_update().is_some() {
             return;
         }
         if let Err(error) = self.catch_up() {
-            tracing::warn!(%error, "reports are in memory only until they are recorded");
+            tracing::warn!(%error, "cannot save reports to disk; keeping them in memory");
         }
         self.grant_waiting().await;
     }
 
-    /// Writes down the reports that are in memory only.
+    /// Persists the reports that are only in memory.
     fn catch_up(&mut self) -> io::Result<()> {
         self.setup.journal.catch_up(&self.setup.outbox)?;
         for workspace in self.unsettled.drain(..) {
@@ -452,7 +458,7 @@ impl Agent {
                 self.take_over((key, of), &memo.0, exit, fds).await;
             }
             Note::Over { epoch } => {
-                tracing::warn!(%epoch, "the lease is over");
+                tracing::warn!(%epoch, "the lease has expired");
                 self.setup.standing.expire(epoch);
             }
             Note::Ready => self.take_stock(of).await,
@@ -468,14 +474,14 @@ impl Agent {
         }
     }
 
-    /// Begins nothing for a while, as this machine lacks what that takes.
+    /// Pauses new starts for a while, because this machine is short of resources.
     fn rest(&self, dispatch: &Dispatch, reason: &str) {
-        tracing::error!(%dispatch, reason, "handed back: this machine cannot start it");
-        // If there is no room, it was told a moment ago.
+        tracing::error!(%dispatch, reason, "this machine cannot start the attempt; returning it");
+        // A full channel means that a failure is already pending.
         let _ = self.setup.failures.try_send(());
     }
 
-    /// A keeper has told all that it holds: what else it held is lost.
+    /// Handles the end of a keeper's task list. Any task that it did not list is lost.
     async fn take_stock(&mut self, of: OnMasterLoss) {
         for key in self.living.doubtful(of) {
             self.living.depart(key, Departure::KeeperLost);
@@ -486,8 +492,11 @@ impl Agent {
         self.is_attached = false;
     }
 
-    /// Lets work begin, at first once all keepers have told what they hold. What one has lost is to be
-    /// reported before: by a lease the next agent would take a new one for the one that was lost.
+    /// Sends the lease to the ready keepers and lets attempts start. The first time, this waits
+    /// until every keeper has listed its tasks.
+    ///
+    /// Attempts that a keeper lost must be reported first. Once a replacement keeper holds the
+    /// lease, the next agent would mistake it for the keeper that was lost.
     async fn attach(&mut self) {
         if self.is_attached || self.living.has_doubtful() {
             return;
@@ -521,11 +530,11 @@ impl Agent {
         warn_of_deaf_keeper(self.setup.keepers.send(of, order, &[]).await);
     }
 
-    /// Has the keepers forget what has ended, if it is told for good: what is in memory only, the next
-    /// agent has to tell.
+    /// Tells the keepers to forget finished attempts, provided that their reports are persisted.
+    /// Otherwise the next agent has to report them.
     async fn forget_settled(&mut self) {
         if let Err(error) = self.catch_up() {
-            tracing::warn!(%error, "reports are in memory only: the next agent makes them anew");
+            tracing::warn!(%error, "cannot save reports; the next agent will recreate them");
             return;
         }
         for of in [OnMasterLoss::Stop, OnMasterLoss::Continue] {
@@ -540,7 +549,7 @@ impl Agent {
         timers.into_iter().flatten().min()
     }
 
-    /// When what still runs is stopped, once it is known what runs.
+    /// When a drain stops the remaining tasks. `None` until the keepers have listed their tasks.
     fn drain_until(&self) -> Option<Instant> {
         self.drain.as_ref().filter(|_| self.has_begun)?.until
     }
@@ -561,13 +570,13 @@ impl Agent {
         }
     }
 
-    /// Has the outbox synced, if it is needed, without waiting.
+    /// Starts a background fsync of the outbox if it needs one.
     fn sync(&mut self) {
         let Setup { outbox, journal, .. } = &mut self.setup;
         if let Some(file) = journal.take_unsynced(outbox) {
             let sync = machine::blocking(move || {
                 if let Err(error) = file.and_then(|file| file.sync_data()) {
-                    tracing::error!(%error, "reports that wait do not outlive a power cut");
+                    tracing::error!(%error, "cannot fsync pending reports to disk");
                 }
             });
             machine::spawn(sync);
@@ -575,7 +584,7 @@ impl Agent {
     }
 
     fn answer_who_waits(&mut self) {
-        // Whoever waited may have given up.
+        // The receivers may have been dropped.
         if !self.living.has_condemned() {
             for done in self.quiesce.drain(..) {
                 let _ = done.send(());
@@ -592,7 +601,7 @@ impl Agent {
 
 fn warn_of_deaf_keeper(ordered: io::Result<()>) {
     if let Err(error) = ordered {
-        tracing::warn!(%error, "a keeper takes no orders");
+        tracing::warn!(%error, "cannot send an order to the keeper");
     }
 }
 

@@ -1,8 +1,9 @@
-//! Gives another node a copy of what attempts left, so that it outlives this worker.
+//! Replicates the logs and artifacts of finished attempts to another node, so that they survive the
+//! loss of this worker.
 //!
-//! In the background, one attempt after the other, and nothing of it through the cluster's log.
-//! The files are the queue: what has no mark is copied, after a restart of the agent too, for
-//! as long as it is kept here. An attempt that left nothing is only mentioned.
+//! Attempts are copied one at a time in the background, outside the Raft log. The files on disk are
+//! the queue: any attempt without a `copied` marker is copied, even after an agent restart, until
+//! retention removes it. For an attempt without files, only its id is sent.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -21,27 +22,27 @@ use super::session::Servers;
 use crate::copies::pack::Packer;
 use crate::copies::{Line, Neighbour, Question, ask};
 
-/// Attempts that are known by name to be uncopied: half a megabyte. Others are found on the
-/// disk when these are done.
+/// Maximum number of attempts queued in memory, about 0.5 MB. Any others are found on disk once the
+/// queue is empty.
 const WAITING_MAX: usize = 16_384;
 
-/// How long to wait once something has ended: what ends next goes along.
+/// Delay after an attempt finishes, so that attempts that finish soon after join the same batch.
 const GATHER: Duration = Duration::from_millis(300);
 
-/// After something could not be delivered, or there was nobody to take it; doubled each time.
+/// Initial backoff after a failed round. It doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// At most: so soon a cluster that is back, or a second node, is found.
+/// Maximum backoff. It bounds how long it takes to notice a recovered cluster or a new node.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a node may take to answer: it writes a piece to its disk.
+/// Response timeout. The receiving node writes each chunk to disk before it responds.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// What an attempt may leave to be copied, in bytes: more belongs into a store of its own, and
-/// would push the copies of many others out.
+/// Maximum bytes replicated per attempt. Larger data belongs in external storage, and would evict
+/// the copies of many other attempts.
 const COPY_BYTES_MAX: u64 = 2 << 30;
 
-/// Attempts that have ended and are not copied yet.
+/// Finished attempts that are not replicated yet.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
     inner: Mutex<Inner>,
@@ -50,16 +51,16 @@ pub(crate) struct Waiting {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Those that left something, in the order of their ends.
+    /// Attempts with files, in the order in which they finished.
     left: VecDeque<(TaskId, Attempt)>,
-    /// Those that left nothing.
+    /// Attempts without files.
     nothing: Vec<(TaskId, Attempt)>,
-    /// Whatever has a place and no mark is in `left`, or runs.
+    /// Every attempt on disk without a marker is in `left` or still running.
     is_complete: bool,
 }
 
 impl Waiting {
-    /// An attempt has ended, and left something or did not.
+    /// Queues a finished attempt. `has_left` says whether it has any files.
     pub(super) fn add(&self, task: TaskId, attempt: Attempt, has_left: bool) {
         let mut inner = self.lock();
         let Inner { left, nothing, is_complete } = &mut *inner;
@@ -74,7 +75,7 @@ impl Waiting {
         self.more.notify_one();
     }
 
-    /// How many left something that only this worker has, as far as that is known.
+    /// Returns the number of queued attempts whose files exist only on this worker.
     pub(super) fn len(&self) -> usize {
         self.lock().left.len()
     }
@@ -94,7 +95,7 @@ impl Waiting {
         }
     }
 
-    /// Takes out those of one run that left nothing.
+    /// Removes and returns one run's attempts without files.
     fn take_nothing(&self) -> Option<(RunId, Vec<(u32, Attempt)>)> {
         let nothing = &mut self.lock().nothing;
         let run = nothing.last()?.0.run;
@@ -109,21 +110,22 @@ impl Waiting {
 
 /// See the [module](self).
 pub(crate) struct Copier {
-    /// What there is to copy.
+    /// The logs and artifacts to replicate.
     pub(crate) logs: Arc<Logs>,
     /// Where to ask for other nodes.
     pub(crate) servers: Arc<dyn Servers>,
-    /// The node of this process, which needs no copy of what lies beside it.
+    /// The node in this process, if any. It shares this disk, so it receives no copies.
     pub(crate) node: Option<u64>,
-    /// Known once the keeper has told what runs: before that, nobody knows which files are whole.
+    /// Set once the keeper has listed its tasks. Until then, it is unknown which files are
+    /// complete.
     pub(crate) containment: watch::Receiver<Option<Containment>>,
 }
 
 impl Copier {
-    /// Copies whatever comes, until it is aborted.
+    /// Replicates finished attempts until the task is aborted.
     pub(crate) async fn run(mut self) {
         if machine::simulated().is_some() {
-            // Tasks print nothing there, and masters keep nothing.
+            // Simulated tasks print nothing, and simulated servers store no copies.
             return;
         }
         if self.containment.wait_for(Option::is_some).await.is_err() {
@@ -136,7 +138,7 @@ impl Copier {
             match self.round().await {
                 Ok(()) => pause = PAUSE_MIN,
                 Err(reason) => {
-                    tracing::debug!(reason, "output waits for a node that takes a copy");
+                    tracing::debug!(reason, "cannot replicate task output; will retry");
                     tokio::time::sleep(pause).await;
                     pause = (2 * pause).min(PAUSE_MAX);
                 }
@@ -144,7 +146,7 @@ impl Copier {
         }
     }
 
-    /// Copies all that waits.
+    /// Replicates all queued attempts.
     async fn round(&self) -> Result<(), String> {
         let mut others = self.others().await?;
         let waiting = &self.logs.uncopied;
@@ -167,9 +169,9 @@ impl Copier {
         Ok(())
     }
 
-    /// The nodes of the cluster but our own, as the first server tells that answers.
+    /// Gets the other nodes of the cluster from the first server that responds.
     async fn others(&self) -> Result<Others<'_>, String> {
-        let mut reason = "no server is known".to_owned();
+        let mut reason = "no server address is known".to_owned();
         for address in self.servers.addresses() {
             let asked = async {
                 let mut line = self.servers.files(&address).await?;
@@ -191,9 +193,9 @@ impl Copier {
         Err(reason)
     }
 
-    /// Finds what an earlier agent left uncopied, or what was too much to remember.
+    /// Scans the disk for attempts that an earlier agent did not copy or that overflowed the queue.
     async fn look_at_disk(&self) {
-        // Before the look: what ends from now on is added by itself.
+        // Set the flag before the scan. Attempts that finish from now on are queued directly.
         if std::mem::replace(&mut self.logs.uncopied.lock().is_complete, true) {
             return;
         }
@@ -205,13 +207,13 @@ impl Copier {
                 inner.is_complete &= found.len() < WAITING_MAX;
                 inner.left.extend(found);
             }
-            Ok(Err(error)) => tracing::warn!(%error, "output of earlier attempts is not copied"),
-            // The runtime ends.
+            Ok(Err(error)) => tracing::warn!(%error, "cannot list earlier attempts to replicate"),
+            // The runtime is shutting down.
             Err(_) => {}
         }
     }
 
-    /// Gives an attempt to the first node that takes it, and marks it.
+    /// Copies an attempt to the first node that accepts it, and marks it as copied.
     async fn copy(
         &self,
         others: &mut Others<'_>,
@@ -223,16 +225,22 @@ impl Copier {
             Ok(()) => {}
             Err(Undelivered::Refused(reason)) => return Err(reason),
             Err(Undelivered::Unreadable(error)) => {
-                // What is gone was old enough to be removed.
+                // Missing files were removed by retention.
                 if error.kind() != io::ErrorKind::NotFound {
-                    tracing::warn!(%task, %attempt, %error, "what it left cannot be copied");
+                    tracing::warn!(
+                        %task, %attempt, %error,
+                        "cannot read task output to replicate it"
+                    );
                 }
                 return Ok(());
             }
         }
         let marked = machine::blocking(move || File::create(place.copied())).await;
         if let Ok(Err(error)) = marked {
-            tracing::debug!(%task, %error, "it will be copied again: it cannot be marked");
+            tracing::debug!(
+                %task, %error,
+                "cannot mark task output as replicated; it will be copied again"
+            );
         }
         Ok(())
     }
@@ -241,9 +249,9 @@ impl Copier {
 /// Why an attempt was not copied.
 #[derive(Debug)]
 enum Undelivered {
-    /// The original cannot be read, and trying again would change nothing.
+    /// The local files cannot be read, and a retry would not help.
     Unreadable(io::Error),
-    /// No node took it, and the last one's reason.
+    /// No node accepted the copy. Holds the last node's reason.
     Refused(String),
 }
 
@@ -251,13 +259,13 @@ enum Undelivered {
 struct Others<'a> {
     servers: &'a dyn Servers,
     nodes: Vec<Neighbour>,
-    /// By node; `None` to one that is of no use in this round.
+    /// Connections by node id. `None` marks a node that has failed in this round.
     lines: BTreeMap<u64, Option<Line>>,
 }
 
 impl Others<'_> {
-    /// In the order in which a run prefers them: copies of one run lie together, and those of
-    /// many everywhere. Readers ask all nodes, so that this may change at any time.
+    /// Orders the nodes by rendezvous hashing, which keeps one run's copies together and spreads
+    /// runs evenly. Readers query all nodes, so the order may change at any time.
     fn ranked(&self, run: RunId) -> Vec<Neighbour> {
         let mut nodes = self.nodes.clone();
         nodes.sort_by_cached_key(|neighbour| {
@@ -268,8 +276,8 @@ impl Others<'_> {
         nodes
     }
 
-    /// Gives an attempt to the first node that takes all of it. One that was copied before, or
-    /// is too large, is settled.
+    /// Sends an attempt to the first node that accepts all of it. An attempt that is already copied
+    /// or is too large counts as done.
     async fn deliver(
         &mut self,
         task: TaskId,
@@ -283,7 +291,10 @@ impl Others<'_> {
             return Ok(());
         }
         if bytes > COPY_BYTES_MAX {
-            tracing::warn!(%task, %attempt, bytes, COPY_BYTES_MAX, "it left too much to be copied");
+            tracing::warn!(
+                %task, %attempt, bytes, COPY_BYTES_MAX,
+                "task output is too large to replicate"
+            );
             return Ok(());
         }
         let mut refusal = String::new();
@@ -318,7 +329,7 @@ impl Others<'_> {
         }
     }
 
-    /// Tells the first node that takes it.
+    /// Sends a request to each node in turn until one accepts it.
     async fn tell_first(&mut self, run: RunId, question: &Question) -> Result<(), String> {
         let mut refusal = String::new();
         for to in self.ranked(run) {
@@ -330,14 +341,14 @@ impl Others<'_> {
         Err(refusal)
     }
 
-    /// Tells a node, which is not asked again in this round if it refuses.
+    /// Sends a request to one node. A node that fails is skipped for the rest of the round.
     async fn tell(&mut self, to: &Neighbour, question: &Question) -> Result<(), String> {
         let line = match self.lines.remove(&to.node) {
             Some(known) => known,
             None => self.servers.files(&to.address).await.ok(),
         };
         self.lines.insert(to.node, None);
-        let mut line = line.ok_or_else(|| format!("{} is of no use now", to.address))?;
+        let mut line = line.ok_or_else(|| format!("{} is unavailable", to.address))?;
         let answer = ask::<Result<(), String>>(&mut line, question, ANSWER_MAX).await;
         answer
             .map_err(|error| error.to_string())?
@@ -364,7 +375,7 @@ mod tests {
     use crate::copies::{self, Copies};
     use crate::worker::session::Link;
 
-    /// Some nodes with nothing but a place for copies. Any of them may refuse.
+    /// Fake nodes that only store copies. Each can be set to reject them.
     #[derive(Default)]
     struct Nodes {
         known: Vec<Neighbour>,
@@ -387,7 +398,7 @@ mod tests {
         }
     }
 
-    /// Answers for a node on one connection.
+    /// Serves one connection to a fake node.
     async fn serve(
         stream: TcpStream,
         known: Vec<Neighbour>,
@@ -450,7 +461,7 @@ mod tests {
         TaskId { run: RunId(Uuid::from_u128(7)), index }
     }
 
-    /// An attempt that ends with this log, or without one.
+    /// Finishes an attempt with this log, or with no log if it is empty.
     fn end(copier: &Copier, task: TaskId, log: &str) {
         copier.logs.begin(task, Attempt(1));
         if !log.is_empty() {
@@ -465,7 +476,7 @@ mod tests {
         fs::write(place.log(), log).unwrap();
     }
 
-    /// What the nodes have of a log, in their order.
+    /// Returns each node's copy of a log, in node order.
     async fn kept(nodes: &Nodes, task: TaskId) -> Vec<Option<String>> {
         let (from, wait) = (ReadFrom::Offset(0), DurationMs(0));
         let mut kept = Vec::new();
@@ -479,7 +490,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn another_node_gets_what_attempts_left() {
+    async fn replicates_finished_attempts_to_another_node() {
         let dir = tempfile::tempdir().unwrap();
         let nodes = nodes(dir.path(), 2).await;
         let copier = copier(dir.path(), &nodes);
@@ -492,7 +503,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_refuses_is_passed_over_and_all_refusing_are_asked_again() {
+    async fn skips_a_rejecting_node_and_retries_if_all_reject() {
         let dir = tempfile::tempdir().unwrap();
         let nodes = nodes(dir.path(), 3).await;
         let copier = copier(dir.path(), &nodes);
@@ -502,7 +513,7 @@ mod tests {
         end(&copier, task(1), "one");
         end(&copier, task(2), "");
         let reason = copier.round().await.unwrap_err();
-        assert!(reason.contains("no room") || reason.contains("of no use"), "{reason}");
+        assert!(reason.contains("no room") || reason.contains("is unavailable"), "{reason}");
         assert_eq!(kept(&nodes, task(1)).await, [None, None, None]);
         refuse(2, false);
         copier.round().await.unwrap();
@@ -511,7 +522,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_agent_copies_what_the_last_one_could_not() {
+    async fn next_agent_replicates_the_backlog() {
         let dir = tempfile::tempdir().unwrap();
         let alone = nodes(&dir.path().join("alone"), 1).await;
         let before = copier(dir.path(), &alone);
@@ -521,7 +532,7 @@ mod tests {
 
         let nodes = nodes(&dir.path().join("more"), 2).await;
         let copier = copier(dir.path(), &nodes);
-        // One that was taken over goes on writing.
+        // An adopted attempt is still writing.
         copier.logs.begin(task(2), Attempt(1));
         write(&copier, task(2), "tw");
         copier.round().await.unwrap();

@@ -1,4 +1,4 @@
-//! Who this worker is, to the cluster and to people.
+//! The worker's identity: its profile and its persisted registration.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -13,45 +13,47 @@ use quorate_raft::machine;
 
 use super::keeper::boot_id;
 
-/// The file with the registration.
+/// The name of the registration file.
 const FILE: &str = "registration";
 
-/// What a worker registers as.
+/// The name, labels and capacity that a worker registers with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Profile {
-    /// For people.
+    /// Human-readable name.
     pub(crate) name: Name,
-    /// Matched against those that tasks ask for.
+    /// Matched against the labels that tasks require.
     pub(crate) labels: BTreeMap<Name, String>,
-    /// How many tasks at once.
+    /// Maximum number of concurrent tasks.
     pub(crate) slots: u32,
-    /// What it has for tasks that say how much they take.
+    /// Capacity for tasks that request resources.
     pub(crate) resources: Resources,
 }
 
-/// The registration that the cluster gave last, kept over restarts: a worker that names it
-/// when it comes back says that what it was assigned under it runs no more, but for what goes on
-/// without a leader, and nobody waits for its old lease.
+/// The worker's latest registration, persisted across restarts.
 ///
-/// So nobody else may name it. The file says which inode it is: in a folder that was copied, as to
-/// a second machine, it is another, and whoever works there is a new worker.
+/// By presenting it, a restarted worker declares that the tasks assigned under it have stopped,
+/// except `on_master_loss: continue` tasks. The cluster then need not wait for the old lease.
 ///
-/// After a power cut a worker without it is a new one. That costs a lease, and where something went on
-/// without a leader somebody has to say that the old one is gone: so it is synced soon.
+/// No other worker may therefore present it. The file records its own inode number. In a copied
+/// directory, for example on a second machine, the inode differs and the worker registers as new.
+///
+/// A worker that loses the file in a power failure also registers as new. That costs one lease
+/// period, and if the old worker had `continue` tasks, an operator must confirm that it is gone.
+/// The file is therefore fsynced promptly.
 #[derive(Debug)]
 pub(crate) struct Identity {
     path: PathBuf,
     known: Option<Registration>,
-    /// Whether the file has it.
+    /// Whether `known` has been written to the file.
     is_kept: bool,
-    /// Names the next registration that is asked for: should the answer get lost, whoever asks
-    /// again, also after a restart of the worker, is known by it. Of this boot: another machine with
-    /// a copy of this disk must not have it.
+    /// Idempotency key of the next registration request. If the response is lost, the key
+    /// identifies the retry, even after a worker restart. It includes the boot id, so that another
+    /// machine with a copy of this disk cannot use it.
     question: String,
 }
 
 impl Identity {
-    /// Reads it from `dir`. What a power cut left of the file counts as none, and so does a copy.
+    /// Loads the identity from `dir`. A truncated or copied file counts as no registration.
     ///
     /// # Errors
     ///
@@ -65,7 +67,10 @@ impl Identity {
                 let found = whole(&bytes, file.metadata()?.ino());
                 if found.is_none() {
                     let path = path.display();
-                    tracing::warn!(%path, "a copy, or no registration: this is a new worker");
+                    tracing::warn!(
+                        %path,
+                        "the registration file is damaged or a copy; registering as a new worker"
+                    );
                 }
                 found
             }
@@ -82,17 +87,17 @@ impl Identity {
         self.known
     }
 
-    /// What tells the next question for a registration from others.
+    /// Returns the idempotency key for the next registration request.
     pub(crate) fn question(&self) -> &str {
         &self.question
     }
 
-    /// That was answered by a refusal, which is not to be had again.
+    /// Replaces the idempotency key, so that a retry does not get the same refusal again.
     pub(crate) fn ask_anew(&mut self) {
         self.question = new_question();
     }
 
-    /// Keeps the registration that the cluster gave.
+    /// Stores the registration that the cluster granted.
     pub(crate) fn learn(&mut self, given: Registration) {
         if self.known != Some(given) {
             (self.known, self.is_kept) = (Some(given), false);
@@ -101,13 +106,16 @@ impl Identity {
         self.keep();
     }
 
-    /// Writes it down, if that has not been possible before.
+    /// Writes the registration to disk unless it is already there.
     pub(crate) fn keep(&mut self) {
         let Some(known) = self.known.filter(|_| !self.is_kept) else { return };
         match self.write(known) {
             Ok(()) => self.is_kept = true,
             Err(error) => {
-                tracing::warn!(%error, "the registration is not kept: a restart makes a new worker");
+                tracing::warn!(
+                    %error,
+                    "cannot save the registration; a restart will register a new worker"
+                );
             }
         }
     }
@@ -120,8 +128,8 @@ impl Identity {
         file.write_all(format!("{worker} {epoch} {inode} {question}\n").as_bytes())?;
         fs::rename(&temporary, &self.path)?;
         let directory = self.path.parent().map(File::open).transpose()?;
-        // Nobody waits for it: what renews the lease must not wait for a disk.
-        let warn = |error| tracing::warn!(%error, "the registration does not outlive a power cut");
+        // Sync in the background: the session renews the lease and must not wait for the disk.
+        let warn = |error| tracing::warn!(%error, "cannot fsync the registration file");
         let sync = move || {
             let synced = file.sync_all().and_then(|()| directory.map_or(Ok(()), |d| d.sync_all()));
             synced.unwrap_or_else(warn);
@@ -130,12 +138,12 @@ impl Identity {
         Ok(())
     }
 
-    /// The cluster does not know it, or gave somebody a newer one.
+    /// Discards the registration because the cluster does not know it or has superseded it.
     pub(crate) fn forget(&mut self) {
         (self.known, self.is_kept) = (None, false);
         self.ask_anew();
         if let Err(error) = fs::remove_file(&self.path) {
-            tracing::warn!(%error, "the worker's old registration cannot be removed");
+            tracing::warn!(%error, "cannot remove the old registration file");
         }
     }
 }
@@ -144,8 +152,8 @@ fn new_question() -> String {
     format!("registration-{:016x}-{}", machine::random(), boot_id())
 }
 
-/// What is in the file `inode`, if that was written there and to its end: the beginning of a number
-/// is another one.
+/// Parses the file if it is complete and was written to `inode`. Completeness matters because a
+/// truncated number still parses, as a different number.
 fn whole(bytes: &[u8], inode: u64) -> Option<(Registration, String)> {
     let line = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
     let mut words = line.split(' ');
@@ -179,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_was_copied_is_that_of_a_new_worker() {
+    fn copied_directory_registers_as_a_new_worker() {
         let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let given = Registration { worker: WorkerId(17), epoch: Epoch(20) };
         Identity::open(dir.path()).unwrap().learn(given);
@@ -189,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_power_cut_left_of_the_file_is_none() {
+    fn damaged_file_counts_as_no_registration() {
         let dir = tempfile::tempdir().unwrap();
         for left in [&b""[..], b"w1 e2 3", b"w1 e2\n", b"w1\n", b"\0\0\0\0", b"\xff\n"] {
             fs::write(dir.path().join(FILE), left).unwrap();

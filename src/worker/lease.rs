@@ -1,8 +1,8 @@
-//! The lease of a worker: until when it may run tasks, and under which registration.
+//! The worker lease: until when the worker may run tasks, and under which registration.
 //!
-//! Rules R1, R6 and R7. Every renewal holds from the moment it was *sent*, so that an answer
-//! that was long on its way extends nothing that the leader has already given up. All
-//! instants are of `CLOCK_BOOTTIME` and never leave the machine.
+//! Implements rules R1, R6 and R7. A renewal counts from the moment it was *sent*, so a delayed
+//! response cannot extend a lease that the leader has already expired. All times use
+//! `CLOCK_BOOTTIME` and are meaningful only on this machine.
 
 use std::fmt;
 
@@ -26,42 +26,42 @@ impl BootNs {
         Self(self.0.saturating_sub(span.0.saturating_mul(1_000_000)))
     }
 
-    /// How long after `earlier` this is; zero if it is not.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub(crate) fn since(self, earlier: Self) -> std::time::Duration {
         std::time::Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// How long before the end tasks are asked to stop, so that well-behaved ones can save what
-/// they have; less where the lease is short.
+/// How long before the lease expires tasks receive SIGTERM, so that they can save their work. Short
+/// leases use a shorter period.
 pub(crate) const WARNING_MAX: DurationMs = DurationMs(4_000);
 
-/// A registration and how long it holds.
+/// A registration and its expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lease {
-    /// Who.
+    /// The lease holder.
     pub(crate) worker: WorkerId,
-    /// Under which registration.
+    /// The epoch of the registration.
     pub(crate) epoch: Epoch,
-    /// How long a renewal holds, counted from when it was sent.
+    /// How long a renewal is valid, counted from when it was sent.
     pub(crate) span: DurationMs,
-    /// When every process must be dead.
+    /// When every task process must be dead.
     pub(crate) deadline: BootNs,
 }
 
-/// Why an order to start is refused.
+/// Why a start request is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// It names another registration.
+    /// The request is for a different registration.
     OtherEpoch,
-    /// It names one that this worker had before.
+    /// The request is for an earlier registration of this worker.
     Earlier,
-    /// The lease is over.
+    /// The lease has expired.
     Over,
 }
 
 impl Lease {
-    /// The lease that an answer to a request sent at `sent_at` grants.
+    /// Creates the lease granted in response to a request sent at `sent_at`.
     pub(crate) fn granted(
         worker: WorkerId,
         epoch: Epoch,
@@ -76,10 +76,10 @@ impl Lease {
         now < self.deadline
     }
 
-    /// Takes in the answer to a renewal (R1). `false` if it changes nothing: it came late,
-    /// or was overtaken.
+    /// Applies a renewal response (R1). Returns `false` if the response has no effect because it
+    /// arrived late or out of order.
     pub(crate) fn renew(&mut self, sent_at: BootNs, now: BootNs) -> bool {
-        // A leader cannot have seen what was not sent yet: an echo from the future is made up.
+        // The leader cannot echo a renewal that was not sent yet, so a future `sent_at` is invalid.
         let later = if mutant::is("M6") { now } else { sent_at }.after(self.span);
         let is_revival = !self.holds(now) && !mutant::is("M21");
         let counts = !is_revival && sent_at <= now && later > self.deadline;
@@ -89,12 +89,12 @@ impl Lease {
         counts
     }
 
-    /// When tasks are asked to stop if nothing renews the lease.
+    /// When tasks receive SIGTERM unless the lease is renewed.
     pub(crate) fn warning(&self) -> BootNs {
         self.deadline.before(DurationMs(WARNING_MAX.0.min(self.span.0 * 2 / 5)))
     }
 
-    /// Whether an attempt may start under this lease: the part of R6 that is about authority.
+    /// Checks that an attempt may start under this lease. This is the authority part of R6.
     pub(crate) fn admits(&self, dispatch: &Dispatch, now: BootNs) -> Result<(), Refusal> {
         let is_own = (dispatch.worker, dispatch.epoch) == (self.worker, self.epoch);
         if !is_own && !mutant::is("M4") {
@@ -111,9 +111,9 @@ impl Lease {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::OtherEpoch => "it names another registration",
-            Self::Earlier => "it names an earlier registration",
-            Self::Over => "the lease is over",
+            Self::OtherEpoch => "the request is for a different registration",
+            Self::Earlier => "the request is for an earlier registration",
+            Self::Over => "the lease has expired",
         })
     }
 }
@@ -158,14 +158,14 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_after_the_deadline_revives_nothing() {
+    fn response_after_the_deadline_does_not_revive_the_lease() {
         let mut lease = lease();
         assert!(!lease.renew(at(10_900), at(11_000)));
         assert!(!lease.holds(at(11_000)));
     }
 
     #[test]
-    fn ignores_an_echo_of_what_was_not_sent_yet() {
+    fn ignores_a_renewal_sent_in_the_future() {
         let mut lease = lease();
         assert!(!lease.renew(at(6_000), at(5_000)));
     }

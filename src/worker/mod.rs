@@ -1,19 +1,20 @@
-//! The worker: runs the tasks that a committed assignment tells it to, and reports how they
-//! end until that is committed too.
+//! The worker: runs the tasks that committed assignments give it, and resends each result until
+//! that result is committed too.
 //!
 //! ```text
-//!             connection            wishes              orders
+//!             connection           commands             orders
 //!   leader ◄────────────► session ──────────► agent ◄──────────► keeper ──► tasks
-//!                  renews,  ▲                   │        exits    (a process of its own)
+//!                  renews,  ▲                   │        exits    (a separate process)
 //!                  obeys    └───── outbox ◄─────┘
 //! ```
-//! - The [`session`] keeps the lease and talks; it waits for nothing but the network.
-//! - The [`agent`] judges orders and has attempts prepared, captured and reported; it may wait
-//!   for the disk, on a thread of its own.
-//! - The [`keeper`] starts tasks and kills them, at the latest when the lease ends.
+//! - The [`session`] talks to the leader and renews the lease. It waits only for the network.
+//! - The [`agent`] validates start and stop requests, prepares attempts, captures their output and
+//!   reports their results. It has its own thread, so it may block on the disk.
+//! - The [`keeper`] is a supervisor process. It starts tasks and kills them, at the latest when the
+//!   lease expires.
 //!
-//! A worker knows the leader by [`protocol`](crate::protocol) only, also where both live in one
-//! process.
+//! A worker reaches the leader only through the [`protocol`](crate::protocol), even when both run
+//! in the same process.
 
 mod agent;
 mod attempt;
@@ -65,48 +66,49 @@ pub(crate) use task::{Settings, run_child};
 
 use crate::retention::{Retention, keep_tidy};
 
-/// The directory of what is kept of attempts, in that of the worker.
+/// The subdirectory of the worker directory that holds logs and artifacts.
 const ATTEMPTS: &str = "attempts";
 
-/// What the session may ask of the agent before it has to wait: enough for every slot to be
-/// filled and stopped at once on a large machine.
+/// Capacity of the command queue from session to agent. It is enough to start and stop a task in
+/// every slot of a large machine at once.
 const WISHES_MAX: usize = 4_096;
 
-/// How long a worker that leaves waits for its last reports to be recorded.
+/// How long a stopping worker waits for its last reports to be committed.
 const REPORTS_MAX: Duration = Duration::from_secs(2);
 
-/// How long the session may take to say that the worker leaves.
+/// How long a stopping worker waits for the session to release the lease.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
 
-/// How long a task may take to end once it was asked to: what Kubernetes gives is 30 s, but
-/// here a lease of 10 s may be ending.
+/// Default grace period between SIGTERM and SIGKILL. Kubernetes allows 30 s, but here a 10 s lease
+/// may be about to expire.
 const KILL_AFTER: DurationMs = DurationMs(5_000);
 
-// So a task that is still there when a lease would have ended knows that it was meant itself.
+// A task that outlives the lease warning period can then conclude that its SIGTERM was a stop
+// request, not a lease expiry.
 const _: () = assert!(lease::WARNING_MAX.0 < KILL_AFTER.0);
 
-/// How a worker is set up.
+/// Worker configuration.
 pub(crate) struct WorkerOptions {
-    /// Its directory; created if need be. Its path must be UTF-8.
+    /// The worker directory, created if missing. Its path must be UTF-8.
     pub(crate) dir: PathBuf,
-    /// What it registers as.
+    /// The name, labels and capacity to register with.
     pub(crate) profile: Profile,
     /// Where to find the leader.
     pub(crate) servers: Arc<dyn Servers>,
     /// How to start the keeper.
     pub(crate) keeper: Program,
-    /// How long a task may take to end once it was asked to.
+    /// Grace period between SIGTERM and SIGKILL.
     pub(crate) kill_after: DurationMs,
-    /// What is kept of finished attempts.
+    /// Retention limits for logs and artifacts of finished attempts.
     pub(crate) retention: Retention,
-    /// What the kinds of tasks are told.
+    /// Settings for the task kinds.
     pub(crate) kinds: Settings,
-    /// The node of the same process: it is given no copies.
+    /// The node in this process, if any. Logs and artifacts are not replicated to it.
     pub(crate) node: Option<u64>,
 }
 
 impl WorkerOptions {
-    /// The usual, for a worker in `dir`.
+    /// Returns the default options for a worker in `dir`.
     pub(crate) fn new(
         dir: impl Into<PathBuf>,
         profile: Profile,
@@ -125,9 +127,10 @@ impl WorkerOptions {
     }
 }
 
-/// How many tasks a worker runs at once if it is not told: two for each core, as one is often
-/// waiting for a disk, a network or the next order, and at least sixteen, like a worker of Airflow.
-/// With eight, two cores were idle for a fifth of a thousand tasks of a millisecond.
+/// Returns the default number of concurrent tasks: two per core, and at least 16 as in Airflow.
+///
+/// A task often waits for the disk, the network or the next assignment. With 8 slots, two cores
+/// were idle for a fifth of a benchmark of 1,000 one-millisecond tasks.
 pub(crate) fn default_slots() -> u32 {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     u32::try_from(2 * cores).unwrap_or(u32::MAX).max(16)
@@ -137,13 +140,13 @@ pub(crate) fn default_slots() -> u32 {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
     /// Another worker uses the directory.
-    #[error("another worker runs in {0}")]
+    #[error("another worker is already running in {0}; stop it or use a different directory")]
     InUse(PathBuf),
-    /// The path of the directory cannot be put in an environment variable.
-    #[error("the worker's directory {0} has a path that is not UTF-8")]
+    /// The directory path cannot be stored in an environment variable.
+    #[error("the path of worker directory {0} is not valid UTF-8; use a different directory")]
     NotUtf8(PathBuf),
     /// The directory cannot be used.
-    #[error("the worker's directory {0} cannot be used")]
+    #[error("cannot use worker directory {0}")]
     Directory(PathBuf, #[source] io::Error),
 }
 
@@ -151,8 +154,8 @@ pub(crate) enum StartError {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Worker;
 
-/// A worker that runs. Dropping it kills its tasks; [`stop`](Self::stop) is kinder, and
-/// [`detach`](Self::detach) leaves them running.
+/// A running worker. Dropping the handle kills its tasks. [`stop`](Self::stop) shuts down
+/// gracefully, and [`detach`](Self::detach) leaves the tasks running.
 #[derive(Debug)]
 pub(crate) struct WorkerHandle {
     wishes: mpsc::Sender<Wish>,
@@ -166,10 +169,10 @@ pub(crate) struct WorkerHandle {
 }
 
 impl Worker {
-    /// Starts a worker. It registers as soon as it finds a leader, and nothing is left of
-    /// what an earlier worker in this directory had started.
+    /// Starts a worker. It registers once it has found a leader and no stray processes of an
+    /// earlier worker in this directory remain.
     ///
-    /// Call it in a tokio runtime with timers and I/O.
+    /// Must be called in a tokio runtime with timers and I/O enabled.
     ///
     /// # Errors
     ///
@@ -180,7 +183,7 @@ impl Worker {
         let failed = |error| StartError::Directory(dir.clone(), error);
         let attempts = dir.join(ATTEMPTS);
         fs::create_dir_all(&attempts).map_err(failed)?;
-        // Absolute and without links: the processes of this worker are known by it.
+        // This worker's processes are identified by this path, so it must be canonical.
         let dir = fs::canonicalize(&dir).map_err(failed)?;
         if dir.to_str().is_none() {
             return Err(StartError::NotUtf8(dir));
@@ -245,7 +248,8 @@ impl Worker {
     }
 }
 
-/// Once the keeper is ready: before it has told what runs, the log of a quiet task looks like an old one.
+/// Applies log retention once the keeper is ready. Until the keeper has listed the running tasks,
+/// the log of a quiet task looks like an old log.
 async fn keep_logs_tidy(
     logs: Weak<Logs>,
     retention: Retention,
@@ -257,57 +261,60 @@ async fn keep_logs_tidy(
 }
 
 impl WorkerHandle {
-    /// Leaves what runs to the next worker in this directory, which takes it over if it comes
-    /// before the lease is over; what goes on without a leader, whenever it comes.
+    /// Leaves running tasks to the next worker in this directory. That worker adopts them if it
+    /// starts before the lease expires. It adopts `on_master_loss: continue` tasks at any time.
     pub(crate) async fn detach(mut self) {
         let _ = self.wishes.send(Wish::Detach).await;
         let Some(agent) = self.agent.take() else { return };
-        // Sent, or dropped, when the agent's thread ends.
+        // Resolves when the agent thread exits.
         let _ = agent.await;
     }
 
-    /// Lets tasks run on for `patience`, stops the others, has their ends recorded, gives the
-    /// lease back, and returns when nothing is left.
+    /// Shuts down gracefully: lets tasks run for `patience`, stops the remaining ones, reports
+    /// their results and releases the lease. Returns when no task process remains.
     pub(crate) async fn stop(mut self, patience: Duration) {
-        // First, so that as little as can be is given out in vain.
+        // Notify the leader first, so that it assigns as few new tasks as possible.
         self.leaving.send_replace(true);
         let (done, drained) = oneshot::channel();
         let _ = self.wishes.send(Wish::Drain { patience, done }).await;
-        // Killing may take a little longer than what it is given.
+        // Killing can take slightly longer than the grace period.
         let drained = tokio::time::timeout(patience + 2 * self.kill_after, drained).await;
         if !matches!(drained, Ok(Ok(()))) {
-            tracing::error!("some tasks do not end: the lease is not given back");
+            tracing::error!("some tasks did not exit; shutting down without releasing the lease");
         } else {
             let recorded = tokio::time::timeout(REPORTS_MAX, self.probe.outbox.emptied()).await;
             if recorded.is_err() {
-                tracing::warn!(reports = self.probe.outbox.len(), "leaving before all is recorded");
+                tracing::warn!(
+                    reports = self.probe.outbox.len(),
+                    "shutting down with uncommitted reports"
+                );
             }
             self.farewell.send_replace(true);
             if tokio::time::timeout(FAREWELL_MAX, &mut self.session).await.is_err() {
-                tracing::warn!("leaving without a word: the leader does not answer");
+                tracing::warn!("the leader is not responding; shutting down without notifying it");
             }
         }
         let Some(agent) = self.agent.take() else { return };
         drop(self);
-        // Sent, or dropped, when the agent's thread ends.
+        // Resolves when the agent thread exits.
         let _ = agent.await;
     }
 
-    /// Looks at it from elsewhere.
+    /// Returns a handle for reading the worker's status.
     pub(crate) fn probe(&self) -> Probe {
         self.probe.clone()
     }
 }
 
 impl Drop for WorkerHandle {
-    /// Without a session the agent has nobody to wait for, and ends.
+    /// Aborting the session closes the agent's command channel, so the agent exits too.
     fn drop(&mut self) {
         self.session.abort();
         self.copier.abort();
     }
 }
 
-/// Makes sure that no other worker uses the directory, for as long as the answer lives.
+/// Locks the directory against other workers until the returned file is dropped.
 fn lock(dir: &Path) -> Result<File, StartError> {
     let failed = |error| StartError::Directory(dir.to_owned(), error);
     let file = File::create(dir.join("agent.lock")).map_err(failed)?;
@@ -318,7 +325,7 @@ fn lock(dir: &Path) -> Result<File, StartError> {
     }
 }
 
-/// Runs the agent on a thread of its own; the answer comes when that ends.
+/// Runs the agent on its own thread. The returned receiver resolves when that thread exits.
 fn run_agent(
     agent: Agent,
     wishes: mpsc::Receiver<Wish>,
@@ -326,7 +333,7 @@ fn run_agent(
 ) -> io::Result<oneshot::Receiver<()>> {
     let (ended, end) = oneshot::channel();
     if machine::simulated().is_some() {
-        // There is one thread only.
+        // The simulation is single-threaded.
         machine::spawn(async move {
             agent.run(wishes).await;
             drop((lock, ended));
@@ -337,7 +344,7 @@ fn run_agent(
     thread::Builder::new().name("quorate-agent".to_owned()).spawn(move || {
         runtime.block_on(agent.run(wishes));
         drop(lock);
-        // Nobody may be waiting.
+        // The receiver may have been dropped.
         let _ = ended.send(());
     })?;
     Ok(end)

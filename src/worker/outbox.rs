@@ -1,9 +1,9 @@
-//! Reports that are not recorded yet.
+//! The outbox: task reports that are not committed yet.
 //!
-//! A report is sent at once, on whatever connection there is, and again on the next one,
-//! until a leader says that it is in the log or never will be. Meanwhile it also lies in a
-//! file. Writing that file is not on the way of anything: in a healthy cluster the answer is
-//! back before the disk would be, so it is synced only for reports that have waited a while.
+//! A report is sent immediately and resent on every new connection, until a leader confirms that it
+//! is committed or never will be. It is also written to a file, off the critical path. A healthy
+//! cluster answers faster than an fsync, so the file is synced only for reports that have been
+//! pending for a while.
 
 mod journal;
 
@@ -20,14 +20,14 @@ use tokio::time::Instant;
 
 pub(crate) use journal::Journal;
 
-/// How long a report may go without an answer before it is sent again: longer than a leader
-/// takes to commit anything.
+/// How long to wait for an acknowledgement before resending a report. This is longer than a leader
+/// needs to commit.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// The reports, shared by the agent that adds to them and the session that sends them.
 ///
-/// Their number is bounded: a task has at most one attempt in flight, so there are no more
-/// than a worker has slots, for each registration that ended without an answer.
+/// Their number is bounded. A task has at most one running attempt, so there is at most one report
+/// per slot for each registration that ended without acknowledgements.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     inner: Mutex<Inner>,
@@ -38,16 +38,16 @@ pub(crate) struct Outbox {
 #[derive(Debug, Default)]
 struct Inner {
     pending: BTreeMap<u64, Waiting>,
-    /// To be sent on the present connection.
+    /// Reports to send on the current connection.
     queue: VecDeque<u64>,
     next: u64,
 }
 
-/// A report that is not recorded.
+/// An uncommitted report.
 #[derive(Debug)]
 struct Waiting {
     report: ReportTask,
-    /// On the present connection.
+    /// When the report was sent on the current connection.
     sent_at: Option<Instant>,
 }
 
@@ -58,7 +58,7 @@ impl From<ReportTask> for Waiting {
 }
 
 impl Outbox {
-    /// Opens the one in `dir`, with what was left in it.
+    /// Opens the outbox in `dir` and loads its pending reports.
     ///
     /// # Errors
     ///
@@ -67,7 +67,7 @@ impl Outbox {
         let (journal, pending) = Journal::open(dir)?;
         let next = pending.last_key_value().map_or(1, |(last, _)| last + 1);
         if !pending.is_empty() {
-            tracing::info!(reports = pending.len(), "found reports that are not recorded yet");
+            tracing::info!(reports = pending.len(), "found uncommitted reports in the outbox");
         }
         let pending = pending.into_iter().map(|(sequence, report)| (sequence, report.into()));
         let pending = pending.collect();
@@ -75,7 +75,7 @@ impl Outbox {
         Ok((Self { inner, news: Notify::new(), emptied: Notify::new() }, journal))
     }
 
-    /// Adds a report, to be sent. Returns its number.
+    /// Queues a report and returns its sequence number.
     pub(crate) fn add(&self, report: ReportTask) -> u64 {
         let mut inner = self.lock();
         let sequence = inner.next;
@@ -92,7 +92,7 @@ impl Outbox {
         self.news.notified().await;
     }
 
-    /// A report to be sent, each once per connection.
+    /// Returns the next report to send. Each is returned once per connection unless requeued.
     pub(crate) fn next_to_send(&self) -> Option<(u64, ReportTask)> {
         let mut inner = self.lock();
         loop {
@@ -104,7 +104,7 @@ impl Outbox {
         }
     }
 
-    /// Has everything sent on a new connection.
+    /// Requeues all pending reports for a new connection.
     pub(crate) fn send_all_again(&self) {
         let mut inner = self.lock();
         inner.queue = inner.pending.keys().copied().collect();
@@ -112,8 +112,8 @@ impl Outbox {
         self.news.notify_one();
     }
 
-    /// Has those sent again that were sent long ago: a leader that could not commit them in
-    /// time says nothing, and may have lost them.
+    /// Requeues reports whose acknowledgement is overdue. A leader that could not commit a report
+    /// in time does not respond, and may have dropped it.
     pub(crate) fn send_late_ones_again(&self) {
         let mut inner = self.lock();
         let Inner { pending, queue, .. } = &mut *inner;
@@ -128,7 +128,7 @@ impl Outbox {
         self.news.notify_one();
     }
 
-    /// Has the report of an attempt sent once more. `false` if there is none.
+    /// Requeues the report of an attempt. Returns `false` if there is none.
     pub(crate) fn send_again(&self, dispatch: &Dispatch) -> bool {
         let mut inner = self.lock();
         let is_of = |report: &ReportTask| {
@@ -145,7 +145,7 @@ impl Outbox {
         true
     }
 
-    /// Forgets a report: it is in the log, or never will be.
+    /// Removes a report that is committed or never will be.
     pub(crate) fn recorded(&self, sequence: u64) {
         let mut inner = self.lock();
         inner.pending.remove(&sequence);
@@ -154,7 +154,7 @@ impl Outbox {
         }
     }
 
-    /// Waits until every report is recorded.
+    /// Waits until no report is pending.
     pub(crate) async fn emptied(&self) {
         loop {
             let emptied = self.emptied.notified();
@@ -165,25 +165,25 @@ impl Outbox {
         }
     }
 
-    /// All that have yet to be recorded, by number.
+    /// Returns all pending reports with their sequence numbers.
     pub(crate) fn pending(&self) -> Vec<(u64, ReportTask)> {
         let inner = self.lock();
         let pending = inner.pending.iter();
         pending.map(|(&sequence, waiting)| (sequence, waiting.report.clone())).collect()
     }
 
-    /// Whether it has yet to be recorded.
+    /// Returns whether a report is pending.
     pub(crate) fn is_pending(&self, sequence: u64) -> bool {
         self.lock().pending.contains_key(&sequence)
     }
 
-    /// How many have yet to be recorded.
+    /// Returns the number of pending reports.
     pub(crate) fn len(&self) -> usize {
         self.lock().pending.len()
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Nothing in here panics half-way through a change.
+        // No code panics partway through a change, so poisoning is harmless.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

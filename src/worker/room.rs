@@ -1,8 +1,8 @@
-//! What a worker needs to begin anything: room on its disk, and processes, memory and
-//! descriptors. Without them it begins nothing.
+//! Resource pressure. A worker starts no tasks while it is short of disk space, processes, memory
+//! or file descriptors.
 //!
-//! What runs goes on, and its results are reported from memory; the leader is told and gives
-//! work to others meanwhile. What it had given before it was told waits here.
+//! Running tasks continue, and their results are reported from memory. The leader is notified and
+//! assigns work to other workers. Attempts that it assigned before that wait on this worker.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,23 +11,23 @@ use quorate_raft::{Room, Usage};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Between two looks at the disk.
+/// Interval between disk space checks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// How long a worker that could not start something begins nothing else.
+/// How long the worker pauses new starts after a start has failed.
 const REST: Duration = Duration::from_secs(5);
 
-/// Why a worker begins nothing.
+/// Why a worker starts no tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lack {
-    /// Its disk is full.
+    /// The disk is full.
     Disk,
-    /// It could not start a task just now, through no fault of the task.
+    /// A start failed recently because of the machine, not because of the task.
     Means,
 }
 
-/// Keeps `lack` at what is missing, as long as anybody wants to know. Each word from `failures`
-/// is a start that the machine did not allow.
+/// Publishes the current shortage to `lack` until all its receivers are dropped. Each message on
+/// `failures` is a start that failed because of the machine.
 pub(super) async fn watch(
     dir: PathBuf,
     mut failures: mpsc::Receiver<()>,
@@ -38,7 +38,7 @@ pub(super) async fn watch(
     while !lack.is_closed() {
         match Usage::of(&dir) {
             Ok(usage) => room = usage.room(room),
-            Err(error) => tracing::warn!(%error, "the disk does not tell how much room it has"),
+            Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }
         rests_until = rests_until.filter(|until| *until > Instant::now());
         let is_missing = match (room, rests_until) {
@@ -60,11 +60,17 @@ pub(super) async fn watch(
 fn tell(dir: &Path, lack: Option<Lack>) {
     match lack {
         Some(Lack::Disk) => {
-            tracing::error!(dir = %dir.display(), "the disk is full: no new work; make room");
+            tracing::error!(
+                dir = %dir.display(),
+                "the disk is full; no tasks will start until you free some space"
+            );
         }
         Some(Lack::Means) => {
-            tracing::error!(rest_s = REST.as_secs(), "a task could not be started: a rest");
+            tracing::error!(
+                rest_s = REST.as_secs(),
+                "this machine could not start a task; pausing new tasks"
+            );
         }
-        None => tracing::info!("there is room for work again"),
+        None => tracing::info!("accepting new tasks again"),
     }
 }

@@ -1,4 +1,4 @@
-//! The registration of this worker, as session, agent and keeper share it.
+//! The worker's registration and lease, shared by the session, the agent and the keeper.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,8 +11,8 @@ use super::sys;
 
 /// The lease, if there is one, and the keeper that enforces it.
 ///
-/// Every change goes to the keeper before anything that relies on it: both travel on one
-/// socket, in order.
+/// The keeper receives each lease change before any order that depends on it, because both are sent
+/// in order on the same socket.
 #[derive(Debug, Default)]
 pub(crate) struct Standing {
     inner: Mutex<Inner>,
@@ -25,36 +25,36 @@ struct Inner {
 }
 
 impl Standing {
-    /// The lease, also one that is over.
+    /// Returns the lease, even if it has expired.
     pub(crate) fn lease(&self) -> Option<Lease> {
         self.lock().lease
     }
 
-    /// The lease, if it holds.
+    /// Returns the lease if it is still valid.
     pub(crate) fn held(&self, now: BootNs) -> Option<Lease> {
         self.lease().filter(|lease| lease.holds(now))
     }
 
-    /// Takes over a new registration.
+    /// Installs the lease of a new registration.
     pub(crate) fn grant(&self, lease: Lease) {
         let mut inner = self.lock();
         inner.lease = Some(lease);
         inner.tell_keeper();
     }
 
-    /// Takes over the registration under which an earlier agent had started what runs, unless
-    /// there is one.
+    /// Adopts the registration under which an earlier agent started the running tasks, unless this
+    /// agent already has one.
     pub(crate) fn inherit(&self, term: Term) {
         let Term { worker, epoch, span, warning: _, deadline } = term;
         self.lock().lease.get_or_insert(Lease { worker, epoch, span, deadline });
     }
 
-    /// Gives up what was [inherited](Self::inherit).
+    /// Drops an [inherited](Self::inherit) registration.
     pub(crate) fn forsake(&self) {
         self.lock().lease = None;
     }
 
-    /// Takes in the answer to a renewal that was sent at `sent_at`.
+    /// Applies the response to a renewal that was sent at `sent_at`.
     pub(crate) fn renew(&self, sent_at: BootNs) {
         let mut inner = self.lock();
         let now = sys::boottime();
@@ -63,12 +63,12 @@ impl Standing {
         }
     }
 
-    /// Gives the registration up, for later agents too: the keeper knows of it before anybody
-    /// who is told after this.
+    /// Gives up the registration, for later agents too. The keeper receives this before anyone whom
+    /// the caller notifies afterwards.
     ///
     /// # Errors
     ///
-    /// If the keeper cannot be told.
+    /// If the order cannot be sent to the keeper.
     pub(crate) fn revoke(&self) -> io::Result<()> {
         let mut inner = self.lock();
         inner.lease = None;
@@ -84,31 +84,32 @@ impl Standing {
         lease.admits(dispatch, sys::boottime())
     }
 
-    /// From now on this keeper enforces the lease. Without one, nothing may run that it holds.
+    /// Makes this keeper enforce the lease. If there is no lease, revokes the one that the keeper
+    /// holds, so that its leased tasks are killed.
     pub(crate) fn attach(&self, keeper: Line) {
         let mut inner = self.lock();
         if inner.lease.is_none()
             && let Err(error) = keeper.send(&Order::Revoke)
         {
-            tracing::warn!(%error, "the keeper does not hear that there is no lease");
+            tracing::warn!(%error, "cannot tell the keeper that there is no lease");
         }
         inner.keeper = Some(keeper);
         inner.tell_keeper();
     }
 
-    /// The keeper has ended what ran under a registration.
+    /// Drops the lease of `epoch` after the keeper has killed the tasks that ran under it.
     pub(crate) fn expire(&self, epoch: Epoch) {
         let mut inner = self.lock();
         inner.lease.take_if(|lease| lease.epoch == epoch);
     }
 
-    /// There is no keeper any more.
+    /// Disconnects from the keeper.
     pub(crate) fn detach(&self) {
         self.lock().keeper = None;
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Every change is one assignment: a panic elsewhere leaves nothing half done.
+        // Every change is one assignment, so a panic cannot leave the state inconsistent.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -119,7 +120,10 @@ impl Inner {
         let Lease { worker, epoch, span, deadline } = lease;
         let order = Order::Lease(Term { worker, epoch, span, warning: lease.warning(), deadline });
         if let Err(error) = keeper.send(&order) {
-            tracing::warn!(%error, "a keeper does not hear of the lease: what it holds may end with it");
+            tracing::warn!(
+                %error,
+                "cannot send the lease to a keeper; its tasks may be killed at expiry"
+            );
         }
     }
 }

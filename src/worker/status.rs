@@ -1,4 +1,4 @@
-//! What a worker can tell about itself.
+//! Worker status and metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,12 +14,12 @@ use super::room::Lack;
 use super::standing::Standing;
 use super::sys;
 
-/// Counted by the agent, for metrics.
+/// Metrics that the agent updates.
 #[derive(Debug)]
 pub(crate) struct Counters {
     running: AtomicUsize,
     started: AtomicU64,
-    /// How long it took to prepare starts, in seconds.
+    /// Time taken to prepare each start, in seconds.
     took: Histogram,
 }
 
@@ -32,18 +32,18 @@ impl Default for Counters {
 }
 
 impl Counters {
-    /// It took so long from the order to start an attempt until the keeper had it.
+    /// Records the time from a start request until the keeper received the attempt.
     pub(super) fn took(&self, span: Duration) {
         self.took.observe(span.as_secs_f64());
     }
 
-    /// One more attempt has started; so many run now.
+    /// Counts a started attempt and updates the number of running attempts.
     pub(super) fn started(&self, running: usize) {
         self.started.fetch_add(1, Ordering::Relaxed);
         self.running.store(running, Ordering::Relaxed);
     }
 
-    /// An attempt has ended; so many run now.
+    /// Updates the number of running attempts after one has finished.
     pub(super) fn ended(&self, running: usize) {
         self.running.store(running, Ordering::Relaxed);
     }
@@ -57,7 +57,7 @@ impl Counters {
     }
 }
 
-/// Looks at a worker that runs elsewhere in this process.
+/// Reads the status of a worker in this process.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
     pub(super) standing: Arc<Standing>,
@@ -69,13 +69,13 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Shows among other metrics what is counted as it happens.
+    /// Registers the metrics that are updated on events instead of being sampled.
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let help = "How long this worker took to prepare what it was to start";
+        let help = "Time this worker took to prepare an attempt for starting";
         registry.register("worker_start_seconds", help, self.counters.took.clone());
     }
 
-    /// What can be told about it now.
+    /// Returns the current status.
     pub(crate) fn read(&self) -> WorkerStatus {
         let now = sys::boottime();
         WorkerStatus {
@@ -90,21 +90,21 @@ impl Probe {
     }
 }
 
-/// A worker at one moment.
+/// A snapshot of a worker's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WorkerStatus {
-    /// How much is left of its lease, if it holds one.
+    /// Remaining lease time, if the worker holds a lease.
     pub(crate) lease_left: Option<Duration>,
-    /// How many attempts it runs at most.
+    /// Maximum number of concurrent attempts.
     pub(crate) slots: u32,
-    /// How many it runs.
+    /// Number of running attempts.
     pub(crate) running: usize,
-    /// How many it has started since it began.
+    /// Attempts started since the worker started.
     pub(crate) started_total: u64,
-    /// Reports that are not recorded yet.
+    /// Reports that are not committed yet.
     pub(crate) reports_pending: usize,
-    /// Whether its disk is full, so that it begins nothing.
+    /// Whether the disk is full, which blocks new attempts.
     pub(crate) is_disk_full: bool,
-    /// Attempts whose output no other node has yet.
+    /// Attempts whose logs and artifacts are not replicated to another node yet.
     pub(crate) copies_pending: usize,
 }

@@ -1,21 +1,22 @@
-//! Which attempts have ended, so that none starts again.
+//! Remembers finished attempts so that none starts twice.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_model::{Dispatch, FencingToken, TaskId};
 
-/// Tasks remembered: some megabytes, and more than a leader that was deposed could have had
-/// started here before it noticed.
+/// Maximum number of tasks remembered. This takes a few megabytes, and is more than a deposed
+/// leader could start here before it notices.
 const ENDED_MAX: usize = 65_536;
 
-/// The last attempt of each task that ended here, by its token.
+/// The fencing token of the last attempt that finished here, for each task.
 ///
-/// The oldest are forgotten; what is older than one of those is refused altogether.
+/// The oldest entries are evicted. For an unknown task, any token up to the highest evicted one is
+/// rejected.
 #[derive(Debug, Default)]
 pub(super) struct Ended {
     tokens: BTreeMap<TaskId, FencingToken>,
     order: VecDeque<TaskId>,
-    /// The greatest token that was forgotten.
+    /// The highest evicted token.
     floor: FencingToken,
 }
 
@@ -33,12 +34,12 @@ impl Ended {
         }
     }
 
-    /// Whether it is this very attempt that ended last.
+    /// Returns whether this exact attempt is the last one of its task that finished.
     pub(super) fn is(&self, dispatch: &Dispatch) -> bool {
         self.tokens.get(&dispatch.task) == Some(&dispatch.token)
     }
 
-    /// Whether an attempt is newer than all of its task that ended here.
+    /// Returns whether an attempt is newer than every attempt of its task that finished here.
     pub(super) fn admits(&self, dispatch: &Dispatch) -> bool {
         dispatch.token > *self.tokens.get(&dispatch.task).unwrap_or(&self.floor)
     }
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_is_refused_altogether() {
+    fn rejects_tokens_up_to_the_highest_evicted() {
         let mut ended = Ended::default();
         for task in 0..=ENDED_MAX {
             ended.insert(&dispatch(task, 100 + task as u64));

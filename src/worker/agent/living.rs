@@ -1,4 +1,4 @@
-//! The attempts that live on this worker, by their tasks and by what keepers call them.
+//! The attempts running on this worker, indexed by task and by keeper key.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::worker::keeper::{Exit, Key, Order};
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Living {
-    /// At most one attempt of a task lives.
+    /// A task has at most one running attempt.
     by_task: BTreeMap<TaskId, Live>,
     by_key: BTreeMap<Key, TaskId>,
     next_key: u64,
@@ -25,50 +25,50 @@ struct Live {
     dispatch: Dispatch,
     on_master_loss: OnMasterLoss,
     key: Key,
-    /// Its keeper was given it, or has told of it since it was found.
+    /// The attempt was sent to its keeper, or the keeper has listed it since the last reconnect.
     is_held: bool,
-    /// Taken when it is told.
+    /// Taken when the departure is sent.
     departure: Option<oneshot::Sender<Departure>>,
-    /// It was asked to end, and how long it may take.
+    /// The grace period, if the attempt was asked to stop.
     stop: Option<DurationMs>,
-    /// It is killed because the registration was given up.
+    /// The attempt is being killed because the registration was given up.
     is_condemned: bool,
 }
 
 impl Living {
-    /// How many there are.
+    /// Returns the number of running attempts.
     pub(super) fn count(&self) -> usize {
         self.by_task.len()
     }
 
-    /// Whether any attempt of a task lives.
+    /// Returns whether any attempt of the task is running.
     pub(super) fn has(&self, task: TaskId) -> bool {
         self.by_task.contains_key(&task)
     }
 
-    /// What keepers call this very attempt, if it lives.
+    /// Returns the keeper key of this exact attempt, if it is running.
     pub(super) fn key_of(&self, dispatch: &Dispatch) -> Option<Key> {
         let live = self.by_task.get(&dispatch.task);
         live.filter(|live| live.dispatch == *dispatch).map(|live| live.key)
     }
 
-    /// Which attempt keepers call so.
+    /// Returns the attempt with this keeper key.
     pub(super) fn called(&self, key: Key) -> Option<Dispatch> {
         Some(self.by_task.get(self.by_key.get(&key)?)?.dispatch)
     }
 
-    /// Every one, as keepers call it.
+    /// Returns the keys of all running attempts.
     pub(super) fn keys(&self) -> Vec<Key> {
         self.by_key.keys().copied().collect()
     }
 
-    /// What to call the next attempt.
+    /// Allocates a key for a new attempt.
     pub(super) fn new_key(&mut self) -> Key {
         self.next_key += 1;
         Key(self.next_key - 1)
     }
 
-    /// One begins. It hears by the answer when it has departed.
+    /// Adds an attempt. The returned receiver resolves when the attempt ends.
     pub(super) fn begin(
         &mut self,
         key: Key,
@@ -86,7 +86,8 @@ impl Living {
             is_condemned: false,
         };
         if let Some(overtaken) = self.by_task.insert(dispatch.task, live) {
-            // It has ended, and the keeper only holds it still: so did the agent before.
+            // The replaced attempt finished under the previous agent. The keeper only still holds
+            // its record.
             self.by_key.remove(&overtaken.key);
             self.settled.push((overtaken.on_master_loss, overtaken.key));
         }
@@ -94,10 +95,12 @@ impl Living {
         departure
     }
 
-    /// One has ended. Whether somebody asks how: that what ran under a registration is over is said
-    /// by the next, but of what goes on without a leader that says nothing.
+    /// Removes a finished attempt and returns whether its outcome must be reported.
+    ///
+    /// The next registration implies that attempts killed with the old one are over. It implies
+    /// nothing about `on_master_loss: continue` attempts, so those are always reported.
     pub(super) fn end(&mut self, dispatch: &Dispatch) -> bool {
-        // An attempt that was taken over after it had ended may have a successor that runs.
+        // An attempt that was adopted after it finished may have a running successor.
         if self.key_of(dispatch).is_none() {
             return true;
         }
@@ -107,44 +110,45 @@ impl Living {
         !live.is_condemned || live.on_master_loss == OnMasterLoss::Continue
     }
 
-    /// A keeper says that one has ended.
+    /// Handles an exit reported by a keeper.
     pub(super) fn exited(&mut self, of: OnMasterLoss, exit: Exit) {
         if self.by_key.contains_key(&exit.key) {
             self.depart(exit.key, Departure::Exited(exit));
         } else if !self.settled.contains(&(of, exit.key)) {
-            // Nobody here knows it, so nobody will want to hear of it.
+            // The attempt is unknown here, so the keeper can forget it.
             self.settled.push((of, exit.key));
         }
     }
 
-    /// Passes on to an attempt how it came that it is over.
+    /// Tells the attempt's watcher how the attempt ended.
     pub(super) fn depart(&mut self, key: Key, departure: Departure) {
         let live = self.by_key.get(&key).and_then(|task| self.by_task.get_mut(task));
         if let Some(sender) = live.and_then(|live| live.departure.take()) {
-            // Its receiver waits for just this.
+            // The watcher keeps the receiver until this arrives.
             let _ = sender.send(departure);
         }
     }
 
-    /// One is to end, and may take so long. Which keeper has to hear of it.
+    /// Records a stop request with its grace period. Returns the keeper to send it to.
     pub(super) fn stop(&mut self, key: Key, grace: DurationMs) -> Option<OnMasterLoss> {
         let live = self.by_key.get(&key).and_then(|task| self.by_task.get_mut(task))?;
         live.stop = Some(grace);
         Some(live.on_master_loss)
     }
 
-    /// Those that must not outlive the registration are killed, or all of them. How many that are.
+    /// Marks the attempts that must not outlive the registration, or all attempts, as being killed.
+    /// Returns how many were marked.
     pub(super) fn condemn(&mut self, all: bool) -> usize {
         let ends = |live: &&mut Live| all || live.on_master_loss == OnMasterLoss::Stop;
         self.by_task.values_mut().filter(ends).map(|live| live.is_condemned = true).count()
     }
 
-    /// Whether one lives that is to be killed.
+    /// Returns whether an attempt that is being killed is still running.
     pub(super) fn has_condemned(&self) -> bool {
         self.by_task.values().any(|live| live.is_condemned)
     }
 
-    /// What a keeper that is found again has to be told: it may not have heard it.
+    /// Returns the stop orders to resend to a reconnected keeper, which may have missed them.
     pub(super) fn stops(&self, of: OnMasterLoss) -> Vec<Order> {
         let stops = self.of(of).filter_map(|live| {
             let grace = if live.is_condemned { Some(DurationMs(0)) } else { live.stop };
@@ -153,13 +157,13 @@ impl Living {
         stops.collect()
     }
 
-    /// A keeper begins to tell what it holds.
+    /// Marks a keeper's attempts as unconfirmed when it begins to list its tasks.
     pub(super) fn doubt(&mut self, of: OnMasterLoss) {
         let live = self.by_task.values_mut().filter(|live| live.on_master_loss == of);
         live.for_each(|live| live.is_held = false);
     }
 
-    /// A keeper tells of one. Whether that is known here.
+    /// Confirms an attempt that a keeper listed. Returns whether the attempt was already known.
     pub(super) fn confirm(&mut self, key: Key) -> bool {
         self.next_key = self.next_key.max(key.0 + 1);
         if self.settled.iter().any(|(_, settled)| *settled == key) {
@@ -169,12 +173,12 @@ impl Living {
         live.map(|live| live.is_held = true).is_some()
     }
 
-    /// Whether there is one that its keeper has not told of: it has yet to, or that is lost.
+    /// Returns whether any attempt is unconfirmed: its keeper has not listed it yet, or lost it.
     pub(super) fn has_doubtful(&self) -> bool {
         self.by_task.values().any(|live| !live.is_held)
     }
 
-    /// Those that a keeper has not told of.
+    /// Returns the unconfirmed attempts of a keeper.
     pub(super) fn doubtful(&self, of: OnMasterLoss) -> Vec<Key> {
         self.of(of).filter(|live| !live.is_held).map(|live| live.key).collect()
     }
@@ -183,12 +187,12 @@ impl Living {
         self.by_task.values().filter(move |live| live.on_master_loss == of)
     }
 
-    /// What a keeper may forget, to be told to it.
+    /// Takes the keys that a keeper may forget. The caller sends them to it.
     pub(super) fn take_settled(&mut self, of: OnMasterLoss) -> Vec<Key> {
         self.settled.extract_if(.., |(kind, _)| *kind == of).map(|(_, key)| key).collect()
     }
 
-    /// That was not told to it.
+    /// Restores keys from `take_settled` that could not be sent.
     pub(super) fn put_back_settled(&mut self, of: OnMasterLoss, keys: Vec<Key>) {
         self.settled.extend(keys.into_iter().map(|key| (of, key)));
     }

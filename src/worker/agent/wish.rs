@@ -1,4 +1,4 @@
-//! What the session asks of the agent.
+//! Commands from the session to the agent.
 
 use std::time::Duration;
 
@@ -14,20 +14,20 @@ pub(crate) enum Wish {
     Start(Box<StartTask>),
     /// As in [`ToWorker::Stop`](crate::protocol::ToWorker::Stop).
     Stop(Dispatch, StopReason),
-    /// Kill without a report what must not outlive the registration, and answer when that is gone.
+    /// Kill the tasks that must not outlive the registration, without reporting them.
     Quiesce {
-        /// Also what goes on without a leader: no registration follows that it belongs to.
+        /// Also kill `on_master_loss: continue` tasks, because no later registration will own them.
         all: bool,
-        /// Answered then.
+        /// Notified when the tasks are gone.
         done: oneshot::Sender<()>,
     },
-    /// Let go of everything that runs, for the next agent to take over.
+    /// Exit and leave running tasks for the next agent to adopt.
     Detach,
-    /// Start nothing more; answer when nothing runs. What still does after a while is stopped.
+    /// Start no more tasks, and stop those that are still running after `patience`.
     Drain {
-        /// How long tasks may run on.
+        /// How long tasks may keep running.
         patience: Duration,
-        /// Answered when nothing runs.
+        /// Notified when no task is running.
         done: oneshot::Sender<()>,
     },
 }

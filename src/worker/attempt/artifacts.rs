@@ -1,4 +1,4 @@
-//! The files of a task that are kept.
+//! Collects a task's artifacts from its working directory.
 
 use std::fs;
 use std::io;
@@ -10,26 +10,27 @@ use super::pattern;
 use super::place::Place;
 use super::workspace::{Workspace, remove_all};
 
-/// Artifacts of one attempt: more would be a case for an archive.
+/// Maximum number of artifacts per attempt. More files belong in an archive.
 const ARTIFACTS_MAX: usize = 1_000;
 
-/// Keeps the artifacts of an attempt that succeeded: all of them, or none.
+/// Saves the artifacts of a successful attempt: either all of them or none.
 ///
-/// An agent that dies before it has told of the attempt leaves it to the next to judge it again. That
-/// finds them where they were, or kept already.
+/// If the agent dies before it reports the attempt, the next agent repeats this step. It finds the
+/// files either in the working directory or already saved.
 ///
 /// # Errors
 ///
-/// In words for people, if one is not there, or is no regular file within the working directory.
+/// A human-readable reason if an artifact is missing or is not a regular file inside the working
+/// directory.
 pub(super) fn keep(workspace: &Workspace, place: &Place, paths: &[String]) -> Result<(), String> {
     let kept = place.artifacts();
     let is_done = fs::symlink_metadata(&kept).is_ok_and(|kept| kept.is_dir());
     if paths.is_empty() || is_done {
         return Ok(());
     }
-    // It must be new: in one that is there already, anything may be a link.
+    // Use a fresh directory, because an existing one could contain symlinks.
     let new = kept.with_extension("new");
-    let failed = |error| format!("artifacts cannot be kept: {error}");
+    let failed = |error| format!("cannot save artifacts: {error}");
     let made = place
         .create()
         .and_then(|()| put_back(&new, &workspace.work()))
@@ -40,9 +41,9 @@ pub(super) fn keep(workspace: &Workspace, place: &Place, paths: &[String]) -> Re
     remove_all(&kept).and_then(|()| fs::rename(&new, &kept)).map_err(failed)
 }
 
-/// Returns to `work` what an agent that died half way had moved from there, as [`share`] may.
+/// Moves files back to `work` that [`share`] moved out before an earlier agent died.
 fn put_back(new: &Path, work: &Path) -> io::Result<()> {
-    // Neither may be a link: the task could write to both.
+    // Neither may be a symlink, and the task could write to both.
     if ![new, work].iter().all(|path| fs::symlink_metadata(path).is_ok_and(|it| it.is_dir())) {
         return Ok(());
     }
@@ -59,11 +60,11 @@ fn put_back(new: &Path, work: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Has the files of `work` that are asked for in `kept`, too.
+/// Links the requested files from `work` into `kept`.
 ///
-/// Nothing of the task runs any more, so what is checked here stays so. What matched a pattern is
-/// listed, a line each, in a file under the name of the pattern: whoever asks for the artifacts
-/// knows that name alone.
+/// No process of the task is running, so the files cannot change after they are checked. The
+/// matches of each pattern are listed, one per line, in a file named after the pattern, because
+/// readers know only the pattern.
 fn gather(work: &Path, kept: &Path, paths: &[String]) -> Result<(), String> {
     let (mut files, mut lists) = (Vec::new(), Vec::new());
     for path in paths {
@@ -75,7 +76,7 @@ fn gather(work: &Path, kept: &Path, paths: &[String]) -> Result<(), String> {
         files.extend_from_slice(&found);
         lists.push((PathBuf::from(path), found));
     }
-    // Below a list there can be no other: it has what matched either pattern.
+    // A list is a file, so another list cannot be stored under it. Merge such lists.
     lists.sort_unstable();
     lists.dedup_by(|below, above| {
         let is_below = below.0.starts_with(&above.0);
@@ -84,41 +85,47 @@ fn gather(work: &Path, kept: &Path, paths: &[String]) -> Result<(), String> {
         }
         is_below
     });
-    // What two patterns match is kept once.
+    // A file that matches two patterns is saved once.
     files.sort_unstable();
     files.dedup();
     if files.len() > ARTIFACTS_MAX {
         let count = files.len();
-        return Err(format!("{count} artifacts are asked for; {ARTIFACTS_MAX} is the most"));
+        return Err(format!(
+            "the task has {count} artifacts, over the limit of {ARTIFACTS_MAX}; pack them \
+             into an archive"
+        ));
     }
     for path in &files {
-        let from = find(work, path).map_err(|reason| format!("the artifact {path:?} {reason}"))?;
+        let from = find(work, path).map_err(|reason| format!("artifact {path:?} {reason}"))?;
         let to = kept.join(path);
         let shared =
             to.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| share(&from, &to));
-        shared.map_err(|error| format!("the artifact {path:?} cannot be kept: {error}"))?;
+        shared.map_err(|error| format!("cannot save artifact {path:?}: {error}"))?;
     }
     for (pattern, found) in lists {
         let (list, found) = (kept.join(&pattern), found.join("\n"));
-        // It is read at once.
+        // The list must fit in a single read.
         if found.len() > READ_BYTES_MAX as usize {
-            return Err(format!("the names of what matches the artifact {pattern:?} are too long"));
+            return Err(format!(
+                "the list of files matching artifact {pattern:?} is too long; pack them into \
+                 an archive"
+            ));
         }
         let written = list.parent().map_or(Ok(()), fs::create_dir_all);
         written
             .and_then(|()| fs::write(list, found))
-            .map_err(|error| format!("artifacts cannot be kept: {error}"))?;
+            .map_err(|error| format!("cannot save artifacts: {error}"))?;
     }
     Ok(())
 }
 
-/// Has a file at both places, or only at the second where that cannot be had: a container may have
-/// written it as somebody else.
+/// Hard-links a file, or moves it if linking fails. A container may have written the file as
+/// another user.
 fn share(from: &Path, to: &Path) -> io::Result<()> {
     fs::hard_link(from, to).or_else(|_| fs::rename(from, to))
 }
 
-/// Keeps those artifacts of an attempt that failed which it got to: they may tell why.
+/// Saves whichever artifacts a failed attempt produced, since they may explain the failure.
 pub(super) fn keep_what_is_there(workspace: &Workspace, place: &Place, paths: &[String]) {
     let work = workspace.work();
     let is_there = |path: &&String| {
@@ -128,22 +135,22 @@ pub(super) fn keep_what_is_there(workspace: &Workspace, place: &Place, paths: &[
             find(&work, path).is_ok()
         }
     };
-    // What cannot be put back is not there.
+    // A file that cannot be moved back counts as missing.
     let _ = put_back(&place.artifacts().with_extension("new"), &work);
     let found: Vec<String> = paths.iter().filter(is_there).cloned().collect();
-    // It has failed already, and that is what people are told.
+    // The attempt has already failed, and that failure is the one to report.
     let _ = keep(workspace, place, &found);
 }
 
-/// The regular file at `path` below `root`, reached without a link and without leaving it.
+/// Resolves `path` to a regular file under `root`, without following symlinks or leaving `root`.
 ///
 /// # Errors
 ///
-/// What it is instead, to be put behind its name.
+/// The problem, as a phrase to append to the artifact's name.
 pub(crate) fn find(root: &Path, path: &str) -> Result<PathBuf, String> {
     let mut found = root.to_path_buf();
     if fs::symlink_metadata(root).is_ok_and(|root| root.is_symlink()) {
-        return Err("lies behind a symbolic link".to_owned());
+        return Err("is under a symbolic link".to_owned());
     }
     let mut kind = None;
     for component in Path::new(path).components() {
@@ -151,7 +158,7 @@ pub(crate) fn find(root: &Path, path: &str) -> Result<PathBuf, String> {
             Component::Normal(name) => found.push(name),
             Component::CurDir => continue,
             Component::ParentDir | Component::RootDir | Component::Prefix(_) => {
-                return Err("leads out of the working directory".to_owned());
+                return Err("is outside the working directory".to_owned());
             }
         }
         let file_type = match fs::symlink_metadata(&found) {
@@ -160,7 +167,7 @@ pub(crate) fn find(root: &Path, path: &str) -> Result<PathBuf, String> {
             Err(error) => return Err(format!("cannot be read: {error}")),
         };
         if file_type.is_symlink() {
-            return Err("is, or lies behind, a symbolic link".to_owned());
+            return Err("is a symbolic link or is under one".to_owned());
         }
         kind = Some(file_type);
     }
@@ -171,7 +178,7 @@ pub(crate) fn find(root: &Path, path: &str) -> Result<PathBuf, String> {
 }
 
 fn is_absence(error: &io::Error) -> bool {
-    // InvalidInput: a NUL, which no name can have.
+    // InvalidInput means that the path contains a NUL, so no such file can exist.
     let absent =
         [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::InvalidInput];
     absent.contains(&error.kind())
@@ -203,12 +210,12 @@ mod tests {
     }
 
     #[test]
-    fn keeps_files_also_from_below_and_again_for_the_next_agent() {
+    fn saves_nested_files_and_is_idempotent() {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let paths = ["a.csv".to_owned(), "./sub/b.csv".to_owned()];
         keep(&workspace, &place, &paths).unwrap();
-        // The next one may find that it has been cleaned already.
+        // The next agent may find the workspace already cleaned.
         fs::remove_dir_all(workspace.work()).unwrap();
         keep(&workspace, &place, &paths).unwrap();
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
@@ -216,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_what_an_agent_that_died_had_moved() {
+    fn recovers_files_moved_by_a_crashed_agent() {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let (work, new) = (workspace.work(), place.artifacts().with_extension("new"));
@@ -231,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn puts_back_for_a_failure_too_and_never_behind_a_link() {
+    fn recovers_files_of_a_failed_attempt_without_following_symlinks() {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let (work, new) = (workspace.work(), place.artifacts().with_extension("new"));
@@ -245,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_what_a_failure_has_left() {
+    fn saves_existing_artifacts_of_a_failed_attempt() {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let paths = ["missing", "a.csv", "*.txt", "sub/*.csv", "link"].map(str::to_owned);
@@ -256,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_what_matches_a_pattern_and_lists_it_under_its_name() {
+    fn saves_and_lists_the_matches_of_a_pattern() {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         keep(&workspace, &place, &["**/*.csv".into(), "a.csv".into()]).unwrap();
@@ -266,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_may_be_below_each_other() {
+    fn patterns_may_be_nested() {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let patterns = ["*/*.csv", "*", "*.csv", "*"].map(str::to_owned);
@@ -278,13 +285,13 @@ mod tests {
     }
 
     #[test]
-    fn refuses_every_way_out_and_what_is_no_file() {
+    fn rejects_escaping_paths_and_non_files() {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         for (path, word) in [
-            ("../output", "leads out"),
-            ("sub/../../script", "leads out"),
-            ("/etc/passwd", "leads out"),
+            ("../output", "is outside"),
+            ("sub/../../script", "is outside"),
+            ("/etc/passwd", "is outside"),
             ("link", "symbolic link"),
             ("linked/secret", "symbolic link"),
             ("sub", "not a regular file"),

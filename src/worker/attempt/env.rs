@@ -1,5 +1,5 @@
-//! The environment of a task: nothing of the worker's own but a few variables, what the
-//! workflow says, and what the task is to know of itself.
+//! The environment of a task: a few variables from the worker, the workflow's `env`, and the
+//! `QUORATE_*` variables that identify the attempt.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,26 +9,26 @@ use quorate_model::{Dispatch, Name};
 use super::super::keeper::MARKER;
 use super::super::task::SPEC;
 
-/// The largest environment, names and values together. The kernel takes more, but passes
-/// it on to every process that the task starts.
+/// Maximum total size of names and values. The kernel allows more, but copies the environment into
+/// every process that the task starts.
 const ENV_BYTES_MAX: usize = 64 * 1024;
 
-/// Where programs are looked for if the worker was not told.
+/// The default `PATH`, used if the worker has none.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// What is passed on of the worker's environment.
+/// The variables that tasks inherit from the worker.
 const PASSED_ON: [&str; 5] = ["PATH", "HOME", "LANG", "TZ", "TMPDIR"];
 
-/// Where every environment begins.
+/// The base environment of every task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BaseEnv(BTreeMap<String, String>);
 
-/// The environment of one attempt. There are secrets in it, so it cannot be printed.
+/// The environment of one attempt. It may contain secrets, so it does not implement `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Env(BTreeMap<String, String>);
 
 impl BaseEnv {
-    /// That of this process, as far as it is passed on.
+    /// Reads the inherited variables from this process.
     pub(crate) fn of_this_process() -> Self {
         let passed_on = PASSED_ON.into_iter();
         let set = passed_on.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?)));
@@ -38,16 +38,16 @@ impl BaseEnv {
         Self(env)
     }
 
-    /// Where programs are looked for.
+    /// Returns the value of `PATH`.
     pub(crate) fn path(&self) -> &str {
         &self.0["PATH"]
     }
 
-    /// Adds what the workflow says and what the attempt is to know of itself.
+    /// Adds the workflow's variables and those that identify the attempt.
     ///
     /// # Errors
     ///
-    /// If the workflow says something that no environment can hold, or must not.
+    /// If a variable is invalid or reserved, or the environment is too large.
     pub(super) fn complete(
         &self,
         dispatch: &Dispatch,
@@ -63,7 +63,9 @@ impl BaseEnv {
         let bytes: usize = env.iter().map(|(name, value)| name.len() + value.len()).sum();
         if bytes > ENV_BYTES_MAX {
             let kib_max = ENV_BYTES_MAX / 1024;
-            return Err(format!("the environment takes {bytes} bytes; {kib_max} KiB is the most"));
+            return Err(format!(
+                "the environment is {bytes} bytes, over the limit of {kib_max} KiB"
+            ));
         }
         let Dispatch { task, attempt, token, .. } = dispatch;
         let own = [
@@ -79,39 +81,43 @@ impl BaseEnv {
     }
 }
 
-/// `LD_*` could have a task run code before its program does, and `QUORATE_*` is how a task,
-/// and whoever must kill it, knows which attempt it is.
+/// Rejects invalid and reserved variables. `LD_*` could inject code before the program starts.
+/// `QUORATE_*` identifies the attempt, both to the task and to the keeper that must kill it.
 fn check(name: &str, value: &str) -> Result<(), String> {
     if name.starts_with("LD_") || name.starts_with("QUORATE_") {
-        return Err(format!("env may not set {name}: LD_* and QUORATE_* are reserved"));
+        return Err(format!("cannot set {name} in `env`: LD_* and QUORATE_* are reserved"));
     }
     if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
-        return Err(format!("env cannot hold {name:?}: empty, or with a '=' or a NUL in it"));
+        return Err(format!(
+            "invalid environment variable {name:?}: the name must not be empty or contain \
+             '=', and neither name nor value may contain NUL"
+        ));
     }
     Ok(())
 }
 
 impl Env {
-    /// Where programs are looked for.
+    /// Returns the value of `PATH`.
     pub(super) fn path(&self) -> &str {
         &self.0["PATH"]
     }
 
-    /// Says where it may put out values.
+    /// Sets the path of the outputs file.
     pub(super) fn put_output(&mut self, file: &Path) {
         self.0.insert(MARKER.to_owned(), file.to_string_lossy().into_owned());
     }
 
-    /// Gives the process its spec, which has secrets in it and must not lie on a disk.
+    /// Passes the spec in the environment, because it contains secrets and must not be on disk.
     ///
     /// # Errors
     ///
-    /// If it is too large for that.
+    /// If the spec is too large.
     pub(super) fn put_spec(&mut self, spec: String) -> Result<(), String> {
         if spec.len() > ENV_BYTES_MAX {
             let (bytes, kib_max) = (spec.len(), ENV_BYTES_MAX / 1024);
             return Err(format!(
-                "with secrets in it, it takes {bytes} bytes; {kib_max} KiB is the most"
+                "the task's parameters are {bytes} bytes, over the limit of {kib_max} \
+                 KiB for parameters that contain secrets"
             ));
         }
         self.0.insert(SPEC.to_owned(), spec);
@@ -145,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_the_attempt_who_it_is() {
+    fn sets_the_variables_that_identify_the_attempt() {
         let env = complete(&[("A", "1"), ("PATH", "/opt/bin:/bin")]).unwrap();
         let run = TaskId::default().run;
         assert_eq!(env["A"], "1");
@@ -155,11 +161,11 @@ mod tests {
         assert_eq!(env["QUORATE_TASK"], "load");
         assert_eq!(env["QUORATE_WORKFLOW"], "etl");
         assert_eq!(env["QUORATE_RUN_ID"], run.to_string());
-        assert_eq!(env["QUORATE_IDEMPOTENCY_KEY"], format!("{run}/load"), "no attempt in it");
+        assert_eq!(env["QUORATE_IDEMPOTENCY_KEY"], format!("{run}/load"), "same for all attempts");
     }
 
     #[test]
-    fn refuses_what_is_reserved_and_what_cannot_be() {
+    fn rejects_reserved_and_invalid_variables() {
         for name in ["LD_PRELOAD", "QUORATE_OUTPUT", "", "A=B", "A\0"] {
             assert!(complete(&[(name, "1")]).is_err(), "{name:?}");
         }

@@ -1,4 +1,4 @@
-//! One attempt at a task, from the order to the report.
+//! One attempt of a task, from the start request to the report.
 
 pub(crate) mod artifacts;
 mod env;
@@ -35,43 +35,43 @@ pub(crate) use place::{Place, open_plain, run_directory};
 pub(crate) use printed::Printed;
 pub(crate) use workspace::{Workspace, Workspaces};
 
-/// How long pipes may stay open once nothing of a task is left: only what hid from the
-/// keeper can still hold them.
+/// How long to keep reading the pipes after a task has exited. Only a process that escaped the
+/// keeper can still hold them open.
 const DRAIN_MAX: Duration = Duration::from_millis(250);
 
-/// What attempts on this machine have in common.
+/// State shared by all attempts on this worker.
 pub(crate) struct Host {
-    /// The directory of what is kept of all attempts.
+    /// The directory for the logs and artifacts of all attempts.
     pub(crate) attempts: PathBuf,
-    /// Where they run.
+    /// The directories in which attempts run.
     pub(crate) workspaces: Arc<Workspaces>,
-    /// Where every environment begins.
+    /// The base environment of every task.
     pub(crate) env: BaseEnv,
-    /// What tasks there may be.
+    /// The supported task kinds.
     pub(crate) kinds: Kinds,
-    /// What is printed.
+    /// The task logs.
     pub(crate) logs: Arc<Logs>,
 }
 
-/// How it came that an attempt is over.
+/// How an attempt ended.
 #[derive(Debug)]
 pub(crate) enum Departure {
-    /// Its process ended.
+    /// Its process exited.
     Exited(Exit),
     /// It could not be started.
     Refused(String),
-    /// It was not started: the lease had ended meanwhile, or the machine lacked the means.
+    /// It never started, because the lease had expired or the machine was short of resources.
     NotBegun,
-    /// The keeper died, and everything with it.
+    /// The keeper died, and its tasks with it.
     KeeperLost,
 }
 
 /// Why an attempt could not be started.
 #[derive(Debug)]
 pub(crate) enum Refusal {
-    /// It could be started nowhere, for this reason.
+    /// The task itself is the cause, so no worker could start it.
     Task(String),
-    /// This machine lacks what that takes: it may be started elsewhere, or later.
+    /// This machine is the cause. The attempt may start elsewhere or later.
     Machine(io::Error),
 }
 
@@ -91,13 +91,13 @@ impl From<io::Error> for Refusal {
 pub(crate) struct Prepared {
     /// For the keeper.
     pub(crate) spawn: Spawn,
-    /// For the keeper: where its stdout and stderr go.
+    /// For the keeper: the write ends of the task's stdout and stderr.
     pub(crate) pipes: [OwnedFd; 2],
     /// For [`Attempt::watch`].
     pub(crate) attempt: Attempt,
 }
 
-/// An attempt, as it is watched.
+/// The agent's state for a running attempt.
 pub(crate) struct Attempt {
     dispatch: Dispatch,
     on_master_loss: OnMasterLoss,
@@ -106,30 +106,30 @@ pub(crate) struct Attempt {
     place: Place,
     workspace: Workspace,
     capture: Capture,
-    /// What must not be in anything that it is reported with.
+    /// The secrets to mask in the attempt's report.
     masks: Masks,
 }
 
-/// What the keeper holds of an attempt for an agent that comes after this one.
+/// The attempt data that the keeper stores so that a later agent can adopt the attempt.
 #[derive(Debug, Serialize, Deserialize)]
 struct Memo {
     dispatch: Dispatch,
     artifacts: Vec<String>,
     printed: Option<Printed>,
     workspace: u32,
-    /// To be hidden in what it prints.
+    /// The secrets to mask in the attempt's output.
     secrets: Vec<Secret>,
 }
 
-/// An attempt that is over.
+/// A finished attempt.
 pub(crate) struct Finished {
-    /// Which.
+    /// Identifies the attempt.
     pub(crate) dispatch: Dispatch,
     /// How it ended.
     pub(crate) outcome: Outcome,
-    /// What it used.
+    /// Its resource usage.
     pub(crate) usage: Usage,
-    /// To be given back.
+    /// The workspace, which the caller must give back.
     pub(crate) workspace: Workspace,
 }
 
@@ -137,7 +137,7 @@ pub(crate) struct Finished {
 ///
 /// # Errors
 ///
-/// Why it can't be started.
+/// If the attempt cannot be started.
 pub(crate) fn prepare(start: StartTask, key: Key, host: &Host) -> Result<Prepared, Refusal> {
     let secrets = start.secrets.as_ref().map(|secrets| secrets.values.values().cloned().collect());
     let secrets: Vec<Secret> = secrets.unwrap_or_default();
@@ -160,7 +160,7 @@ fn prepare_with(
         dispatch, workflow, id, kind, params, mut env, artifacts, on_master_loss, secrets: told,
     } = start;
     let place = Place::of(&host.attempts, dispatch.task, dispatch.attempt);
-    // First: of what cannot start there is a log, too, and it is empty.
+    // Do this first, so that an attempt that cannot start has an empty log, not a missing one.
     place.prepare()?;
     let (told, mut params) = (told?, params.value());
     told.fill(&mut params, &mut env)?;
@@ -170,7 +170,7 @@ fn prepare_with(
     let invocation = host.kinds.prepare(kind.as_str(), &params, &context)?;
     match invocation.script {
         _ if told.are_in_params() && !invocation.takes_spec => {
-            let reason = "a secret cannot be a part of a script: it is for its env";
+            let reason = "a secret cannot be used directly in a script; pass it through `env`";
             return Err(Refusal::Task(reason.to_owned()));
         }
         Some(spec) if told.are_in_params() => env.put_spec(spec)?,
@@ -200,7 +200,7 @@ fn prepare_with(
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }
 
-/// A workspace that goes back unless it is kept.
+/// A guard that returns its workspace to the pool on drop, unless `keep` is called.
 struct Lent<'a> {
     workspaces: &'a Arc<Workspaces>,
     workspace: Option<Workspace>,
@@ -212,11 +212,11 @@ impl<'a> Lent<'a> {
     }
 
     fn get(&self) -> &Workspace {
-        self.workspace.as_ref().expect("it is there until it is kept")
+        self.workspace.as_ref().expect("only keep and drop take the workspace")
     }
 
     fn keep(mut self) -> Workspace {
-        self.workspace.take().expect("it is there until it is kept")
+        self.workspace.take().expect("only keep and drop take the workspace")
     }
 }
 
@@ -228,16 +228,16 @@ impl Drop for Lent<'_> {
     }
 }
 
-/// Which attempt a memo is of.
+/// Returns the attempt that a memo belongs to.
 ///
 /// # Errors
 ///
-/// If that makes no sense, in words for people.
+/// A human-readable reason if the memo cannot be decoded.
 pub(crate) fn dispatch_of(memo: &[u8]) -> Result<Dispatch, String> {
     Memo::decode(memo).map(|memo| memo.dispatch)
 }
 
-/// The memo of an attempt that a test starts by itself, in a workspace that nobody else has.
+/// Builds the memo for an attempt that a test starts directly, in an otherwise unused workspace.
 #[cfg(test)]
 pub(crate) fn memo_of(dispatch: Dispatch, workspace: u32) -> Vec<u8> {
     let (artifacts, secrets) = (Vec::new(), Vec::new());
@@ -247,7 +247,7 @@ pub(crate) fn memo_of(dispatch: Dispatch, workspace: u32) -> Vec<u8> {
 impl Memo {
     fn encode(&self) -> Vec<u8> {
         let bytes = bincode::serde::encode_to_vec(self, bincode::config::standard());
-        bytes.expect("it has an encoding, and memory takes it")
+        bytes.expect("encoding a memo into memory cannot fail")
     }
 
     fn decode(memo: &[u8]) -> Result<Self, String> {
@@ -257,11 +257,11 @@ impl Memo {
     }
 }
 
-/// Takes over an attempt that an earlier agent had started, by what the keeper held of it.
+/// Adopts an attempt that an earlier agent started, from the memo and pipes that the keeper held.
 ///
 /// # Errors
 ///
-/// If that makes no sense, in words for people.
+/// A human-readable reason if the memo or the pipes are invalid.
 pub(crate) fn take_over(
     memo: &[u8],
     on_master_loss: OnMasterLoss,
@@ -273,7 +273,7 @@ pub(crate) fn take_over(
     let pipes = pipes.into_iter().map(pipe::Receiver::from_owned_fd);
     let pipes = pipes.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
     let Ok([stdout, stderr]) = <[_; 2]>::try_from(pipes) else {
-        return Err("its pipes are missing".to_owned());
+        return Err("the task's stdout and stderr pipes are missing".to_owned());
     };
     let place = Place::of(&host.attempts, dispatch.task, dispatch.attempt);
     let workspace = host.workspaces.inherit(workspace, on_master_loss);
@@ -292,22 +292,22 @@ fn pipe() -> io::Result<(pipe::Receiver, OwnedFd)> {
 }
 
 impl Attempt {
-    /// Which it is.
+    /// Identifies the attempt.
     pub(crate) fn dispatch(&self) -> Dispatch {
         self.dispatch
     }
 
-    /// What becomes of it when the lease ends.
+    /// What happens to the attempt when the lease expires.
     pub(crate) fn on_master_loss(&self) -> OnMasterLoss {
         self.on_master_loss
     }
 
-    /// The ends to read of its stdout and its stderr.
+    /// The read ends of the task's stdout and stderr.
     pub(crate) fn pipes(&self) -> [BorrowedFd<'_>; 2] {
         self.capture.pipes()
     }
 
-    /// Captures what it prints until it is over, then judges it.
+    /// Captures the attempt's output until it ends, then determines its outcome.
     pub(crate) async fn watch(mut self, departure: oneshot::Receiver<Departure>) -> Finished {
         let departure = self.capture_until(departure).await;
         let Self { dispatch, artifacts, printed, place, workspace, mut capture, masks, .. } = self;
@@ -341,9 +341,9 @@ impl Attempt {
                 (outcome, usage)
             }
             Departure::Refused(reason) => {
-                (broken(format!("it could not be started: {reason}")), Usage::default())
+                (broken(format!("cannot start the task: {reason}")), Usage::default())
             }
-            // Whoever is slow or poor is no reason for a task to fail, and it has not begun.
+            // The task never started, and a slow or overloaded worker is no reason to fail it.
             Departure::NotBegun => (Outcome::Returned, Usage::default()),
             Departure::KeeperLost => (Outcome::Lost, Usage::default()),
         };
@@ -361,10 +361,10 @@ impl Attempt {
             }
         };
         if !is_drained {
-            // Whatever is left in the pipes is read; late, nobody could have printed it.
+            // Drain the pipes. Anything that arrives after the timeout is not from the task.
             let _ = tokio::time::timeout(DRAIN_MAX, pump).await;
         }
-        // The agent drops its end only when it ends itself, and nobody reads this then.
+        // The agent drops the sender only when it exits, and then this result is unused.
         departed.unwrap_or(Departure::KeeperLost)
     }
 }
@@ -373,7 +373,7 @@ fn broken(reason: String) -> Outcome {
     Outcome::Broken { reason }
 }
 
-/// The report of an attempt.
+/// Builds the report for an attempt.
 pub(crate) fn report(dispatch: Dispatch, outcome: Outcome, usage: Usage) -> ReportTask {
     let Dispatch { task, attempt, token, worker, epoch } = dispatch;
     ReportTask { task, attempt, token, worker, epoch, outcome, usage }

@@ -1,13 +1,13 @@
-//! What is kept of an attempt on disk.
+//! The on-disk directory that holds an attempt's log and artifacts.
 //!
 //! ```text
 //! attempts/<run>/<task index>-<attempt>
 //! ├── log         stdout and stderr, if there was any
-//! ├── artifacts   the files that are kept, if any
-//! └── copied      empty; there once another node has a copy of the two
+//! ├── artifacts   the artifact files, if any
+//! └── copied      empty marker: another node has a copy of both
 //! ```
-//! Names are built from ids only. A directory that would be empty is not made: an attempt
-//! without one, in a run that has one, printed nothing.
+//! Names are built from ids only. An empty attempt directory is never created, so if the run
+//! directory exists and the attempt directory does not, the attempt printed nothing.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_model::{Attempt, RunId, TaskId};
 
-/// A file of an attempt: the log, which has no name, or an artifact by its path.
+/// A file of an attempt. An artifact is named by its relative path, and the log has no name.
 pub(crate) type Named = (Option<String>, PathBuf);
 
 /// The directory of one attempt.
@@ -26,15 +26,15 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// The place of an attempt among all `attempts` of a worker.
+    /// Returns the directory of an attempt under the worker's `attempts` directory.
     pub(crate) fn of(attempts: &Path, task: TaskId, attempt: Attempt) -> Self {
         let name = format!("{}-{}", task.index, attempt.0);
         Self { directory: run_directory(attempts, task.run).join(name) }
     }
 
-    /// Makes that of its run.
+    /// Creates the run directory.
     pub(crate) fn prepare(&self) -> io::Result<()> {
-        let run = self.directory.parent().expect("it is in the directory of its run");
+        let run = self.directory.parent().expect("the run directory is its parent");
         match fs::create_dir(run) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => fs::create_dir_all(run),
@@ -42,36 +42,36 @@ impl Place {
         }
     }
 
-    /// Makes it, when there is something to keep.
+    /// Creates the attempt directory. Call it only when there is something to store.
     pub(crate) fn create(&self) -> io::Result<()> {
         fs::create_dir_all(&self.directory)
     }
 
-    /// Whether there is something to keep.
+    /// Returns whether the attempt stored anything.
     pub(crate) fn exists(&self) -> bool {
         self.directory.exists()
     }
 
-    /// What it prints.
+    /// The path of the log file.
     pub(crate) fn log(&self) -> PathBuf {
         self.directory.join("log")
     }
 
-    /// What is kept of its files.
+    /// The path of the artifacts directory.
     pub(crate) fn artifacts(&self) -> PathBuf {
         self.directory.join("artifacts")
     }
 
-    /// A mark.
+    /// The path of the marker that says that the attempt is replicated.
     pub(crate) fn copied(&self) -> PathBuf {
         self.directory.join("copied")
     }
 
-    /// Its files, and how large they are together.
+    /// Returns the attempt's files and their total size.
     ///
     /// # Errors
     ///
-    /// If they cannot be listed, as when the place is gone.
+    /// If the files cannot be listed, for example because the directory was removed.
     pub(crate) fn files(&self) -> io::Result<(Vec<Named>, u64)> {
         let (mut files, mut bytes) = (Vec::new(), 0);
         fs::metadata(&self.directory)?;
@@ -97,7 +97,7 @@ impl Place {
     }
 }
 
-/// Every attempt with a place, the oldest runs first.
+/// Lists every attempt that has a directory, oldest run first.
 pub(crate) fn all(attempts: &Path) -> io::Result<impl Iterator<Item = (TaskId, Attempt)>> {
     let names = |folder: &Path| -> io::Result<Vec<String>> {
         let entries = fs::read_dir(folder)?.flatten();
@@ -108,7 +108,7 @@ pub(crate) fn all(attempts: &Path) -> io::Result<impl Iterator<Item = (TaskId, A
     runs.sort_unstable();
     let attempts = attempts.to_owned();
     Ok(runs.into_iter().flat_map(move |run| {
-        // A run that was removed meanwhile has none.
+        // The run may have been removed in the meantime.
         let found = names(&run_directory(&attempts, run)).unwrap_or_default();
         found.into_iter().filter_map(move |name| {
             let (index, attempt) = name.split_once('-')?;
@@ -118,17 +118,17 @@ pub(crate) fn all(attempts: &Path) -> io::Result<impl Iterator<Item = (TaskId, A
     }))
 }
 
-/// Opens a file in a place, where a task may have put anything under its name: never through
-/// a link, and without waiting for the other end of a pipe.
+/// Opens a regular file at a path where a task may have put something else. Never follows a symlink
+/// and never blocks on a FIFO.
 pub(crate) fn open_plain(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     let file = options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
     if file.metadata()?.is_file() {
         return Ok(file);
     }
-    Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no regular file"))
+    Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"))
 }
 
-/// The same, to read it.
+/// Like [`open_plain`], for reading.
 pub(crate) fn open_to_read(path: &Path) -> io::Result<File> {
     open_plain(File::options().read(true), path)
 }

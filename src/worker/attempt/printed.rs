@@ -1,7 +1,7 @@
-//! What a task printed on stdout, read back from its log.
+//! Reads a task's stdout back from its log.
 //!
-//! From there, and not while it is printed: so nothing is lost where the agent that saw the
-//! beginning is not the one that sees the end.
+//! Reading from the log, instead of capturing live, loses nothing when one agent starts the attempt
+//! and another finishes it.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
@@ -11,33 +11,33 @@ use serde::{Deserialize, Serialize};
 
 use super::place::open_plain;
 
-/// What of its stdout a task puts out.
+/// How a task's stdout becomes outputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Printed {
     /// The text, as the output `stdout`.
     Stdout,
-    /// The fields of the object that it is in JSON.
+    /// The fields of the JSON object that the task prints.
     Json,
 }
 
-/// What stands in the log of stdout, as far as that is little more than `bytes_max`: then it is
-/// too much in any case.
+/// Returns the stdout text in the log. Stops shortly after `bytes_max`, since the text is then too
+/// large anyway.
 ///
 /// # Errors
 ///
-/// If the log cannot be read, in words for people.
+/// A human-readable reason if the log cannot be read or stdout is not UTF-8.
 pub(super) fn read(log: &Path, bytes_max: usize) -> Result<String, String> {
-    let failed = |error: io::Error| format!("what it printed cannot be read: {error}");
+    let failed = |error: io::Error| format!("cannot read stdout from the task log: {error}");
     let mut lines = match open_plain(File::options().read(true), log) {
         Ok(file) => BufReader::new(file),
-        // It printed nothing.
+        // The task printed nothing.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),
         Err(error) => return Err(failed(error)),
     };
     let (mut text, mut line) = (Vec::new(), Vec::new());
     while text.len() <= bytes_max && lines.read_until(b'\n', &mut line).map_err(failed)? > 0 {
-        // The time, the stream, whether the line goes on, and what it says.
+        // The fields are the time, the stream, the partial-line flag and the text.
         let mut fields = line.splitn(4, |&byte| byte == b' ').skip(1);
         if fields.next() == Some(b"stdout") {
             let is_part = fields.next() == Some(b"P");
@@ -50,5 +50,5 @@ pub(super) fn read(log: &Path, bytes_max: usize) -> Result<String, String> {
         }
         line.clear();
     }
-    String::from_utf8(text).map_err(|_| "what it printed is not UTF-8".to_owned())
+    String::from_utf8(text).map_err(|_| "cannot capture stdout: it is not valid UTF-8".to_owned())
 }

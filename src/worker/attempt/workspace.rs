@@ -1,12 +1,12 @@
-//! Where attempts run: directories that are lent to one after another.
+//! Workspaces: a pool of reusable directories in which attempts run.
 //!
 //! ```text
-//! workspaces/<number>, or lasting/workspaces/<number> for what goes on without a leader
+//! workspaces/<number>, or lasting/workspaces/<number> for on_master_loss: continue
 //! ├── work        the working directory, empty when an attempt starts
-//! ├── script      what it runs, if that is long
-//! └── output      what it puts out
+//! ├── script      the script, unless it is passed on the command line
+//! └── output      the task's outputs
 //! ```
-//! An attempt that leaves no files, as most do, costs no change of any directory.
+//! Most attempts leave no files, and then reuse needs no directory changes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,35 +23,37 @@ use crate::worker::keeper;
 /// All workspaces of a worker.
 #[derive(Debug)]
 pub(crate) struct Workspaces {
-    /// The worker's.
+    /// The worker directory.
     directory: PathBuf,
     inner: Mutex<Inner>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Clean, and as they were made.
+    /// Clean and ready for reuse.
     free: Vec<Workspace>,
-    /// Lent, or being cleaned.
+    /// In use or being cleaned.
     taken: BTreeSet<u32>,
 }
 
-/// One of them.
+/// The directory in which one attempt runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Workspace {
     number: u32,
     directory: PathBuf,
-    /// Of the working directory, when it was made.
+    /// The mode of the working directory when it was created.
     mode: u32,
 }
 
 impl Workspaces {
-    /// Those in the directory of a worker, which need not exist yet. What is there is not trusted.
+    /// Creates the pool in a worker directory, which need not exist yet. Existing contents are not
+    /// trusted.
     pub(crate) fn new(directory: PathBuf) -> Self {
         Self { directory, inner: Mutex::default() }
     }
 
-    /// Where one is. Processes are known by that, and each keeper kills only what is its own.
+    /// Returns a workspace's path. Processes are identified by this path, so that each keeper kills
+    /// only its own.
     fn place(&self, number: u32, on_master_loss: OnMasterLoss) -> PathBuf {
         let keeper = match on_master_loss {
             OnMasterLoss::Stop => self.directory.clone(),
@@ -60,7 +62,7 @@ impl Workspaces {
         keeper.join(keeper::WORKSPACES).join(number.to_string())
     }
 
-    /// Lends one that is clean.
+    /// Takes a clean workspace from the pool.
     pub(super) fn take(self: &Arc<Self>, on_master_loss: OnMasterLoss) -> io::Result<Workspace> {
         loop {
             let mut inner = self.lock();
@@ -72,7 +74,7 @@ impl Workspaces {
             }
             let shelved: BTreeSet<u32> = inner.free.iter().map(|one| one.number).collect();
             let is_free = |number: &u32| !inner.taken.contains(number) && !shelved.contains(number);
-            let number = (0..=u32::MAX).find(is_free).expect("there are fewer attempts than that");
+            let number = (0..=u32::MAX).find(is_free).expect("there are fewer than 2^32 attempts");
             let directory = self.place(number, on_master_loss);
             let mut workspace = Workspace { number, directory, mode: 0 };
             let is_made = workspace.make()?;
@@ -81,20 +83,20 @@ impl Workspaces {
             if is_made {
                 return Ok(workspace);
             }
-            // An earlier agent has left a tree there, or what cannot be removed.
+            // An earlier agent left files here, or something that cannot be removed.
             self.clean(workspace);
         }
     }
 
-    /// The one that was lent by an earlier agent, and still is.
+    /// Reserves a workspace that an adopted attempt is still using.
     pub(super) fn inherit(&self, number: u32, on_master_loss: OnMasterLoss) -> Workspace {
         self.lock().taken.insert(number);
         let directory = self.place(number, on_master_loss);
-        // Whatever the mode was, it is made anew afterwards.
+        // The original mode is unknown. Mode 0 forces the workspace to be recreated after use.
         Workspace { number, directory, mode: 0 }
     }
 
-    /// Takes one back.
+    /// Returns a workspace to the pool.
     pub(crate) fn give_back(self: &Arc<Self>, workspace: Workspace) {
         if workspace.is_clean() {
             self.shelve(workspace);
@@ -103,15 +105,15 @@ impl Workspaces {
         }
     }
 
-    /// Has one cleaned, which may take long where a task has left a large tree.
+    /// Cleans a workspace in the background, since removing a large tree can be slow.
     fn clean(self: &Arc<Self>, mut workspace: Workspace) {
         let this = Arc::clone(self);
         let clean = machine::blocking(move || match workspace.renew() {
             Ok(()) => this.shelve(workspace),
-            // Its number stays taken: nobody else is sent there.
+            // The number stays reserved, so the workspace is never reused.
             Err(error) => {
                 let path = workspace.directory.display();
-                tracing::warn!(%path, %error, "a workspace cannot be cleaned; it is left behind");
+                tracing::warn!(%path, %error, "cannot clean a workspace; it will not be reused");
             }
         });
         machine::spawn(clean);
@@ -124,41 +126,41 @@ impl Workspaces {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Every change leaves it consistent: a panic elsewhere does no harm.
+        // Every change leaves the state consistent, so poisoning is harmless.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Workspace {
-    /// The name of it among all.
+    /// The workspace's number in the pool.
     pub(super) fn number(&self) -> u32 {
         self.number
     }
 
-    /// Where an attempt runs.
+    /// The attempt's working directory.
     pub(crate) fn work(&self) -> PathBuf {
         self.directory.join("work")
     }
 
-    /// Its script, if that does not fit on a command line.
+    /// The script file, used when the script is not passed on the command line.
     pub(crate) fn script(&self) -> PathBuf {
         self.directory.join("script")
     }
 
-    /// What it puts out.
+    /// The file to which the task writes its outputs.
     pub(crate) fn output(&self) -> PathBuf {
         self.directory.join("output")
     }
 
-    /// Makes it where there is none, or one that nobody has left anything in. Whether there is one
-    /// now.
+    /// Creates the workspace, replacing an empty one. Returns `false` if leftover files are in the
+    /// way.
     fn make(&mut self) -> io::Result<bool> {
-        let places = self.directory.parent().expect("it is in a directory");
+        let places = self.directory.parent().expect("a workspace has a parent directory");
         fs::create_dir_all(places)?;
         if self.directory.is_symlink() {
             fs::remove_file(&self.directory)?;
         }
-        // What cannot be removed like this is seen by what comes next.
+        // If a removal fails, create_dir below detects it.
         let _ = (fs::remove_file(self.output()), fs::remove_file(self.script()));
         let _ = (fs::remove_dir(self.work()), fs::remove_dir(&self.directory));
         match fs::create_dir(&self.directory) {
@@ -170,15 +172,15 @@ impl Workspace {
         Ok(true)
     }
 
-    /// Removes everything and makes it anew.
+    /// Removes the workspace and creates it again.
     fn renew(&mut self) -> io::Result<()> {
         remove_all(&self.directory)?;
         let is_made = self.make()?;
         if is_made { Ok(()) } else { Err(io::ErrorKind::AlreadyExists.into()) }
     }
 
-    /// Whether the working directory is as it was made, and nothing else is there, once what
-    /// every attempt may leave is gone.
+    /// Removes the script and output files, then returns whether the workspace is in its original
+    /// state.
     fn is_clean(&self) -> bool {
         let is_gone = |path: &Path| match fs::remove_file(path) {
             Ok(()) => true,
@@ -187,7 +189,7 @@ impl Workspace {
         let work = self.work();
         let entries =
             |directory: &Path| fs::read_dir(directory).map_or(usize::MAX, Iterator::count);
-        // A link has another mode than a directory.
+        // The mode includes the file type, so this also detects a symlink.
         fs::symlink_metadata(&work).is_ok_and(|work| work.mode() == self.mode)
             && is_gone(&self.output())
             && is_gone(&self.script())
@@ -196,7 +198,7 @@ impl Workspace {
     }
 }
 
-/// Removes a directory and what is in it, if it is there.
+/// Removes a directory tree if it exists.
 pub(super) fn remove_all(directory: &Path) -> io::Result<()> {
     let mut removed = fs::remove_dir_all(directory);
     if removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
@@ -209,12 +211,12 @@ pub(super) fn remove_all(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Lets this user change every folder there that is theirs. Some programs leave folders that take no
-/// changes, as Go does with the modules that it has loaded.
+/// Makes every directory in the tree that this user owns writable. Some programs leave read-only
+/// directories, such as Go's module cache.
 fn open_up(directory: &Path) {
     let mut left = vec![directory.to_owned()];
     while let Some(folder) = left.pop() {
-        // Whatever cannot be changed cannot be removed either, which is told then.
+        // If this fails, the removal fails too and reports the error.
         let _ = fs::set_permissions(&folder, fs::Permissions::from_mode(0o700));
         let entries = fs::read_dir(&folder).into_iter().flatten().flatten();
         let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
@@ -235,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn lends_each_to_one_at_a_time_and_the_clean_again() {
+    fn workspaces_are_exclusive_and_reused_when_clean() {
         let (_dir, workspaces) = workspaces();
         let (a, b) = (
             workspaces.take(OnMasterLoss::Stop).unwrap(),
@@ -251,15 +253,15 @@ mod tests {
     }
 
     #[test]
-    fn does_not_lend_what_an_earlier_agent_lent() {
+    fn does_not_reuse_an_inherited_workspace() {
         let (_dir, workspaces) = workspaces();
         workspaces.inherit(0, OnMasterLoss::Stop);
         assert_eq!(workspaces.take(OnMasterLoss::Stop).unwrap().number, 1);
     }
 
-    /// Whatever an earlier agent has left, and however long it takes to remove, work can begin.
+    /// Attempts can start no matter what an earlier agent left or how long it takes to remove.
     #[tokio::test]
-    async fn nobody_waits_for_what_an_earlier_agent_has_left() {
+    async fn leftovers_do_not_delay_a_start() {
         let (dir, workspaces) = workspaces();
         let left = dir.path().join(keeper::WORKSPACES);
         fs::create_dir_all(left.join("0/work/tree")).unwrap();
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn removes_nothing_behind_a_link_that_a_task_has_left() {
+    fn does_not_delete_through_a_symlink() {
         let (dir, workspaces) = workspaces();
         let other = workspaces.take(OnMasterLoss::Stop).unwrap();
         symlink(&other.directory, dir.path().join(keeper::WORKSPACES).join("1")).unwrap();
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn makes_anew_what_was_not_left_as_it_was() {
+    async fn recreates_a_modified_workspace() {
         let (dir, workspaces) = workspaces();
         let spoil: [&dyn Fn(&Workspace); 6] = [
             &|it| {

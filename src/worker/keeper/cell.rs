@@ -1,9 +1,11 @@
-//! The process of a cell: parent and reaper of all that a task starts.
+//! A cell: the sandbox process that is the ancestor and reaper of all processes of a task.
 //!
-//! It is forked off the keeper, takes one task after another, and tells how each ended once
-//! nothing is left of it. In a PID namespace it is the first process: nothing gets away from
-//! it, and when it dies the kernel kills the rest. Elsewhere it is the subreaper: orphans are
-//! handed to it, and it kills them; should it die itself, they are handed to the keeper.
+//! A cell is forked from the keeper and runs one task at a time. It reports a task's exit once all
+//! of the task's processes are gone.
+//!
+//! In a PID namespace the cell is PID 1: no process can escape it, and the kernel kills the rest
+//! when it dies. Otherwise the cell is a subreaper, which inherits orphans and kills them. If the
+//! cell itself dies, the keeper inherits them.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,43 +22,43 @@ use super::drain;
 use super::peer::is_passing;
 use super::wire::{Invocation, MESSAGE_BYTES_MAX, Status, decode, encode, is_shortage};
 
-/// What the keeper says to a cell.
+/// A message from the keeper to a cell.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ToCell {
-    /// Start a task; the ends to write of its stdout and its stderr come along. There is none.
+    /// Start a task in an idle cell. The write ends of its stdout and stderr are attached.
     Start(Invocation),
-    /// Ask it to stop: SIGTERM to every process of it.
+    /// Send SIGTERM to every process of the task.
     Stop,
 }
 
-/// What a cell says.
+/// A message from a cell to the keeper.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FromCell {
-    /// It is set up. Said once, first.
+    /// Setup is complete. This is the first message, and is sent once.
     Open {
-        /// What does not work, if something does not that tasks can do without.
+        /// The error of a non-essential setup step, if one failed.
         flaw: Option<String>,
     },
     /// The task could not be started.
     Failed {
-        /// Why, for people.
+        /// Human-readable reason.
         reason: String,
-        /// Whether this machine could have started none.
+        /// Whether the cause is a resource shortage that would affect any task.
         is_shortage: bool,
     },
-    /// The task has ended, and nothing is left of it.
+    /// The task has exited and all its processes are gone.
     Ended {
-        /// What its first process left.
+        /// The exit status of the main process.
         status: Status,
-        /// What it used.
+        /// The task's resource usage.
         usage: Usage,
     },
 }
 
-/// The inside of a cell.
+/// The state of the cell process.
 struct Cell {
     socket: OwnedFd,
-    /// Readable once a child has ended.
+    /// Readable once a child has exited.
     children: File,
     containment: Containment,
     task: Option<Task>,
@@ -66,14 +68,14 @@ struct Task {
     pid: u32,
     started: BootNs,
     is_stopping: bool,
-    /// Set once its first process has ended.
+    /// Set once the main process has exited.
     left: Option<(Status, Usage)>,
 }
 
-/// The keeper is gone, or has no use for this cell any more.
+/// The keeper has died or has closed this cell.
 struct Gone;
 
-/// Lives in a cell until the keeper hangs up. Nothing runs then.
+/// Runs the cell until the keeper disconnects, then kills any remaining processes.
 pub(super) fn live(
     socket: OwnedFd,
     containment: Containment,
@@ -125,7 +127,7 @@ impl Cell {
         Ok(())
     }
 
-    /// Reaps every child that has ended.
+    /// Reaps all exited children.
     fn reap(&mut self) -> Result<(), Gone> {
         drain(&mut self.children);
         loop {
@@ -138,8 +140,8 @@ impl Cell {
         }
     }
 
-    /// Whether what lives has no right to: the first process of the task has ended by itself.
-    /// Of a task that was asked to stop, the others may take the time that they were given.
+    /// Returns whether the remaining processes must be killed because the main process exited by
+    /// itself. After a stop request, they may use the rest of the grace period instead.
     fn is_left_over(&self) -> bool {
         self.task.as_ref().is_none_or(|task| task.left.is_some() && !task.is_stopping)
     }
@@ -149,12 +151,12 @@ impl Cell {
         let status = ExitStatus::from_raw(child.status);
         let status = match (status.signal(), status.code()) {
             (Some(signal), _) => Status::Signal(signal),
-            (None, code) => Status::Code(code.expect("a reaped process has ended one way")),
+            (None, code) => Status::Code(code.expect("a reaped process has a signal or a code")),
         };
         task.left = Some((status, usage(&child, task.started)));
     }
 
-    /// Nothing runs any more.
+    /// Reports the task's exit once no child remains.
     fn settle(&mut self) -> Result<(), Gone> {
         match self.task.take().and_then(|task| task.left) {
             Some((status, usage)) => self.tell(&FromCell::Ended { status, usage }),
@@ -162,7 +164,7 @@ impl Cell {
         }
     }
 
-    /// Kills everything, and returns when it is gone.
+    /// Kills all processes of the task and waits until they are gone.
     fn kill_all(&mut self) {
         loop {
             self.signal_all(libc::SIGKILL);
@@ -182,8 +184,8 @@ impl Cell {
     }
 
     fn tell(&self, note: &FromCell) -> Result<(), Gone> {
-        let message = encode(note).expect("a note is small, and has an encoding");
-        // The keeper takes every note before it says more, so there is room.
+        let message = encode(note).expect("a cell message is small and serializable");
+        // The keeper reads each message before it sends the next order, so the socket has space.
         sys::send(self.socket.as_fd(), &message, &[]).map_err(|_| Gone)
     }
 }
@@ -192,22 +194,22 @@ fn start(program: Invocation, pipes: Vec<OwnedFd>) -> io::Result<Task> {
     let Invocation { argv, env, directory } = program;
     let invalid = |what| io::Error::new(io::ErrorKind::InvalidInput, what);
     let Ok([stdout, stderr]) = <[OwnedFd; 2]>::try_from(pipes) else {
-        return Err(invalid("two pipes were expected"));
+        return Err(invalid("expected two pipe descriptors"));
     };
     let [program, arguments @ ..] = argv.as_slice() else {
-        return Err(invalid("there is no program"));
+        return Err(invalid("the command is empty"));
     };
     let mut command = Command::new(program);
     command.args(arguments).env_clear().envs(env).current_dir(directory);
-    // A group of its own, so that a script that signals its group does not hit this process. No
-    // pre_exec and no change of user: with these, std forks instead of posix_spawn.
+    // Use a new process group, so that a script that signals its group does not hit the cell. Avoid
+    // pre_exec and user changes: they make std use fork instead of posix_spawn.
     command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0);
     let started = sys::boottime();
     let pid = command.spawn()?.id();
     Ok(Task { pid, started, is_stopping: false, left: None })
 }
 
-/// What a task has used that began at `started`, by what its process has.
+/// Returns the resource usage of a task that started at `started`, from its reaped process.
 pub(super) fn usage(child: &Reaped, started: BootNs) -> Usage {
     let wall = sys::boottime().since(started).as_millis();
     Usage {
@@ -218,12 +220,12 @@ pub(super) fn usage(child: &Reaped, started: BootNs) -> Usage {
     }
 }
 
-/// Signals all descendants of a process. One that is started meanwhile may be missed: whoever
-/// must be sure does it again.
+/// Signals all descendants of a process. A process forked during the scan may be missed, so repeat
+/// the call to be sure.
 fn signal_below(pid: u32, signal: i32) {
     for child in children(pid) {
         signal_below(child, signal);
-        // It is gone, or it is another user's.
+        // This fails if the process is gone or belongs to another user.
         let _ = sys::signal_process(child, signal);
     }
 }

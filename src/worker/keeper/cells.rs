@@ -17,11 +17,11 @@ use super::wire::{
     Cause, Exit, Invocation, Key, MESSAGE_BYTES_MAX, Memo, Spawn, Status, decode, encode,
 };
 
-/// Cells that are kept open while they have nothing to do. To open one costs as much as to
-/// start a program in it; more than are busy at once on most machines would only take memory.
+/// Maximum number of idle cells kept for reuse. Opening a cell costs as much as starting a program
+/// in it. Most machines run fewer tasks at once, so more would only waste memory.
 const IDLE_MAX: usize = 16;
 
-/// How soon to look again whether what was killed is gone, where the kernel does not tell.
+/// Poll interval for killed processes whose exit the kernel does not signal.
 const RECHECK: DurationMs = DurationMs(20);
 
 /// All cells and tasks.
@@ -30,67 +30,67 @@ pub(super) struct Cells {
     walls: Walls,
     cells: BTreeMap<u32, Cell>,
     held: BTreeMap<Key, Held>,
-    /// Tasks whose cell was killed, and which may have left orphans to this process.
+    /// Tasks whose cell was killed. Their orphans may have been reparented to this process.
     dying: Vec<Exit>,
     ledger: Ledger,
     buffer: Vec<u8>,
 }
 
-/// A cell, from outside.
+/// The keeper's view of a cell.
 #[derive(Debug)]
 struct Cell {
-    /// `None` once it was told to close.
+    /// `None` once the cell is closing.
     socket: Option<OwnedFd>,
-    /// What is in it.
+    /// The task in the cell.
     task: Option<Task>,
-    /// What all tasks took that ended in it, in microseconds of user and of system time.
+    /// User and system CPU time of the cell's finished tasks, in microseconds.
     spent_us: (u64, u64),
     slot: Slot,
 }
 
-/// A task that runs.
+/// A running task.
 ///
 /// ```text
-/// started ──────────────── first process ends ──► the rest is killed ──► empty: Exited
-///    └─ asked to stop ──── first process ends ──► the others may take the rest of the
-///         (SIGTERM)   └──► time is up: cell killed   time they were given ──► empty: Exited
+/// started ──────────────── main process exits ──► the rest is killed ──► empty: Exited
+///    └─ asked to stop ──── main process exits ──► the others may use the rest
+///         (SIGTERM)   └──► timeout: cell killed   of the grace period ──► empty: Exited
 /// ```
 #[derive(Debug)]
 struct Task {
     key: Key,
     started: BootNs,
-    /// Set once it was asked to stop: who asked, and when patience ends.
+    /// Set once the task was asked to stop: the cause, and the end of the grace period.
     stop: Option<(Cause, BootNs)>,
     /// Its cell was killed.
     is_killed: bool,
 }
 
-/// What the next agent will have to know of a task.
+/// The state of a task that the next agent needs to adopt it.
 #[derive(Debug)]
 pub(super) struct Held {
     pub(super) memo: Memo,
-    /// The ends to read of its stdout and its stderr.
+    /// The read ends of the task's stdout and stderr.
     pub(super) pipes: [OwnedFd; 2],
-    /// Set once it has ended.
+    /// Set once the task has exited.
     pub(super) exit: Option<Exit>,
 }
 
-/// What a cell has said.
+/// An event from a cell.
 pub(super) enum News {
-    /// Its task was not started.
+    /// The task could not be started.
     Refused {
         key: Key,
-        /// Why, for people.
+        /// Human-readable reason.
         reason: String,
-        /// Whether this machine could have started none.
+        /// Whether the cause is a resource shortage that would affect any task.
         is_shortage: bool,
     },
-    /// Its task has ended.
+    /// The task has exited.
     Exited(Exit),
 }
 
 impl Cells {
-    /// Finds out how to contain tasks.
+    /// Selects the containment mode and opens the first cell.
     pub(super) fn new(dir: &Path, wanted: Containment, files: FileLimit) -> io::Result<Self> {
         let ledger = Ledger::create(dir)?;
         let (walls, first) = Walls::find(wanted, files)?;
@@ -113,17 +113,17 @@ impl Cells {
         self.dying.is_empty() && self.cells.values().all(|cell| cell.task.is_none())
     }
 
-    /// Whether there is no cell, and nothing that came out of one.
+    /// Returns whether all cells and their orphans are gone. Kills any orphans that remain.
     pub(super) fn are_gone(&self) -> bool {
         self.cells.is_empty() && !self.kill_strays()
     }
 
-    /// What later agents need to know.
+    /// Returns the tasks that a new agent must learn about.
     pub(super) fn held(&self) -> impl Iterator<Item = (Key, &Held)> {
         self.held.iter().map(|(key, held)| (*key, held))
     }
 
-    /// Lets go of what has ended.
+    /// Drops the records of these tasks if they have exited.
     pub(super) fn forget(&mut self, keys: &[Key]) {
         for key in keys {
             if self.held.get(key).is_some_and(|held| held.exit.is_some()) {
@@ -132,7 +132,7 @@ impl Cells {
         }
     }
 
-    /// Every cell that may have something to say.
+    /// Returns the sockets of all open cells.
     pub(super) fn sockets(&self) -> impl Iterator<Item = (u32, BorrowedFd<'_>)> {
         let open = self.cells.iter().filter_map(|(pid, cell)| Some((pid, cell.socket.as_ref()?)));
         open.map(|(pid, socket)| (*pid, socket.as_fd()))
@@ -144,7 +144,7 @@ impl Cells {
         let Ok([stdout, stderr, read_out, read_err]) = <[OwnedFd; 4]>::try_from(pipes) else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "four pipe ends were expected",
+                "expected four pipe descriptors",
             ));
         };
         let started = sys::boottime();
@@ -172,8 +172,8 @@ impl Cells {
                 self.insert(opened)
             }
         };
-        let cell = self.cells.get_mut(&pid).expect("it was found, or just inserted");
-        let socket = cell.socket.as_ref().expect("it is open");
+        let cell = self.cells.get_mut(&pid).expect("the cell was just found or inserted");
+        let socket = cell.socket.as_ref().expect("the cell is open");
         sys::send(socket.as_fd(), &order, &pipes.each_ref().map(|pipe| pipe.as_fd()))?;
         cell.task = Some(task);
         Ok(())
@@ -207,7 +207,7 @@ impl Cells {
             return;
         }
         if self.walls.tear_down() {
-            // The idle cells too: nothing must be started in them.
+            // This killed the idle cells too, so no task may be started in them.
             self.cells.values_mut().for_each(|cell| cell.socket = None);
         }
         for (&pid, cell) in &mut self.cells {
@@ -216,13 +216,13 @@ impl Cells {
         self.kill_strays();
     }
 
-    /// Closes what is open, and kills what runs.
+    /// Kills all tasks and closes all cells.
     pub(super) fn close_all(&mut self) {
         self.kill_all();
         self.cells.values_mut().for_each(|cell| cell.socket = None);
     }
 
-    /// Takes in what a cell says.
+    /// Reads and handles one message from a cell.
     pub(super) fn hear(&mut self, pid: u32) -> Option<News> {
         let idle = self.idle_count();
         let cell = self.cells.get_mut(&pid)?;
@@ -246,7 +246,7 @@ impl Cells {
                 self.held.remove(&key);
                 return Some(News::Refused { key, reason, is_shortage });
             }
-            // It ends, or it is out of its mind. What was in it is told when it is reaped.
+            // The cell is exiting or sent garbage. Its task is reported when the cell is reaped.
             None => {
                 cell.socket = None;
                 let _ = sys::signal_process(pid, libc::SIGKILL);
@@ -256,7 +256,7 @@ impl Cells {
         let task = cell.task.take()?;
         cell.spent_us.0 += usage.user_us;
         cell.spent_us.1 += usage.system_us;
-        // One that was killed may have said this just before: it must get no other task.
+        // A killed cell may have sent this just before it died. It must not get another task.
         if idle >= IDLE_MAX || task.is_killed {
             cell.socket = None;
         }
@@ -276,14 +276,14 @@ impl Cells {
         exit
     }
 
-    /// Takes in that a child has ended. If it was a cell with a task, that is over too.
+    /// Handles a reaped child. If the child was a cell with a task, that task has ended too.
     ///
     /// # Errors
     ///
-    /// If nobody would end the tasks now if this process were killed.
+    /// If the child was the cgroup watcher. Tasks would then survive if this process were killed.
     pub(super) fn reaped(&mut self, child: Reaped) -> io::Result<()> {
         if self.walls.watcher() == Some(child.pid) {
-            return Err(io::Error::other("the process that watches the keeper was killed"));
+            return Err(io::Error::other("the keeper's cgroup watcher process was killed"));
         }
         let Some(cell) = self.cells.remove(&child.pid) else { return Ok(()) };
         self.ledger.strike(cell.slot);
@@ -294,15 +294,18 @@ impl Cells {
             usage.system_us = usage.system_us.saturating_sub(system_us);
             let exit = self.ended(&task, Status::Signal(libc::SIGKILL), usage);
             if !task.is_killed {
-                tracing::error!(pid = child.pid, "a cell was killed, and its task with it");
+                tracing::error!(
+                    pid = child.pid,
+                    "a task sandbox was killed together with its task"
+                );
             }
             self.dying.push(exit);
         }
         Ok(())
     }
 
-    /// Does what time asks for: kills tasks whose time is up. The exits of those that were
-    /// killed and of which nothing is left.
+    /// Kills tasks whose grace period is over. Returns the exits of killed tasks whose processes
+    /// are all gone.
     pub(super) fn tick(&mut self, now: BootNs) -> Vec<Exit> {
         for (&pid, cell) in &mut self.cells {
             let due = cell.task.as_ref().and_then(|task| task.stop);
@@ -327,8 +330,8 @@ impl Cells {
         stops.chain(dying).min()
     }
 
-    /// Kills the children that belong to no cell: orphans, handed over by a cell that died.
-    /// Whether there were any.
+    /// Kills orphans that were reparented to this process when their cell died. Returns whether
+    /// there were any.
     pub(super) fn kill_strays(&self) -> bool {
         if self.containment() == Containment::Pidns {
             return false; // They died with their namespace.
@@ -337,7 +340,7 @@ impl Cells {
         let strays = children(std::process::id()).into_iter().filter(|pid| !known.contains(pid));
         let mut any = false;
         for pid in strays {
-            // One that is not reaped keeps its id: this hits nobody else.
+            // An unreaped child keeps its pid, so this cannot hit another process.
             let _ = sys::signal_process(pid, libc::SIGKILL);
             any = true;
         }
@@ -348,22 +351,22 @@ impl Cells {
 impl Cell {
     fn ask(&mut self, cause: Cause, until: BootNs) {
         let (Some(task), Some(socket)) = (&mut self.task, &self.socket) else { return };
-        // Asked twice, it gets the shorter time; what it ends of is the first.
+        // On a repeated request, the earlier deadline and the first cause apply.
         let (cause, until) = task.stop.map_or((cause, until), |(c, u)| (c, u.min(until)));
         if task.stop.replace((cause, until)).is_some() {
             return;
         }
-        let order = encode(&ToCell::Stop).expect("it is small");
-        // A cell that does not hear is killed when the time is up.
+        let order = encode(&ToCell::Stop).expect("the order is below the size limit");
+        // A cell that misses the order is killed when the grace period ends.
         let _ = sys::send(socket.as_fd(), &order, &[]);
     }
 
-    /// Kills it, if there is a task in it.
+    /// Kills the cell if it has a task.
     fn kill(&mut self, pid: u32, cause: Cause) {
         let Some(task) = &mut self.task else { return };
         task.stop.get_or_insert((cause, BootNs(0)));
         if !std::mem::replace(&mut task.is_killed, true) {
-            // A child that is not reaped keeps its id: this hits nobody else.
+            // An unreaped child keeps its pid, so this cannot hit another process.
             let _ = sys::signal_process(pid, libc::SIGKILL);
         }
     }

@@ -1,9 +1,9 @@
-//! What keeps a task together: found out once, when a keeper starts, the strongest first.
+//! Task containment. At startup, a keeper selects the strongest mode that works.
 //!
-//! | | what dies with the keeper, and so when the lease is over | by |
+//! | mode | what dies with the keeper, and therefore at lease expiry | killed by |
 //! |---|---|---|
 //! | `pidns` | every process of a task | the kernel alone |
-//! | `cgroup` | the same | the kernel, told by a process that watches the keeper |
+//! | `cgroup` | every process of a task | the kernel, triggered by a watcher process |
 //! | `pgroup` | what the cell can still find and kill | the cell |
 
 use std::fs;
@@ -20,68 +20,77 @@ use super::cell::{self, FromCell};
 use super::survivors;
 use super::wire::{MESSAGE_BYTES_MAX, decode};
 
-/// How long a first cell may take to open. It takes a millisecond.
+/// Timeout for opening the first cell, which normally takes a millisecond.
 const OPEN_MAX: Duration = Duration::from_secs(5);
 
-/// Where control groups of the second kind are, alone or beside the first.
+/// Mount points of cgroup v2, in unified and in hybrid mode.
 const CGROUP_ROOTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 
-/// How to open cells.
+/// The containment settings with which cells are opened.
 #[derive(Debug)]
 pub(super) struct Walls {
     namespaces: Namespaces,
     cgroup: Option<Cgroup>,
-    /// What tasks get back: this process may have more.
+    /// The original file limit, restored for tasks. The keeper raises its own.
     files: FileLimit,
 }
 
-/// A control group of this keeper's own.
+/// A cgroup owned by this keeper.
 #[derive(Debug)]
 struct Cgroup {
     path: PathBuf,
     watcher: u32,
-    /// Never written: its end tells the watcher that the keeper is dead.
+    /// Never written to. When it closes, the watcher knows that the keeper is dead.
     _alive: OwnedFd,
 }
 
-/// An open cell, from outside.
+/// The keeper's handle to a newly opened cell.
 #[derive(Debug)]
 pub(super) struct Opened {
-    /// The process.
+    /// The cell's process id.
     pub(super) pid: u32,
-    /// To talk to it.
+    /// The socket to the cell.
     pub(super) socket: OwnedFd,
 }
 
 impl Walls {
-    /// Finds out what can be had here, up to `wanted`, by opening a first cell.
+    /// Selects the strongest available mode up to `wanted` by opening a first cell.
     ///
     /// # Errors
     ///
-    /// If not even the weakest can be had.
+    /// If even the weakest mode fails.
     pub(super) fn find(wanted: Containment, files: FileLimit) -> io::Result<(Self, Opened)> {
         if wanted == Containment::Pidns {
             for namespaces in [Namespaces::Pid, Namespaces::PidAndUser] {
                 match (Self { namespaces, cgroup: None, files }).try_out() {
                     Ok(found) => return Ok(found),
-                    Err(error) => tracing::debug!(?namespaces, %error, "no PID namespaces"),
+                    Err(error) => {
+                        tracing::debug!(?namespaces, %error, "cannot create a PID namespace");
+                    }
                 }
             }
-            tracing::warn!("no PID namespaces can be had: tasks are contained by other means");
+            tracing::warn!(
+                "PID namespaces are unavailable; falling back to weaker task containment"
+            );
         }
         let namespaces = Namespaces::None;
         if wanted != Containment::Pgroup {
             let walls = Cgroup::create().map(|own| Self { namespaces, cgroup: Some(own), files });
             match walls.and_then(Self::try_out) {
                 Ok(found) => return Ok(found),
-                Err(error) => tracing::warn!(%error, "no control group can be had: if the \
-                    keeper is killed, tasks may outlive their lease"),
+                Err(error) => {
+                    tracing::warn!(
+                        %error,
+                        "cannot create a cgroup; tasks may outlive their lease if the keeper is \
+                         killed"
+                    );
+                }
             }
         }
         Self { namespaces, cgroup: None, files }.try_out()
     }
 
-    /// What it is called.
+    /// Returns the containment mode.
     pub(super) fn containment(&self) -> Containment {
         match (self.namespaces, &self.cgroup) {
             (Namespaces::Pid | Namespaces::PidAndUser, _) => Containment::Pidns,
@@ -103,19 +112,22 @@ impl Walls {
         match heard.and_then(|size| decode(&buffer[..size])) {
             Ok(FromCell::Open { flaw }) => {
                 if let Some(flaw) = flaw {
-                    tracing::warn!(flaw, "in /proc, tasks see processes that are not theirs");
+                    tracing::warn!(
+                        flaw,
+                        "cannot mount a private /proc; tasks can see other processes"
+                    );
                 }
                 Ok((self, opened))
             }
             Ok(_) | Err(_) => {
                 let _ = sys::signal_process(opened.pid, libc::SIGKILL);
                 sys::wait_and_reap();
-                Err(io::Error::other("a process in a cell does not come up"))
+                Err(io::Error::other("the task sandbox process did not start"))
             }
         }
     }
 
-    /// Opens a cell. It dies with this process, or with what it is told last by its socket.
+    /// Opens a cell. The cell dies with this process, or exits when its socket closes.
     pub(super) fn open(&self) -> io::Result<Opened> {
         let (ours, theirs) = sys::message_pair()?;
         let me = sys::user_and_group();
@@ -129,11 +141,11 @@ impl Walls {
         }
     }
 
-    /// Sets up a process that was just forked. What does not work, if tasks can do without.
+    /// Sets up a newly forked cell. Returns the error of a non-essential step, if one failed.
     fn enter(&self, me: (u32, u32), socket: &OwnedFd) -> io::Result<Option<String>> {
         let mut flaw = None;
         if self.containment() == Containment::Pidns {
-            // Should the keeper be dead already, the socket tells.
+            // If the keeper is already dead, the closed socket reveals that.
             sys::die_with_parent()?;
         } else {
             sys::become_subreaper()?;
@@ -153,40 +165,41 @@ impl Walls {
         Ok(flaw)
     }
 
-    /// The process that watches this one, if one must.
+    /// Returns the pid of the cgroup watcher, if there is one.
     pub(super) fn watcher(&self) -> Option<u32> {
         self.cgroup.as_ref().map(|cgroup| cgroup.watcher)
     }
 
-    /// The control group that has all cells, if there is one.
+    /// Returns the cgroup that contains all cells, if there is one.
     pub(super) fn group(&self) -> Option<&Path> {
         self.cgroup.as_ref().map(|cgroup| cgroup.path.as_path())
     }
 
-    /// Kills every cell and all that is in them by one word to the kernel, if that can be.
+    /// Kills all cells and their processes through `cgroup.kill`. Returns whether that succeeded.
     pub(super) fn tear_down(&self) -> bool {
         self.cgroup.as_ref().is_some_and(Cgroup::kill)
     }
 }
 
 impl Cgroup {
-    /// Makes one below that of this process, and a watcher that kills it when this process dies.
+    /// Creates a child of this process's cgroup, and a watcher that kills it when this process
+    /// dies.
     fn create() -> io::Result<Self> {
         let own = fs::read_to_string("/proc/self/cgroup")?;
         let own = own.lines().find_map(|line| line.strip_prefix("0::/"));
-        let own = own.ok_or_else(|| io::Error::other("there are no control groups v2"))?;
-        // Whoever finds this name in a file is to find no other group by it.
+        let own = own.ok_or_else(|| io::Error::other("cgroup v2 is not enabled"))?;
+        // The name must be unique, because a later keeper kills the cgroup by its recorded name.
         let name = format!("quorate-keeper-{}-{}", std::process::id(), sys::boottime().0);
         let path = |root: &str| Path::new(root).join(own);
         let found =
             CGROUP_ROOTS.into_iter().map(path).find(|path| path.join("cgroup.procs").exists());
-        let found = found.ok_or_else(|| io::Error::other("control groups v2 are not mounted"))?;
+        let found = found.ok_or_else(|| io::Error::other("cgroup v2 is not mounted"))?;
         let path = found.join(name);
         fs::create_dir(&path)?;
         if !path.join("cgroup.kill").exists() {
             let _ = fs::remove_dir(&path);
             return Err(io::Error::other(
-                "the kernel has no cgroup.kill; 5.14 is the first with it",
+                "the kernel does not support cgroup.kill, which requires Linux 5.14 or later",
             ));
         }
         let (watched, alive) = sys::message_pair()?;
@@ -196,7 +209,7 @@ impl Cgroup {
         }
     }
 
-    /// Moves this process, and so all that it starts, into it.
+    /// Moves this process, and therefore its future children, into the cgroup.
     fn enter(&self) -> io::Result<()> {
         fs::write(self.path.join("cgroup.procs"), "0")
     }
@@ -204,16 +217,16 @@ impl Cgroup {
     fn kill(&self) -> bool {
         let killed = fs::write(self.path.join("cgroup.kill"), "1");
         if let Err(error) = &killed {
-            tracing::error!(%error, "a control group cannot be killed");
+            tracing::error!(%error, "cannot kill the task cgroup");
         }
         killed.is_ok()
     }
 }
 
-/// Waits for the end of the keeper, then kills what is in its control group.
+/// Waits for the keeper to exit, then kills everything in its cgroup.
 fn watch(keeper: &OwnedFd, path: &Path) -> ! {
     sys::close_all_but(keeper.as_fd());
-    // It fails where this leads a group, which a forked process does not.
+    // This fails only for a process group leader, which a forked child is not.
     let _ = sys::own_session();
     while sys::poll(&[Poll::readable(keeper.as_fd())], -1) != [true] {}
     let _ = fs::write(path.join("cgroup.kill"), "1");
@@ -221,8 +234,8 @@ fn watch(keeper: &OwnedFd, path: &Path) -> ! {
     end(0)
 }
 
-/// Ends a process that was forked: what it was forked off goes on elsewhere.
-#[allow(clippy::exit, reason = "to return would be to live the keeper's life twice")]
+/// Exits a forked child, which must not return into its parent's code.
+#[allow(clippy::exit, reason = "returning would run the keeper's code in the forked child")]
 fn end(code: i32) -> ! {
     process::exit(code)
 }

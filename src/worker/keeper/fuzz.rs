@@ -1,5 +1,5 @@
-//! F10: whatever agent and keeper hear from each other, neither panics, and a message that can
-//! be read says the same when it is sent on.
+//! F10: no message makes the agent or the keeper panic, and every message that decodes survives a
+//! round trip.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use super::super::lease::BootNs;
 use super::wire::{Key, Note, Order, Term, VERSION, decode, encode};
 
-/// The first byte says which of the two speaks; the message follows.
+/// The first byte selects the sender, and the rest is the message.
 fn read_message(input: &[u8]) -> String {
     let Some((&speaker, message)) = input.split_first() else { return "nothing".to_owned() };
     let (who, is_understood) = if speaker.is_multiple_of(2) {
@@ -25,9 +25,9 @@ fn read_message(input: &[u8]) -> String {
 
 fn is_stable<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
     let Ok(value) = decode::<T>(bytes) else { return false };
-    // What cannot be sent on is too large, which only numbers written the long way can hide.
+    // Encoding fails only for an oversized message, which non-minimal integers can conceal.
     let Ok(written) = encode(&value) else { return true };
-    assert_eq!(decode::<T>(&written).expect("what was written can be read"), value);
+    assert_eq!(decode::<T>(&written).expect("an encoded message decodes"), value);
     true
 }
 
@@ -51,7 +51,7 @@ fn seeds() -> Vec<Vec<u8>> {
         Note::Unable { key: Key(3), reason: "no processes are left".to_owned() },
     ];
     let said = |speaker, written: std::io::Result<Vec<u8>>| {
-        [&[speaker], written.expect("it is small").as_slice()].concat()
+        [&[speaker], written.expect("the seed is below the size limit").as_slice()].concat()
     };
     let of_agent = orders.iter().map(|order| said(0, encode(order)));
     of_agent.chain(notes.iter().map(|note| said(1, encode(note)))).collect()

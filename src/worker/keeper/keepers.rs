@@ -1,9 +1,9 @@
-//! The keepers of one worker: one whose tasks end with the lease, and from the first task on that
-//! goes on without a leader, one for those.
+//! The keepers of one worker. The *leased* keeper runs tasks that end with the lease. The *lasting*
+//! keeper runs `on_master_loss: continue` tasks, and starts with the first such task.
 //!
-//! A timer of the kernel kills the first with all that it holds, and can spare nothing. The second
-//! has none. Once both have told an agent what they hold, each may be lost, stopped or late without any
-//! harm to the other.
+//! Two are needed because the kernel timer kills the leased keeper with all its tasks, without
+//! exception. The lasting keeper has no such timer. Once both have listed their tasks to the agent,
+//! either can be lost, stopped or slow without affecting the other.
 
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -16,7 +16,7 @@ use super::link::{Line, Program};
 use super::post::Post;
 use super::wire::{Note, Order, Term};
 
-/// The directory of the second, in that of the first.
+/// The lasting keeper's subdirectory of the worker directory.
 pub(crate) const LASTING: &str = "lasting";
 
 /// See the [module](self).
@@ -28,14 +28,14 @@ pub(crate) struct Keepers {
     lasting: Option<Post>,
 }
 
-/// What one of them said, of tasks with this choice, and the descriptors that came along.
+/// Which keeper sent a message, the message, and its attached descriptors.
 pub(crate) type Said = (OnMasterLoss, Note, Vec<OwnedFd>);
 
 impl Keepers {
-    /// Those of the worker in `dir`: the ones that an earlier agent left there, or new ones.
+    /// Manages the keepers in `dir`: those that an earlier agent left there, or new ones.
     pub(crate) fn new(program: Program, dir: PathBuf) -> Self {
         let leased = Post::new(program.clone(), dir.clone());
-        // What was there may hold something, or have left something to be killed.
+        // An earlier lasting keeper may still hold tasks, or may have left processes to kill.
         let had_lasting = Post::was_filled(&dir.join(LASTING));
         let mut new = Self { program, dir, leased, lasting: None };
         if had_lasting {
@@ -44,7 +44,8 @@ impl Keepers {
         new
     }
 
-    /// Whether tasks with this choice can be started. If not, [`Note::Ready`] tells when they can.
+    /// Returns whether the keeper for such tasks is ready, and provides one if there is none. If it
+    /// is not ready, [`Note::Ready`] arrives when it is.
     pub(crate) fn provide(&mut self, on_master_loss: OnMasterLoss) -> bool {
         match on_master_loss {
             OnMasterLoss::Stop => self.leased.is_ready(),
@@ -59,7 +60,7 @@ impl Keepers {
         })
     }
 
-    /// Whether each has told all that it holds.
+    /// Returns whether every keeper has listed its tasks.
     pub(crate) fn are_ready(&self) -> bool {
         self.leased.is_ready() && self.lasting.as_ref().is_none_or(Post::is_ready)
     }
@@ -69,21 +70,21 @@ impl Keepers {
         self.leased.containment()
     }
 
-    /// The registration that an earlier agent had, if the next may go on under it: not if one keeper has
-    /// died since it was given. What that had started would be started again.
+    /// Returns the earlier agent's registration if this agent may resume it. It may not if a keeper
+    /// has died since then, because that keeper's attempts would be started again.
     pub(crate) fn term(&self) -> Option<Term> {
         let leased = self.leased.term()?;
         let agrees = |other: &Post| other.term().is_some_and(|term| term.epoch == leased.epoch);
         self.lasting.as_ref().is_none_or(agrees).then_some(leased)
     }
 
-    /// A line to all that are ready.
+    /// Returns a sender to all ready keepers.
     pub(crate) fn line(&self) -> Line {
         let lasting = self.lasting.as_ref().map(Post::line).unwrap_or_default();
         self.leased.line().and(lasting)
     }
 
-    /// What one of them says next. May be dropped and called again.
+    /// Returns the next message from either keeper. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Said {
         let lasting = async {
             match &mut self.lasting {
@@ -98,11 +99,11 @@ impl Keepers {
         (of, note, fds)
     }
 
-    /// Gives an order about tasks with this choice, and descriptors with it.
+    /// Sends an order with attached descriptors to the keeper for `of` tasks.
     ///
     /// # Errors
     ///
-    /// If it was not given: it is too large, or their keeper does not take it.
+    /// If the order is too large, or the keeper does not accept it.
     pub(crate) async fn send(
         &mut self,
         of: OnMasterLoss,
@@ -115,11 +116,11 @@ impl Keepers {
         }
     }
 
-    /// Has all tasks with this choice killed, and leaves no registration to go on under.
+    /// Tells the keeper for `of` tasks to kill them all and forget the registration.
     ///
     /// # Errors
     ///
-    /// If their keeper takes no orders.
+    /// If the keeper does not accept the orders.
     pub(crate) async fn clear(&mut self, of: OnMasterLoss) -> io::Result<()> {
         match self.post(of) {
             Some(post) => post.clear().await,
@@ -127,7 +128,7 @@ impl Keepers {
         }
     }
 
-    /// Has them kill everything and end, and returns when they have.
+    /// Tells both keepers to kill their tasks and exit, and waits for that.
     pub(crate) async fn end(self) {
         let lasting = async {
             if let Some(lasting) = self.lasting {

@@ -1,29 +1,30 @@
-//! The keeper: the process that starts tasks, and sees to it that none outlives its lease.
+//! The keeper: the supervisor process that starts tasks and ensures that none outlives its lease.
 //!
-//! A child of the worker (the *agent*): the same binary, but one thread, no tokio, little
-//! memory, and a session of its own. It outlives its agent:
+//! The keeper is a child of the worker process (the *agent*) and can outlive it. It runs the same
+//! binary in its own Unix session, with one thread, no tokio and little memory. Each task runs in a
+//! [*cell*](cell), a sandbox process that owns all of the task's processes.
 //!
 //! ```text
-//!   agent ◄────── socket ──────► keeper ──┬──► cell ──► a task and all that it starts
-//!   (may die, and come back)     kill     ├──► cell ──► ...
+//!   agent ◄────── socket ──────► keeper ──┬──► cell ──► a task and its descendants
+//!   (may die and restart)        kill     ├──► cell ──► ...
 //!                                timer    └──► cell      (idle)
 //! ```
-//! - It starts a task only under a lease that holds, and asks all to stop, then kills them,
-//!   when the lease ends without a renewal.
-//! - Should it not get to that, being stopped, frozen or starved, the kernel kills it at the
-//!   end of the lease by a timer that is set before any task starts, and [cells](cell) die
-//!   with their keeper. No code of ours has to run for that.
-//! - It says that a task has ended only when nothing is left of it.
-//! - When the agent is gone it goes on until the lease is over. The next agent finds it by its
-//!   socket and is told what runs, what has ended, and under which lease.
-//! - A *lasting* one kills nothing for a lease: it is for tasks that go on without a leader, and
-//!   holds what became of them until an agent asks. It starts them only under a lease all the same.
-//! - It holds a lock in its directory all its life. A new keeper waits for that lock and
-//!   kills what it finds left before it says that it is ready, so what it starts never
-//!   overlaps with what another had started.
+//! - It starts a task only under a valid lease. If the lease is not renewed, it sends SIGTERM to
+//!   all tasks and then kills them.
+//! - If the keeper cannot do that because it is stopped, frozen or starved, a kernel timer kills it
+//!   when the lease expires, and the cells die with it. The timer is set before any task starts, so
+//!   no Quorate code has to run.
+//! - It reports that a task has exited only after all of the task's processes are gone.
+//! - If the agent dies, the keeper continues until the lease expires. The next agent connects to
+//!   its socket and receives the running tasks, the finished tasks and the lease.
+//! - A *lasting* keeper runs `on_master_loss: continue` tasks. It also starts them only under a
+//!   valid lease, but does not kill them at expiry. It keeps their results until an agent asks.
+//! - It holds a lock in its directory until it exits. A new keeper waits for that lock and kills
+//!   leftover processes before it reports ready, so its tasks never overlap with those of its
+//!   predecessor.
 //!
-//! What it does *not* do: it decides nothing, knows nothing of the cluster, and reads no
-//! output; it only holds the pipes, so that a task can go on writing while no agent reads.
+//! The keeper makes no scheduling decisions, knows nothing about the cluster and reads no task
+//! output. It only holds the pipes open, so that a task can keep writing while no agent reads.
 
 mod cell;
 mod cells;
@@ -65,55 +66,56 @@ pub(crate) use wire::{
 #[cfg(test)]
 pub(crate) use wire::{VERSION, encode};
 
-/// Held by a keeper while it lives.
+/// The lock file that a keeper holds until it exits.
 pub(crate) const LOCK: &str = "keeper.lock";
 
-/// Where it listens for agents.
+/// The socket on which a keeper listens for agents.
 pub(crate) const SOCKET: &str = "keeper.sock";
 
-/// The directory below which every task runs, next to the lock.
+/// The directory under which all tasks run, next to the lock file.
 pub(crate) const WORKSPACES: &str = "workspaces";
 
-/// How long before the kernel kills this process it kills what runs by itself: so the exits
-/// are not lost, and a keeper that is well lives on.
+/// How long before the kernel's kill timer the keeper kills its tasks itself. This preserves their
+/// exit statuses and lets a healthy keeper survive the expiry.
 const LEAD: DurationMs = DurationMs(100);
 
-/// How often to try for the lock of another keeper, in milliseconds.
+/// Retry interval for a lock that another keeper holds, in milliseconds.
 const LOCK_RETRY_MS: i32 = 10;
 
-/// How often to look again, once everything was killed, whether it is gone, in milliseconds.
+/// Poll interval while waiting for killed processes to exit, in milliseconds.
 const END_RECHECK_MS: i32 = 20;
 
-/// How often one that has nothing but news looks whether there can be anybody to hear of it.
+/// How often a keeper that holds only results checks that its directory still exists.
 const HOME_RECHECK: DurationMs = DurationMs(5_000);
 
-/// Signals that are meant for a whole service and must not end its keeper.
+/// Signals that are sent to a whole service and must not terminate its keeper.
 const DEAF_TO: [i32; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
 
-/// Keeps the tasks of the worker in `dir`, an absolute path, for the agent at the other end of
-/// stdin and those that come after it, contained as well as can be had up to `wanted`. Whether they
-/// end with the lease is for `is_lasting` to say.
+/// Runs the keeper for the worker in `dir`, which must be an absolute path.
+///
+/// The first agent is connected on stdin. Tasks get the strongest available containment up to
+/// `wanted`. If `is_lasting` is set, tasks are not killed when the lease expires.
 pub(crate) fn run(dir: &Path, wanted: Containment, is_lasting: bool) -> ExitCode {
     match Loop::new(dir, wanted, is_lasting).map(Loop::run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(dir = %dir.display(), %error, "the keeper cannot work");
+            tracing::error!(dir = %dir.display(), %error, "cannot start the keeper");
             ExitCode::FAILURE
         }
     }
 }
 
-/// What a keeper could hold tasks together with on this machine. It is tried out by forking, so
-/// this process may have one thread only.
+/// Returns the strongest containment available on this machine. The probe forks, so this process
+/// must be single-threaded.
 ///
 /// # Errors
 ///
-/// If there is nothing.
+/// If no containment mode works.
 pub(crate) fn best_containment() -> io::Result<Containment> {
     let files = sys::raise_file_limit()?;
     let found = Walls::find(Containment::Pidns, files);
     sys::set_file_limit(files)?;
-    // The cell ends with its socket.
+    // The cell exits when its socket closes.
     found.map(|(walls, _cell)| walls.containment())
 }
 
@@ -125,34 +127,34 @@ enum Phase {
 }
 
 struct Loop {
-    /// `None` while there is none.
+    /// `None` while no agent is connected.
     agent: Option<Peer>,
     listener: OwnedFd,
-    /// Readable once a child has ended.
+    /// Readable once a child has exited.
     children: File,
     timer: File,
-    /// What the timer is set to.
+    /// The current deadline of `timer`.
     armed: Option<BootNs>,
     kill_timer: KillTimer,
-    /// What it holds does not end with the lease.
+    /// Tasks are not killed when the lease expires.
     is_lasting: bool,
     term: Option<(Term, Phase)>,
     cells: Cells,
-    /// Locked until this process is gone.
+    /// Held until this process exits.
     lock: File,
 }
 
-/// Why the keeper ends.
+/// Why the keeper exits.
 enum End {
-    /// It was told to, or nobody needs it any more.
+    /// The agent ordered it, or the keeper is no longer needed.
     Asked,
-    /// It cannot keep what it promises.
+    /// The keeper can no longer guarantee containment.
     Unsound(io::Error),
 }
 
 impl Loop {
     fn new(dir: &Path, wanted: Containment, is_lasting: bool) -> io::Result<Self> {
-        // It fails where this process leads a group already, and then nothing is needed.
+        // This fails only if the process already leads a group, and then it is not needed.
         let _ = sys::own_session();
         sys::become_subreaper()?;
         sys::shrug_off(&DEAF_TO)?;
@@ -188,12 +190,12 @@ impl Loop {
             }
         };
         if let End::Unsound(error) = end {
-            tracing::error!(%error, "the keeper kills everything and ends");
+            tracing::error!(%error, "the keeper is killing all tasks and exiting");
         }
         self.end();
     }
 
-    /// Waits until something happens, and deals with it.
+    /// Waits for events and handles them.
     fn turn(&mut self) -> Result<(), End> {
         self.arm();
         let (children, timer) = (self.children.as_fd(), self.timer.as_fd());
@@ -205,7 +207,7 @@ impl Loop {
         wanted.extend(sockets.into_iter().map(Poll::readable));
         let ready = sys::poll(&wanted, -1);
 
-        // What a cell says comes before its end.
+        // Read a cell's messages before reaping it.
         let talking = pids.iter().zip(&ready[before_cells..]).filter(|(_, is_ready)| **is_ready);
         for (pid, _) in talking {
             self.hear(*pid);
@@ -227,39 +229,39 @@ impl Loop {
         Ok(())
     }
 
-    /// Whether there is an agent, or may be one again before the lease is over, or something
-    /// runs, or has ended that is worth knowing after the lease.
+    /// Returns whether the keeper must keep running: an agent is connected or may return before the
+    /// lease expires, a task is running, or a result is still needed after the lease.
     fn is_needed(&self) -> bool {
         let is_over = self.term.is_none_or(|(_, phase)| phase == Phase::Over);
         let is_at_work = self.agent.is_some() || !is_over || !self.cells.are_quiet();
         is_at_work || self.waits_for_agent() && self.has_home()
     }
 
-    /// Whether it knows what became of tasks, and nobody is there to hear of it.
+    /// Returns whether a lasting keeper holds tasks or results and has no agent to report to.
     fn waits_for_agent(&self) -> bool {
         self.is_lasting && self.agent.is_none() && self.cells.held().next().is_some()
     }
 
-    /// Whether an agent can find it. Where the directory was deleted, none ever will.
+    /// Returns whether an agent can still find this keeper. None can once the directory is deleted.
     fn has_home(&self) -> bool {
         self.lock.metadata().is_ok_and(|lock| lock.nlink() > 0)
     }
 
     fn accept(&mut self) {
         match sys::accept(self.listener.as_fd()) {
-            // The one before is dead, as agents share a lock, or has given its connection up.
+            // Agents share a lock, so the previous agent is dead or has dropped its connection.
             Ok(socket) => self.welcome(socket),
-            Err(error) => tracing::warn!(%error, "a connection is not taken"),
+            Err(error) => tracing::warn!(%error, "cannot accept an agent connection"),
         }
     }
 
-    /// Tells a new agent all that it must know.
+    /// Sends the keeper's state to a new agent.
     fn welcome(&mut self, socket: OwnedFd) {
         let mut agent = Peer::new(socket);
         match self.introduce(&mut agent) {
             Ok(()) => self.agent = Some(agent),
-            // It must know of all or of nothing: what it does not know of, it would start again.
-            Err(error) => tracing::error!(%error, "an agent cannot be told what runs"),
+            // The agent must learn of all tasks or none, since it would restart any that it missed.
+            Err(error) => tracing::error!(%error, "cannot send the task list to the agent"),
         }
     }
 
@@ -274,7 +276,7 @@ impl Loop {
         agent.tell(&Note::Ready, &[])
     }
 
-    /// Carries out everything that the agent has said.
+    /// Executes all pending orders from the agent.
     fn obey(&mut self) -> Result<(), End> {
         while let Some(agent) = &mut self.agent {
             match agent.next() {
@@ -283,9 +285,9 @@ impl Loop {
                 Ok(None) => break,
                 Err(Gone) => {
                     self.agent = None;
-                    let until = if self.is_lasting { "they end" } else { "the lease is over" };
+                    let until = if self.is_lasting { "they finish" } else { "the lease expires" };
                     if !self.cells.are_quiet() {
-                        tracing::warn!("the agent is gone: tasks run on until {until}");
+                        tracing::warn!("the agent disconnected; tasks keep running until {until}");
                     }
                 }
             }
@@ -304,12 +306,13 @@ impl Loop {
         }
     }
 
-    /// Takes over a renewed lease, unless it is one that is over: then tasks may be dead
-    /// already, and the agent has to register anew. Where none die of it, there is no need.
+    /// Applies a new or renewed lease. An expired lease is not revived, because its tasks may be
+    /// dead already; the agent has to register again. A lasting keeper kills no tasks at expiry, so
+    /// it needs no such rule.
     fn extend(&mut self, new: Term) {
         let now = sys::boottime();
         if self.is_lasting {
-            // One that had been stopped hears of old ones first.
+            // A keeper that was stopped receives outdated leases first.
             if over_at(&new) > now {
                 self.term = Some((new, Phase::Holds));
             }
@@ -318,13 +321,14 @@ impl Loop {
         let is_over = |(old, phase): (Term, Phase)| phase == Phase::Over || over_at(&old) <= now;
         let is_revival = self.term.is_some_and(|old| old.0.epoch == new.epoch && is_over(old));
         if (is_revival && !mutant::is("M21")) || over_at(&new) <= now {
-            // It holds as far as the agent knows, by a moment: it must not go on like that.
+            // The agent may still consider the lease valid by a small margin, and must stop using
+            // it.
             return self.tell(&Note::Over { epoch: new.epoch });
         }
         self.term = Some((new, Phase::Holds));
-        // Set before anything starts under it; the kernel does the rest.
+        // Set the kill timer before any task starts under this lease. The kernel enforces it.
         if !mutant::is("M1") {
-            self.kill_timer.set(Some(new.deadline)).expect("a timer takes any instant");
+            self.kill_timer.set(Some(new.deadline)).expect("a timer accepts any deadline");
         }
     }
 
@@ -370,7 +374,7 @@ impl Loop {
         }
     }
 
-    /// Does what time asks for.
+    /// Handles lease and grace period deadlines.
     fn tick(&mut self) {
         let now = sys::boottime();
         let mut ended = None;
@@ -378,15 +382,15 @@ impl Loop {
             if *phase == Phase::Holds && warn_at(term) <= now {
                 *phase = Phase::Warned;
                 if !self.is_lasting && !self.cells.are_quiet() {
-                    tracing::warn!("no renewal: tasks are asked to stop before the lease ends");
+                    tracing::warn!("the lease was not renewed; stopping tasks before it expires");
                     self.cells.stop_all(over_at(term));
                 }
             }
             if *phase == Phase::Warned && over_at(term) <= now {
                 *phase = Phase::Over;
-                let then = if self.is_lasting { "goes on" } else { "is killed" };
+                let then = if self.is_lasting { "continue" } else { "are being killed" };
                 if !self.cells.are_quiet() {
-                    tracing::warn!("the lease is over: what runs {then}");
+                    tracing::warn!("the lease has expired; running tasks {then}");
                 }
                 if !self.is_lasting {
                     self.cells.kill_all();
@@ -403,7 +407,7 @@ impl Loop {
             }
         }
         if self.cells.are_quiet() && self.term.is_some_and(|(_, phase)| phase == Phase::Over) {
-            self.kill_timer.set(None).expect("a timer takes any instant");
+            self.kill_timer.set(None).expect("a timer accepts any deadline");
         }
     }
 
@@ -418,12 +422,12 @@ impl Loop {
         let look = self.waits_for_agent().then(|| now.after(HOME_RECHECK));
         let next = lease.into_iter().chain(self.cells.due(now)).chain(look).min();
         if next != self.armed {
-            sys::set_timer(self.timer.as_fd(), next).expect("a timer takes any instant");
+            sys::set_timer(self.timer.as_fd(), next).expect("a timer accepts any deadline");
             self.armed = next;
         }
     }
 
-    /// Reaps every child that has ended.
+    /// Reaps all exited children.
     fn reap(&mut self) -> Result<(), End> {
         drain(&mut self.children);
         while let Children::Reaped(child) = sys::reap() {
@@ -434,19 +438,19 @@ impl Loop {
 
     fn tell(&mut self, note: &Note) {
         if let Some(agent) = &mut self.agent {
-            // If it is gone, that is noticed where it is listened to.
+            // A disconnected agent is detected on the next read.
             let _ = agent.tell(note, &[]);
         }
     }
 
-    /// Kills everything, and returns when it is gone.
+    /// Kills all processes and waits until they are gone.
     fn end(mut self) {
         loop {
             self.cells.close_all();
             drain(&mut self.children);
             loop {
                 match sys::reap() {
-                    // Sound or not, it is the end.
+                    // The keeper is exiting, so containment errors no longer matter.
                     Children::Reaped(child) => drop(self.cells.reaped(child)),
                     Children::Alive => break,
                     Children::None => return,
@@ -460,23 +464,23 @@ impl Loop {
     }
 }
 
-/// When the lease is over for what this process does by itself.
+/// When the keeper itself treats the lease as expired, shortly before the kernel timer fires.
 fn over_at(term: &Term) -> BootNs {
     term.deadline.before(LEAD)
 }
 
-/// When tasks are asked to stop; at the latest, when they are killed.
+/// When tasks receive SIGTERM. This is never later than when they are killed.
 fn warn_at(term: &Term) -> BootNs {
     term.warning.min(over_at(term))
 }
 
-/// Empties a descriptor that tells only that something happened.
+/// Drains a notification descriptor.
 fn drain(fd: &mut File) {
     let mut buffer = [0; 1024];
     while fd.read(&mut buffer).is_ok_and(|read| read == buffer.len()) {}
 }
 
-/// Waits until no other keeper lives in this directory.
+/// Takes the keeper lock, waiting until the previous keeper in this directory has exited.
 fn lock(dir: &Path, agent: &OwnedFd) -> io::Result<File> {
     let file = File::options().write(true).create(true).truncate(false).open(dir.join(LOCK))?;
     let mut has_waited = false;
@@ -486,13 +490,13 @@ fn lock(dir: &Path, agent: &OwnedFd) -> io::Result<File> {
             Err(TryLockError::Error(error)) => return Err(error),
             Err(TryLockError::WouldBlock) if has_waited => {}
             Err(TryLockError::WouldBlock) => {
-                tracing::info!("waiting for the keeper before this one to end");
+                tracing::info!("waiting for the previous keeper to exit");
                 has_waited = true;
             }
         }
-        // The agent says nothing before it was told that the keeper is ready.
+        // The agent sends nothing before the keeper is ready, so a readable socket means EOF.
         if sys::poll(&[Poll::readable(agent.as_fd())], LOCK_RETRY_MS) == [true] {
-            return Err(io::Error::new(io::ErrorKind::BrokenPipe, "the agent is gone"));
+            return Err(io::Error::new(io::ErrorKind::BrokenPipe, "the agent disconnected"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The keeper's end of its agent.
+//! The keeper's side of the connection to its agent.
 
 use std::collections::VecDeque;
 use std::io;
@@ -7,17 +7,17 @@ use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use super::super::sys::{self, Poll};
 use super::wire::{MESSAGE_BYTES_MAX, Note, Order, decode, encode};
 
-/// An agent that is connected, or was.
+/// A connection to an agent, which may have closed.
 #[derive(Debug)]
 pub(super) struct Peer {
     socket: OwnedFd,
-    /// What it was too slow to take: at most a few notes per task.
+    /// Messages that the agent was too slow to accept. There are at most a few per task.
     unsent: VecDeque<(Vec<u8>, Vec<OwnedFd>)>,
     buffer: Vec<u8>,
 }
 
-/// Whether a socket has more to say behind this error. One whose other end died with notes that
-/// it had not read says so once, and only then gives what was said last.
+/// Returns whether more data may follow this error. If the peer died with unread messages, the
+/// socket reports a reset once and only then delivers the peer's last messages.
 pub(super) fn is_passing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::ConnectionReset)
 }
@@ -26,7 +26,7 @@ fn is_gone(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
 }
 
-/// The agent is gone, or speaks in another tongue.
+/// The agent disconnected or sent an invalid message.
 #[derive(Debug)]
 pub(super) struct Gone;
 
@@ -35,16 +35,16 @@ impl Peer {
         Self { socket, unsent: VecDeque::new(), buffer: vec![0; MESSAGE_BYTES_MAX] }
     }
 
-    /// To wait for what it says, and for room if there is need of it.
+    /// Polls for reading, and also for writing if messages are queued.
     pub(super) fn poll(&self) -> Poll<'_> {
         Poll::readable(self.socket.as_fd()).writable_too(!self.unsent.is_empty())
     }
 
-    /// Tells it something, now or when it has room, with copies of descriptors.
+    /// Sends a message with copies of `fds`, or queues it if the socket is full.
     ///
     /// # Errors
     ///
-    /// If there are no descriptors for the copies.
+    /// If the descriptors cannot be duplicated.
     pub(super) fn tell(&mut self, note: &Note, fds: &[OwnedFd]) -> io::Result<()> {
         let message = encode(note)?;
         if self.unsent.is_empty() {
@@ -52,7 +52,7 @@ impl Peer {
             match sys::send(self.socket.as_fd(), &message, &borrowed) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // That is noticed where it is listened to, after what it said last.
+                // The reader detects the disconnect after the agent's last messages.
                 Err(error) if is_gone(&error) => return Ok(()),
                 sent => return sent,
             }
@@ -62,7 +62,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Sends what waits, as far as the agent takes it.
+    /// Sends queued messages until the socket is full.
     fn flush(&mut self) -> Result<(), Gone> {
         while let Some((message, fds)) = self.unsent.front() {
             let fds: Vec<BorrowedFd<'_>> = fds.iter().map(|fd| fd.as_fd()).collect();
@@ -76,9 +76,9 @@ impl Peer {
         Ok(())
     }
 
-    /// What it says next, with the descriptors that come along; nothing if it says nothing.
+    /// Returns the next order and its attached descriptors, or `None` if no order is pending.
     pub(super) fn next(&mut self) -> Result<Option<(Order, Vec<OwnedFd>)>, Gone> {
-        // Should it be gone, what it said last is still there to be heard.
+        // Even if the agent is gone, its last orders can still be read.
         let _ = self.flush();
         loop {
             match sys::receive(self.socket.as_fd(), &mut self.buffer) {
@@ -86,14 +86,14 @@ impl Peer {
                 Ok((size, fds)) => match decode(&self.buffer[..size]) {
                     Ok(order) => return Ok(Some((order, fds))),
                     Err(error) => {
-                        tracing::error!(%error, "the agent speaks in another tongue");
+                        tracing::error!(%error, "cannot decode a message from the agent");
                         return Err(Gone);
                     }
                 },
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
                 Err(error) if is_passing(&error) => {}
                 Err(error) => {
-                    tracing::debug!(%error, "the agent cannot be heard");
+                    tracing::debug!(%error, "cannot read from the agent");
                     return Err(Gone);
                 }
             }

@@ -1,4 +1,4 @@
-//! The post of a keeper: it is filled again whenever it falls vacant.
+//! Maintains the connection to one keeper, and reconnects or respawns when the keeper is lost.
 
 use std::fs;
 use std::io;
@@ -13,17 +13,17 @@ use super::LOCK;
 use super::link::{Keeper, Line, Program};
 use super::wire::{Note, Order, Term, VERSION};
 
-/// How soon after a keeper was lost another is looked for, or started.
+/// Delay before reconnecting to or replacing a lost keeper.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The same where none has come up since.
+/// The same delay when the previous try did not reach a working keeper.
 const RETRY_LATER: Duration = Duration::from_secs(1);
 
-/// How long a keeper may take no order before it is given up, and say nothing at first before that is
-/// worth a line in the log.
+/// How long a send may block before the keeper counts as lost. Also how long a new connection may
+/// stay silent before a warning is logged.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// How long a keeper may take to kill everything and end.
+/// How long a keeper may take to kill its tasks and exit.
 const END_MAX: Duration = Duration::from_secs(10);
 
 /// See the [module](self).
@@ -31,33 +31,33 @@ const END_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Post {
     program: Program,
     dir: PathBuf,
-    /// `None` while it is vacant.
+    /// `None` while disconnected.
     keeper: Option<Keeper>,
-    /// When to fill it.
+    /// When to reconnect or respawn.
     retry_at: Instant,
-    /// What the keeper said first: how it contains tasks, and under which registration an earlier agent
-    /// had left them.
+    /// From the keeper's first message: its containment mode and the registration that an earlier
+    /// agent left with it.
     welcome: Option<(Containment, Option<Term>)>,
-    /// It has told all that it holds.
+    /// The keeper has listed all its tasks.
     is_ready: bool,
-    /// People were told that it says nothing.
+    /// The warning about a silent keeper has been logged.
     is_missed: bool,
 }
 
 impl Post {
-    /// That in `dir`, which need not exist yet.
+    /// Creates the post for `dir`, which need not exist yet.
     pub(super) fn new(program: Program, dir: PathBuf) -> Self {
         let retry_at = Instant::now();
         let (keeper, welcome, is_ready, is_missed) = (None, None, false, false);
         Self { program, dir, keeper, retry_at, welcome, is_ready, is_missed }
     }
 
-    /// Whether somebody was ever on the post in `dir`, as far as can be told.
+    /// Returns whether a keeper ever ran in `dir`. Returns `true` if that cannot be determined.
     pub(super) fn was_filled(dir: &Path) -> bool {
         !matches!(dir.join(LOCK).try_exists(), Ok(false))
     }
 
-    /// Whether there is a keeper that has told all that it holds.
+    /// Returns whether a keeper is connected and has listed all its tasks.
     pub(super) fn is_ready(&self) -> bool {
         self.is_ready
     }
@@ -67,20 +67,20 @@ impl Post {
         self.welcome.map(|(containment, _)| containment)
     }
 
-    /// Under which registration an earlier agent had left what the keeper holds.
+    /// Returns the registration that an earlier agent left with the keeper.
     pub(super) fn term(&self) -> Option<Term> {
         self.welcome.and_then(|(_, term)| term)
     }
 
-    /// A line to the keeper, once it is ready.
+    /// Returns a sender to the keeper, which is empty until the keeper is ready.
     pub(super) fn line(&self) -> Line {
         let keeper = self.keeper.as_ref().filter(|_| self.is_ready);
         keeper.map(Keeper::line).unwrap_or_default()
     }
 
-    /// What the keeper says next, and the descriptors that came along. With each [`Note::Welcome`] it
-    /// begins to tell all that it holds: it is another one, or was out of reach. May be dropped and
-    /// called again.
+    /// Returns the keeper's next message and the descriptors attached to it. Cancel-safe.
+    ///
+    /// Each [`Note::Welcome`] begins a full task list, from a new or a reconnected keeper.
     pub(super) async fn next(&mut self) -> (Note, Vec<OwnedFd>) {
         loop {
             let said = match &mut self.keeper {
@@ -92,9 +92,12 @@ impl Post {
                 Some(keeper) if self.is_ready || self.is_missed => keeper.next().await,
                 Some(keeper) => match timeout(SILENCE, keeper.next()).await {
                     Ok(said) => said,
-                    // What it holds may run, and nobody else could tell.
+                    // Keep waiting: its tasks may be running, and only this keeper knows.
                     Err(_) => {
-                        tracing::warn!(dir = %self.dir.display(), "waiting for a silent keeper");
+                        tracing::warn!(
+                            dir = %self.dir.display(),
+                            "waiting for the keeper to reply"
+                        );
                         self.is_missed = true;
                         continue;
                     }
@@ -111,28 +114,28 @@ impl Post {
                     self.is_ready |= note == Note::Ready;
                     return (note, fds);
                 }
-                Ok(None) => self.lose("it is gone"),
+                Ok(None) => self.lose("the connection was closed"),
                 Err(error) => self.lose(&error.to_string()),
             }
         }
     }
 
-    /// Gives an order, and descriptors with it.
+    /// Sends an order with attached descriptors.
     ///
     /// # Errors
     ///
-    /// If it was not given: it is too large, or there is no keeper that takes it.
+    /// If the order is too large, or no keeper accepts it.
     pub(super) async fn send(&mut self, order: &Order, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
         let keeper = self.keeper.as_ref().filter(|_| self.welcome.is_some());
         let keeper = keeper.ok_or(io::ErrorKind::NotConnected)?;
         if let Ok(sent) = timeout(SILENCE, keeper.send(order, fds)).await {
             return sent;
         }
-        self.lose("it takes no orders");
+        self.lose("sending an order timed out");
         Err(io::ErrorKind::TimedOut.into())
     }
 
-    /// Has everything killed that the keeper holds, and the registration forgotten that it belongs to.
+    /// Tells the keeper to kill all its tasks and forget their registration.
     pub(super) async fn clear(&mut self) -> io::Result<()> {
         if let Some((_, term)) = &mut self.welcome {
             *term = None;
@@ -141,11 +144,11 @@ impl Post {
         self.send(&Order::KillAll, &[]).await
     }
 
-    /// Has the keeper kill everything and end, and returns when it has.
+    /// Tells the keeper to kill all its tasks and exit, and waits for that.
     pub(super) async fn end(self) {
         let Some(keeper) = self.keeper else { return };
         if timeout(END_MAX, keeper.end()).await.is_err() {
-            tracing::error!(dir = %self.dir.display(), "the keeper does not end");
+            tracing::error!(dir = %self.dir.display(), "the keeper did not exit in time");
         }
     }
 
@@ -158,21 +161,22 @@ impl Post {
         }
     }
 
-    /// Does without a keeper that speaks another version.
+    /// Disconnects from a keeper that uses a different protocol version.
     fn dismiss(&mut self, version: u32) {
-        // No lease would end it, and what it holds would begin elsewhere beside it.
+        // Kill a lasting keeper. No lease would end it, and its tasks would be started elsewhere
+        // while they still run here.
         if self.program.is_lasting
             && let Some(keeper) = &self.keeper
             && let Err(error) = keeper.kill()
         {
-            tracing::error!(%error, "a keeper of another version cannot be killed");
+            tracing::error!(%error, "cannot kill a keeper with an incompatible protocol version");
         }
-        self.lose(&format!("it is of another version and speaks {version}"));
+        self.lose(&format!("incompatible keeper protocol version {version}"));
     }
 
     fn lose(&mut self, reason: &str) {
         let dir = self.dir.display();
-        tracing::error!(%dir, reason, "the keeper is lost; looking for it, or starting another");
+        tracing::error!(%dir, reason, "the keeper is lost; reconnecting or starting a new one");
         let pause = if self.welcome.is_some() { RETRY } else { RETRY_LATER };
         self.retry_at = Instant::now() + pause;
         (self.keeper, self.welcome) = (None, None);

@@ -1,11 +1,12 @@
-//! Finding processes that outlived whoever should have killed them.
+//! Finds and kills processes that outlived their keeper.
 //!
-//! Where there are PID namespaces nothing does. A control group outlives a keeper that was killed
-//! together with its watcher, and is killed as a whole then, by the name that the keeper noted.
-//! Elsewhere a keeper killed by SIGKILL may leave something behind. It is found in two ways: by the
-//! cells that it had noted in a file, and by the [`MARKER`] in the environment of what ran in them,
-//! which a process keeps whatever group or session it moves to. (One that clears its environment is
-//! not found: that is why `pgroup` promises less.)
+//! - With PID namespaces, no process can outlive its keeper.
+//! - A cgroup survives if its keeper and watcher are killed together. The next keeper kills the
+//!   whole cgroup, using the path that the old keeper recorded.
+//! - Otherwise a keeper killed by SIGKILL can leave processes behind. They are found through the
+//!   cells recorded in a file, and through the [`MARKER`] environment variable, which a process
+//!   keeps when it changes its process group or session. A process that clears its environment is
+//!   not found, which is why `pgroup` gives a weaker guarantee.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -20,34 +21,34 @@ use super::super::lease::BootNs;
 use super::super::sys;
 use super::wire::MARKER;
 
-/// The file with the cells that are open.
+/// The file that lists the open cells.
 const FILE: &str = "keeper.cells";
 
-/// The file with the control group that they are in, if there is one.
+/// The file that holds the path of the cells' cgroup, if there is one.
 const GROUP_FILE: &str = "keeper.cgroup";
 
-/// A boot id, and zeros.
+/// The header is the boot id, padded with zeros.
 const HEADER_BYTES: usize = 64;
 
-/// A process and when it was started, both little-endian u64; zeros for none.
+/// A record is a pid and its start time, both little-endian u64. A free record is all zeros.
 const RECORD_BYTES: usize = 16;
 
-/// `/proc` tells start times in hundredths of a second, rounded down; a process is taken for
-/// the one that was noted if it started within this of it.
+/// `/proc` rounds start times down to 10 ms. A process matches a record if their start times differ
+/// by at most this much.
 const START_SLACK_NS: u64 = 30_000_000;
 
 /// Nanoseconds per unit of the start time in `/proc/PID/stat` (USER_HZ is 100 on every
 /// architecture that Linux still has).
 const TICK_NS: u64 = 10_000_000;
 
-/// How often nothing must be found, one look after another.
+/// How many consecutive scans must find no process.
 const CLEAN_LOOKS_MIN: u32 = 2;
 
-/// How long to wait before looking again whether killed processes are gone.
+/// Poll interval while waiting for killed processes to exit.
 const RECHECK: Duration = Duration::from_millis(5);
 
-/// The open cells, written down for the next keeper. Never synced: it matters
-/// only as long as the machine stays up.
+/// The open cells, recorded for the next keeper. The file is never fsynced, because it is
+/// irrelevant after a reboot.
 #[derive(Debug)]
 pub(super) struct Ledger {
     file: File,
@@ -55,12 +56,12 @@ pub(super) struct Ledger {
     records: u64,
 }
 
-/// Where a cell is written down.
+/// The position of a cell's record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot(u64);
 
 impl Ledger {
-    /// Begins an empty one.
+    /// Creates an empty ledger.
     pub(super) fn create(dir: &Path) -> io::Result<Self> {
         let file =
             OpenOptions::new().write(true).create(true).truncate(true).open(dir.join(FILE))?;
@@ -70,7 +71,7 @@ impl Ledger {
         Ok(Self { file, free: BTreeSet::new(), records: 0 })
     }
 
-    /// Notes a cell. A failure is not worth failing the task: the markers are still there.
+    /// Records a cell. A write error does not fail the task, since the environment marker remains.
     pub(super) fn note(&mut self, pid: u32, started: BootNs) -> Slot {
         let slot = self.free.pop_first().unwrap_or_else(|| {
             self.records += 1;
@@ -80,7 +81,7 @@ impl Ledger {
         Slot(slot)
     }
 
-    /// Strikes it out.
+    /// Clears a cell's record.
     pub(super) fn strike(&mut self, slot: Slot) {
         self.write(slot.0, 0, BootNs(0));
         self.free.insert(slot.0);
@@ -92,28 +93,31 @@ impl Ledger {
         record[8..].copy_from_slice(&started.0.to_le_bytes());
         let offset = HEADER_BYTES as u64 + slot * RECORD_BYTES as u64;
         if let Err(error) = self.file.write_all_at(&record, offset) {
-            tracing::warn!(%error, "a cell is not written down");
+            tracing::warn!(%error, "cannot update the list of task sandboxes on disk");
         }
     }
 }
 
-/// Notes the control group that has all cells, for the next keeper.
+/// Records the cgroup that contains all cells, for the next keeper.
 pub(super) fn note_group(dir: &Path, group: &Path) -> io::Result<()> {
     fs::write(dir.join(GROUP_FILE), group.as_os_str().as_bytes())
 }
 
-/// Kills the control group of an earlier keeper, if it is still there, and waits until it is gone.
-/// No other has its name, on whichever boot.
+/// Kills the cgroup of an earlier keeper, if it still exists, and waits until it is removed. Its
+/// name is unique, even across reboots.
 fn kill_group(dir: &Path) {
     let Ok(group) = fs::read(dir.join(GROUP_FILE)) else { return };
     let group = Path::new(OsStr::from_bytes(&group));
     if fs::write(group.join("cgroup.kill"), "1").is_ok() {
-        tracing::info!(group = %group.display(), "killing what is left of the last control group");
+        tracing::info!(
+            group = %group.display(),
+            "killing leftover processes in the previous keeper's cgroup"
+        );
     }
     remove_group(group);
 }
 
-/// Waits until a control group is gone that was killed, and those that tasks have made in it.
+/// Removes a killed cgroup and any child cgroups that tasks created, waiting until they are empty.
 pub(super) fn remove_group(group: &Path) {
     while !is_removed(group) {
         std::thread::sleep(RECHECK);
@@ -129,17 +133,17 @@ fn is_removed(group: &Path) -> bool {
     !fs::remove_dir(group).is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy)
 }
 
-/// Kills what an earlier keeper in `dir` left, and waits until it is gone. Its tasks had
-/// their outputs below `attempts`.
+/// Kills the processes that an earlier keeper in `dir` left behind, and waits until they are gone.
+/// The output files of its tasks are under `attempts`.
 pub(super) fn kill(dir: &Path, attempts: &str) {
     let path = dir.join(FILE);
     if !path.exists() {
-        return; // There was no keeper before.
+        return; // There was no earlier keeper.
     }
     kill_group(dir);
     let noted = read_noted(&path).unwrap_or_default();
     let mut killed = BTreeSet::new();
-    // One look can miss a process that is just becoming another program.
+    // A single scan can miss a process that is in the middle of an exec.
     let mut clean_looks = 0;
     while clean_looks < CLEAN_LOOKS_MIN {
         let found = survivors(&noted, attempts);
@@ -148,14 +152,14 @@ pub(super) fn kill(dir: &Path, attempts: &str) {
             if killed.insert(pid) {
                 tracing::warn!(pid, "killing a process that outlived its keeper");
             }
-            // It is gone, or it will be found again.
+            // Either the process is gone, or the next scan finds it again.
             let _ = sys::signal_process(pid, libc::SIGKILL);
         }
         std::thread::sleep(RECHECK);
     }
 }
 
-/// Every process that is noted or marked.
+/// Returns every process that is in the ledger or carries the environment marker.
 fn survivors(noted: &[(u32, BootNs)], attempts: &str) -> Vec<u32> {
     let prefix = format!("{MARKER}={attempts}/");
     processes().filter(|&pid| is_noted(pid, noted) || is_marked(pid, &prefix)).collect()
@@ -166,16 +170,16 @@ fn processes() -> impl Iterator<Item = u32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// Whether this is the process that was noted, and not another that has its id now.
+/// Returns whether this is the recorded process, and not another that reuses its pid.
 fn is_noted(pid: u32, noted: &[(u32, BootNs)]) -> bool {
     let Some(&(_, noted_at)) = noted.iter().find(|(group, _)| *group == pid) else { return false };
     let Some(stat) = Stat::of(pid) else { return false };
     !stat.is_ending && stat.started.0.abs_diff(noted_at.0) <= START_SLACK_NS
 }
 
-/// Whether the environment of a process has an entry that begins so.
+/// Returns whether a process has an environment entry that starts with `prefix`.
 fn is_marked(pid: u32, prefix: &str) -> bool {
-    // Unreadable: another user's, or gone.
+    // The environment is unreadable if the process is gone or belongs to another user.
     environ(pid).is_ok_and(|environ| has_entry(&environ, prefix))
 }
 
@@ -200,14 +204,14 @@ fn read_noted(path: &PathBuf) -> io::Result<Vec<(u32, BootNs)>> {
     Ok(noted.filter(|(group, _)| *group > 1).collect())
 }
 
-/// Tells this boot of the machine from others: process ids and times mean nothing in another.
+/// Returns the id of the current boot. Pids and start times are valid only within one boot.
 pub(crate) fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
-/// What `/proc/PID/stat` says.
+/// Fields of `/proc/PID/stat`.
 struct Stat {
-    /// It is a zombie, or about to be.
+    /// The process is a zombie or is exiting.
     is_ending: bool,
     started: BootNs,
 }
@@ -218,8 +222,8 @@ const FLAG_EXITING: u64 = 4;
 impl Stat {
     fn of(pid: u32) -> Option<Self> {
         let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The name comes in parentheses and may hold anything, more of them included. Behind
-        // it, the state is the first field, the flags are the seventh, the start the twentieth.
+        // The command name is in parentheses and may itself contain parentheses. After it, the
+        // state is field 1, the flags are field 7 and the start time is field 20.
         let (_, fields) = text.rsplit_once(')')?;
         let mut fields = fields.split_ascii_whitespace();
         let state = fields.next()?;
@@ -238,17 +242,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn knows_a_process_by_id_and_start_time() {
+    fn identifies_a_process_by_pid_and_start_time() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let (pid, now) = (child.id(), sys::boottime());
         assert!(is_noted(pid, &[(pid, now)]));
-        assert!(!is_noted(pid, &[(pid, BootNs(now.0 - 2_000_000_000))]), "an id used again");
+        assert!(!is_noted(pid, &[(pid, BootNs(now.0 - 2_000_000_000))]), "a reused pid");
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
     #[test]
-    fn kills_what_is_noted_and_what_is_marked_and_nothing_else() {
+    fn kills_only_recorded_and_marked_processes() {
         let dir = tempfile::tempdir().unwrap();
         let attempts = dir.path().join("attempts").to_str().unwrap().to_owned();
         let mut ledger = Ledger::create(dir.path()).unwrap();
@@ -272,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_of_another_boot_mean_nothing() {
+    fn ignores_records_from_another_boot() {
         let dir = tempfile::tempdir().unwrap();
         let mut ledger = Ledger::create(dir.path()).unwrap();
         ledger.note(77, BootNs(5));

@@ -1,4 +1,4 @@
-//! Writing down what a task prints, line by line, while it prints.
+//! Captures a running task's stdout and stderr into its log file, line by line.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -14,41 +14,43 @@ use super::mask::{Masked, Masks};
 use crate::worker::attempt::outputs::{LINE_PREFIX, Outputs};
 use crate::worker::attempt::{Place, open_plain};
 
-/// What is kept of the output of one attempt. More would fill the disk and nobody's mind.
+/// Maximum log size of one attempt, which protects the disk.
 pub(crate) const LOG_BYTES_MAX: u64 = 10 * 1024 * 1024;
 
-/// What is kept of the end of an output that is longer than that: programs say last why they fail.
+/// How much of the tail of an oversized log is kept, since programs usually print errors last.
 const END_BYTES_MAX: usize = 64 * 1024;
 
-/// What outputs may take beyond that, each a line with its time: far more than a task may put out.
+/// Extra space beyond the limit for `::output` lines and their timestamps. This is far more than
+/// the size limit for outputs.
 const OUTPUTS_BYTES_MAX: u64 = 1024 * 1024;
 
-/// How the line begins that says that a log is full.
+/// The prefix of the line that marks a full log. Later agents and the console match on it, so it
+/// must not change.
 const FULL: &str = "quorate: output beyond";
 
-/// A longer line is written in pieces, so that one without an end takes no memory.
+/// Longer lines are written in pieces, so that an endless line needs bounded memory.
 pub(crate) const LINE_BYTES_MAX: usize = 16 * 1024;
 
-/// What is read at once: the size of a pipe.
+/// The read buffer size, equal to the capacity of a pipe.
 const READ_BYTES: usize = 64 * 1024;
 
 thread_local! {
-    /// One for all attempts: they run on one thread, and none keeps it over an await.
+    /// Shared by all attempts. They run on one thread, and none holds it across an await.
     static READ: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
-/// A line on its way into the log, and the stream that it is from.
+/// One output stream of a task and its incomplete last line.
 #[derive(Debug)]
 struct Stream {
     name: &'static str,
     pipe: Option<pipe::Receiver>,
-    /// What came after the last newline.
+    /// The bytes after the last newline.
     begun: Vec<u8>,
-    /// A piece of the present line is in the log already.
+    /// Part of the current line is already in the log.
     is_split: bool,
-    /// That piece, where an earlier agent had to write down what it had of a line.
+    /// That part, if an earlier agent wrote it when it exited.
     carried: Vec<u8>,
-    /// Hides secrets in it.
+    /// Masks secrets in the stream.
     masked: Masked,
 }
 
@@ -58,12 +60,12 @@ pub(crate) struct Capture {
     stdout: Stream,
     stderr: Stream,
     log: Log,
-    /// What it put out on stdout.
+    /// The outputs that the task printed on stdout.
     pub(crate) outputs: Outputs,
 }
 
 impl Capture {
-    /// Captures what comes out of two pipes in a file, which is created with the first line.
+    /// Captures two pipes into a log file, which is created when the first line arrives.
     pub(crate) fn new(
         stdout: pipe::Receiver,
         stderr: pipe::Receiver,
@@ -78,7 +80,7 @@ impl Capture {
         Self { stdout, stderr, log, outputs: Outputs::default() }
     }
 
-    /// Goes on where an earlier agent left off.
+    /// Resumes a capture that an earlier agent began.
     pub(crate) fn resume(
         stdout: pipe::Receiver,
         stderr: pipe::Receiver,
@@ -95,25 +97,25 @@ impl Capture {
             Ok(file) => new.recall(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "the output so far cannot be read");
+                tracing::warn!(path = %path.display(), %error, "cannot read the existing task log");
                 new.log.state = Writing::Over;
             }
         }
         new
     }
 
-    /// Takes in what is in the log already: its length, outputs, and lines that go on.
+    /// Restores state from the existing log: its size, the outputs and any incomplete lines.
     fn recall(&mut self, file: File) {
         let mut lines = io::BufReader::new(file);
         let mut line = Vec::new();
-        // A file that cannot be read to its end was read as far as it can be.
+        // On a read error, use what was read so far.
         while lines.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
             self.log.bytes += line.len() as u64;
             let text = line.strip_suffix(b"\n").unwrap_or(&line);
             let mut fields = text.splitn(4, |&byte| byte == b' ').skip(1);
             let (name, piece, text) = (fields.next(), fields.next(), fields.next());
             let text = text.unwrap_or_default();
-            // A task may say the same, as when it shows the log of another.
+            // A task can print the marker itself, for example when it shows another task's log.
             let is_near_limit = self.log.bytes + LINE_BYTES_MAX as u64 >= LOG_BYTES_MAX;
             if is_near_limit && name == Some(b"stderr") && text.starts_with(FULL.as_bytes()) {
                 self.log.state = Writing::Full;
@@ -121,7 +123,7 @@ impl Capture {
             }
             let stream = if name == Some(b"stdout") { &mut self.stdout } else { &mut self.stderr };
             if self.log.state == Writing::Full {
-                // The rest of a line that was begun may have been dropped.
+                // The rest of an incomplete line may have been dropped.
                 stream.carried.clear();
             }
             stream.carried.extend_from_slice(text);
@@ -144,11 +146,12 @@ impl Capture {
 
     /// The two pipes, stdout first.
     pub(crate) fn pipes(&self) -> [BorrowedFd<'_>; 2] {
-        [&self.stdout, &self.stderr]
-            .map(|stream| stream.pipe.as_ref().expect("they are open until they are read").as_fd())
+        [&self.stdout, &self.stderr].map(|stream| {
+            stream.pipe.as_ref().expect("pipes are open before the first read").as_fd()
+        })
     }
 
-    /// Reads until both pipes have ended. May be dropped and called again.
+    /// Reads until both pipes are closed. Cancel-safe.
     pub(crate) async fn pump(&mut self) {
         loop {
             let Self { stdout, stderr, .. } = self;
@@ -168,14 +171,14 @@ impl Capture {
                 Ok(false) => {}
                 Ok(true) => stream.pipe = None,
                 Err(error) => {
-                    tracing::warn!(%error, "the output of a task cannot be read on");
+                    tracing::warn!(%error, "cannot read task output");
                     stream.pipe = None;
                 }
             }
         }
     }
 
-    /// Takes in what there is. Whether that was the end.
+    /// Reads the available data. Returns whether the pipe is closed.
     fn read(&mut self, is_stdout: bool, buffer: &mut [u8]) -> io::Result<bool> {
         let stream = if is_stdout { &mut self.stdout } else { &mut self.stderr };
         let Some(pipe) = &stream.pipe else { return Ok(true) };
@@ -196,8 +199,8 @@ impl Capture {
 }
 
 impl Drop for Capture {
-    /// Whoever follows the log learns that it is whole. If this agent leaves while the task goes
-    /// on, the next one finds here what was read of its last line.
+    /// Flushes the log and tells followers that it is complete. If the task outlives this agent,
+    /// its incomplete last line is written so that the next agent can continue it.
     fn drop(&mut self) {
         let (now, mut pieces) = (Timestamp::now(), Vec::new());
         for stream in [&mut self.stdout, &mut self.stderr] {
@@ -222,8 +225,8 @@ impl Stream {
         Self { name, pipe: Some(pipe), begun, is_split: false, carried, masked }
     }
 
-    /// A full log is sure to keep only outputs that are whole: so the beginning of what may be one is
-    /// written once more, with its rest.
+    /// A full log is only guaranteed to keep complete `::output` lines. If the carried text may be
+    /// the start of one, buffer it so that it is written again together with the rest.
     fn begin_again(&mut self) {
         let carried = std::mem::take(&mut self.carried);
         if carried.iter().zip(LINE_PREFIX).all(|(is, wanted)| is == wanted) {
@@ -232,7 +235,7 @@ impl Stream {
         self.is_split = false;
     }
 
-    /// Turns what was read into lines of the log.
+    /// Converts raw bytes into log lines.
     fn split(
         &mut self,
         mut read: &[u8],
@@ -255,7 +258,7 @@ impl Stream {
         }
     }
 
-    /// Writes whole pieces of a line that is too long.
+    /// Writes the full-size pieces of an overlong line.
     fn pieces(&mut self, now: Timestamp, lines: &mut Vec<u8>) {
         while self.begun.len() > LINE_BYTES_MAX {
             let rest = self.begun.split_off(LINE_BYTES_MAX);
@@ -282,7 +285,7 @@ impl Stream {
     }
 }
 
-/// Takes in the output in a line, if it is short enough and has one.
+/// Records the output in a line, if the line is an `::output` line within the length limit.
 fn output_in(line: &[u8], outputs: &mut Outputs) {
     if line.len() <= LINE_BYTES_MAX
         && let Some(text) = line.strip_prefix(LINE_PREFIX)
@@ -291,7 +294,7 @@ fn output_in(line: &[u8], outputs: &mut Outputs) {
     }
 }
 
-/// Whether a line of the log is an output.
+/// Returns whether a log line is a complete `::output` line.
 fn has_output(line: &[u8]) -> bool {
     let mut fields = line.splitn(4, |&byte| byte == b' ').skip(1);
     fields.next() == Some(b"stdout")
@@ -306,14 +309,14 @@ fn emit(lines: &mut Vec<u8>, now: Timestamp, stream: &str, piece: char, text: &[
     lines.push(b'\n');
 }
 
-/// The file.
+/// The log file.
 #[derive(Debug)]
 struct Log {
     place: Place,
     file: Option<File>,
     bytes: u64,
     state: Writing,
-    /// The last lines, once it is full.
+    /// The most recent lines, buffered once the log is full.
     end: Vec<u8>,
     follow: Arc<Follow>,
 }
@@ -321,9 +324,9 @@ struct Log {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Writing {
     Open,
-    /// Of the rest only outputs and the end are kept.
+    /// The size limit is reached. Only outputs and the tail are still kept.
     Full,
-    /// The disk takes no more: the rest is read and dropped, as a task that prints must not hang.
+    /// The log cannot be written. Output is read and discarded, so that the task does not block.
     Over,
 }
 
@@ -344,7 +347,7 @@ impl Log {
         self.append(&lines[..fitting]);
         let mut marker = Vec::new();
         let (most, end) = (LOG_BYTES_MAX >> 20, END_BYTES_MAX >> 10);
-        let text = format!("{FULL} {most} MiB is dropped, but for its last {end} KiB");
+        let text = format!("{FULL} {most} MiB is dropped, except for the last {end} KiB");
         emit(&mut marker, Timestamp::now(), "stderr", 'F', text.as_bytes());
         self.append(&marker);
         if self.state == Writing::Open {
@@ -353,8 +356,9 @@ impl Log {
         }
     }
 
-    /// Writes down outputs, as the next agent has them from here, and remembers the last lines. Twice
-    /// as many as are written, so that they are seldom moved.
+    /// Handles lines past the size limit. Outputs are written, because the next agent reads them
+    /// from the log. Other lines go to the tail buffer, which may grow to twice its final size so
+    /// that it is rarely shifted.
     fn keep(&mut self, lines: &[u8]) {
         for line in lines.split_inclusive(|&byte| byte == b'\n') {
             if has_output(line) && self.bytes < LOG_BYTES_MAX + OUTPUTS_BYTES_MAX {
@@ -368,7 +372,7 @@ impl Log {
         }
     }
 
-    /// Forgets all but the last lines, whole ones only.
+    /// Trims the tail buffer to its limit, at a line boundary.
     fn shorten(&mut self) {
         let from = self.end.len().saturating_sub(END_BYTES_MAX);
         if from > 0 {
@@ -377,7 +381,7 @@ impl Log {
         }
     }
 
-    /// Writes down what it remembers.
+    /// Writes the tail buffer to the file.
     fn write_end(&mut self) {
         self.shorten();
         let end = std::mem::take(&mut self.end);
@@ -389,7 +393,10 @@ impl Log {
     fn append(&mut self, bytes: &[u8]) {
         if let Err(error) = self.try_append(bytes) {
             let path = self.place.log();
-            tracing::warn!(path = %path.display(), %error, "the output of a task is lost");
+            tracing::warn!(
+                path = %path.display(), %error,
+                "cannot write the task log; discarding output"
+            );
             self.state = Writing::Over;
         }
     }
@@ -400,7 +407,8 @@ impl Log {
             None => {
                 self.place.create()?;
                 let mut options = File::options();
-                // Only what this attempt has printed, to an earlier agent, is gone on with.
+                // Append only to what an earlier agent wrote for this attempt. Truncate anything
+                // else.
                 match self.bytes {
                     0 => options.write(true).truncate(true).create(true),
                     _ => options.append(true),
@@ -449,18 +457,18 @@ mod tests {
             Place::of(self.dir.path(), TaskId::default(), Attempt(1)).log()
         }
 
-        /// The same pipes and the same file, in the hands of the next agent.
+        /// Simulates the next agent adopting the same pipes and file.
         fn handed_over(mut self) -> Self {
             let place = Place::of(self.dir.path(), TaskId::default(), Attempt(1));
             let pipes = self.capture.pipes().map(|pipe| pipe.try_clone_to_owned().unwrap());
             let [out, err] = pipes.map(|pipe| pipe::Receiver::from_owned_fd(pipe).unwrap());
-            // What the first does last, the second finds.
+            // Drop the first capture before resuming, so that the second sees its final writes.
             drop(std::mem::replace(&mut self.capture, Self::unused(&place)));
             self.capture = Capture::resume(out, err, place, Arc::default(), &Masks::default());
             self
         }
 
-        /// The same where the first had no time to write down the end of a full log.
+        /// Like `handed_over`, but the first agent dies before it writes the tail of a full log.
         fn killed(mut self) -> Self {
             self.capture.log.end.clear();
             self.handed_over()
@@ -472,7 +480,7 @@ mod tests {
             self.capture.read(true, &mut vec![0; READ_BYTES]).unwrap();
         }
 
-        /// What it has put out, once both pipes are closed.
+        /// Closes both pipes and returns the outputs.
         async fn outputs(mut self) -> String {
             drop((self.stdout.take(), self.stderr.take()));
             self.capture.pump().await;
@@ -489,7 +497,7 @@ mod tests {
             Capture::new(receiver(), receiver(), place.clone(), Arc::default(), &Masks::default())
         }
 
-        /// The log, without the times, once both pipes are closed.
+        /// Closes both pipes and returns the log lines without timestamps.
         async fn end(mut self) -> Vec<String> {
             drop((self.stdout.take(), self.stderr.take()));
             self.capture.pump().await;
@@ -551,7 +559,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn goes_on_where_an_earlier_agent_left_off() {
+    async fn resumes_the_log_of_an_earlier_agent() {
         let mut script = script();
         script.stdout.as_ref().unwrap().write_all(b"::output a=1\n::output b").unwrap();
         script.stderr.as_ref().unwrap().write_all(b"oo").unwrap();
@@ -573,7 +581,7 @@ mod tests {
         assert_eq!(of("stdout "), ["F ::output a=1", "P ::output b", "F =2", "F ::output c=3"]);
     }
 
-    /// A log that got full between two pieces of a long line.
+    /// Returns a capture whose log filled up between two pieces of a long line.
     async fn full() -> Script {
         let mut script = script();
         let mut before = vec![b' '; usize::try_from(LOG_BYTES_MAX).unwrap() - LINE_BYTES_MAX - 500];
@@ -591,14 +599,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_output_after_a_restart_is_no_rest_of_a_line_that_was_dropped() {
+    async fn output_after_a_restart_is_not_joined_to_a_dropped_line() {
         let mut script = full().await.killed();
         script.prints("::output a=1\n").await;
         assert_eq!(script.outputs().await, r#"{"a":"1"}"#);
     }
 
     #[tokio::test]
-    async fn an_output_that_two_agents_have_read_half_of_is_whole_for_the_third() {
+    async fn output_split_across_two_agents_is_complete_for_the_third() {
         let mut script = full().await;
         script.prints("::output b=12").await;
         let mut script = script.handed_over();
@@ -607,7 +615,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_cannot_make_its_log_full_by_saying_so() {
+    async fn task_cannot_fake_the_full_log_marker() {
         let mut script = script();
         script.capture.log.append(format!("now stderr F {FULL} all bounds\n").as_bytes());
         let mut script = script.handed_over();
@@ -616,7 +624,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn drops_what_is_beyond_the_limit_and_says_so() {
+    async fn truncates_an_oversized_log_with_a_notice() {
         let mut script = script();
         let stdout = script.stdout.take().unwrap();
         let writer = std::thread::spawn(move || {
@@ -633,11 +641,12 @@ mod tests {
         drop(script.capture);
         let text = std::fs::read_to_string(path).unwrap();
         let lines: Vec<&str> = text.lines().map(|line| line.split_once(' ').unwrap().1).collect();
-        let notice = "stderr F quorate: output beyond 10 MiB is dropped, but for its last 64 KiB";
+        let notice =
+            "stderr F quorate: output beyond 10 MiB is dropped, except for the last 64 KiB";
         let at = lines.iter().position(|line| *line == notice).unwrap();
         let (last, end) = lines[at + 1..].split_last().unwrap();
         assert_eq!(*last, "stdout F no space left");
-        assert_eq!(end.len(), 61, "so many fit, each with its time");
+        assert_eq!(end.len(), 61, "the number of timestamped lines that fit");
         let mut whole = lines[..at].iter().chain(end);
         assert!(whole.all(|line| line.len() == "stdout F ".len() + 1023));
     }

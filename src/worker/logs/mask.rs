@@ -1,9 +1,9 @@
-//! Hiding secrets in what a task says, by their values.
+//! Masks secret values in task output.
 //!
-//! Every byte that is part of an occurrence is hidden, wherever the text was cut on its way
-//! here, and only such bytes. What could be the beginning of one is held back until it is
-//! decided. Looked for is the value itself, each line of it, and what programs make of it on
-//! the way into a log: JSON, a part of a URL, and base64, also as a part of something longer.
+//! Exactly the bytes that belong to a match are masked, however the stream is split into reads.
+//! Bytes that could start a match are held back until that is decided. The patterns are the value
+//! itself, each of its lines, and its JSON, URL and base64 encodings, including base64 of longer
+//! data that contains the value.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
@@ -14,26 +14,26 @@ use serde_json::Value;
 
 use crate::secret::Secret;
 
-/// What stands in place of what is hidden.
+/// The replacement for masked text.
 pub(crate) const MASK: &str = "***";
 
-/// Shorter texts are not looked for: they would be found in everything.
+/// Shorter patterns are not masked, because they would match everywhere.
 const TEXT_BYTES_MIN: usize = 4;
 
-/// The lines into which programs break base64: `base64` and `openssl`.
+/// The line widths at which `base64` and `openssl` wrap their output.
 const BASE64_LINES: [usize; 2] = [76, 64];
 
-/// What programs leave as it is in a part of a URL, besides letters and digits, and what becomes of
-/// a blank: forms, RFC 3986, Python's `quote` and `quote_plus`, and JavaScript.
+/// URL encoding variants: the unescaped punctuation and the encoding of a space. They cover forms,
+/// RFC 3986, Python's `quote` and `quote_plus`, and JavaScript.
 const IN_URLS: [(&[u8], &str); 5] =
     [(b"*-._", "+"), (b"-._~", "%20"), (b"-._~/", "%20"), (b"-._~", "+"), (b"-._~!*'()", "%20")];
 
-/// Texts to hide: the automaton of Aho and Corasick.
+/// The patterns to mask, as an Aho-Corasick automaton.
 #[derive(Clone, Default)]
 pub(crate) struct Masks {
-    /// The first is the root. Empty if nothing is hidden.
+    /// The first node is the root. Empty if there is nothing to mask.
     nodes: Arc<[Node]>,
-    /// The texts themselves, for the rest of one that began where nobody looked.
+    /// The patterns themselves, for matching a suffix whose start an earlier agent read.
     texts: Arc<[Vec<u8>]>,
 }
 
@@ -43,26 +43,26 @@ impl std::fmt::Debug for Masks {
     }
 }
 
-/// What was read last, as far as it is the beginning of a text. Small, for there is one for
-/// every byte of every form of a secret.
+/// A trie node, which stands for a prefix of a pattern. It is kept small, because there is one for
+/// every byte of every encoding of a secret.
 #[derive(Clone, Copy, Debug, Default)]
 struct Node {
-    /// Its last byte.
+    /// The last byte of the prefix.
     byte: u8,
-    /// The first of those that are a byte longer; 0 if there is none.
+    /// The first child, or 0 if there is none.
     longer: u32,
-    /// The next of those that differ from it in the last byte only; 0 if there is none.
+    /// The next sibling, or 0 if there is none.
     beside: u32,
-    /// The longest end of it that begins a text, too.
+    /// The failure link: the longest proper suffix that is also a prefix of a pattern.
     shorter: u32,
-    /// Its length.
+    /// The length of the prefix.
     length: u32,
-    /// The length of the longest text that ends with it.
+    /// The length of the longest pattern that ends here.
     hides: u32,
 }
 
 impl Masks {
-    /// Hides these secrets.
+    /// Builds the masks for these secrets.
     pub(crate) fn new<'s>(secrets: impl IntoIterator<Item = &'s Secret>) -> Self {
         let texts: BTreeSet<Vec<u8>> = secrets.into_iter().flat_map(forms).collect();
         let texts: Vec<Vec<u8>> =
@@ -73,7 +73,7 @@ impl Masks {
         Self { nodes: automaton(&texts).into(), texts: texts.into() }
     }
 
-    /// Hides what is to be hidden in a text that is whole.
+    /// Masks a complete string.
     pub(crate) fn text(&self, text: &str) -> String {
         if self.nodes.is_empty() {
             return text.to_owned();
@@ -81,11 +81,11 @@ impl Masks {
         let (mut masked, mut out) = (Masked::new(self.clone()), Vec::new());
         masked.push(text.as_bytes(), &mut out);
         masked.end(&mut out);
-        // Half a character can be left of one whose other half was the end of a secret.
+        // A match can end in the middle of a character and leave invalid UTF-8.
         String::from_utf8_lossy(&out).into_owned()
     }
 
-    /// Hides it in what a task puts out.
+    /// Masks a task's outputs.
     pub(crate) fn json(&self, outputs: Json) -> Json {
         if self.nodes.is_empty() {
             return outputs;
@@ -95,7 +95,7 @@ impl Masks {
         Json::new(&tree)
     }
 
-    /// Hides it in every text of a tree.
+    /// Masks every string, key and number in a JSON value.
     fn tree(&self, value: &mut Value) {
         match value {
             Value::String(text) => *text = self.text(text),
@@ -120,8 +120,8 @@ impl Masks {
         }
     }
 
-    /// How many bytes at the beginning of a text are the end of one whose beginning went by
-    /// unseen; `None` if more must come to tell.
+    /// Returns how many leading bytes of `text` are the suffix of a pattern whose start was not
+    /// seen. Returns `None` if more input is needed to decide.
     fn rest(&self, text: &[u8], is_end: bool) -> Option<usize> {
         let mut longest = 0;
         let ends = self.texts.iter().flat_map(|whole| (1..whole.len()).map(|at| &whole[at..]));
@@ -151,7 +151,7 @@ fn automaton(texts: &[Vec<u8>]) -> Vec<Node> {
         }
         nodes[at as usize].hides = nodes[at as usize].length;
     }
-    // By length, so that what is shorter is done.
+    // Breadth-first, so that the failure links of shorter prefixes are already set.
     let mut open: VecDeque<u32> = [0].into();
     while let Some(at) = open.pop_front() {
         let Node { longer, shorter, .. } = nodes[at as usize];
@@ -177,7 +177,7 @@ fn longer(nodes: &[Node], at: u32, byte: u8) -> Option<u32> {
     (next != 0).then_some(next)
 }
 
-/// Where a byte leads from here, or from the longest end of it that can go on so.
+/// Returns the next state for `byte`, following failure links as needed.
 fn step(nodes: &[Node], mut at: u32, byte: u8) -> u32 {
     loop {
         match longer(nodes, at, byte) {
@@ -189,10 +189,10 @@ fn step(nodes: &[Node], mut at: u32, byte: u8) -> u32 {
 }
 
 fn number(index: usize) -> u32 {
-    u32::try_from(index).expect("secrets take a few hundred KiB in all their forms")
+    u32::try_from(index).expect("all encodings of the secrets total a few hundred KiB")
 }
 
-/// All that a secret may look like.
+/// Returns every encoding of a secret that is masked.
 fn forms(secret: &Secret) -> Vec<Vec<u8>> {
     let value = secret.reveal().trim_end_matches(['\r', '\n']);
     let mut forms = vec![value.as_bytes().to_vec()];
@@ -221,7 +221,7 @@ fn forms(secret: &Secret) -> Vec<Vec<u8>> {
     forms
 }
 
-/// A text in JSON as programs write it that keep to ASCII: `\u00e9`.
+/// Escapes non-ASCII characters in a JSON string, as in `\u00e9`.
 fn in_ascii(json: &str, is_upper: bool) -> String {
     let mut text = String::with_capacity(json.len());
     for char in json.chars() {
@@ -236,7 +236,7 @@ fn in_ascii(json: &str, is_upper: bool) -> String {
     text
 }
 
-/// A part of a URL, in which some signs are `bare`: `%C3%A9`.
+/// Percent-encodes a value, as in `%C3%A9`, leaving the characters in `bare` unescaped.
 fn in_url(value: &str, bare: &[u8], blank: &str, is_upper: bool) -> String {
     let mut text = String::with_capacity(value.len());
     for byte in value.bytes() {
@@ -250,8 +250,8 @@ fn in_url(value: &str, bare: &[u8], blank: &str, is_upper: bool) -> String {
     text
 }
 
-/// What of the base64 of something longer is sure if `value` is a part of it that begins
-/// `before` bytes into a group of three, and whether it is the last part.
+/// Returns the base64 characters that `value` alone determines when it is part of longer data.
+/// `before` is its offset in a three-byte group, and `is_last` says whether it ends the data.
 fn base64(value: &[u8], before: usize, is_last: bool) -> Vec<u8> {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let bits = (before + value.len()) * 8;
@@ -264,32 +264,32 @@ fn base64(value: &[u8], before: usize, is_last: bool) -> Vec<u8> {
     (from..to).map(|at| LETTERS[usize::from(letter(at))]).collect()
 }
 
-/// A stream in which something is hidden.
+/// A streaming masker.
 #[derive(Debug)]
 pub(crate) struct Masked {
     masks: Masks,
-    /// What was read last.
+    /// The current automaton state.
     at: u32,
-    /// What may be the beginning of a text, each byte with whether it is hidden already.
+    /// Bytes that may start a match, each with a flag that says whether it is already masked.
     held: VecDeque<(u8, bool)>,
-    /// The last byte that was let go was hidden: its mask stands for the next one, too.
+    /// The last emitted byte was masked, so the same mask also covers the next masked byte.
     is_hiding: bool,
-    /// The first bytes of a stream that somebody else has read from before.
+    /// The first bytes of a resumed stream, held until a partial match is ruled out.
     first: Option<Vec<u8>>,
 }
 
 impl Masked {
-    /// A stream that is read from its beginning.
+    /// Creates a masker for a stream that is read from its start.
     pub(crate) fn new(masks: Masks) -> Self {
         Self { masks, at: 0, held: VecDeque::new(), is_hiding: false, first: None }
     }
 
-    /// A stream that somebody else has read from before, up to wherever.
+    /// Creates a masker for a stream that an earlier agent has read up to an unknown point.
     pub(crate) fn resume(masks: Masks) -> Self {
         Self { first: Some(Vec::new()), ..Self::new(masks) }
     }
 
-    /// What is decided of all that was read so far: the whole, if there is nothing to hide.
+    /// Masks `read` and returns the bytes that are now decided. Without secrets, returns `read`.
     pub(crate) fn pass<'r>(&mut self, read: &'r [u8], is_end: bool) -> Cow<'r, [u8]> {
         if self.masks.nodes.is_empty() {
             return read.into();
@@ -302,7 +302,7 @@ impl Masked {
         out.into()
     }
 
-    /// Takes in what was read, and adds to `out` what is decided of it.
+    /// Consumes `read` and appends the decided bytes to `out`.
     fn push(&mut self, read: &[u8], out: &mut Vec<u8>) {
         match self.first.take() {
             None => self.scan(read, out),
@@ -336,7 +336,7 @@ impl Masked {
         }
     }
 
-    /// The stream has ended: nothing that is held back goes on.
+    /// Flushes the held bytes at the end of the stream.
     fn end(&mut self, out: &mut Vec<u8>) {
         if let Some(first) = self.first.take() {
             let hidden = self.masks.rest(&first, true).unwrap_or(0);
@@ -348,8 +348,8 @@ impl Masked {
         self.at = 0;
     }
 
-    /// Somebody else reads on: what is held back may be the beginning of a secret, and nobody
-    /// would know it by its end.
+    /// Masks the held bytes before another agent takes over the stream. They may be the start of a
+    /// secret, and that agent cannot check them.
     pub(crate) fn hand_over(&mut self, out: &mut Vec<u8>) {
         if !self.held.is_empty() || self.first.as_ref().is_some_and(|first| !first.is_empty()) {
             self.let_go(b'*', true, out);
@@ -379,7 +379,7 @@ mod tests {
         Masks::new(&secrets)
     }
 
-    /// Hides the same in a text that is whole, in the plainest way.
+    /// A naive reference implementation of masking.
     fn plainly(masks: &Masks, text: &[u8]) -> Vec<u8> {
         let mut hidden = vec![false; text.len()];
         for found in masks.texts.iter() {
@@ -401,8 +401,8 @@ mod tests {
         out
     }
 
-    /// F9: what is hidden does not depend on how the bytes come. The first byte says how large
-    /// the pieces are; then come a secret, a zero, and a text.
+    /// F9: masking does not depend on how the input is split. The first byte is the chunk size,
+    /// followed by a secret, a zero byte and the text.
     fn hide(input: &[u8]) -> String {
         let Some((&size, rest)) = input.split_first() else { return "nothing".to_owned() };
         let mut parts = rest.splitn(2, |&byte| byte == 0);
@@ -419,14 +419,14 @@ mod tests {
     }
 
     #[test]
-    fn no_secret_is_seen_between_two_pieces() {
+    fn masking_is_independent_of_chunking() {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/fuzz/masks");
         let demanded = &["hidden", "left as it is"];
         Fuzz { corpus, seeds: Vec::new(), demanded }.run(hide);
     }
 
     #[test]
-    fn hides_whatever_overlaps() {
+    fn masks_overlapping_matches() {
         let masks = masks(&["abcdef", "defghi", "cdef"]);
         for (text, expected) in [
             ("x abcdef y", "x *** y"),
@@ -440,14 +440,14 @@ mod tests {
     }
 
     #[test]
-    fn hides_what_programs_make_of_it() {
+    fn masks_lines_and_encoded_forms() {
         let masks = masks(&["pa\"ss\nwo/rd of mine\n", "tr"]);
         for (text, expected) in [
             ("pa\"ss\nwo/rd of mine!", "***!"),
             ("only wo/rd of mine", "only ***"),
             (r#"{"a": "pa\"ss\nwo/rd of mine"}"#, r#"{"a": "***"}"#),
             ("?p=pa%22ss%0Awo%2Frd+of+mine&q", "?p=***&q"),
-            // Of `pa"ss\nwo/rd of mine`, and of that behind `u:` and behind `me:`.
+            // Base64 of `pa"ss\nwo/rd of mine`: alone, after `u:` and after `me:`.
             ("cGEic3MKd28vcmQgb2YgbWluZQ==", "***=="),
             ("dTpwYSJzcwp3by9yZCBvZiBtaW5l", "dTp***"),
             ("bWU6cGEic3MKd28vcmQgb2YgbWluZQ==", "bWU6***=="),
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn hides_what_encoders_make_of_it_each_in_its_way() {
+    fn masks_url_and_json_encoding_variants() {
         let masks = masks(&["correct horse~é/😀"]);
         for text in [
             "correct%20horse~%C3%A9%2F%F0%9F%98%80",
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_a_secret_is_hidden_from_whoever_reads_on() {
+    fn masks_a_secret_split_across_a_handover() {
         let masks = masks(&["correct horse battery"]);
         for cut in 1..21 {
             let text = b"correct horse battery staple";

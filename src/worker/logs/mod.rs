@@ -1,7 +1,8 @@
-//! What attempts wrote: captured while they run, read by range at any time, removed in the end.
+//! Task logs and artifacts: captured while an attempt runs, read by range, and removed by
+//! retention.
 //!
-//! Nothing of this goes through the cluster's log. A reader asks for a range, and may wait for
-//! it to be written; nobody reads a whole file.
+//! None of this data goes through the Raft log. A reader requests a range and can wait for it to be
+//! written. Files are never read whole.
 
 mod capture;
 mod mask;
@@ -45,7 +46,7 @@ impl Follow {
         self.changed.notify_waiters();
     }
 
-    /// Waits until there are more bytes than `beyond`, or there will be none.
+    /// Waits until the log is longer than `beyond` bytes or is complete.
     async fn beyond(&self, beyond: u64) {
         loop {
             let changed = self.changed.notified();
@@ -58,12 +59,12 @@ impl Follow {
     }
 }
 
-/// What the attempts of this worker wrote.
+/// The logs and artifacts of this worker's attempts.
 #[derive(Debug)]
 pub(crate) struct Logs {
     attempts: PathBuf,
     running: Mutex<HashMap<(TaskId, Attempt), Arc<Follow>>>,
-    /// What has ended and is not copied yet.
+    /// Finished attempts that are not replicated yet.
     pub(super) uncopied: Waiting,
 }
 
@@ -78,17 +79,17 @@ impl Kept for Logs {
 }
 
 impl Logs {
-    /// Those in the directory `attempts`.
+    /// Creates the log store in the directory `attempts`.
     pub(crate) fn new(attempts: PathBuf) -> Self {
         Self { attempts, running: Mutex::default(), uncopied: Waiting::default() }
     }
 
-    /// An attempt is about to write, or may be: readers wait for it.
+    /// Marks an attempt as running or about to run, so that readers wait for its output.
     pub(crate) fn begin(&self, task: TaskId, attempt: Attempt) -> Arc<Follow> {
         self.with_running(|running| Arc::clone(running.entry((task, attempt)).or_default()))
     }
 
-    /// It has written all that it will.
+    /// Marks an attempt's log as complete and queues the attempt for replication.
     pub(crate) fn end(&self, task: TaskId, attempt: Attempt) {
         if let Some(follow) = self.with_running(|running| running.remove(&(task, attempt))) {
             follow.end();
@@ -97,12 +98,12 @@ impl Logs {
         }
     }
 
-    /// Whether it writes, or may be about to.
+    /// Returns whether an attempt is running or about to run.
     pub(super) fn is_running(&self, task: TaskId, attempt: Attempt) -> bool {
         self.with_running(|running| running.contains_key(&(task, attempt)))
     }
 
-    /// Attempts that have left something, write no more and have no copy; at most `max`.
+    /// Returns up to `max` finished attempts that have files and are not replicated.
     pub(super) fn uncopied_on_disk(&self, max: usize) -> io::Result<Vec<(TaskId, Attempt)>> {
         let left = place::all(&self.attempts)?.filter(|&(task, attempt)| {
             !self.is_running(task, attempt) && !self.place(task, attempt).copied().exists()
@@ -110,7 +111,7 @@ impl Logs {
         Ok(left.take(max).collect())
     }
 
-    /// Where it writes.
+    /// Returns an attempt's directory.
     pub(super) fn place(&self, task: TaskId, attempt: Attempt) -> Place {
         Place::of(&self.attempts, task, attempt)
     }
@@ -119,7 +120,7 @@ impl Logs {
     ///
     /// # Errors
     ///
-    /// If there is no such thing, or it cannot be read.
+    /// If the log or artifact does not exist or cannot be read.
     pub(crate) async fn read(&self, read: Read) -> Result<Chunk, ReadError> {
         let Read { task, attempt, artifact, from, bytes_max, wait } = read;
         let place = self.place(task, attempt);
@@ -127,24 +128,24 @@ impl Logs {
         if let (Some(follow), None) = (&follow, &artifact) {
             let beyond = if let ReadFrom::Offset(offset) = from { offset } else { 0 };
             let wait = Duration::from_millis(wait.0.min(READ_WAIT_MAX.0));
-            // In time or not, what there is is read.
+            // Read whatever is available, even after a timeout.
             let _ = tokio::time::timeout(wait, follow.beyond(beyond)).await;
         }
-        // Looked at before the file: what is written in between is only not mentioned.
+        // Check this before reading the file. The other order could mark a partial read as
+        // complete.
         let is_complete = follow.is_none_or(|follow| follow.has_ended.load(Ordering::Acquire));
         let run = run_directory(&self.attempts, task.run);
         let find_and_read = move || {
             let path = match artifact {
                 None => place.log(),
-                Some(path) => artifacts::find(&place.artifacts(), &path).map_err(|reason| {
-                    ReadError::NotFound(format!("the artifact {path:?} {reason}"))
-                })?,
+                Some(path) => artifacts::find(&place.artifacts(), &path)
+                    .map_err(|reason| ReadError::NotFound(format!("artifact {path:?} {reason}")))?,
             };
             let file = open_to_read(&path);
             match file.and_then(|file| range::read(&file, from, bytes_max, is_complete)) {
                 Ok(chunk) => Ok(chunk),
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    Err(ReadError::Unavailable(format!("the file cannot be read: {error}")))
+                    Err(ReadError::Unavailable(format!("cannot read the file: {error}")))
                 }
                 // An attempt that printed nothing left no file.
                 Err(_) if !is_complete || run.exists() => Ok(range::empty(is_complete)),
@@ -164,7 +165,7 @@ impl Logs {
 }
 
 fn not_kept() -> ReadError {
-    ReadError::NotFound("nothing of this run is kept on its worker any more".to_owned())
+    ReadError::NotFound("the worker no longer has logs or artifacts of this run".to_owned())
 }
 
 #[cfg(test)]
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tells_no_output_from_nothing_kept() {
+    async fn distinguishes_an_empty_log_from_a_removed_one() {
         let Fixture { logs, place, .. } = &fixture("");
         fs::remove_dir_all(place.log().parent().unwrap()).unwrap();
         assert_eq!(text(logs, ReadFrom::Offset(0)).await, (0, String::new()));
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reads_artifacts_and_nothing_beside_them() {
+    async fn reads_only_files_inside_the_artifacts_directory() {
         let Fixture { logs, place, .. } = &fixture("log");
         fs::create_dir(place.artifacts()).unwrap();
         fs::write(place.artifacts().join("a.csv"), "1,2").unwrap();

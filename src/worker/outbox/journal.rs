@@ -1,8 +1,8 @@
-//! The file behind the outbox: records appended, each `length u32 | CRC32C u32 | bincode`,
-//! little-endian, after a magic of 8 bytes.
+//! The append-only file behind the outbox. After an 8-byte magic, each record is
+//! `length u32 | CRC32C u32 | bincode`, little-endian.
 //!
-//! A torn tail is cut on opening, and so is anything after a broken record: between two
-//! syncs a power cut may leave any of it, and no one was told that it is there.
+//! Opening the file drops a torn tail and everything after a corrupt record. A power failure
+//! between two fsyncs can damage any unsynced record, and none was promised to be durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -21,12 +21,12 @@ const FILE: &str = "outbox";
 const MAGIC: &[u8; 8] = b"QOUTBOX1";
 const HEAD_BYTES: usize = 8;
 
-/// An empty outbox gives its space back once its file is this large. Smaller, and it would
-/// be cut after nearly every task; larger, and a restart would read more for nothing.
+/// The file is truncated once it exceeds this size and no report is pending. A lower limit would
+/// truncate after almost every task, and a higher one would slow down restarts.
 const KEEP_BYTES_MAX: u64 = 64 * 1024;
 
-/// How long a report may wait for its answer before it is synced: several round trips to
-/// a quorum, so that no disk is bothered while the cluster is well.
+/// How long a report may be pending before the file is fsynced. This covers several quorum round
+/// trips, so a healthy cluster causes no fsyncs.
 const SYNC_AFTER: Duration = Duration::from_millis(25);
 
 #[derive(Serialize, Deserialize)]
@@ -35,21 +35,21 @@ enum Record {
     Recorded { sequence: u64 },
 }
 
-/// The file. Belongs to the agent's thread, which may wait for a disk.
+/// The outbox file. Owned by the agent thread, which may block on the disk.
 #[derive(Debug)]
 pub(crate) struct Journal {
     file: File,
     bytes: u64,
-    /// Reports in the file without a later record that they are recorded.
+    /// Reports in the file that have no later `Recorded` entry.
     held: BTreeSet<u64>,
-    /// A report could not be written, and has yet to be.
+    /// A report could not be written and is only in memory.
     is_behind: bool,
-    /// When the file is to be synced.
+    /// When the next fsync is due.
     sync_due: Option<Instant>,
 }
 
 impl Journal {
-    /// Opens the file in `dir` and reads what is pending in it.
+    /// Opens the file in `dir` and returns its pending reports.
     pub(super) fn open(dir: &Path) -> io::Result<(Self, BTreeMap<u64, ReportTask>)> {
         let path = dir.join(FILE);
         let pending = match fs::read(&path) {
@@ -62,11 +62,11 @@ impl Journal {
         Ok((Self { file, bytes, held, is_behind: false, sync_due: None }, pending))
     }
 
-    /// Writes a report down, and which others are recorded by now.
+    /// Appends a report, and marks the reports that have been committed since the last write.
     ///
     /// # Errors
     ///
-    /// If the file cannot be written: the report is in memory only.
+    /// If the file cannot be written. The report is then only in memory.
     pub(crate) fn append(
         &mut self,
         sequence: u64,
@@ -98,16 +98,16 @@ impl Journal {
         Ok(())
     }
 
-    /// Whether a report is in memory only.
+    /// Returns whether any report is only in memory.
     pub(crate) fn is_behind(&self) -> bool {
         self.is_behind
     }
 
-    /// Writes down every report that could not be when it was added.
+    /// Writes every report whose first write failed.
     ///
     /// # Errors
     ///
-    /// If it still cannot: what is left is in memory only.
+    /// If writing still fails. The remaining reports are only in memory.
     pub(crate) fn catch_up(&mut self, outbox: &Outbox) -> io::Result<()> {
         if !self.is_behind {
             return Ok(());
@@ -126,19 +126,19 @@ impl Journal {
         self.sync_due
     }
 
-    /// The file, if there is still a reason to sync it; to be synced where waiting is fine.
+    /// Returns a handle to the file if it still needs an fsync. Sync it on a thread that may block.
     pub(crate) fn take_unsynced(&mut self, outbox: &Outbox) -> Option<io::Result<File>> {
         self.sync_due = None;
         let waits = self.held.iter().any(|&held| outbox.is_pending(held));
         waits.then(|| self.file.try_clone())
     }
 
-    /// Empties the file, if nothing is pending, or sees to it that all that is stays: for a graceful
-    /// end.
+    /// Closes the file on shutdown: truncates it if nothing is pending, and otherwise writes and
+    /// fsyncs all pending reports.
     ///
     /// # Errors
     ///
-    /// If the file cannot be changed. Then some reports are lost, or sent once more to be refused.
+    /// If the file cannot be written. Some reports are then lost, or resent and rejected.
     pub(crate) fn close(mut self, outbox: &Outbox) -> io::Result<()> {
         if outbox.len() == 0 {
             return self.clear();
@@ -155,7 +155,7 @@ impl Journal {
     }
 }
 
-/// Replaces the file by one with nothing but what is pending.
+/// Replaces the file with one that contains only the pending reports.
 fn rewrite(
     dir: &Path,
     path: &PathBuf,
@@ -188,7 +188,7 @@ fn encode(record: &Record, into: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// The reports that are pending by what the file says, as far as it is whole.
+/// Returns the pending reports in the intact prefix of the file.
 fn read(bytes: &[u8]) -> BTreeMap<u64, ReportTask> {
     let mut pending = BTreeMap::new();
     let mut rest = bytes.strip_prefix(MAGIC).unwrap_or_default();
@@ -200,7 +200,10 @@ fn read(bytes: &[u8]) -> BTreeMap<u64, ReportTask> {
         rest = after;
     }
     if !rest.is_empty() {
-        tracing::warn!(bytes = rest.len(), "cut a torn tail off the outbox");
+        tracing::warn!(
+            bytes = rest.len(),
+            "dropped an incomplete record at the end of the outbox file"
+        );
     }
     pending
 }
@@ -248,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_what_is_not_recorded_over_a_crash() {
+    fn pending_reports_survive_a_crash() {
         let dir = tempfile::tempdir().unwrap();
         let (outbox, mut journal) = Outbox::open(dir.path()).unwrap();
         let first = add(&outbox, &mut journal, 1);
@@ -263,11 +266,11 @@ mod tests {
     }
 
     #[test]
-    fn writes_down_later_what_could_not_be_written_at_once() {
+    fn retries_a_failed_write() {
         let dir = tempfile::tempdir().unwrap();
         let (outbox, mut journal) = Outbox::open(dir.path()).unwrap();
         add(&outbox, &mut journal, 1);
-        // The journal cannot write to what is open for reading only, as to a disk that is full.
+        // A read-only handle makes writes fail, like a full disk.
         let sound =
             std::mem::replace(&mut journal.file, File::open(dir.path().join(FILE)).unwrap());
         let sequence = outbox.add(report(2));
@@ -275,7 +278,7 @@ mod tests {
         assert!(journal.catch_up(&outbox).is_err());
         journal.file = sound;
         journal.catch_up(&outbox).unwrap();
-        assert_eq!(tokens(&outbox), [1, 2], "and all are still sent");
+        assert_eq!(tokens(&outbox), [1, 2], "all reports are still sent");
         drop((outbox, journal));
         let (outbox, _) = Outbox::open(dir.path()).unwrap();
         assert_eq!(tokens(&outbox), [1, 2]);
@@ -296,7 +299,7 @@ mod tests {
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1;
-            assert!(read(&flipped).len() < 2, "a flipped bit at {at} goes unseen");
+            assert!(read(&flipped).len() < 2, "a flipped bit at {at} was not detected");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Signals, children, and what a process may ask for itself.
+//! Signals, child processes and process attributes.
 
 use std::io;
 use std::mem;
@@ -8,32 +8,32 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use super::check;
 
-/// Leaves the session of the parent, and with it its terminal and the signals of its keys.
+/// Starts a new session, which detaches this process from the terminal and its signals.
 #[allow(unsafe_code, reason = "std cannot start a process in a session of its own")]
 pub(in crate::worker) fn own_session() -> io::Result<()> {
-    // SAFETY: takes and touches no memory.
+    // SAFETY: the call takes no arguments and accesses no memory.
     check(unsafe { libc::setsid() }).map(drop)
 }
 
-/// Has the kernel hand orphaned descendants to this process, which then can see and kill them.
+/// Makes this process inherit its orphaned descendants, so that it can find and kill them.
 #[allow(unsafe_code, reason = "std has no prctl")]
 pub(in crate::worker) fn become_subreaper() -> io::Result<()> {
     // SAFETY: this option takes an integer.
     check(unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }).map(drop)
 }
 
-/// Where [`on_child`] tells that a child has changed.
+/// The eventfd that [`on_child`] writes to.
 static CHILDREN: AtomicI32 = AtomicI32::new(-1);
 
-/// Does nothing, but keeps a signal from its default. What is caught is reset in a program that
-/// is started; what is blocked or ignored would not be.
+/// A no-op handler that suppresses a signal's default action. A handler is reset on exec, whereas
+/// tasks would inherit a blocked or ignored signal.
 extern "C" fn on_signal(_: libc::c_int) {}
 
-#[allow(unsafe_code, reason = "a signal handler may do no more than system calls")]
+#[allow(unsafe_code, reason = "a signal handler may only make raw system calls")]
 extern "C" fn on_child(_: libc::c_int) {
     let one = 1_u64.to_ne_bytes();
-    // SAFETY: `one` is 8 bytes, which is what an eventfd takes; the descriptor is never closed.
-    // Whatever was interrupted finds errno as it left it.
+    // SAFETY: `one` is the 8 bytes that an eventfd requires, and the descriptor is never closed.
+    // errno is restored for the interrupted code.
     unsafe {
         let errno = *libc::__errno_location();
         libc::write(CHILDREN.load(Ordering::Relaxed), one.as_ptr().cast(), one.len());
@@ -41,16 +41,16 @@ extern "C" fn on_child(_: libc::c_int) {
     }
 }
 
-/// Lets signals that would end this process pass by.
+/// Prevents these signals from terminating this process.
 pub(in crate::worker) fn shrug_off(signals: &[i32]) -> io::Result<()> {
     signals.iter().try_for_each(|&signal| catch(signal, on_signal))
 }
 
-/// A descriptor that is readable once a child has ended. To be asked for once in a process;
-/// a forked one asks for its own.
+/// Returns a descriptor that becomes readable when a child exits. Call it once per process; a
+/// forked child needs its own.
 #[allow(unsafe_code, reason = "std has no eventfd")]
 pub(in crate::worker) fn child_fd() -> io::Result<OwnedFd> {
-    // SAFETY: the answer is checked, then owned by nobody else.
+    // SAFETY: the result is checked, and the new descriptor has no other owner.
     let (ours, handlers) = unsafe {
         let fd = check(libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK))?;
         let ours = OwnedFd::from_raw_fd(fd);
@@ -64,8 +64,7 @@ pub(in crate::worker) fn child_fd() -> io::Result<OwnedFd> {
 
 #[allow(unsafe_code, reason = "std has no signal handlers")]
 fn catch(signal: i32, handler: extern "C" fn(libc::c_int)) -> io::Result<()> {
-    // SAFETY: all zeros is an empty mask and no flags; the handlers above do only what may be
-    // done in one.
+    // SAFETY: all zeros means an empty mask and no flags. The handlers above are async-signal-safe.
     check(unsafe {
         let mut action: libc::sigaction = mem::zeroed();
         action.sa_sigaction = handler as *const () as libc::sighandler_t;
@@ -75,20 +74,20 @@ fn catch(signal: i32, handler: extern "C" fn(libc::c_int)) -> io::Result<()> {
     .map(drop)
 }
 
-/// Signals every process of the PID namespace but this, its first.
+/// Signals every other process in the PID namespace. This process must be its PID 1.
 #[allow(unsafe_code, reason = "std cannot signal")]
 pub(in crate::worker) fn signal_namespace(signal: i32) {
-    // Anywhere else this would be every process of the machine.
-    assert_eq!(std::process::id(), 1, "only the first process of a namespace may");
-    // SAFETY: takes and touches no memory. There may be nobody to hear it.
+    // From any other process, this would signal the whole machine.
+    assert_eq!(std::process::id(), 1, "only PID 1 may signal its whole namespace");
+    // SAFETY: the call accesses no memory. It is harmless if there is no other process.
     unsafe { libc::kill(-1, signal) };
 }
 
-/// Signals one process; 0 only looks. `false` if there is none.
+/// Signals one process, or only probes it if `signal` is 0. Returns `false` if it does not exist.
 #[allow(unsafe_code, reason = "std can kill its own children only")]
 pub(in crate::worker) fn signal_process(pid: u32, signal: i32) -> io::Result<bool> {
-    assert!(pid > 1, "process {pid} would be a group, or init");
-    // SAFETY: takes and touches no memory.
+    assert!(pid > 1, "pid {pid} would signal a process group or init");
+    // SAFETY: the call accesses no memory.
     found(unsafe { libc::kill(pid.cast_signed(), signal) })
 }
 
@@ -100,51 +99,51 @@ fn found(answer: i32) -> io::Result<bool> {
     }
 }
 
-/// A child that has ended and is reaped.
+/// A reaped child process.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::worker) struct Reaped {
     pub(in crate::worker) pid: u32,
-    /// As `wait` gives it.
+    /// The raw status from `wait`.
     pub(in crate::worker) status: i32,
-    /// Of the child and of those it waited for, in microseconds.
+    /// CPU time of the child and of the descendants that it waited for, in microseconds.
     pub(in crate::worker) user_us: u64,
     /// See `user_us`.
     pub(in crate::worker) system_us: u64,
-    /// Greatest resident set in KiB.
+    /// Peak resident set size in KiB.
     pub(in crate::worker) memory_kib_max: u64,
 }
 
-/// What [`reap`] finds.
+/// The result of [`reap`].
 #[derive(Clone, Copy, Debug)]
 pub(in crate::worker) enum Children {
-    /// One had ended.
+    /// A child had exited.
     Reaped(Reaped),
-    /// All live.
+    /// All children are still running.
     Alive,
-    /// There is none at all.
+    /// There are no children.
     None,
 }
 
-/// Reaps one child that has ended, whichever.
+/// Reaps any one exited child, without blocking.
 pub(in crate::worker) fn reap() -> Children {
     wait(libc::WNOHANG)
 }
 
-/// Waits until a child ends, and reaps it; none if there is none.
+/// Waits for a child to exit and reaps it. Returns `None` if there are no children.
 pub(in crate::worker) fn wait_and_reap() -> Option<Reaped> {
     loop {
         match wait(0) {
             Children::Reaped(child) => return Some(child),
-            Children::Alive => {} // A signal came in between.
+            Children::Alive => {} // Interrupted by a signal.
             Children::None => return None,
         }
     }
 }
 
-#[allow(unsafe_code, reason = "std waits for one known child, and tells nothing of its use")]
+#[allow(unsafe_code, reason = "std cannot wait for any child or report its resource usage")]
 fn wait(options: i32) -> Children {
     let mut status = 0;
-    // SAFETY: rusage is plain numbers; both places are valid for the answer.
+    // SAFETY: rusage holds only integers, and both pointers are valid for writes.
     let (pid, usage) = unsafe {
         let mut usage: libc::rusage = mem::zeroed();
         (libc::wait4(-1, &raw mut status, options, &raw mut usage), usage)
@@ -169,25 +168,25 @@ fn micros(time: libc::timeval) -> u64 {
     time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_usec.unsigned_abs()
 }
 
-/// How many descriptors this process may have open: what it has now, and the most that it may
-/// ask for.
+/// The soft and hard limits on open file descriptors.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::worker) struct FileLimit(libc::rlimit);
 
-/// Asks for as many descriptors as there may be. What it was before.
+/// Raises the soft descriptor limit to the hard limit. Returns the previous limits.
 #[allow(unsafe_code, reason = "std has no setrlimit")]
 pub(in crate::worker) fn raise_file_limit() -> io::Result<FileLimit> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: `limit` is a valid place for the answer.
+    // SAFETY: `limit` is valid for writes.
     check(unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) })?;
     let before = FileLimit(limit);
     set_file_limit(FileLimit(libc::rlimit { rlim_cur: limit.rlim_max, ..limit }))?;
     Ok(before)
 }
 
-/// Sets it back, for programs that expect no more descriptors than they can select from.
+/// Sets the descriptor limits. Tasks need the original ones, because programs that use `select`
+/// cannot handle high descriptor numbers.
 #[allow(unsafe_code, reason = "std has no setrlimit")]
 pub(in crate::worker) fn set_file_limit(FileLimit(limit): FileLimit) -> io::Result<()> {
-    // SAFETY: `limit` lives through the call.
+    // SAFETY: `limit` outlives the call.
     check(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) }).map(drop)
 }

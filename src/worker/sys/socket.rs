@@ -1,4 +1,4 @@
-//! Sockets that keep the bounds of messages and pass descriptors.
+//! Unix `SOCK_SEQPACKET` sockets, which preserve message boundaries and can pass descriptors.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -10,26 +10,26 @@ use std::path::Path;
 
 use super::{check, check_size};
 
-/// File descriptors that travel with one message: both ends of the two pipes of a task.
+/// Maximum descriptors per message: both ends of a task's two pipes.
 const FDS_MAX: u32 = 4;
 
-/// What a descriptor takes in a message.
+/// The size of a descriptor in a control message.
 const FD_BYTES: u32 = 4;
 const _: () = assert!(size_of::<RawFd>() == 4);
 
-/// Two ends of a socket that keeps the bounds of messages. Neither blocks.
+/// Creates a non-blocking pair of message sockets.
 #[allow(unsafe_code, reason = "std has stream and datagram pairs only")]
 pub(in crate::worker) fn message_pair() -> io::Result<(OwnedFd, OwnedFd)> {
     let mut fds: [RawFd; 2] = [-1; 2];
     let kind = libc::SOCK_SEQPACKET | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-    // SAFETY: `fds` has room for two; they are owned by nobody else.
+    // SAFETY: `fds` has space for two descriptors, and they have no other owner.
     unsafe {
         check(libc::socketpair(libc::AF_UNIX, kind, 0, fds.as_mut_ptr()))?;
         Ok((OwnedFd::from_raw_fd(fds[0]), OwnedFd::from_raw_fd(fds[1])))
     }
 }
 
-/// Room for the header and the descriptors of one message, aligned as the kernel wants it.
+/// A buffer for one control message, with the alignment that the kernel requires.
 #[repr(C, align(8))]
 struct Control([u8; 64]);
 
@@ -41,7 +41,7 @@ const CONTROL_BYTES: usize = {
     bytes
 };
 
-/// Sends one message whole, with copies of descriptors.
+/// Sends one whole message with copies of `fds`.
 #[allow(unsafe_code, reason = "std cannot pass descriptors")]
 pub(in crate::worker) fn send(
     socket: BorrowedFd<'_>,
@@ -76,7 +76,7 @@ pub(in crate::worker) fn send(
     check_size(sent).map(drop)
 }
 
-/// Receives one message whole, and the descriptors that came with it. No bytes: the end.
+/// Receives one whole message and its descriptors. A size of zero means end of file.
 #[allow(unsafe_code, reason = "std cannot receive descriptors")]
 pub(in crate::worker) fn receive(
     socket: BorrowedFd<'_>,
@@ -109,15 +109,15 @@ pub(in crate::worker) fn receive(
         (received, message.msg_flags)
     };
     if flags & (libc::MSG_TRUNC | libc::MSG_CTRUNC) != 0 {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a message was cut off"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "received a truncated message"));
     }
     Ok((received, fds))
 }
 
-/// Connections that may wait to be accepted: there is one agent.
+/// The listen backlog. There is only one agent, so it can be small.
 const BACKLOG: i32 = 4;
 
-/// A socket for messages at `name` in `dir`, to be connected to. What was there before goes.
+/// Listens on a message socket at `name` in `dir`, replacing any existing file.
 #[allow(unsafe_code, reason = "std listens on stream sockets only")]
 pub(in crate::worker) fn listen(dir: &Path, name: &str) -> io::Result<OwnedFd> {
     match std::fs::remove_file(dir.join(name)) {
@@ -126,7 +126,7 @@ pub(in crate::worker) fn listen(dir: &Path, name: &str) -> io::Result<OwnedFd> {
     }
     let socket = message_socket()?;
     let (_dir, address, length) = address(dir, name)?;
-    // SAFETY: `address` lives through the call, and `length` is within it.
+    // SAFETY: `address` outlives the call, and `length` is within it.
     unsafe {
         check(libc::bind(socket.as_raw_fd(), (&raw const address).cast(), length))?;
         check(libc::listen(socket.as_raw_fd(), BACKLOG))?;
@@ -134,12 +134,12 @@ pub(in crate::worker) fn listen(dir: &Path, name: &str) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Connects to whoever [listens](listen) at `name` in `dir`.
+/// Connects to the socket that [listens](listen) at `name` in `dir`.
 #[allow(unsafe_code, reason = "std connects stream sockets only")]
 pub(in crate::worker) fn connect(dir: &Path, name: &str) -> io::Result<OwnedFd> {
     let socket = message_socket()?;
     let (_dir, address, length) = address(dir, name)?;
-    // SAFETY: as in `listen`. A local connection is there at once, or not at all.
+    // SAFETY: as in `listen`. A local connection succeeds or fails immediately.
     check(unsafe { libc::connect(socket.as_raw_fd(), (&raw const address).cast(), length) })?;
     Ok(socket)
 }
@@ -147,16 +147,16 @@ pub(in crate::worker) fn connect(dir: &Path, name: &str) -> io::Result<OwnedFd> 
 const UCRED_BYTES: libc::socklen_t = 12;
 const _: () = assert!(size_of::<libc::ucred>() == 12);
 
-/// Takes the next connection, if it is from this user.
+/// Accepts the next connection if the peer runs as the same user.
 #[allow(
     unsafe_code,
-    reason = "std has no message sockets, and does not tell who is at the other end"
+    reason = "std has no message sockets and no stable access to peer credentials"
 )]
 pub(in crate::worker) fn accept(listener: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     let flags = libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
     let none = std::ptr::null_mut();
-    // SAFETY: no address is asked for; the descriptor is new and ours. `ucred` is plain
-    // numbers, and `length` is its size.
+    // SAFETY: no address is requested, and the new descriptor has no other owner. `ucred` holds
+    // only integers, and `length` is its size.
     let (socket, user) = unsafe {
         let fd = check(libc::accept4(listener.as_raw_fd(), none, std::ptr::null_mut(), flags))?;
         let socket = OwnedFd::from_raw_fd(fd);
@@ -167,23 +167,23 @@ pub(in crate::worker) fn accept(listener: BorrowedFd<'_>) -> io::Result<OwnedFd>
         check(libc::getsockopt(socket.as_raw_fd(), level, option, place, &raw mut length))?;
         (socket, peer.uid)
     };
-    // SAFETY: takes and touches no memory.
+    // SAFETY: the call takes no arguments and accesses no memory.
     if user == unsafe { libc::geteuid() } {
         return Ok(socket);
     }
-    Err(io::Error::new(io::ErrorKind::PermissionDenied, "another user is at the other end"))
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, "the peer runs as a different user"))
 }
 
 #[allow(unsafe_code, reason = "std has stream and datagram sockets only")]
 fn message_socket() -> io::Result<OwnedFd> {
     let kind = libc::SOCK_SEQPACKET | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-    // SAFETY: the answer is checked, then owned by nobody else.
+    // SAFETY: the result is checked, and the new descriptor has no other owner.
     unsafe { Ok(OwnedFd::from_raw_fd(check(libc::socket(libc::AF_UNIX, kind, 0))?)) }
 }
 
-/// The address of `name` in `dir`, good for as long as the directory's descriptor lives. By
-/// way of that, as an address is 107 bytes at most, and a path may be longer.
-#[allow(unsafe_code, reason = "an address is plain numbers")]
+/// Returns the address of `name` in `dir`, valid while the returned directory stays open. It goes
+/// through `/proc/self/fd`, because an address is limited to 107 bytes and `dir` may be longer.
+#[allow(unsafe_code, reason = "an address holds only integers")]
 fn address(dir: &Path, name: &str) -> io::Result<(File, libc::sockaddr_un, libc::socklen_t)> {
     let dir = File::open(dir)?;
     let path = Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name);
@@ -191,8 +191,8 @@ fn address(dir: &Path, name: &str) -> io::Result<(File, libc::sockaddr_un, libc:
     let path = path.as_bytes_with_nul();
     // SAFETY: all zeros is an address without a path.
     let mut address: libc::sockaddr_un = unsafe { mem::zeroed() };
-    address.sun_family = libc::sa_family_t::try_from(libc::AF_UNIX).expect("it is 1");
-    assert!(path.len() <= address.sun_path.len(), "the names of ours are short");
+    address.sun_family = libc::sa_family_t::try_from(libc::AF_UNIX).expect("AF_UNIX is 1");
+    assert!(path.len() <= address.sun_path.len(), "socket names are short constants");
     for (place, byte) in address.sun_path.iter_mut().zip(path) {
         *place = byte.cast_signed();
     }

@@ -8,20 +8,20 @@ use std::ptr;
 use super::check;
 use crate::worker::lease::BootNs;
 
-/// A timer on `CLOCK_BOOTTIME`, readable once it has gone off.
+/// Creates a timer on `CLOCK_BOOTTIME` that becomes readable when it fires.
 #[allow(unsafe_code, reason = "std has no timerfd")]
 pub(in crate::worker) fn timer_fd() -> io::Result<OwnedFd> {
     let flags = libc::TFD_CLOEXEC | libc::TFD_NONBLOCK;
-    // SAFETY: the answer is checked, then owned by nobody else.
+    // SAFETY: the result is checked, and the new descriptor has no other owner.
     unsafe { Ok(OwnedFd::from_raw_fd(check(libc::timerfd_create(libc::CLOCK_BOOTTIME, flags))?)) }
 }
 
-/// Sets a [`timer_fd`] to go off at an instant, or never.
+/// Sets a [`timer_fd`] to fire at `at`, or disarms it.
 #[allow(unsafe_code, reason = "std has no timerfd")]
 pub(in crate::worker) fn set_timer(timer: BorrowedFd<'_>, at: Option<BootNs>) -> io::Result<()> {
     let time = once(at);
     let flags = libc::TFD_TIMER_ABSTIME;
-    // SAFETY: `time` lives through the call; the old value is not asked for.
+    // SAFETY: `time` outlives the call, and the old value is not requested.
     check(unsafe {
         libc::timerfd_settime(timer.as_raw_fd(), flags, &raw const time, ptr::null_mut())
     })
@@ -29,23 +29,23 @@ pub(in crate::worker) fn set_timer(timer: BorrowedFd<'_>, at: Option<BootNs>) ->
 }
 
 fn once(at: Option<BootNs>) -> libc::itimerspec {
-    // An all-zero time disarms, so an instant of zero becomes the one after it.
+    // An all-zero time disarms the timer, so a deadline of zero becomes one nanosecond.
     let nanos = at.map_or(0, |at| at.0.clamp(1, i64::MAX.unsigned_abs())).cast_signed();
     let value = libc::timespec { tv_sec: nanos / 1_000_000_000, tv_nsec: nanos % 1_000_000_000 };
     let interval = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     libc::itimerspec { it_interval: interval, it_value: value }
 }
 
-/// A timer that kills this process. The kernel sees to that by itself: also if the process is
-/// stopped, frozen, or busy for good.
+/// A timer that sends SIGKILL to this process. The kernel delivers it even if the process is
+/// stopped, frozen or stuck in a loop.
 #[derive(Debug)]
 pub(in crate::worker) struct KillTimer(libc::timer_t);
 
 impl KillTimer {
-    /// One that is not set. Forked processes do not inherit it.
+    /// Creates a disarmed timer. Forked processes do not inherit it.
     #[allow(unsafe_code, reason = "std has no POSIX timers")]
     pub(in crate::worker) fn new() -> io::Result<Self> {
-        // SAFETY: all zeros is a sigevent; `timer` is a valid place for the answer.
+        // SAFETY: all zeros is a valid sigevent, and `timer` is valid for writes.
         unsafe {
             let mut event: libc::sigevent = mem::zeroed();
             event.sigev_notify = libc::SIGEV_SIGNAL;
@@ -57,11 +57,11 @@ impl KillTimer {
         }
     }
 
-    /// Sets it to an instant, or to never.
+    /// Sets the timer to fire at `at`, or disarms it.
     #[allow(unsafe_code, reason = "std has no POSIX timers")]
     pub(in crate::worker) fn set(&self, at: Option<BootNs>) -> io::Result<()> {
         let time = once(at);
-        // SAFETY: the timer exists as long as this; `time` lives through the call.
+        // SAFETY: the timer exists as long as `self`, and `time` outlives the call.
         check(unsafe {
             libc::timer_settime(self.0, libc::TIMER_ABSTIME, &raw const time, ptr::null_mut())
         })

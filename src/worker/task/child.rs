@@ -1,7 +1,7 @@
-//! The process of a task that this program carries out itself: `quorate task KIND SPEC`.
+//! The child process for built-in task kinds: `quorate task KIND SPEC`.
 //!
-//! A process like that of any other task, so that everything that the keeper promises holds for
-//! it unchanged: at the end of the lease it is dead, whatever it was waiting for.
+//! It is an ordinary task process, so all keeper guarantees apply. It is dead when the lease
+//! expires, whatever it was waiting for.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,19 +15,19 @@ use serde_json::{Map, Value};
 use super::super::keeper::MARKER;
 pub(super) use crate::failure::Failure;
 
-/// What a failure that may pass exits with: EX_TEMPFAIL of sysexits.h.
+/// Exit code for a transient failure: `EX_TEMPFAIL` from sysexits.h.
 const MAY_PASS: u8 = 75;
 
-/// The largest spec: the params of a task, which came through the log.
+/// Maximum size of a spec. A spec holds task parameters, which passed through the Raft log.
 const SPEC_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The variable with the spec of a task, where that must not lie on a disk.
+/// The environment variable that carries the spec when it must not be written to disk.
 pub(crate) const SPEC: &str = "QUORATE_SPEC";
 
-/// What a task puts out.
+/// The outputs of a task.
 pub(super) type Outputs = Map<String, Value>;
 
-/// Outputs that are templates over a response.
+/// Evaluates output templates against a response.
 pub(super) fn evaluate(
     texts: &BTreeMap<String, String>,
     known: &Context,
@@ -40,12 +40,12 @@ pub(super) fn evaluate(
     outputs.collect()
 }
 
-/// What an attempt was told of itself.
+/// The identity of an attempt, read from its environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Told {
-    /// Lets whoever is written to refuse an older attempt.
+    /// The fencing token, which lets an external system reject an older attempt.
     pub(super) token: String,
-    /// The same for every attempt at the task.
+    /// The idempotency key, which is the same for every attempt of the task.
     pub(super) key: String,
 }
 
@@ -56,7 +56,7 @@ impl Told {
     }
 }
 
-/// Carries out a task of some kind, as [`SPEC`] or else the file `spec` says, in this process.
+/// Runs a built-in task in this process. Reads the spec from [`SPEC`] if set, or else from `spec`.
 pub(crate) fn run(kind: &str, spec: &Path) -> ExitCode {
     let done = read(spec).and_then(|spec| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -74,7 +74,7 @@ pub(crate) fn run(kind: &str, spec: &Path) -> ExitCode {
 
 fn read(spec: &Path) -> Result<Value, Failure> {
     let failed = |error: &dyn std::fmt::Display| {
-        Failure::lasting(format!("{} cannot be read: {error}", spec.display()))
+        Failure::lasting(format!("cannot read task spec {}: {error}", spec.display()))
     };
     if let Ok(text) = std::env::var(SPEC) {
         return serde_json::from_str(&text).map_err(|error| Failure::lasting(error.to_string()));
@@ -89,15 +89,13 @@ fn put_out(outputs: Outputs) -> Result<(), Failure> {
     if outputs.is_empty() {
         return Ok(());
     }
-    let failed =
-        |error: std::io::Error| Failure::lasting(format!("the outputs cannot be written: {error}"));
-    let path = std::env::var_os(MARKER).ok_or_else(|| {
-        Failure::lasting(format!("the outputs cannot be written: {MARKER} is not set"))
-    })?;
+    let failed = |error: std::io::Error| Failure::lasting(format!("cannot write outputs: {error}"));
+    let path = std::env::var_os(MARKER)
+        .ok_or_else(|| Failure::lasting(format!("cannot write outputs: {MARKER} is not set")))?;
     std::fs::write(path, Value::Object(outputs).to_string()).map_err(failed)
 }
 
-/// Tells whoever reads the log. A stderr that is gone is not worth failing for.
+/// Writes a line to the task log. A closed stderr does not fail the task.
 pub(super) fn say(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }

@@ -1,11 +1,11 @@
-//! The task kind `file`: looks once whether a file is there. To be asked again and again.
+//! The task kind `file`: checks once whether a file exists. A sensor runs it repeatedly.
 //!
 //! ```json
 //! { "path": "/data/in/*.csv", "unchanged_for_ms": 30000 }
 //! ```
-//! Succeeds if a file is, and puts out the `path` and the `size` of the first by name, and the
-//! `count` of all. With `unchanged_for_ms`, none of them was written to for so long: whoever
-//! writes it is through.
+//! Succeeds if any file matches. Outputs the `path` and `size` of the first match by name, and the
+//! `count` of matches. With `unchanged_for_ms`, no match may have been modified within that time,
+//! which indicates that the writer has finished.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -41,27 +41,27 @@ impl TaskKind for File {
 
 fn read(params: &Value) -> Result<Params, String> {
     let read = Params::deserialize(params)
-        .map_err(|error| format!("the params of a task of kind file: {error}"))?;
+        .map_err(|error| format!("invalid parameters for a file task: {error}"))?;
     if Path::new(&read.path).is_absolute() {
         return Ok(read);
     }
-    Err(format!("{:?} is no absolute path, such as /data/in/*.csv", read.path))
+    Err(format!("path {:?} is not absolute; use a path such as /data/in/*.csv", read.path))
 }
 
-/// Looks, and says what it found.
+/// Checks for the file and returns the outputs.
 pub(super) fn carry_out(params: &Value) -> Result<Outputs, Failure> {
     let Params { path, unchanged_for_ms } = read(params).map_err(Failure::lasting)?;
     let found = find_files(&path);
     let quiet = Duration::from_millis(unchanged_for_ms);
     for (file, about) in &found {
-        // One from the future was written just now, by a clock that is ahead.
+        // A modification time in the future counts as now: the writer's clock is ahead.
         let age = about.modified().ok().and_then(|at| SystemTime::now().duration_since(at).ok());
         if !quiet.is_zero() && age.unwrap_or_default() < quiet {
-            return Err(Failure::passing(format!("{} is written to", file.display())));
+            return Err(Failure::passing(format!("{} is still being written", file.display())));
         }
     }
     let Some((first, about)) = found.first() else {
-        return Err(Failure::passing(format!("{path} is not there")));
+        return Err(Failure::passing(format!("no file matches {path}")));
     };
     let told = [
         ("path", json!(first.to_string_lossy())),
@@ -83,11 +83,11 @@ mod tests {
     }
 
     #[test]
-    fn finds_what_is_there_and_says_what() {
+    fn outputs_path_size_and_count_of_matches() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().to_str().unwrap();
         let one = format!("{root}/in/a.csv");
-        assert_eq!(look(&one, 0).unwrap_err(), format!("{one} is not there"));
+        assert_eq!(look(&one, 0).unwrap_err(), format!("no file matches {one}"));
         fs::create_dir(format!("{root}/in")).unwrap();
         fs::write(&one, "123").unwrap();
         fs::write(format!("{root}/in/b.csv"), "").unwrap();
@@ -98,17 +98,17 @@ mod tests {
     }
 
     #[test]
-    fn waits_until_nobody_writes_to_it() {
+    fn waits_until_the_file_is_unchanged() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().to_str().unwrap();
-        assert!(look(path, 3_600_000).unwrap_err().ends_with("is written to"));
+        assert!(look(path, 3_600_000).unwrap_err().ends_with("is still being written"));
         let yesterday = SystemTime::now() - Duration::from_secs(86_400);
         file.as_file().set_modified(yesterday).unwrap();
         look(path, 3_600_000).unwrap();
     }
 
     #[test]
-    fn refuses_a_path_that_depends_on_where_it_looks() {
+    fn rejects_a_relative_path() {
         assert!(read(&json!({"path": "in/a.csv"})).is_err());
     }
 }

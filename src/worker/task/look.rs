@@ -1,13 +1,14 @@
-//! The task kind `look`: looks for several things at once, joined by `all` and `any`.
+//! The task kind `look`: a sensor that runs several checks concurrently and combines them with
+//! `all` and `any`.
 //!
 //! ```json
 //! { "looks": [{"kind": "file", "params": {"path": "/data/a"}},
 //!             {"kind": "http", "params": {"url": "https://x/state"}}],
 //!   "condition": {"any": [0, 1]}, "response": [null, {"condition": "response.json.ready"}] }
 //! ```
-//! Each look is that of its kind, told what stands for it under `response`. Puts out what those do
-//! by which the condition holds; where two say the same, the first. Whoever is slow is not waited
-//! for where the others are enough.
+//! Each check runs as its own task kind, with the matching entry of `response`. The task outputs
+//! the values of the checks that satisfy the condition; if two set the same output, the first wins.
+//! It does not wait for slow checks once the others decide the result.
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -32,7 +33,7 @@ struct Asked {
     params: Value,
 }
 
-/// How looks are joined, each by its position.
+/// A boolean combination of checks, which are referenced by index.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Joined {
@@ -42,7 +43,7 @@ enum Joined {
     One(usize),
 }
 
-/// What the process of a task is given: each look with the spec of its kind.
+/// The spec for the child process: the kind and spec of each check, and the condition.
 #[derive(Debug, Serialize, Deserialize)]
 struct Spec {
     looks: Vec<(String, Value)>,
@@ -51,7 +52,7 @@ struct Spec {
 
 /// The kind `look`.
 pub(super) struct Look {
-    /// Those that it can look by.
+    /// The task kinds available as checks.
     kinds: Kinds,
 }
 
@@ -68,7 +69,7 @@ impl TaskKind for Look {
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
         let Params { looks, condition, mut response } = Params::deserialize(params)
-            .map_err(|error| format!("the params of a task of kind look: {error}"))?;
+            .map_err(|error| format!("invalid parameters for a sensor task: {error}"))?;
         response.resize(looks.len(), Value::Null);
         let specs =
             looks.into_iter().zip(response).map(|(Asked { kind, mut params }, response)| {
@@ -77,8 +78,8 @@ impl TaskKind for Look {
                 }
                 let prepared = self.kinds.prepare(&kind, &params, context)?;
                 let spec = prepared.script.filter(|_| prepared.takes_spec);
-                let spec =
-                    spec.ok_or_else(|| format!("nothing is looked for by tasks of {kind}"))?;
+                let spec = spec
+                    .ok_or_else(|| format!("task kind {kind} cannot be used as a sensor check"))?;
                 Ok((kind, serde_json::from_str(&spec).map_err(|error| error.to_string())?))
             });
         let spec = Spec { looks: specs.collect::<Result<_, String>>()?, condition };
@@ -87,25 +88,25 @@ impl TaskKind for Look {
     }
 }
 
-/// What a condition has come to.
+/// The state of a condition.
 #[derive(Debug)]
 enum Standing {
-    /// Somebody has not answered yet.
+    /// A deciding check has not finished yet.
     Open,
-    /// It holds by these looks.
+    /// The condition is satisfied by these checks.
     Holds(Vec<usize>),
     Lacks(Failure),
 }
 
-/// Looks for all of them at once, until it is known whether that is enough.
+/// Runs all checks concurrently until the condition is decided.
 pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failure> {
     let Spec { looks, condition } =
         Spec::deserialize(spec).map_err(|error| Failure::lasting(error.to_string()))?;
     let mut found: Vec<Option<Result<Outputs, Failure>>> = vec![None; looks.len()];
     let looks = looks.into_iter().enumerate().map(async |(at, (kind, spec))| {
-        // Each is one of its own to whoever tells attempts apart by their key.
+        // Give each check its own idempotency key, so that a server can tell them apart.
         let told = Told { key: format!("{}#{at}", told.key), token: told.token.clone() };
-        // A look within a look would need a future of endless size; files say none.
+        // Boxed because the call is recursive, although workflow files cannot nest sensors.
         (at, Box::pin(super::carry_out(&kind, spec, &told)).await)
     });
     let mut looks: FuturesUnordered<_> = looks.collect();
@@ -125,7 +126,7 @@ pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failu
             }
         }
     }
-    Err(Failure::lasting("there is nothing to look for"))
+    Err(Failure::lasting("the sensor has no checks"))
 }
 
 impl Joined {
@@ -135,7 +136,9 @@ impl Joined {
                 Some(None) => Standing::Open,
                 Some(Some(Ok(_))) => Standing::Holds(vec![*at]),
                 Some(Some(Err(failure))) => Standing::Lacks(failure.clone()),
-                None => Standing::Lacks(Failure::lasting(format!("there is no look number {at}"))),
+                None => Standing::Lacks(Failure::lasting(format!(
+                    "the sensor has no check number {at}"
+                ))),
             },
             Self::All(parts) => {
                 let (mut by, mut is_open) = (Vec::new(), false);
@@ -163,7 +166,7 @@ impl Joined {
     }
 }
 
-/// What lacks where one of several would do.
+/// Combines the failures of all alternatives of an `any` condition.
 fn joined(lacks: &[Failure]) -> Failure {
     let words: Vec<&str> = lacks.iter().map(Failure::message).collect();
     let words = words.join("; ");
@@ -178,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_is_slow_is_not_waited_for_where_the_others_are_enough() {
+    fn does_not_wait_for_slow_checks_once_decided() {
         let (there, gone) = (Some(Ok(Outputs::new())), Some(Err(Failure::passing("gone"))));
         let (any, all) = (json!({"any": [0, 1]}), json!({"all": [0, 1]}));
         let judge = |condition: &Value, found| {
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn looks_for_several_things_and_says_what_lacks() {
+    async fn combines_checks_and_reports_the_unmet_ones() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
         let look = async |condition: Value| {
@@ -201,7 +204,7 @@ mod tests {
             let found = carry_out(spec, &Told::default()).await;
             found.map(|found| found["path"].clone()).map_err(|failure| failure.message().to_owned())
         };
-        let lacks = |name: &str| format!("{} is not there", path(name));
+        let lacks = |name: &str| format!("no file matches {}", path(name));
         std::fs::write(path("b"), "").unwrap();
         let (all, any) = (json!({"all": [0, 1]}), json!({"any": [0, 1]}));
         assert_eq!(look(json!(1)).await, Ok(json!(path("b"))));
@@ -210,9 +213,9 @@ mod tests {
         let neither = look(json!({"any": [0, {"all": [1, 2]}]})).await;
         assert_eq!(neither, Err(format!("{}; {}", lacks("a"), lacks("c"))));
         std::fs::write(path("a"), "").unwrap();
-        assert_eq!(look(all).await, Ok(json!(path("a"))), "what the first says counts");
+        assert_eq!(look(all).await, Ok(json!(path("a"))), "the first check's output wins");
         let other = look(json!({"any": [{"all": [0, 2]}, 1]})).await;
-        assert_eq!(other, Ok(json!(path("b"))), "not by what does not hold");
+        assert_eq!(other, Ok(json!(path("b"))), "an unmet branch contributes no outputs");
         assert!(look(json!(3)).await.is_err());
     }
 }

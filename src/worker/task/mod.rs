@@ -1,5 +1,5 @@
-//! The kinds of task that a worker knows. One file each, and a line in [`Kinds::single`]; one more
-//! in [`carry_out`] for those that are no program of somebody else.
+//! Task kinds. Each kind has its own module and an entry in [`Kinds::single`]. A kind that Quorate
+//! executes itself, instead of running an external program, also has an arm in [`carry_out`].
 
 mod child;
 mod file;
@@ -23,52 +23,52 @@ use child::{Failure, Outputs, Told};
 
 pub(crate) use child::{SPEC, run as run_child};
 
-/// What a kind of task does with its params.
+/// Turns the parameters of a task into a command.
 pub(crate) trait TaskKind: Send + Sync {
-    /// What it is called in a workflow.
+    /// Returns the name of the kind, as used in a workflow.
     fn name(&self) -> &'static str;
 
-    /// How to start an attempt.
+    /// Builds the invocation for an attempt.
     ///
     /// # Errors
     ///
-    /// What is wrong with the params, in words for people.
+    /// A human-readable reason if the parameters are invalid.
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String>;
 }
 
-/// What a kind may need to know of an attempt.
+/// Information about an attempt that a task kind may need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Context<'a> {
-    /// Where it will run.
+    /// The attempt's workspace.
     pub(crate) workspace: &'a Workspace,
-    /// Where its programs are looked for.
+    /// The attempt's `PATH`.
     pub(crate) path: &'a str,
 }
 
-/// How to start an attempt. There may be secrets in it, so it cannot be printed.
+/// How to start an attempt. It may contain secrets, so it does not implement `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Invocation {
     /// A program, by absolute path, and its arguments.
     pub(crate) argv: Vec<String>,
-    /// Written to [`Workspace::script`] first.
+    /// Written to [`Workspace::script`] before the program starts.
     pub(crate) script: Option<String>,
-    /// What of its stdout it puts out, beside what it puts out by itself.
+    /// How stdout is captured as outputs, in addition to the explicit outputs.
     pub(crate) printed: Option<Printed>,
-    /// Whether the program takes that from [`SPEC`] as well: then there may be secrets in it.
+    /// Whether the program can read `script` from [`SPEC`] instead. Only then may it hold secrets.
     pub(crate) takes_spec: bool,
 }
 
-/// Where this program was started from. Known from the start: once it is replaced by another version,
-/// nobody can tell.
+/// The path of this executable. It is resolved at startup, because it cannot be determined after an
+/// upgrade has replaced the file.
 static PROGRAM: LazyLock<String> = LazyLock::new(|| {
     let found =
         std::env::current_exe().ok().and_then(|path| path.into_os_string().into_string().ok());
-    // A keeper that is the same program looks there, where its own is.
+    // The keeper runs the same executable, so this path resolves correctly there too.
     found.unwrap_or_else(|| "/proc/self/exe".to_owned())
 });
 
 impl Invocation {
-    /// This very program, in a process that carries out `spec`.
+    /// Returns an invocation of this executable that runs `spec`.
     fn of_child(kind: &str, spec: &Value, context: &Context<'_>) -> Self {
         let file = context.workspace.script().to_string_lossy().into_owned();
         let argv = vec![PROGRAM.clone(), "task".to_owned(), kind.to_owned(), file];
@@ -76,7 +76,7 @@ impl Invocation {
     }
 }
 
-/// Carries out a task in the process that was made for it.
+/// Runs a built-in task in its child process.
 async fn carry_out(kind: &str, spec: Value, told: &Told) -> Result<Outputs, Failure> {
     match kind {
         "http" => http::carry_out(spec, told).await,
@@ -84,27 +84,27 @@ async fn carry_out(kind: &str, spec: Value, told: &Told) -> Result<Outputs, Fail
         "look" => look::carry_out(spec, told).await,
         #[cfg(feature = "sql")]
         "sql" => sql::carry_out(spec, told).await,
-        other => Err(Failure::lasting(format!("{other:?} is not carried out so"))),
+        other => Err(Failure::lasting(format!("{other:?} is not a built-in task kind"))),
     }
 }
 
-/// Kinds that a build may lack, each by the name of the feature that brings it.
+/// Optional task kinds. Each is enabled by the Cargo feature of the same name.
 const FEATURES: [&str; 1] = ["sql"];
 
-/// What kinds are told by whoever set up the worker.
+/// Worker settings for the task kinds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
-    /// Where tasks of kind `http` may reach, besides where they always may.
+    /// Networks that `http` tasks may reach in addition to the default ones.
     pub(crate) http_allow: Vec<Network>,
 }
 
-/// Every kind that this worker knows.
+/// The task kinds that this worker supports.
 pub(crate) struct Kinds {
     kinds: Vec<Box<dyn TaskKind>>,
 }
 
 impl Kinds {
-    /// All that are built in, with programs found in `path`.
+    /// Returns all built-in kinds. Programs are looked up in `path`.
     pub(crate) fn new(path: &str, settings: Settings) -> Self {
         LazyLock::force(&PROGRAM);
         let mut all = Self::single(path, settings.clone());
@@ -112,7 +112,7 @@ impl Kinds {
         all
     }
 
-    /// Those that do one thing.
+    /// Returns every kind except `look`, which combines the others.
     fn single(path: &str, settings: Settings) -> Self {
         let kinds: Vec<Box<dyn TaskKind>> = vec![
             Box::new(shell::Shell::new(path)),
@@ -124,11 +124,11 @@ impl Kinds {
         Self { kinds }
     }
 
-    /// How to start an attempt at a task of some kind.
+    /// Builds the invocation for an attempt of the given kind.
     ///
     /// # Errors
     ///
-    /// Why it can't be started, in words for people.
+    /// A human-readable reason if the attempt cannot be started.
     pub(crate) fn prepare(
         &self,
         kind: &str,
@@ -139,33 +139,31 @@ impl Kinds {
         let found = found.ok_or_else(|| {
             if FEATURES.contains(&kind) {
                 return format!(
-                    "this worker was built without tasks of kind {kind}: build it with \
-                     `cargo build --release --features {kind}`"
+                    "this worker was built without support for {kind} tasks; rebuild it \
+                     with `cargo build --release --features {kind}`"
                 );
             }
             let known: Vec<_> = self.kinds.iter().map(|known| known.name()).collect();
-            format!("this worker knows no task kind {kind:?}, only {}", known.join(", "))
+            format!("unknown task kind {kind:?}; this worker supports {}", known.join(", "))
         })?;
         found.prepare(params, context)
     }
 }
 
-/// How many programs are remembered with where they were found: more than any worker's tasks
-/// are started by.
+/// Capacity of the program path cache. No worker is expected to use more interpreters than this.
 const FOUND_MAX: usize = 64;
 
 thread_local! {
-    /// By name and path, where a program was found last.
+    /// Cached program locations, keyed by name and `PATH`.
     static FOUND: RefCell<HashMap<(String, String), String>> = RefCell::default();
 }
 
-/// The executable file called `name` in the directories of `path`, or at `name` itself if
-/// that is an absolute path.
+/// Finds the executable `name` in the directories of `path`, or at `name` if that is absolute.
 pub(crate) fn find_program(name: &str, path: &str) -> Result<String, String> {
     let key = (name.to_owned(), path.to_owned());
     let known = FOUND.with_borrow(|found| found.get(&key).cloned());
-    // A path has many directories, and a start is to take no time. Should the program come to
-    // be in an earlier one, it is found there when this worker starts anew.
+    // Searching a long `PATH` would slow down every start. If the program is later installed in an
+    // earlier directory, the worker finds it there after a restart.
     if let Some(known) = known.filter(|known| is_executable(Path::new(known))) {
         return Ok(known);
     }
@@ -188,11 +186,15 @@ fn search(name: &str, path: &str) -> Result<String, String> {
     let mut candidates: Box<dyn Iterator<Item = PathBuf>> = if name.starts_with('/') {
         Box::new(std::iter::once(name.into()))
     } else if name.is_empty() || name.contains('/') {
-        return Err(format!("{name:?} is neither the name of a program nor an absolute path"));
+        return Err(format!(
+            "invalid program {name:?}; use a name without slashes or an absolute path"
+        ));
     } else {
         Box::new(path.split(':').filter(|dir| !dir.is_empty()).map(|dir| Path::new(dir).join(name)))
     };
     let found = candidates.find(|file| is_executable(file));
     let found = found.and_then(|file| file.into_os_string().into_string().ok());
-    found.ok_or_else(|| format!("this worker has no program {name:?}"))
+    found.ok_or_else(|| {
+        format!("program {name:?} not found on this worker; install it or check PATH")
+    })
 }

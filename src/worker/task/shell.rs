@@ -1,14 +1,14 @@
-//! The task kind `run`: a script, and who interprets it.
+//! The task kind `run`: a script and its interpreter.
 //!
 //! ```json
 //! { "run": "wc -l < in.csv", "shell": null }
 //! ```
-//! - `run`: the script; text of 1 byte to 1 MiB, without NUL.
-//! - `shell`: `null` or left out for `bash -euo pipefail`, or `sh -eu` where there is no bash;
-//!   `"bash"` or `"sh"` for just that; `"python"` for `python3`; the name or absolute path of
-//!   any other program, or a list of it and its arguments, which is then given the script as
-//!   a file, for its last argument.
-//! - `capture`: `"stdout"` puts out what it prints; `"json"`, the fields of the object that it is.
+//! - `run`: the script, a string of 1 byte to 1 MiB without NUL.
+//! - `shell`: the default is `bash -euo pipefail`, or `sh -eu` if bash is missing. `"bash"` and
+//!   `"sh"` select one of these, and `"python"` selects `python3`. Any other program name, absolute
+//!   path or argument list is run with the script file as its last argument.
+//! - `capture`: `"stdout"` outputs the printed text. `"json"` parses it as a JSON object and
+//!   outputs its fields.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -16,11 +16,11 @@ use serde_json::Value;
 use super::super::attempt::Printed;
 use super::{Context, Invocation, TaskKind, find_program};
 
-/// The longest script. What is longer belongs in a repository.
+/// Maximum script size. A longer script belongs in a repository.
 const SCRIPT_BYTES_MAX: usize = 1024 * 1024;
 
-/// A script of a shell up to this goes on the command line: a file costs a create, a write,
-/// an open and an unlink, together as much as a tenth of a start. The kernel takes 128 KiB.
+/// A shell script up to this size is passed on the command line. A file needs a create, write, open
+/// and unlink, which add about 10% to a start. The kernel's limit is 128 KiB.
 const INLINE_BYTES_MAX: usize = 16 * 1024;
 
 #[derive(Deserialize)]
@@ -34,7 +34,10 @@ struct Params {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "`shell` is a name, an absolute path, or a list of words")]
+#[serde(
+    untagged,
+    expecting = "`shell` must be a program name, an absolute path or a list of strings"
+)]
 enum Interpreter {
     Name(String),
     Argv(Vec<String>),
@@ -42,7 +45,7 @@ enum Interpreter {
 
 /// The kind `run`.
 pub(super) struct Shell {
-    /// As found when the worker started, with its arguments.
+    /// The default shell and its arguments, resolved at worker startup.
     default: Result<Vec<String>, String>,
 }
 
@@ -51,7 +54,7 @@ impl Shell {
     pub(super) fn new(path: &str) -> Self {
         let default = bash(path).or_else(|_| sh(path));
         if let Err(reason) = &default {
-            tracing::warn!(%reason, "tasks of kind run will fail");
+            tracing::warn!(%reason, "no default shell found; `run` tasks that need it will fail");
         }
         Self { default }
     }
@@ -72,7 +75,7 @@ impl TaskKind for Shell {
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
         let Params { run, shell, capture: printed } = Params::deserialize(params)
-            .map_err(|error| format!("the params of a task of kind run: {error}"))?;
+            .map_err(|error| format!("invalid parameters for a run task: {error}"))?;
         check(&run)?;
         let Context { workspace, path } = *context;
         let (mut argv, takes_text) = match shell {
@@ -80,12 +83,12 @@ impl TaskKind for Shell {
             Some(Interpreter::Name(name)) => match name.as_str() {
                 "bash" => (bash(path)?, true),
                 "sh" => (sh(path)?, true),
-                // From a file, so that a traceback can show the line.
+                // Run from a file, so that tracebacks can show source lines.
                 "python" => (vec![find_program("python3", path)?], false),
                 other => (vec![find_program(other, path)?], false),
             },
             Some(Interpreter::Argv(mut argv)) => {
-                let program = argv.first_mut().ok_or("`shell` is an empty list")?;
+                let program = argv.first_mut().ok_or("`shell` must not be an empty list")?;
                 *program = find_program(program, path)?;
                 (argv, false)
             }
@@ -101,10 +104,10 @@ impl TaskKind for Shell {
 
 fn check(script: &str) -> Result<(), String> {
     if script.is_empty() || script.len() > SCRIPT_BYTES_MAX {
-        return Err(format!("the script takes {} bytes; 1 byte to 1 MiB may be", script.len()));
+        return Err(format!("the script is {} bytes; it must be 1 byte to 1 MiB", script.len()));
     }
     if script.contains('\0') {
-        return Err("the script contains a NUL".to_owned());
+        return Err("the script must not contain a NUL character".to_owned());
     }
     Ok(())
 }
@@ -117,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn takes_sh_where_there_is_no_bash() {
+    fn falls_back_to_sh_without_bash() {
         let folder = tempfile::tempdir().unwrap();
         symlink("/bin/sh", folder.path().join("sh")).unwrap();
         let path = folder.path().to_str().unwrap();

@@ -1,4 +1,4 @@
-//! What an attempt is given, and what is kept of it.
+//! Tests of an attempt's environment, outputs, logs and artifacts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -33,7 +33,7 @@ async fn log(line: &mut Line, dispatch: Dispatch) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn tells_codes_and_signals_apart() {
+async fn distinguishes_exit_codes_from_signals() {
     let (_world, mut line) = World::registered(LONG).await;
     assert_eq!(outcome_of(&mut line, "exit 75", 11).await, Outcome::Exited { code: 75 });
     assert_eq!(outcome_of(&mut line, "kill -9 $$", 12).await, Outcome::Signalled { signal: 9 });
@@ -72,8 +72,10 @@ async fn has_a_directory_and_an_environment_of_its_own() {
         assert!(log.contains(&format!("stdout F {line}")), "{line} is missing in {log:?}");
     }
     let is_empty = |mut entries: std::fs::ReadDir| entries.next().is_none();
-    until("the work is cleared", || std::fs::read_dir(place.join("work")).is_ok_and(is_empty))
-        .await;
+    until("the working directory is cleaned", || {
+        std::fs::read_dir(place.join("work")).is_ok_and(is_empty)
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -90,7 +92,7 @@ async fn outputs_come_from_the_file_and_from_stdout() {
 }
 
 #[tokio::test]
-async fn secrets_reach_the_task_and_nothing_that_is_kept() {
+async fn secrets_reach_the_task_but_not_logs_or_outputs() {
     let (_world, mut line) = World::registered(LONG).await;
     let name: Name = "TOKEN".parse().unwrap();
     let slot = |place, at| SecretSlot { secret: name.clone(), place, at };
@@ -105,7 +107,7 @@ async fn secrets_reach_the_task_and_nothing_that_is_kept() {
     assert!(!format!("{start:?}").contains("hunter2"));
     line.start(start).await;
     let Outcome::Succeeded { outputs: Some(outputs) } = line.outcome().await else {
-        panic!("it found the value")
+        panic!("the task should receive the secret and succeed")
     };
     assert_eq!(outputs.value()["url"], "http://***@db");
     let log = log(&mut line, at).await;
@@ -113,12 +115,12 @@ async fn secrets_reach_the_task_and_nothing_that_is_kept() {
     assert!(log.contains(&"stderr F ***".to_owned()), "{log:?}");
     assert!(!outputs.as_str().contains("aHR0cDovL2h1bnRlcjJAZGI"), "{outputs}");
 
-    // In a script, all who look at the processes of the machine would see it.
+    // A secret in a script would be visible in the machine's process list.
     let slots = vec![slot(SecretPlace::Params("/run".to_owned()), 0)];
     let mut start = task(dispatch(0, 3, 13), "true");
     start.secrets = Ok(Secrets { values, slots });
     line.start(start.clone()).await;
-    assert!(reason(line.outcome().await).contains("for its env"));
+    assert!(reason(line.outcome().await).contains("pass it through `env`"));
     start.dispatch = dispatch(0, 4, 14);
     start.secrets = Err("the secret TOKEN was deleted".to_owned());
     line.start(start).await;
@@ -148,7 +150,7 @@ async fn artifacts_are_kept_and_read() {
     start.dispatch = dispatch(0, 3, 13);
     start.artifacts = vec!["../output".to_owned()];
     line.start(start).await;
-    assert!(reason(line.outcome().await).contains("leads out"));
+    assert!(reason(line.outcome().await).contains("is outside"));
 
     let at = dispatch(0, 4, 14);
     let mut failing = task(at, "echo why > trace; exit 3");
@@ -165,7 +167,7 @@ async fn says_why_a_task_cannot_be_started() {
     let (_world, mut line) = World::registered(LONG).await;
     let mut token = 10;
     for (params, word) in [
-        (json!({ "run": "true", "shell": "no-such-shell" }), "no program"),
+        (json!({ "run": "true", "shell": "no-such-shell" }), "not found on this worker"),
         (json!({ "run": "true", "shell": [] }), "empty list"),
         (json!({ "run": "true", "shell": "./here" }), "absolute path"),
         (json!({ "run": "" }), "0 bytes"),
@@ -182,7 +184,7 @@ async fn says_why_a_task_cannot_be_started() {
     let mut start = task(dispatch(0, 1, 30), "true");
     start.kind = "fortran".parse().unwrap();
     line.start(start.clone()).await;
-    assert!(reason(line.outcome().await).contains("knows no task kind \"fortran\", only run"));
+    assert!(reason(line.outcome().await).contains("kind \"fortran\"; this worker supports run"));
     start = task(dispatch(0, 1, 31), "true");
     start.env.insert("LD_PRELOAD".to_owned(), "x.so".to_owned());
     line.start(start).await;
@@ -190,7 +192,7 @@ async fn says_why_a_task_cannot_be_started() {
 }
 
 #[tokio::test]
-async fn interpreters_by_name_by_path_and_by_words() {
+async fn shell_can_be_a_name_a_path_or_a_list() {
     let (_world, mut line) = World::registered(LONG).await;
     let long = format!("x={}\necho done", "y".repeat(1_000_000));
     let mut attempt = 0;
@@ -212,7 +214,7 @@ async fn interpreters_by_name_by_path_and_by_words() {
 }
 
 #[tokio::test]
-async fn python_is_a_shell_that_shows_the_line() {
+async fn python_traceback_shows_the_source_line() {
     if lacks_python() {
         return;
     }
@@ -252,9 +254,9 @@ async fn a_log_is_followed_while_it_grows() {
     assert!(end.bytes.is_empty() && end.complete);
 }
 
-/// A daemon that left its group and its session, but not its environment, is found.
+/// A daemon that left its process group and session, but kept its environment, is killed too.
 #[tokio::test]
-async fn nothing_of_a_task_is_left_when_it_is_reported() {
+async fn no_process_remains_when_a_task_is_reported() {
     let (world, mut line) = World::registered(LONG).await;
     let (token, go) = (token(), world.path("go"));
     let script = format!(
@@ -269,7 +271,7 @@ async fn nothing_of_a_task_is_left_when_it_is_reported() {
     assert_eq!(sleepers(&token), [0; 0]);
 }
 
-/// The short form of ten thousand.
+/// A short version of a 10,000-start leak test.
 #[tokio::test]
 async fn three_hundred_starts_leak_nothing() {
     let (world, mut line) = World::registered(LONG).await;
@@ -282,16 +284,16 @@ async fn three_hundred_starts_leak_nothing() {
             before = open();
         }
     }
-    // Other tests come and go in this process; a leak would be of six hundred.
+    // Other tests also open descriptors in this process. A leak would add about 600.
     assert!(open() < before + 200, "{} descriptors, {before} before", open());
     let run = world.worker_dir().join("attempts").join(dispatch(0, 1, 0).task.run.to_string());
     until("no directory is left", || fs::read_dir(&run).unwrap().count() == 0).await;
 }
 
-/// A worker so slow that its lease ends on the way of a start has done nothing yet: the task has
-/// not failed, and any worker may begin it.
+/// If the lease expires while a start is in progress, nothing has run yet. The task has not failed,
+/// and any worker may start it.
 #[tokio::test]
-async fn what_comes_too_late_for_the_lease_is_handed_back() {
+async fn start_after_lease_expiry_is_returned() {
     let dir = tempfile::tempdir().unwrap();
     let (attempts, env) = (dir.path().join("attempts"), BaseEnv::of_this_process());
     let host = Host {
@@ -309,10 +311,10 @@ async fn what_comes_too_late_for_the_lease_is_handed_back() {
     assert_eq!(attempt.watch(departure).await.outcome, Outcome::Returned);
 }
 
-/// The next agent may be a newer version: whoever changes this raises that of the keeper, as its
-/// tests say.
+/// The next agent may be a newer version. If you change the memo encoding, raise the keeper
+/// protocol version.
 #[test]
-fn what_an_agent_writes_down_for_the_next_stays_as_it_is() {
+fn memo_encoding_is_stable() {
     let run = [&[16][..], &[0; 15], &[7]].concat();
     let rest = [0, 1, 11, 1, 10, 0, 0, 3, 0];
     assert_eq!(memo_of(dispatch(0, 1, 11), 3), [&run[..], &rest].concat());

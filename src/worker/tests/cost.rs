@@ -1,4 +1,4 @@
-//! What it costs to contain a task.
+//! Measures the CPU overhead of task containment.
 
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -12,26 +12,26 @@ use super::keeper::{lend, note, spawn};
 use crate::worker::keeper::{Keeper, Note, Order};
 use crate::worker::sys;
 
-/// Tasks of one round.
+/// Task starts per round.
 const STARTS: u64 = 400;
 
-/// Rounds of each kind, in turn, so that a busy machine is so for both.
+/// Rounds of each kind. They alternate, so that machine load affects both equally.
 const ROUNDS: usize = 5;
 
-/// What it may take more than a plain start of the same program, in microseconds of CPU.
+/// Maximum overhead over a plain start of the same program, in microseconds of CPU time.
 const EXTRA_US_MAX: u64 = 500;
 
-/// What a plain start takes where that was promised. On a machine that is slower at starting
-/// processes, to contain them is dearer by as much.
+/// The cost of a plain start on the reference machine. On a machine that starts processes more
+/// slowly, the overhead limit scales by the same factor.
 const PLAIN_US: u64 = 630;
 
-/// The median of five tries counts: three on either side of the limit decide it.
+/// The median of five tries counts, so three on the same side of the limit decide the result.
 const MAJORITY: usize = 3;
 
-/// A `true` that is contained takes little more CPU than one that is not. Measured where
-/// nothing else adds to it: in a process of its own.
+/// A contained `true` needs little more CPU time than a plain one. It is measured in a separate
+/// process, so that other tests do not add to it.
 #[test]
-fn to_contain_a_task_costs_little() {
+fn containment_overhead_is_small() {
     if lacks_namespaces() {
         return;
     }
@@ -44,11 +44,11 @@ fn to_contain_a_task_costs_little() {
             0..=EXTRA_US_MAX => little += 1,
             extra => much.push(extra),
         }
-        assert!(much.len() < MAJORITY, "to contain a task costs {much:?} µs");
+        assert!(much.len() < MAJORITY, "containment adds {much:?} µs per task");
     }
 }
 
-/// What a start takes, in microseconds of CPU: plain, and contained.
+/// Returns the CPU time of a plain and of a contained start, in microseconds.
 fn measured() -> (u64, u64) {
     let program = this_program("worker::tests::cost_process");
     let mut command = Command::new(program.path);
@@ -76,7 +76,7 @@ pub(super) fn measure() {
     writeln!(std::io::stdout(), "costs {plain} {contained}").unwrap();
 }
 
-/// What this process and its children that have ended spend on something.
+/// Returns the CPU time that this process and its reaped children spend on `work`.
 fn cpu_of(work: impl FnOnce()) -> Duration {
     let before = cpu_spent();
     work();
@@ -111,7 +111,7 @@ async fn start_contained() {
         keeper.send(&Order::Forget(vec![exit.key]), &[]).await.unwrap();
     }
     keeper.end().await;
-    // It is reaped by a thread, and counts from then on.
+    // A thread reaps the keeper, and its CPU time counts only after that.
     let keeper = dir.path().to_str().unwrap();
     until("it is reaped", || children_of_this().is_empty()).await;
     assert!(processes_with(keeper).is_empty());

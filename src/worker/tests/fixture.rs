@@ -1,4 +1,4 @@
-//! The leader that a test plays, and what it needs to see.
+//! A fake leader, and helpers for observing a worker.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,19 +26,18 @@ use crate::protocol::{FromWorker, StartTask, ToWorker};
 use crate::secret::Secrets;
 use crate::worker::{Link, Profile, Program, Servers, Worker, WorkerHandle, WorkerOptions};
 
-/// The longest that any test waits for something that must come.
+/// The timeout for any event that a test expects.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A lease that does not matter.
+/// A lease that is long enough not to expire during a test.
 pub(super) const LONG: DurationMs = DurationMs(60_000);
 
-/// What follows `flag` on the command line, if this process was started with it.
+/// Returns the command-line argument after `flag`, if there is one.
 pub(super) fn argument_after(flag: &str) -> Option<String> {
     std::env::args().skip_while(|argument| argument != flag).nth(1)
 }
 
-/// Whether this machine grants no PID namespaces, as most containers do not: then a test of them says
-/// so, and fails where nothing may be left out.
+/// Returns whether PID namespaces are unavailable, as in most containers, and if so calls [`skip`].
 pub(super) fn lacks_namespaces() -> bool {
     let grants = |arguments: &[&str]| {
         let tried =
@@ -49,19 +48,18 @@ pub(super) fn lacks_namespaces() -> bool {
         && !grants(&[])
         && !grants(&["--user"]);
     if lacks {
-        skip("this machine grants no PID namespaces");
+        skip("PID namespaces are unavailable");
     }
     lacks
 }
 
-/// Says why a test is skipped; fails it where it must not be.
+/// Prints why a test is skipped, or fails it if `QUORATE_TESTS_COMPULSORY` is set.
 pub(super) fn skip(reason: &str) {
     assert!(std::env::var_os("QUORATE_TESTS_COMPULSORY").is_none(), "{reason}");
     let _ = writeln!(io::stderr(), "skipped: {reason}");
 }
 
-/// Whether this machine has no Python: then a test of it says so, and fails where nothing may be left
-/// out.
+/// Returns whether Python is missing, and if so calls [`skip`].
 pub(super) fn lacks_python() -> bool {
     let lacks =
         !Command::new("python3").arg("--version").output().is_ok_and(|t| t.status.success());
@@ -71,29 +69,29 @@ pub(super) fn lacks_python() -> bool {
     lacks
 }
 
-/// This program, to run one "test". What is told after it is no business of the test harness.
+/// Returns a command that runs one test of this binary. The harness ignores appended arguments.
 pub(super) fn this_program(test: &str) -> Program {
     let arguments = ["--exact", test, "--test-threads=1", "--nocapture", "--"];
     let arguments = arguments.map(Into::into).to_vec();
     Program { path: "/proc/self/exe".into(), arguments, ..Program::default() }
 }
 
-/// This program, to be a keeper.
+/// Returns a command that runs this test binary as a keeper.
 pub(super) fn keeper_program() -> Program {
     this_program("worker::tests::keeper_process")
 }
 
-/// Waits until something is so.
+/// Waits until a condition is true.
 pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let waiting = async {
         while !is_so() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("never: {what}"));
+    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("timed out: {what}"));
 }
 
-/// Servers that all lead to the test.
+/// A server list in which every address connects to the test.
 struct Lines(mpsc::UnboundedSender<Line>);
 
 #[async_trait]
@@ -117,7 +115,7 @@ impl Servers for Lines {
 
 /// The leader's end of a connection.
 pub(super) struct Line {
-    /// Whom the worker meant to reach.
+    /// The address that the worker dialed.
     pub(super) address: String,
     said: mpsc::Receiver<FromWorker>,
     say: mpsc::Sender<ToWorker>,
@@ -130,14 +128,14 @@ impl Line {
         self.say.send(word).await.expect("the worker hung up");
     }
 
-    /// What the worker says next, renewals aside; `None` if it hangs up.
+    /// Returns the worker's next message other than a renewal, or `None` if it disconnects.
     pub(super) async fn next(&mut self) -> Option<FromWorker> {
         loop {
             let said = tokio::time::timeout(PATIENCE, self.said.recv()).await;
-            let said = said.expect("the worker says nothing")?;
+            let said = said.expect("the worker sent no message")?;
             let FromWorker::Renew { sent_at, .. } = said else { return Some(said) };
             if self.answers_renewals {
-                // Whoever has hung up since has said this before, and is found out by what comes next.
+                // The worker may have disconnected since. The next receive detects that.
                 drop(self.say.send(ToWorker::Renewed { sent_at }).await);
             }
         }
@@ -159,26 +157,26 @@ impl Line {
         self.say(ToWorker::Stop { dispatch, reason: StopReason::Cancelled }).await;
     }
 
-    /// The next thing that the worker says, which must be a report.
+    /// Returns the worker's next message, which must be a report.
     pub(super) async fn report(&mut self) -> (u64, ReportTask) {
         let said = self.next().await.expect("the worker hung up");
         let FromWorker::Report { sequence, report } = said else { panic!("no report: {said:?}") };
         (sequence, report)
     }
 
-    /// The next report, which is recorded then.
+    /// Receives and acknowledges the next report.
     pub(super) async fn recorded(&mut self) -> ReportTask {
         let (sequence, report) = self.report().await;
         self.say(ToWorker::Recorded { sequence }).await;
         report
     }
 
-    /// The outcome of an attempt, which is recorded then.
+    /// Receives and acknowledges the next report, and returns its outcome.
     pub(super) async fn outcome(&mut self) -> Outcome {
         self.recorded().await.outcome
     }
 
-    /// What a read comes to. A report that comes before the answer is swallowed.
+    /// Reads a log or artifact. Discards any report that arrives before the response.
     pub(super) async fn read(&mut self, read: Read) -> Result<Chunk, ReadError> {
         self.say(ToWorker::Read { request: 5, read }).await;
         loop {
@@ -189,15 +187,15 @@ impl Line {
         }
     }
 
-    /// Goes on answering renewals, until the worker hangs up, and swallows all else.
+    /// Answers renewals and discards all other messages until the worker disconnects.
     pub(super) async fn keep_up(mut self) {
         while self.next().await.is_some() {}
     }
 }
 
-/// A worker and the leader that it believes in.
+/// A worker and its fake leader.
 pub(super) struct World {
-    /// The worker's directory is in it.
+    /// The parent of the worker directory.
     pub(super) dir: tempfile::TempDir,
     pub(super) worker: Option<WorkerHandle>,
     lines: mpsc::UnboundedReceiver<Line>,
@@ -212,7 +210,7 @@ impl World {
         Self::new_with(lease, Containment::Pidns)
     }
 
-    /// One that contains its tasks like this.
+    /// Like `new`, with the given containment mode.
     pub(super) fn new_with(lease: DurationMs, containment: Containment) -> Self {
         let (sender, lines) = mpsc::unbounded_channel();
         let dir = tempfile::tempdir().unwrap();
@@ -242,12 +240,12 @@ impl World {
         self.dir.path().join("worker")
     }
 
-    /// Where tasks write that they have run.
+    /// The file in which tasks record that they ran.
     pub(super) fn ledger(&self) -> PathBuf {
         self.dir.path().join("ledger")
     }
 
-    /// What is written there, a line each.
+    /// Returns the lines of the ledger.
     pub(super) fn written(&self) -> Vec<String> {
         lines_of(&self.ledger())
     }
@@ -263,7 +261,7 @@ impl World {
         line.expect("the worker does not connect").unwrap()
     }
 
-    /// Lets the worker register, which must ask for `id`; it gets w1, or keeps that.
+    /// Expects a registration that presents `id`, and registers the worker as w1.
     pub(super) async fn register(&mut self, id: Option<WorkerId>, epoch: u64) -> Line {
         let mut line = self.line().await;
         let said = line.next().await.unwrap();
@@ -271,7 +269,7 @@ impl World {
             panic!("no registration: {said:?}")
         };
         assert_eq!(last.map(|last| last.worker), id);
-        // Not every machine lends control groups.
+        // Not every machine allows creating cgroups.
         let is_less = (self.containment, containment) == (Containment::Cgroup, Containment::Pgroup);
         assert!(containment == self.containment || is_less, "{containment:?}");
         let (epoch, lease) = (Epoch(epoch), self.lease);
@@ -279,7 +277,7 @@ impl World {
         line
     }
 
-    /// Lets w1 register anew, once its lease is over; until then nobody answers it.
+    /// Ignores w1 until its lease has expired, then accepts its new registration.
     pub(super) async fn registered_again(&mut self, epoch: u64) -> Line {
         loop {
             let mut line = self.line().await;
@@ -301,7 +299,7 @@ impl World {
         line
     }
 
-    /// A task that notes its attempt in the ledger, then runs `script`.
+    /// Returns a task that records its attempt in the ledger, then runs `script`.
     pub(super) fn noting(&self, dispatch: Dispatch, script: &str) -> StartTask {
         let ledger = self.ledger();
         let note = format!("echo $QUORATE_TASK:$QUORATE_ATTEMPT >> {}\n", ledger.display());
@@ -309,7 +307,7 @@ impl World {
     }
 }
 
-/// How a worker of a test is set up.
+/// Returns the worker options for tests.
 pub(super) fn options(dir: PathBuf, servers: Arc<dyn Servers>) -> WorkerOptions {
     let (name, labels) = ("test".parse().unwrap(), BTreeMap::new());
     let profile = Profile { name, labels, slots: 4, resources: Resources::default() };
@@ -320,7 +318,7 @@ pub(super) fn options(dir: PathBuf, servers: Arc<dyn Servers>) -> WorkerOptions 
     }
 }
 
-/// An unlimited supply of connections for [`options`], and where they arrive.
+/// Returns a server list for [`options`] and a receiver of the connections made to it.
 pub(super) fn lines() -> (Arc<dyn Servers>, mpsc::UnboundedReceiver<Line>) {
     let (sender, lines) = mpsc::unbounded_channel();
     (Arc::new(Lines(sender)), lines)
@@ -362,7 +360,7 @@ pub(super) fn with_params(dispatch: Dispatch, params: &Value) -> StartTask {
     }
 }
 
-/// A read of what an attempt prints.
+/// Builds a read request for an attempt's log.
 pub(super) fn log_of(dispatch: Dispatch, from: ReadFrom, wait: u64) -> Read {
     Read {
         task: dispatch.task,
@@ -374,20 +372,20 @@ pub(super) fn log_of(dispatch: Dispatch, from: ReadFrom, wait: u64) -> Read {
     }
 }
 
-/// Whether a process is there, and no zombie.
+/// Returns whether a process exists and is not a zombie.
 pub(super) fn is_alive(pid: &str) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
         stat.rsplit_once(')').is_some_and(|(_, fields)| !fields.trim_start().starts_with('Z'))
     })
 }
 
-/// Something to sleep on for a day, which no other process here does.
+/// Returns a unique `sleep` duration of about a day, which identifies a test's processes.
 pub(super) fn token() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     format!("86400.{:07}{:04}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// All processes that sleep on this.
+/// Returns all `sleep` processes with this duration.
 pub(super) fn sleepers(token: &str) -> Vec<u32> {
     let mut sleepers = processes_with("sleep");
     sleepers.retain(|pid| arguments(*pid).last().is_some_and(|last| last == token));
@@ -400,7 +398,7 @@ fn arguments(pid: u32) -> Vec<String> {
     words.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
 }
 
-/// Every process that was told this, as an argument of its own, zombies aside.
+/// Returns all non-zombie processes that have this exact argument.
 pub(super) fn processes_with(argument: &str) -> Vec<u32> {
     let processes = fs::read_dir("/proc").unwrap().flatten();
     let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());

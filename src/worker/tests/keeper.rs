@@ -1,4 +1,4 @@
-//! The keeper by itself: what it starts, what it refuses, and what it holds for the next agent.
+//! Tests of the keeper alone: what it starts, what it rejects and what it holds for the next agent.
 
 use std::fs;
 use std::os::fd::AsFd as _;
@@ -13,9 +13,9 @@ use crate::worker::keeper::{Invocation, Keeper, Key, Memo, Note, Order, Spawn, T
 use crate::worker::lease::BootNs;
 use crate::worker::sys;
 
-/// R6, once more where it counts: the keeper looks at the lease when it starts a task.
+/// R6 at the last line of defense: the keeper checks the lease when it starts a task.
 #[tokio::test]
-async fn a_keeper_starts_nothing_without_a_lease_that_holds() {
+async fn keeper_starts_nothing_without_a_valid_lease() {
     let dir = tempfile::tempdir().unwrap();
     let mut keeper = start_keeper(&dir).await;
     let late = |key| Note::Late { key: Key(key) };
@@ -33,21 +33,21 @@ async fn a_keeper_starts_nothing_without_a_lease_that_holds() {
     let over = Note::Over { epoch: Epoch(10) };
     assert_eq!(note(&mut keeper).await, over);
     spawn(&keeper, 4, 10).await;
-    assert_eq!(note(&mut keeper).await, late(4), "it has ended");
+    assert_eq!(note(&mut keeper).await, late(4), "the lease has expired");
     lend(&keeper, 10, now.after(LONG)).await;
-    assert_eq!(note(&mut keeper).await, over, "what has ended is not revived");
+    assert_eq!(note(&mut keeper).await, over, "an expired lease is not revived");
     spawn(&keeper, 5, 10).await;
-    assert_eq!(note(&mut keeper).await, late(5), "what has ended is not revived");
+    assert_eq!(note(&mut keeper).await, late(5), "an expired lease is not revived");
     lend(&keeper, 11, now.after(LONG)).await;
     spawn(&keeper, 6, 11).await;
     assert!(matches!(note(&mut keeper).await, Note::Exited(exit) if exit.key == Key(6)));
     keeper.end().await;
 }
 
-/// What is said to be given back is not taken up again by an agent that comes after a crash:
-/// the leader may have given it away by then.
+/// An agent that starts after a crash must not resume a released registration, because the leader
+/// may already have reassigned its tasks.
 #[tokio::test]
-async fn a_later_agent_does_not_go_on_under_a_registration_that_was_given_up() {
+async fn later_agent_does_not_resume_a_released_registration() {
     let dir = tempfile::tempdir().unwrap();
     let keeper = start_keeper(&dir).await;
     lend(&keeper, 10, sys::boottime().after(LONG)).await;
@@ -57,7 +57,7 @@ async fn a_later_agent_does_not_go_on_under_a_registration_that_was_given_up() {
     assert_eq!(term.map(|term| term.epoch), Some(Epoch(10)));
     next.send(&Order::Revoke, &[]).await.unwrap();
     drop(next);
-    // By that one, or by the next: it is not needed any more, and may be about to end.
+    // The keeper is no longer needed and may be exiting, so either it or a new one answers.
     let (last, welcome) = loop {
         let mut last = Keeper::find_or_start(&keeper_program(), dir.path()).unwrap();
         if let Ok(Some((welcome, _))) = last.next().await {
@@ -68,14 +68,14 @@ async fn a_later_agent_does_not_go_on_under_a_registration_that_was_given_up() {
     last.end().await;
 }
 
-/// And it is not in the hands of the keeper any more by the time that it is said: an agent that
-/// is killed in that moment is followed by one that asks the keeper.
+/// The keeper must drop the registration before the release is sent. If the agent is killed at that
+/// moment, its successor asks the keeper.
 #[tokio::test]
-async fn what_a_worker_says_that_it_gives_back_its_keeper_does_not_hold() {
+async fn keeper_drops_the_registration_before_it_is_released() {
     let (mut world, mut line) = World::registered(LONG).await;
     let worker = world.worker.take().unwrap();
     let stopping = tokio::spawn(worker.stop(Duration::ZERO));
-    // The first word may be overtaken by the last, where nothing runs.
+    // With no running tasks, `Release` can overtake `Leaving`.
     let mut said = line.next().await;
     if said == Some(FromWorker::Leaving) {
         said = line.next().await;
@@ -88,9 +88,9 @@ async fn what_a_worker_says_that_it_gives_back_its_keeper_does_not_hold() {
     stopping.await.unwrap();
 }
 
-/// Ten thousand tasks leave nothing behind: no process, no descriptor, no memory worth a word.
+/// 10,000 tasks leak no processes, no descriptors and no significant memory.
 #[tokio::test]
-async fn a_keeper_does_not_grow_with_what_it_starts() {
+async fn keeper_does_not_leak_resources() {
     const STARTS: u64 = 10_000;
     const AT_ONCE: u64 = 4;
     let dir = tempfile::tempdir().unwrap();
@@ -146,12 +146,12 @@ pub(super) async fn lend(keeper: &Keeper, epoch: u64, deadline: BootNs) {
     keeper.send(&Order::Lease(term), &[]).await.unwrap();
 }
 
-/// Asks for a task that does nothing.
+/// Starts a task that does nothing.
 pub(super) async fn spawn(keeper: &Keeper, key: u64, epoch: u64) {
     start(keeper, key, Epoch(epoch), vec!["/bin/true".to_owned()], Vec::new()).await;
 }
 
-/// Asks for a task that does what `argv` says.
+/// Starts a task that runs `argv`.
 pub(super) async fn start(
     keeper: &Keeper,
     key: u64,

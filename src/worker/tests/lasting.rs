@@ -1,4 +1,4 @@
-//! What goes on without a leader: `on_master_loss: continue`.
+//! Tests of tasks with `on_master_loss: continue`.
 
 use std::fs;
 use std::os::fd::AsFd as _;
@@ -22,13 +22,13 @@ fn lasting(start: StartTask) -> StartTask {
     StartTask { on_master_loss: OnMasterLoss::Continue, ..start }
 }
 
-/// A task that sleeps on `token` beside its first process until there is a file, then ends well.
+/// Returns a task that runs `sleep token` in the background and succeeds once `file` exists.
 fn until_there(dispatch: Dispatch, token: &str, file: &str) -> StartTask {
     let wait = format!("until [ -e {file} ]; do sleep 0.01; done");
     lasting(task(dispatch, &format!("sleep {token} & {wait}; echo '::output a=1'")))
 }
 
-/// Starts one of those that waits for `file`, and sees it run. What it sleeps on.
+/// Starts such a task, waits until it runs, and returns its sleep token.
 async fn begin_lasting(line: &Line, file: &str) -> String {
     let token = token();
     line.start(until_there(dispatch(0, 1, 11), &token, file)).await;
@@ -37,7 +37,7 @@ async fn begin_lasting(line: &Line, file: &str) -> String {
 }
 
 #[tokio::test]
-async fn outlives_the_lease_that_it_was_started_under_and_is_reported_after_it() {
+async fn task_outlives_its_lease_and_is_reported_later() {
     for containment in Containment::ALL {
         let mut world = World::new_with(SHORT, containment);
         let mut line = world.register(None, 10).await;
@@ -48,15 +48,15 @@ async fn outlives_the_lease_that_it_was_started_under_and_is_reported_after_it()
         until("both run", have_begun).await;
         line.answers_renewals = false;
         while line.next().await.is_some() {}
-        // Nobody leads. The first connections are for nothing.
+        // There is no leader, so the first connections fail.
         while !sleepers(&ends).is_empty() {
             drop(world.line().await);
         }
         drop((world.line().await, world.line().await));
-        assert_eq!(sleepers(&stays).len(), 1, "{containment:?}: it went on");
+        assert_eq!(sleepers(&stays).len(), 1, "{containment:?}: the task keeps running");
 
         let mut line = world.registered_again(20).await;
-        // The new leader asks for what is in flight; it is.
+        // The new leader resends the start request for the running attempt.
         line.start(until_there(dispatch(0, 1, 11), &stays, &go)).await;
         fs::write(&go, "").unwrap();
         let mut report = line.recorded().await;
@@ -66,36 +66,36 @@ async fn outlives_the_lease_that_it_was_started_under_and_is_reported_after_it()
         }
         assert_eq!((report.task.index, report.epoch), (0, Epoch(10)));
         assert!(matches!(report.outcome, Outcome::Succeeded { outputs: Some(_) }), "{report:?}");
-        until("what it left behind is gone", || sleepers(&stays).is_empty()).await;
-        // A new one begins under the new registration, in the same workspace.
+        until("its background process is gone", || sleepers(&stays).is_empty()).await;
+        // A new attempt starts under the new registration, in the same workspace.
         let next = Dispatch { epoch: Epoch(20), ..dispatch(2, 1, 21) };
         line.start(lasting(task(next, "[ ! -e left ] && touch left"))).await;
         assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
     }
 }
 
-/// By an earlier registration the leader can only mean what goes on without it. It waits for the end
-/// of that, and would do so for ever.
+/// A request under an earlier registration can only concern a `continue` task. Without a report,
+/// the leader would wait for that task forever.
 #[tokio::test]
-async fn what_is_not_there_any_more_is_said_to_be_lost() {
+async fn unknown_attempt_of_an_earlier_registration_is_reported_lost() {
     let (mut world, line) = World::registered(SHORT).await;
     drop(line);
-    // Its lease ends, and nobody is there.
+    // The lease expires while no leader is reachable.
     let mut line = world.registered_again(20).await;
     line.start(lasting(task(dispatch(0, 1, 11), "exit 9"))).await;
     assert_eq!(line.outcome().await, Outcome::Lost);
     line.stop(dispatch(1, 1, 12)).await;
     assert_eq!(line.outcome().await, Outcome::Lost);
-    // Of a later one, or another worker, it knows nothing.
+    // A request for a later registration or another worker is ignored.
     line.start(task(Dispatch { epoch: Epoch(30), ..dispatch(2, 1, 13) }, "exit 9")).await;
     line.start(task(Dispatch { epoch: Epoch(20), ..dispatch(3, 1, 14) }, "true")).await;
     let (_, report) = line.report().await;
     assert_eq!(report.task.index, 3);
 }
 
-/// The cluster counts what the old one had as lost, or waits for a person to say so.
+/// The cluster counts the old worker's tasks as lost, or waits for an operator to confirm that.
 #[tokio::test]
-async fn who_is_a_new_worker_has_nothing_of_the_old_one() {
+async fn new_worker_id_kills_the_old_workers_tasks() {
     let (mut world, line) = World::registered(LONG).await;
     let token = begin_lasting(&line, "/nowhere").await;
     line.say(ToWorker::Refused { reason: "who?".to_owned(), forget_id: true }).await;
@@ -103,10 +103,10 @@ async fn who_is_a_new_worker_has_nothing_of_the_old_one() {
     assert_eq!(sleepers(&token), Vec::<u32>::new());
 }
 
-/// The other keeper is gone for a moment, and its tasks with it; this one's must not miss what is said
-/// meanwhile.
+/// The leased keeper is briefly gone, together with its tasks. Orders for the lasting keeper must
+/// still arrive.
 #[tokio::test]
-async fn what_is_stopped_while_the_other_keeper_is_gone_does_stop() {
+async fn stop_works_while_the_other_keeper_is_down() {
     let (world, mut line) = World::registered(LONG).await;
     let token = begin_lasting(&line, "/nowhere").await;
     kill_keeper(&world.worker_dir()).await;
@@ -115,9 +115,9 @@ async fn what_is_stopped_while_the_other_keeper_is_gone_does_stop() {
     assert_eq!(sleepers(&token), Vec::<u32>::new());
 }
 
-/// Each keeper works by itself: what one holds is lost with it, and nothing else is.
+/// The keepers are independent: losing one loses only its own tasks.
 #[tokio::test]
-async fn a_lost_keeper_takes_nothing_with_it_that_the_other_holds() {
+async fn lost_keeper_does_not_affect_the_other() {
     let (world, mut line) = World::registered(LONG).await;
     let (token, go) = (begin_lasting(&line, "/nowhere").await, world.path("go"));
     line.start(task(dispatch(1, 1, 12), &format!("until [ -e {go} ]; do sleep 0.01; done"))).await;
@@ -131,10 +131,10 @@ async fn a_lost_keeper_takes_nothing_with_it_that_the_other_holds() {
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
 }
 
-/// It has no timer that would end it, so it may stay like that for ever. Afterwards it hears of leases
-/// that are long over, and starts tasks under the present one.
+/// The lasting keeper has no kill timer, so it can stay stopped indefinitely. When it continues, it
+/// receives long-expired leases first and then starts tasks under the current one.
 #[tokio::test]
-async fn a_stopped_keeper_keeps_nobody_from_working_and_takes_up_its_own_work_again() {
+async fn stopped_lasting_keeper_blocks_nothing_and_recovers() {
     let (world, mut line) = World::registered(SHORT).await;
     let go = world.path("go");
     begin_lasting(&line, &go).await;
@@ -155,9 +155,9 @@ async fn a_stopped_keeper_keeps_nobody_from_working_and_takes_up_its_own_work_ag
     assert!(matches!(line.outcome().await, Outcome::Succeeded { outputs: Some(_) }));
 }
 
-/// The leader would have it start again what the dead keeper had started, as the same attempt.
+/// On a resume, the leader would resend the dead keeper's attempts, and they would run twice.
 #[tokio::test]
-async fn who_finds_one_keeper_of_two_does_not_go_on_under_its_registration() {
+async fn agent_does_not_resume_if_one_keeper_died() {
     let (mut world, line) = World::registered(LONG).await;
     let token = begin_lasting(&line, "/nowhere").await;
     world.worker.take().unwrap().detach().await;
@@ -177,9 +177,9 @@ async fn kill_keeper(dir: &Path) {
     until("it is gone", || !processes_with(dir.to_str().unwrap()).contains(&pid)).await;
 }
 
-/// An agent dies, the lease ends, the task does its work, and somebody comes back to hear of it.
+/// The agent exits, the lease expires, the task finishes, and a later agent reports the result.
 #[tokio::test]
-async fn what_ended_long_after_its_agent_is_reported_by_the_next() {
+async fn next_agent_reports_a_task_that_finished_after_the_lease() {
     let (mut world, line) = World::registered(SHORT).await;
     let go = world.path("go");
     let token = begin_lasting(&line, &go).await;
@@ -187,7 +187,7 @@ async fn what_ended_long_after_its_agent_is_reported_by_the_next() {
     drop(line);
     // The other keeper ends with the lease.
     let leased = keeper_in(&world.worker_dir()).to_string();
-    until("the lease is over", || !is_alive(&leased)).await;
+    until("the lease has expired", || !is_alive(&leased)).await;
     assert_eq!(sleepers(&token).len(), 1);
     fs::write(&go, "").unwrap();
     until("it has ended", || sleepers(&token).is_empty()).await;
@@ -195,13 +195,13 @@ async fn what_ended_long_after_its_agent_is_reported_by_the_next() {
     let mut line = world.registered_again(20).await;
     let report = line.recorded().await;
     assert!(matches!(report.outcome, Outcome::Succeeded { outputs: Some(_) }), "{report:?}");
-    // Once that is safe nobody holds it any more.
+    // Once the report is committed, a repeated start request has no effect.
     line.start(lasting(task(dispatch(0, 1, 11), "exit 9"))).await;
     line.start(task(Dispatch { epoch: Epoch(20), ..dispatch(1, 1, 22) }, "true")).await;
     assert_eq!(line.report().await.1.task.index, 1);
 }
 
-/// Whoever kills a node and deletes its directory is left with no process that waits for the next one.
+/// Killing a node and deleting its directory must not leave a keeper waiting forever.
 #[tokio::test]
 async fn a_keeper_whose_directory_is_deleted_ends_with_its_tasks() {
     let (mut world, line) = World::registered(SHORT).await;
@@ -212,11 +212,11 @@ async fn a_keeper_whose_directory_is_deleted_ends_with_its_tasks() {
     drop(line);
     fs::write(&go, "").unwrap();
     fs::remove_dir_all(world.worker_dir()).unwrap();
-    until("nobody waits", || !is_alive(&keeper)).await;
+    until("the keeper exits", || !is_alive(&keeper)).await;
 }
 
-/// After an upgrade that changes what agents and keepers say to each other, nobody could tell what an
-/// old one holds; and no lease ends it.
+/// After an upgrade that changes the keeper protocol, the agent cannot list an old lasting keeper's
+/// tasks, and no lease would end them.
 #[tokio::test]
 async fn a_keeper_of_another_version_is_killed() {
     let dir = tempfile::tempdir().unwrap();
@@ -232,11 +232,11 @@ async fn a_keeper_of_another_version_is_killed() {
     let _worker = crate::worker::Worker::start(options(worker, servers)).unwrap();
     let mut line = tokio::time::timeout(PATIENCE, lines.recv()).await.unwrap().unwrap();
     assert!(matches!(line.next().await, Some(FromWorker::Register { last: None, .. })));
-    let status = strange.try_wait().unwrap().expect("it is dead before work may begin");
+    let status = strange.try_wait().unwrap().expect("the keeper is dead before registration");
     assert!(!status.success());
 }
 
-/// Says that it is of another version, and waits to be killed.
+/// Acts as a keeper with a different protocol version, and waits to be killed.
 pub(super) fn be_a_strange_keeper(dir: &Path) {
     fs::write(dir.join(LOCK), "").unwrap();
     let listener = sys::listen(dir, SOCKET).unwrap();

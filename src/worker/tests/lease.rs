@@ -1,4 +1,4 @@
-//! The lease: renewed from when a renewal was sent, and the end of everything when it ends.
+//! Tests of lease renewal and of what happens to tasks when the lease expires.
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,14 @@ use crate::protocol::{FromWorker, ToWorker};
 const SHORT: DurationMs = DurationMs(1_500);
 
 #[tokio::test]
-async fn tasks_outlive_many_leases_that_are_renewed() {
+async fn tasks_keep_running_while_the_lease_is_renewed() {
     let (world, mut line) = World::registered(DurationMs(1_000)).await;
     line.start(world.noting(dispatch(0, 1, 11), "sleep 3")).await;
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
 }
 
 #[tokio::test]
-async fn without_renewals_tasks_are_asked_then_killed_before_a_new_registration() {
+async fn expiry_stops_then_kills_tasks_before_a_new_registration() {
     let (mut world, mut line) = World::registered(SHORT).await;
     line.answers_renewals = false;
     let begun = Instant::now();
@@ -49,7 +49,7 @@ async fn without_renewals_tasks_are_asked_then_killed_before_a_new_registration(
 }
 
 #[tokio::test]
-async fn a_leader_that_falls_silent_is_left_while_the_lease_holds() {
+async fn worker_leaves_a_silent_leader_before_the_lease_expires() {
     let (mut world, mut line) = World::registered(SHORT).await;
     line.start(world.noting(dispatch(0, 1, 11), "sleep 1")).await;
     line.answers_renewals = false;
@@ -59,7 +59,7 @@ async fn a_leader_that_falls_silent_is_left_while_the_lease_holds() {
 }
 
 #[tokio::test]
-async fn answers_that_come_late_or_out_of_order_extend_nothing() {
+async fn late_or_reordered_responses_do_not_extend_the_lease() {
     let (mut world, mut line) = World::registered(SHORT).await;
     let lease_left =
         |world: &World| world.worker.as_ref().unwrap().probe().read().lease_left.unwrap();
@@ -69,8 +69,8 @@ async fn answers_that_come_late_or_out_of_order_extend_nothing() {
     line.say(ToWorker::Renewed { sent_at: second }).await;
     line.say(ToWorker::Renewed { sent_at: u64::MAX }).await;
     line.say(ToWorker::Renewed { sent_at: first }).await;
-    // A renewal comes every quarter of the lease; the second leaves more than the first would.
-    until("the answer has come", || lease_left(&world).as_millis() > 1_150).await;
+    // Renewals are a quarter of a lease apart, so the second leaves more time than the first.
+    until("the renewal is applied", || lease_left(&world).as_millis() > 1_150).await;
     assert!(lease_left(&world).as_millis() <= 1_500);
     line.answers_renewals = false;
     while line.next().await.is_some() {}
@@ -80,7 +80,7 @@ async fn answers_that_come_late_or_out_of_order_extend_nothing() {
             break line;
         }
     };
-    // The answer to a renewal of the old registration revives nothing.
+    // A renewal response for the old registration does not revive the lease.
     line.say(ToWorker::Renewed { sent_at: second }).await;
     assert_eq!(line.next().await, None);
     assert_eq!(world.worker.as_ref().unwrap().probe().read().lease_left, None);

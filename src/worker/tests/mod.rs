@@ -1,7 +1,7 @@
-//! A whole worker, its keeper a process of its own, against a leader that the test plays.
+//! Tests of a whole worker, with a real keeper process, against a fake leader.
 //!
-//! The keeper is this very test program, started over to run one test that is none:
-//! [`keeper_process`]. The same way a worker becomes a process that can be killed.
+//! The keeper is this test binary, started again to run the pseudo-test [`keeper_process`]. A
+//! worker that a test can kill is started the same way.
 
 mod attempts;
 mod cost;
@@ -12,7 +12,7 @@ mod lease;
 mod orders;
 mod processes;
 
-/// Not a test: what the others start as a keeper.
+/// Not a test: the entry point of a keeper process.
 #[test]
 fn keeper_process() {
     if let Some(dir) = fixture::argument_after("--dir") {
@@ -23,7 +23,7 @@ fn keeper_process() {
     }
 }
 
-/// Not a test: what the others start as a worker that can be killed.
+/// Not a test: the entry point of a worker process that tests can kill.
 #[test]
 fn worker_process() {
     if let Some(dir) = fixture::argument_after("--worker") {
@@ -32,7 +32,7 @@ fn worker_process() {
     }
 }
 
-/// Not a test: what another starts as the keeper of another version.
+/// Not a test: the entry point of a keeper with a different protocol version.
 #[test]
 fn strange_keeper_process() {
     if let Some(dir) = fixture::argument_after("--strange") {
@@ -40,7 +40,7 @@ fn strange_keeper_process() {
     }
 }
 
-/// Not a test: what is measured in a process of its own.
+/// Not a test: the entry point of the process that measures containment overhead.
 #[test]
 fn cost_process() {
     if fixture::argument_after("--measure").is_some() {

@@ -1,4 +1,4 @@
-//! What a worker does with what it is told, and how it tells what came of it.
+//! Tests of how a worker handles the leader's requests and reports results.
 
 use std::process::Command;
 
@@ -31,7 +31,7 @@ async fn runs_a_task_and_reports_it() {
     assert_eq!(world.written(), ["t0:1"]);
 }
 
-/// T5: a repeated order starts nothing, neither while the attempt runs nor when it is over.
+/// T5: a repeated start request starts nothing, whether the attempt is running or finished.
 #[tokio::test]
 async fn a_repeated_start_is_ignored_and_a_finished_one_reported_again() {
     let (world, mut line) = World::registered(LONG).await;
@@ -50,11 +50,11 @@ async fn a_repeated_start_is_ignored_and_a_finished_one_reported_again() {
     line.say(ToWorker::Recorded { sequence }).await;
     line.start(start).await;
     line.start(world.noting(dispatch(1, 1, 12), "")).await;
-    assert_eq!(line.report().await.1.task, dispatch(1, 1, 12).task, "no more of the first");
+    assert_eq!(line.report().await.1.task, dispatch(1, 1, 12).task, "the first is not resent");
     assert_eq!(world.written(), ["t0:1", "t1:1"]);
 }
 
-/// T3, T4: the order arrives, the connection is lost, and the next leader orders it again.
+/// T3, T4: the request arrives, the connection is lost, and the next leader sends it again.
 #[tokio::test]
 async fn a_start_repeated_by_the_next_leader_is_the_same_attempt() {
     let (mut world, line) = World::registered(LONG).await;
@@ -68,7 +68,7 @@ async fn a_start_repeated_by_the_next_leader_is_the_same_attempt() {
     assert_eq!(world.written(), ["t0:1"]);
 }
 
-/// T10: a report is repeated on every connection until it is recorded, and then no more.
+/// T10: a report is resent on every connection until it is acknowledged, and not after that.
 #[tokio::test]
 async fn a_report_is_repeated_until_it_is_recorded() {
     let (mut world, mut line) = World::registered(LONG).await;
@@ -89,13 +89,13 @@ async fn a_report_is_repeated_until_it_is_recorded() {
     line.start(task(dispatch(2, 1, 13), "exit 5")).await;
     let mut outcome = line.outcome().await;
     if outcome == (Outcome::Exited { code: 4 }) {
-        // That it is recorded was lost with the line.
+        // The acknowledgement was lost with the connection.
         outcome = line.outcome().await;
     }
     assert_eq!(outcome, Outcome::Exited { code: 5 });
 }
 
-/// T10: also when it ended while nobody could be told.
+/// T10: this also holds for an attempt that finished while the worker was disconnected.
 #[tokio::test]
 async fn a_result_without_a_connection_is_reported_on_the_next() {
     let (mut world, line) = World::registered(LONG).await;
@@ -109,14 +109,14 @@ async fn a_result_without_a_connection_is_reported_on_the_next() {
     until("it is recorded", || pending(&world) == 0).await;
 }
 
-/// T11: an order to stop that comes before the order to start, and one that comes too late.
+/// T11: a stop request that arrives before the start request, and one that arrives too late.
 #[tokio::test]
 async fn an_attempt_stopped_before_it_began_never_begins() {
     let (world, mut line) = World::registered(LONG).await;
     line.stop(dispatch(0, 1, 11)).await;
     assert_eq!(line.report().await.1.outcome, Outcome::Stopped);
     line.start(world.noting(dispatch(0, 1, 11), "")).await;
-    assert_eq!(line.outcome().await, Outcome::Stopped, "told again, and not started");
+    assert_eq!(line.outcome().await, Outcome::Stopped, "reported again, not started");
     line.start(world.noting(dispatch(0, 1, 11), "")).await;
     line.stop(dispatch(0, 1, 11)).await;
     line.start(world.noting(dispatch(0, 2, 14), "")).await;
@@ -124,7 +124,7 @@ async fn an_attempt_stopped_before_it_began_never_begins() {
     assert_eq!(world.written(), ["t0:2"]);
 }
 
-/// T11: what is older than what ran here comes late, and is refused.
+/// T11: a late request for an attempt older than one that ran here is rejected.
 #[tokio::test]
 async fn an_older_attempt_that_comes_late_is_refused() {
     let (world, mut line) = World::registered(LONG).await;
@@ -173,7 +173,7 @@ async fn a_task_that_ignores_sigterm_is_killed_after_a_while() {
     line.stop(dispatch(0, 1, 11)).await;
     line.stop(dispatch(0, 1, 11)).await;
     assert_eq!(line.outcome().await, Outcome::Stopped);
-    assert!(begun.elapsed().as_millis() >= 300, "it was given time: {:?}", begun.elapsed());
+    assert!(begun.elapsed().as_millis() >= 300, "the grace period applies: {:?}", begun.elapsed());
 }
 
 #[tokio::test]
@@ -193,7 +193,7 @@ async fn a_task_asked_to_stop_may_tidy_up_and_its_children_too() {
 }
 
 #[tokio::test]
-async fn goes_where_the_leader_is_said_to_be() {
+async fn follows_leader_redirects() {
     let mut world = World::new(LONG);
     let mut line = world.line().await;
     assert_eq!(line.address, "a");
@@ -206,7 +206,7 @@ async fn goes_where_the_leader_is_said_to_be() {
     assert_eq!(world.line().await.address, "b");
 }
 
-/// A deposed leader says so in the middle of a session.
+/// A deposed leader redirects the worker in the middle of a session.
 #[tokio::test]
 async fn resumes_with_the_next_leader() {
     let (mut world, mut line) = World::registered(LONG).await;
@@ -228,12 +228,12 @@ async fn a_refusal_kills_everything_and_registers_anew() {
     let mut line = world.register(Some(WorkerId(1)), 20).await;
     assert_eq!(world.worker.as_ref().unwrap().probe().read().running, 0);
     line.say(ToWorker::Refused { reason: "unknown".to_owned(), forget_id: true }).await;
-    assert_eq!(line.next().await, None, "nothing is said of the attempt");
+    assert_eq!(line.next().await, None, "the attempt is not reported");
     world.register(None, 30).await;
 }
 
-/// T15: back within the old lease, under the same id. What ran before is gone, and what was
-/// reported before is told again, for the log to refuse.
+/// T15: the worker restarts within the old lease, under the same id. Its earlier tasks are gone,
+/// and it resends its pending reports for the cluster to reject.
 #[tokio::test]
 async fn a_restarted_worker_keeps_its_id_and_its_reports_and_nothing_else() {
     let (mut world, mut line) = World::registered(LONG).await;
@@ -260,7 +260,7 @@ async fn a_restarted_worker_keeps_its_id_and_its_reports_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn leaves_when_its_tasks_are_done_and_gives_the_lease_back() {
+async fn graceful_stop_drains_tasks_and_releases_the_lease() {
     let (mut world, mut line) = World::registered(LONG).await;
     line.start(world.noting(dispatch(0, 1, 11), "sleep 0.2")).await;
     line.start(world.noting(dispatch(1, 1, 12), "sleep 60")).await;
@@ -269,7 +269,7 @@ async fn leaves_when_its_tasks_are_done_and_gives_the_lease_back() {
     let stopping = tokio::spawn(worker.stop(std::time::Duration::from_secs(1)));
     assert_eq!(line.next().await, Some(FromWorker::Leaving));
     assert_eq!(line.outcome().await, succeeded());
-    // This one crossed the word: it is handed back, once for each time that it is asked for.
+    // This request crossed the `Leaving` message. It is returned each time it is sent.
     line.start(world.noting(dispatch(2, 1, 13), "")).await;
     assert_eq!(line.outcome().await, Outcome::Returned);
     assert_eq!(line.outcome().await, Outcome::Stopped);
@@ -279,7 +279,7 @@ async fn leaves_when_its_tasks_are_done_and_gives_the_lease_back() {
     assert_eq!(world.written().len(), 2);
 }
 
-/// A leader that was elected since does not know yet.
+/// A newly elected leader does not know yet that the worker is stopping.
 #[tokio::test]
 async fn a_worker_that_stops_says_so_in_every_session() {
     let (mut world, mut line) = World::registered(LONG).await;
@@ -297,9 +297,10 @@ async fn a_worker_that_stops_says_so_in_every_session() {
     stopping.await.unwrap();
 }
 
-/// Else a machine that can start nothing would have every task fail, faster than any other runs it.
+/// Otherwise a machine that can start nothing would fail every task, faster than healthy workers
+/// could run them.
 #[tokio::test]
-async fn what_this_machine_cannot_start_goes_back_and_it_rests() {
+async fn failed_start_returns_the_attempt_and_pauses_the_worker() {
     let (world, mut line) = World::registered(LONG).await;
     let attempts = world.worker_dir().join("attempts");
     std::fs::remove_dir_all(&attempts).unwrap();
@@ -308,10 +309,10 @@ async fn what_this_machine_cannot_start_goes_back_and_it_rests() {
     let mut said = [line.next().await.unwrap(), line.next().await.unwrap()];
     said.sort_by_key(|said| matches!(said, FromWorker::Lacking(_)));
     let [FromWorker::Report { report, .. }, FromWorker::Lacking(true)] = said else {
-        panic!("it says {said:?}")
+        panic!("unexpected messages: {said:?}")
     };
     assert_eq!(report.outcome, Outcome::Returned);
-    // Given before the leader knew.
+    // Assigned before the leader learned of the shortage.
     line.start(world.noting(dispatch(1, 1, 12), "")).await;
     std::fs::remove_file(&attempts).unwrap();
     assert_eq!(line.next().await, Some(FromWorker::Lacking(false)));
@@ -319,9 +320,10 @@ async fn what_this_machine_cannot_start_goes_back_and_it_rests() {
     assert_eq!(world.written(), ["t1:1"]);
 }
 
-/// Nobody can tell whether the keeper heard of it: it counts as begun, and those after it begin.
+/// It is unknown whether the keeper received the order, so the attempt counts as started and lost.
+/// Later attempts start normally.
 #[tokio::test]
-async fn what_a_keeper_has_no_descriptors_for_is_lost() {
+async fn attempt_is_lost_if_the_keeper_runs_out_of_descriptors() {
     let (world, mut line) = World::registered(LONG).await;
     let keeper = keeper_in(&world.worker_dir());
     let allow = |descriptors: usize| {
@@ -341,5 +343,5 @@ async fn what_a_keeper_has_no_descriptors_for_is_lost() {
 async fn two_workers_do_not_share_a_directory() {
     let (world, _line) = World::registered(LONG).await;
     let refused = crate::worker::Worker::start(world.options()).err().unwrap();
-    assert!(refused.to_string().starts_with("another worker runs in"), "{refused}");
+    assert!(refused.to_string().starts_with("another worker is already running in"), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! Processes that die, or stop, at the wrong moment.
+//! Tests in which processes die or are stopped at the worst moment.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
@@ -20,14 +20,14 @@ use crate::worker::{Worker, WorkerHandle, sys};
 /// The lease of a [`worker_process`](super::worker_process).
 const LEASE: DurationMs = DurationMs(2_000);
 
-/// What a machine that is busy with other tests may take on top of a deadline.
+/// Tolerance on deadlines for a machine that is busy with other tests.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// The user, and the group, that may do nothing.
+/// The uid and gid of the unprivileged user `nobody`.
 const NOBODY: u32 = 65_534;
 
-/// Runs a worker in `dir` that has one task to do, under a leader that always says yes: what
-/// the file `script` in there says.
+/// Runs a worker in `dir` under a fake leader that renews every lease. The worker runs the file
+/// `script` in that directory as a task.
 pub(super) fn be_a_worker(dir: &Path, containment: Containment) {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -39,7 +39,7 @@ pub(super) fn be_a_worker(dir: &Path, containment: Containment) {
         line.next().await;
         let (worker, epoch) = (WorkerId(1), Epoch(10));
         line.say(ToWorker::Registered { worker, epoch, lease: LEASE }).await;
-        // Its workspace is lent again.
+        // Run another task first, so that the script gets a reused workspace.
         line.start(task(dispatch(9, 1, 10), "echo c=1 > $QUORATE_OUTPUT")).await;
         assert!(matches!(line.outcome().await, Outcome::Succeeded { .. }));
         let script = fs::read_to_string(dir.join("script")).unwrap();
@@ -48,7 +48,7 @@ pub(super) fn be_a_worker(dir: &Path, containment: Containment) {
     });
 }
 
-/// A worker that is a process, and whose task runs.
+/// A worker in its own process, with a running task.
 struct WorkerProcess {
     dir: tempfile::TempDir,
     child: Child,
@@ -57,13 +57,13 @@ struct WorkerProcess {
 }
 
 impl WorkerProcess {
-    /// Its task has a child, and a daemon that has nothing to do with it any more: neither
-    /// group, nor session, nor environment. All ignore SIGTERM.
+    /// Starts a worker whose task has a child and a daemon. The daemon has left the task's process
+    /// group, session and environment. All of them ignore SIGTERM.
     async fn stubborn(containment: Containment) -> Self {
         Self::stubborn_as(None, containment).await
     }
 
-    /// The same, run by another user than the one of the tests.
+    /// Like `stubborn`, optionally as a different user.
     async fn stubborn_as(user: Option<u32>, containment: Containment) -> Self {
         let token = token();
         let daemon = format!("setsid env -i /bin/sh -c \"trap '' TERM; exec sleep {token}\" &");
@@ -99,16 +99,16 @@ impl WorkerProcess {
         process
     }
 
-    /// All that sleep on its behalf.
+    /// Returns the task's `sleep` processes.
     fn sleepers(&self) -> Vec<u32> {
         sleepers(&self.token)
     }
 
-    /// Whether its task is in a control group of the keeper; says so if not.
+    /// Returns whether the task is in the keeper's cgroup, and calls `skip` if not.
     fn has_group(&self) -> bool {
         let has_one = self.sleepers().into_iter().all(is_in_group);
         if !has_one {
-            skip("this machine grants no control groups");
+            skip("cgroups are unavailable");
         }
         has_one
     }
@@ -117,20 +117,21 @@ impl WorkerProcess {
         !self.sleepers().is_empty()
     }
 
-    /// Agent, keeper, whatever holds the task, and the task.
+    /// Returns the pids of the agent, the keeper, the keeper's children and the task.
     fn everything(&self) -> Vec<u32> {
         let keeper = self.keeper();
         let ours = [self.child.id(), keeper];
         ours.into_iter().chain(self.sleepers()).chain(children(keeper)).collect()
     }
 
-    /// From now on nothing of it moves, and it must be dead when its lease is over.
+    /// Asserts that the stopped processes are dead when the lease expires.
     async fn assert_ends_with_its_lease(&self) {
         let (keeper, stopped) = (self.keeper(), Instant::now());
         until("its tasks are killed", || !self.any_lives()).await;
         let taken = stopped.elapsed();
         assert!(taken < Duration::from_millis(LEASE.0) + MARGIN, "{taken:?}");
-        // It dies first, and is gone last: the kernel tells its children on the way.
+        // The keeper is killed first but disappears last, after the kernel has signalled its
+        // children.
         until("the keeper is gone", || !is_alive(&keeper.to_string())).await;
     }
 
@@ -147,8 +148,8 @@ impl WorkerProcess {
         keeper_in(&self.dir.path().join("worker"))
     }
 
-    /// The worker that comes after it, in this process. It has no room for old logs, so that it is seen
-    /// if it takes the log of what goes on for one.
+    /// Starts the next worker in this process. Its log retention is zero, which exposes a worker
+    /// that mistakes a running task's log for an old one.
     async fn next(&self) -> (WorkerHandle, Line) {
         let (servers, mut lines) = lines();
         let mut options = options(self.dir.path().join("worker"), servers);
@@ -172,7 +173,7 @@ fn is_in_group(pid: u32) -> bool {
     groups.is_ok_and(|groups| groups.contains("/quorate-keeper-"))
 }
 
-/// The children of a process, whichever of its threads has them.
+/// Returns the children of all threads of a process.
 pub(super) fn children(pid: u32) -> Vec<u32> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap();
     let files = threads.map(|thread| thread.unwrap().path().join("children"));
@@ -180,14 +181,14 @@ pub(super) fn children(pid: u32) -> Vec<u32> {
     pids.split_ascii_whitespace().map(|pid| pid.parse().unwrap()).collect()
 }
 
-/// Accepts that a worker goes on under its old registration.
+/// Expects the worker to resume its old registration, and accepts that.
 async fn resume(line: &mut Line) {
     let (worker, epoch) = (WorkerId(1), Epoch(10));
     assert_eq!(line.next().await, Some(FromWorker::Resume { worker, epoch }));
     line.say(ToWorker::Registered { worker, epoch, lease: LEASE }).await;
 }
 
-/// The outcome of the task of the script. That of the one before may be told once more.
+/// Returns the outcome of the script task, skipping any repeated report of the task before it.
 async fn outcome_of_script(line: &mut Line) -> Outcome {
     loop {
         let (sequence, report) = line.report().await;
@@ -198,9 +199,9 @@ async fn outcome_of_script(line: &mut Line) -> Outcome {
     }
 }
 
-/// T14: an agent dies and comes back; its task notices nothing.
+/// T14: an agent dies and restarts without affecting its task.
 #[tokio::test]
-async fn the_next_agent_takes_over_what_a_killed_one_had_started() {
+async fn next_agent_adopts_the_tasks_of_a_killed_agent() {
     let token = token();
     let dir = tempfile::tempdir().unwrap();
     let go = dir.path().join("go");
@@ -214,19 +215,19 @@ async fn the_next_agent_takes_over_what_a_killed_one_had_started() {
     let (_worker, mut line) = process.next().await;
     resume(&mut line).await;
     assert!(process.any_lives());
-    // A leader that does not know better asks again, and nothing happens.
+    // The leader repeats the start request, which has no effect.
     line.start(task(dispatch(0, 1, 11), "exit 9")).await;
     fs::write(&go, "").unwrap();
     let outputs = Some(Json::new(&json!({ "a": "1", "b": "2", "c": "3" })));
     assert_eq!(outcome_of_script(&mut line).await, Outcome::Succeeded { outputs });
-    assert!(!process.any_lives(), "what it left behind dies with it");
+    assert!(!process.any_lives(), "its background process is killed");
     line.start(task(dispatch(1, 1, 12), "true")).await;
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
 }
 
 /// T10: a task ends while there is no agent.
 #[tokio::test]
-async fn what_ended_while_no_agent_was_there_is_reported_by_the_next() {
+async fn next_agent_reports_a_task_that_finished_without_an_agent() {
     let token = token();
     let dir = tempfile::tempdir().unwrap();
     let go = dir.path().join("go");
@@ -235,7 +236,7 @@ async fn what_ended_while_no_agent_was_there_is_reported_by_the_next() {
     let mut process = WorkerProcess::start(&script, token, 1, Containment::Pidns).await;
     process.kill();
     fs::write(&go, "").unwrap();
-    // It prints more than a pipe holds, and waits for the next agent to read on.
+    // The task prints more than a pipe holds, so it blocks until the next agent reads.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let (_worker, mut line) = process.next().await;
     resume(&mut line).await;
@@ -243,11 +244,10 @@ async fn what_ended_while_no_agent_was_there_is_reported_by_the_next() {
     assert_eq!(outcome_of_script(&mut line).await, Outcome::Succeeded { outputs });
 }
 
-/// An agent is told of an attempt that has ended and of the next one of the same task, which
-/// runs: the end of the first is not taken for the second's, so that it is not begun again.
-/// Seed 21 of the simulation came to that.
+/// The keeper lists a finished attempt and a running attempt of the same task. The agent must not
+/// mistake the first one's exit for the second's, or it would start the second again.
 #[tokio::test]
-async fn what_has_ended_of_a_task_does_not_hide_what_runs_of_it() {
+async fn finished_attempt_does_not_hide_running_attempt() {
     let token = token();
     let dir = tempfile::tempdir().unwrap();
     let [ends, runs_on] = ["ends", "runs-on"].map(|name| dir.path().join(name));
@@ -258,7 +258,8 @@ async fn what_has_ended_of_a_task_does_not_hide_what_runs_of_it() {
     fs::write(&ends, "").unwrap();
     until("the first attempt has ended", || !process.any_lives()).await;
 
-    // An agent in between, which does not live long enough to have the first one forgotten.
+    // Act as an intermediate agent that dies before it tells the keeper to forget the first
+    // attempt.
     let worker_dir = process.dir.path().join("worker");
     let mut keeper = Keeper::find_or_start(&keeper_program(), &worker_dir).unwrap();
     while note(&mut keeper).await != Note::Ready {}
@@ -272,7 +273,7 @@ async fn what_has_ended_of_a_task_does_not_hide_what_runs_of_it() {
     let (_worker, mut line) = process.next().await;
     resume(&mut line).await;
     assert_eq!(outcome_of_script(&mut line).await, Outcome::Succeeded { outputs: None });
-    // A leader that does not know better asks again, and nothing happens.
+    // The leader repeats the start request, which has no effect.
     line.start(task(dispatch(0, 2, 12), "exit 9")).await;
     line.start(task(dispatch(1, 1, 13), "true")).await;
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
@@ -301,7 +302,7 @@ async fn nothing_outlives_the_lease_of_a_killed_agent() {
     }
 }
 
-/// T6: the agent hangs; the keeper kills the tasks before the lease is over for the leader.
+/// T6: the agent hangs, and the keeper kills the tasks before the lease expires on the leader.
 #[tokio::test]
 async fn a_stopped_agent_does_not_keep_its_tasks_alive() {
     for containment in Containment::ALL {
@@ -324,7 +325,7 @@ async fn with_everything_stopped_the_kernel_ends_the_tasks_when_the_lease_ends()
     process.assert_ends_with_its_lease().await;
 }
 
-/// The same for a worker that is not root, and so needs a user namespace first.
+/// The same for a non-root worker, which needs a user namespace.
 #[tokio::test]
 async fn the_kernel_ends_the_tasks_of_a_worker_without_privileges_too() {
     let user = (sys::user_and_group().0 == 0).then_some(NOBODY);
@@ -334,7 +335,7 @@ async fn the_kernel_ends_the_tasks_of_a_worker_without_privileges_too() {
     }
     let tried = tried.args(["--user", "--pid", "--fork", "true"]).output();
     if !tried.is_ok_and(|tried| tried.status.success()) {
-        return skip("this machine grants namespaces to root only");
+        return skip("unprivileged namespaces are unavailable");
     }
     let process = WorkerProcess::stubborn_as(user, Containment::Pidns).await;
     let users = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/user")).unwrap();
@@ -343,7 +344,7 @@ async fn the_kernel_ends_the_tasks_of_a_worker_without_privileges_too() {
     process.assert_ends_with_its_lease().await;
 }
 
-/// The same in a control group, where the watcher must be left to see the keeper die.
+/// The same with a cgroup, where the watcher must keep running to see the keeper die.
 #[tokio::test]
 async fn with_all_but_the_watcher_stopped_a_control_group_ends_with_the_lease() {
     let process = WorkerProcess::stubborn(Containment::Cgroup).await;
@@ -361,13 +362,12 @@ fn stop(pids: impl IntoIterator<Item = u32>) {
     }
 }
 
-/// The same where they are frozen as a container is that somebody pauses: no signal but SIGKILL
-/// gets through to them.
+/// The same with frozen processes, as in a paused container. Only SIGKILL reaches them.
 #[tokio::test]
 async fn with_everything_frozen_the_kernel_ends_the_tasks_when_the_lease_ends() {
     let process = WorkerProcess::stubborn(Containment::Pidns).await;
     let Some(_ice) = Ice::around(&process.everything()) else {
-        return skip("this machine grants no control groups");
+        return skip("cgroups are unavailable");
     };
     process.assert_ends_with_its_lease().await;
 }
@@ -376,7 +376,7 @@ async fn with_everything_frozen_the_kernel_ends_the_tasks_when_the_lease_ends() 
 struct Ice(PathBuf);
 
 impl Ice {
-    /// None where such groups cannot be had.
+    /// Freezes the processes. Returns `None` if cgroups are unavailable.
     fn around(pids: &[u32]) -> Option<Self> {
         let roots = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].map(Path::new);
         let root = roots.into_iter().find(|root| root.join("cgroup.procs").exists())?;
@@ -402,8 +402,8 @@ impl Drop for Ice {
     }
 }
 
-/// The keeper is killed while nobody is there to notice: its tasks die with it where the
-/// single-execution promise is given.
+/// The keeper is killed while no agent is running. Its tasks die with it in every containment mode
+/// that guarantees single execution.
 #[tokio::test]
 async fn nothing_outlives_a_killed_keeper() {
     for containment in [Containment::Pidns, Containment::Cgroup] {
@@ -421,10 +421,10 @@ async fn nothing_outlives_a_killed_keeper() {
     }
 }
 
-/// T7: without namespaces and control groups, whoever is stopped when the keeper is killed
-/// outlives it; the next keeper finds and kills what carries the mark of the worker.
+/// T7: without namespaces or cgroups, processes can outlive a killed keeper. The next keeper finds
+/// and kills those that carry the worker's environment marker.
 #[tokio::test]
-async fn what_outlives_a_killed_keeper_is_found_before_the_next_worker_registers() {
+async fn survivors_are_killed_before_the_next_worker_registers() {
     let token = token();
     let script = format!("setsid sleep {token} & sleep {token}");
     let mut process = WorkerProcess::start(&script, token, 2, Containment::Pgroup).await;
@@ -436,11 +436,11 @@ async fn what_outlives_a_killed_keeper_is_found_before_the_next_worker_registers
     process.signal(libc::SIGSTOP);
     process.kill();
     let (_worker, _line) = process.next().await;
-    assert!(!process.any_lives(), "it connects before everything is dead");
+    assert!(!process.any_lives(), "the worker connected before all tasks were dead");
 }
 
-/// T7: a control group outlives its keeper if the watcher is killed together with it, as by `pkill
-/// -9`. The next keeper kills it, whatever is in there did to its environment.
+/// T7: a cgroup outlives its keeper if the watcher is killed too, as by `pkill -9`. The next keeper
+/// kills the cgroup, even if its processes have cleared their environment.
 #[tokio::test]
 async fn a_group_that_outlives_its_keeper_is_killed_before_the_next_worker_registers() {
     let mut process = WorkerProcess::stubborn(Containment::Cgroup).await;
@@ -455,15 +455,15 @@ async fn a_group_that_outlives_its_keeper_is_killed_before_the_next_worker_regis
         sys::signal_process(*pid, libc::SIGSTOP).unwrap();
     }
     let stat = |pid: &u32| fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    until("none of them moves", || ours.iter().all(|pid| stat(pid).contains(") T "))).await;
-    // The watcher first: the kernel wakes who is stopped when its parent dies.
+    until("all are stopped", || ours.iter().all(|pid| stat(pid).contains(") T "))).await;
+    // Kill the watcher first, because the kernel wakes a stopped process when its parent dies.
     for pid in ours.iter().rev() {
         sys::signal_process(*pid, libc::SIGKILL).unwrap();
     }
     process.kill();
-    assert!(process.any_lives(), "nobody is left to kill them");
+    assert!(process.any_lives(), "no process remains to kill them");
     let (_worker, _line) = process.next().await;
-    assert!(!process.any_lives(), "it connects before everything is dead");
+    assert!(!process.any_lives(), "the worker connected before all tasks were dead");
 }
 
 /// The keeper is killed under a healthy agent: the attempts are lost, the registration is not.
@@ -479,13 +479,13 @@ async fn a_killed_keeper_is_replaced_and_its_attempts_are_lost() {
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
 }
 
-/// Begins a command as somebody else, where this user may.
+/// Returns a command prefix that switches to `nobody`, if this user is allowed to.
 fn as_nobody() -> &'static str {
     let is_root = fs::metadata("/proc/self").is_ok_and(|found| found.uid() == 0);
     if is_root { "setpriv --reuid=65534 --regid=65534 --clear-groups " } else { "" }
 }
 
-/// T29: whatever a task does to get away, nothing of it is left when it is said to be stopped.
+/// T29: however a task tries to escape, none of its processes remain when it is reported stopped.
 #[tokio::test]
 async fn a_task_is_stopped_with_all_that_it_has_started() {
     for containment in Containment::ALL {
@@ -503,13 +503,13 @@ async fn a_task_is_stopped_with_all_that_it_has_started() {
         assert_eq!(line.outcome().await, Outcome::Stopped, "{containment:?}");
         assert_eq!(sleepers(&token), [0; 0], "{containment:?}");
 
-        // One that ends by itself takes its daemons along.
+        // A task that exits by itself also has its daemons killed.
         let at = dispatch(0, 2, 12);
         line.start(task(at, &format!("{daemon}; exit 3"))).await;
         assert_eq!(line.outcome().await, Outcome::Exited { code: 3 }, "{containment:?}");
         assert_eq!(sleepers(&token), [0; 0], "{containment:?}");
 
-        // One that has more of them with every moment.
+        // A task that forks continuously.
         let at = dispatch(0, 3, 13);
         line.start(task(at, &format!("while :; do sleep {token} & done"))).await;
         until(&what, || sleepers(&token).len() > 50).await;
@@ -519,7 +519,7 @@ async fn a_task_is_stopped_with_all_that_it_has_started() {
     }
 }
 
-/// In a namespace, the numbers of processes fit what `/proc` shows.
+/// In a PID namespace, the task's pids match what `/proc` shows.
 #[tokio::test]
 async fn a_task_sees_its_own_processes() {
     if lacks_namespaces() {
@@ -536,7 +536,7 @@ async fn a_task_sees_its_own_processes() {
     assert!(count < 10, "{count}");
 }
 
-/// The keeper of the worker in a directory: it is told that, and it leads a session.
+/// Finds the keeper of a worker directory, which has that directory as an argument.
 pub(super) fn keeper_in(dir: &Path) -> u32 {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let dir = dir.to_str().unwrap();

@@ -1,10 +1,9 @@
-//! Work elsewhere that outlives the request that starts it.
+//! Asynchronous HTTP jobs: remote work that outlives the request that starts it.
 //!
-//! It goes by a name that is known beforehand: the URL of its state, made of the id of the run,
-//! is the same for every attempt at the task. So an attempt asks first whether the job is there.
-//! If it is, an earlier attempt had started it, whose worker was lost since, and this one waits
-//! for its end; only if it is not, the request goes out that starts it. Should two such requests
-//! meet, the server tells them for one by their `Idempotency-Key`.
+//! The job's status URL is built from the run id, so it is the same for every attempt of the task.
+//! An attempt first polls that URL. If the job exists, an earlier attempt started it and then lost
+//! its worker, so this attempt only waits for it. Otherwise this attempt sends the start request.
+//! If two start requests race, the server can deduplicate them by `Idempotency-Key`.
 
 use std::time::Duration;
 
@@ -17,29 +16,29 @@ use super::super::child::{Failure, say};
 use super::{Expected, Line, holds, judge, of_status, show};
 use crate::http::{Question, Response, address};
 
-/// Between two looks at a job where the task does not say.
+/// Default poll interval.
 const EVERY_DEFAULT_MS: u64 = 5_000;
 
-/// Looks that may fail one after another, as while a server is started anew.
+/// Consecutive poll failures that are tolerated, for example during a server restart.
 const FAILED_LOOKS_MAX: u32 = 10;
 
-/// `job`, as the params have it.
+/// The `job` parameter.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Job {
-    /// Where its state is.
+    /// The job's status URL.
     poll: String,
     #[serde(default)]
     every_ms: Option<u64>,
 }
 
-/// What a look at a job showed.
+/// The result of one poll.
 enum Look {
     Absent,
     There(Response),
 }
 
-/// Starts a job, unless it was started before, and waits for its end. Answers its last state.
+/// Starts the job unless it already exists, waits for it to finish, and returns its last status.
 pub(super) async fn attend(
     job: &Job,
     way: &Line<'_>,
@@ -51,9 +50,9 @@ pub(super) async fn attend(
     if matches!(look, Look::Absent) {
         let response = way.ask(start).await?;
         judge(&response, expected, &response.known())?;
-        say(format_args!("started {}", poll.url));
+        say(format_args!("started job {}", poll.url));
     } else {
-        say(format_args!("{} was started before: waiting for its end", poll.url));
+        say(format_args!("job {} already exists; waiting for it to finish", poll.url));
     }
     loop {
         if let Look::There(response) = look
@@ -72,7 +71,7 @@ impl Job {
     }
 }
 
-/// The question after its state: with what the request that starts it says of who asks.
+/// Builds the poll request, reusing the start request's `Accept` and `Authorization` headers.
 fn poll(job: &Job, headers: &HeaderMap) -> Result<Question, Failure> {
     let mut kept = HeaderMap::new();
     for name in [ACCEPT, AUTHORIZATION] {
@@ -84,7 +83,7 @@ fn poll(job: &Job, headers: &HeaderMap) -> Result<Question, Failure> {
     Ok(Question { method: Method::GET, url, headers: kept, body: Bytes::new() })
 }
 
-/// Looks, and again while the server does not answer as it should.
+/// Polls the job, retrying transient failures.
 async fn steadily(way: &Line<'_>, poll: &Question, job: &Job) -> Result<Look, Failure> {
     let mut failed = 0;
     loop {
@@ -108,7 +107,7 @@ async fn look(way: &Line<'_>, poll: &Question) -> Result<Look, Failure> {
     }
     if !status.is_success() {
         show(&response);
-        return Err(of_status(status, format!("the state of the job cannot be had: {status}")));
+        return Err(of_status(status, format!("polling the job returned HTTP {status}")));
     }
     Ok(Look::There(response))
 }
@@ -119,7 +118,9 @@ fn has_ended(response: &Response, expected: &Expected) -> Result<bool, Failure> 
         && holds(failed, &known)?
     {
         show(response);
-        return Err(Failure::lasting(format!("the job has failed: {failed}")));
+        return Err(Failure::lasting(format!(
+            "the job failed; its status matches the `failed` condition: {failed}"
+        )));
     }
     expected.done.as_ref().map_or(Ok(true), |done| holds(done, &known))
 }

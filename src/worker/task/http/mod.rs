@@ -1,4 +1,4 @@
-//! The task kind `http`: a request, what its response must be, and what of it is put out.
+//! The task kind `http`: sends a request, checks the response and extracts outputs from it.
 //!
 //! ```json
 //! {
@@ -9,8 +9,8 @@
 //!                "outputs": {"eur": "${{ response.json.eur }}"}}
 //! }
 //! ```
-//! What stands under `response` is evaluated here, once there is one. With `job`, the request
-//! starts something that goes on beyond it: see [`job`].
+//! The expressions under `response` are evaluated on the worker when the response arrives. With
+//! `job`, the request starts asynchronous work: see [`job`].
 
 mod job;
 
@@ -28,19 +28,19 @@ use super::child::{Failure, Outputs, Told, evaluate, say};
 use super::{Context, Invocation, TaskKind};
 use crate::http::{Network, Question, Response, Trust, Way, address};
 
-/// How long a request may take that does not say.
+/// Default request timeout.
 const TIMEOUT_DEFAULT_MS: u64 = 30_000;
 
-/// Redirects that are followed where the task does not say.
+/// Default maximum number of redirects to follow.
 const REDIRECTS_DEFAULT: u32 = 5;
 
-/// Lets a server tell an older attempt from a newer one.
+/// Lets a server distinguish an older attempt from a newer one.
 const FENCING_TOKEN: HeaderName = HeaderName::from_static("quorate-fencing-token");
 
-/// Lets a server tell a repeat of a request.
+/// Lets a server detect a repeated request.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// Characters of a response that are shown when it is not what it must be.
+/// How many characters of an unexpected response are written to the task log.
 const SHOWN_CHARS_MAX: usize = 2_000;
 
 #[derive(Debug, Deserialize)]
@@ -79,26 +79,26 @@ enum Body {
     Form(BTreeMap<String, String>),
 }
 
-/// What a response must be, and what of it is put out. Evaluated over `response`.
+/// Checks and outputs for a response. The expressions are evaluated against `response`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Expected {
-    /// Statuses; any of 200 to 299 if there is none.
+    /// Accepted status codes. If empty, 200 to 299 are accepted.
     #[serde(default)]
     status: Vec<u16>,
     #[serde(default)]
     condition: Option<String>,
     #[serde(default)]
     outputs: BTreeMap<String, String>,
-    /// Of a job: whether it has ended well.
+    /// For a job: the condition that means success.
     #[serde(default)]
     done: Option<String>,
-    /// Of a job: whether it has failed.
+    /// For a job: the condition that means failure.
     #[serde(default)]
     failed: Option<String>,
 }
 
-/// What the process of a task is given.
+/// The spec for the child process.
 #[derive(Debug, Deserialize)]
 struct Spec {
     params: Params,
@@ -107,7 +107,7 @@ struct Spec {
 
 /// The kind `http`.
 pub(super) struct Http {
-    /// What may be reached besides what always may.
+    /// Networks that may be reached in addition to the default ones.
     allowed: Vec<Network>,
 }
 
@@ -124,14 +124,14 @@ impl TaskKind for Http {
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
         let read = Params::deserialize(params)
-            .map_err(|error| format!("the params of a task of kind http: {error}"))?;
+            .map_err(|error| format!("invalid parameters for an http task: {error}"))?;
         question(&read).map_err(|failure| failure.message().to_owned())?;
         let spec = json!({ "params": params, "allowed": self.allowed });
         Ok(Invocation::of_child(self.name(), &spec, context))
     }
 }
 
-/// Asks, judges the response, and puts out what it was asked for.
+/// Sends the request, checks the response and returns the outputs.
 pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failure> {
     let Spec { params, allowed } =
         Spec::deserialize(spec).map_err(|error| Failure::lasting(error.to_string()))?;
@@ -154,7 +154,7 @@ pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failu
     evaluate(&params.response.outputs, &known)
 }
 
-/// How the requests of an attempt go out: each says of which it is, and leaves a line in its log.
+/// Sends an attempt's requests, adding its identifying headers and logging each response.
 struct Line<'a> {
     way: Way<'a>,
     told: &'a Told,
@@ -178,10 +178,10 @@ fn value(text: &str) -> Result<HeaderValue, Failure> {
     HeaderValue::from_str(text).map_err(|error| Failure::lasting(format!("{text:?}: {error}")))
 }
 
-/// The request that the params describe.
+/// Builds the request from the parameters.
 fn question(params: &Params) -> Result<Question, Failure> {
     let method = Method::from_bytes(params.method.as_bytes())
-        .map_err(|_| Failure::lasting(format!("{:?} is no method", params.method)))?;
+        .map_err(|_| Failure::lasting(format!("invalid HTTP method {:?}", params.method)))?;
     let mut url = address(&params.url)?;
     if !params.query.is_empty() {
         url.query_pairs_mut().extend_pairs(&params.query);
@@ -202,8 +202,8 @@ fn question(params: &Params) -> Result<Question, Failure> {
         }
     };
     for (name, value) in &params.headers {
-        // Not the value: it may be secret.
-        let failed = || Failure::lasting(format!("the header {name:?} or its value is none"));
+        // Omit the value, which may be a secret.
+        let failed = || Failure::lasting(format!("invalid name or value in header {name:?}"));
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| failed())?;
         headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| failed())?);
     }
@@ -220,7 +220,7 @@ fn judge(response: &Response, expected: &Expected, known: &Known) -> Result<(), 
         show(response);
         let wanted: Vec<_> = expected.status.iter().map(u16::to_string).collect();
         let wanted = if wanted.is_empty() { "200 to 299".to_owned() } else { wanted.join(" or ") };
-        let message = format!("the status is {status}, and must be {wanted}");
+        let message = format!("unexpected HTTP status {status}; expected {wanted}");
         return Err(of_status(status, message));
     }
     let Some(condition) = &expected.condition else { return Ok(()) };
@@ -228,7 +228,7 @@ fn judge(response: &Response, expected: &Expected, known: &Known) -> Result<(), 
         return Ok(());
     }
     show(response);
-    Err(Failure::lasting(format!("the response is not what it must be: {condition}")))
+    Err(Failure::lasting(format!("the response does not meet the condition: {condition}")))
 }
 
 fn holds(condition: &str, known: &Known) -> Result<bool, Failure> {
@@ -236,7 +236,7 @@ fn holds(condition: &str, known: &Known) -> Result<bool, Failure> {
         .map_err(|error| Failure::lasting(format!("{condition}: {error}")))
 }
 
-/// Too much to do, or something behind the server is not there: that passes.
+/// Classifies an unexpected status. 5xx and 429 are transient, and all others are permanent.
 fn of_status(status: StatusCode, message: String) -> Failure {
     if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
         Failure::passing(message)
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_says_what_it_is_unless_the_task_says_otherwise() {
+    fn body_sets_content_type_unless_overridden() {
         let of = |params: &Value| {
             let question = question_of(params).unwrap();
             let kind = question.headers.get(CONTENT_TYPE).map(|kind| kind.to_str().unwrap());
@@ -288,12 +288,12 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_request() {
+    fn rejects_invalid_requests() {
         for (params, word) in [
             (json!({"url": "ftp://x"}), "ftp:"),
             (json!({"url": "x"}), "no address"),
             (json!({"url": "http://u:p@x"}), "secret"),
-            (json!({"url": "http://x", "method": "G T"}), "no method"),
+            (json!({"url": "http://x", "method": "G T"}), "invalid HTTP method"),
             (json!({"url": "http://x", "headers": {"a b": "1"}}), "a b"),
             (json!({"url": "http://x", "headers": {"a": "1\n2"}}), "value"),
             (json!({"url": "http://x", "urn": 1}), "urn"),

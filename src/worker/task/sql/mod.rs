@@ -1,4 +1,4 @@
-//! The task kind `sql`: statements for a database, and what of its rows is put out.
+//! The task kind `sql`: runs statements on a database and turns the rows into outputs.
 //!
 //! ```json
 //! {
@@ -8,14 +8,16 @@
 //!   "response": {"condition": "response.affected > 0", "outputs": {"n": "${{ response.affected }}"}}
 //! }
 //! ```
-//! A statement is text and the names of values by turns: a value is bound, and never becomes part
-//! of the text. `connection` is a variable of the task's environment that holds a URL, or a URL.
+//! A statement alternates between SQL text and parameter names. Values are always bound, never
+//! interpolated. `connection` is a URL, or the name of an environment variable that holds one.
 //!
-//! What outlives an attempt whose worker is lost is its session, which is found by the name of the
-//! task. With `once`, the server has all of the work by then, down to the commit, and goes on: the
-//! next attempt waits for it, and takes what it came to from where that is noted: see [`once`].
-//! Otherwise nobody is left to commit, or to take the rows, so the next attempt ends what an earlier
-//! one left, and asks again.
+//! If an attempt loses its worker, its database session can survive. The next attempt finds that
+//! session through a lock named after the task.
+//!
+//! With `once`, the server already has all the work, including the commit, and continues. The next
+//! attempt waits for it and reads the recorded result: see [`once`]. Otherwise no client is left to
+//! commit or to fetch the rows, so the next attempt terminates the old session and runs the
+//! statements again.
 
 mod mysql;
 mod once;
@@ -40,16 +42,16 @@ use super::{Context, Invocation, TaskKind};
 use once::Note;
 use session::{Answer, Session, Values, failure};
 
-/// How often the session of an earlier attempt is looked for, and told to end.
+/// How many times to try to terminate the session of an earlier attempt.
 const CLAIMS_MAX: u32 = 100;
 
-/// Between two looks.
+/// Delay between those tries.
 const CLAIM_EVERY: Duration = Duration::from_millis(100);
 
-/// Between two looks at whether the server is through with what an earlier attempt gave it.
+/// Poll interval while the server finishes the work of an earlier attempt.
 const WAIT_EVERY: Duration = Duration::from_secs(1);
 
-/// Characters of a statement that are shown beside what it came to.
+/// How many characters of a statement are written to the task log.
 const SHOWN_CHARS_MAX: usize = 60;
 
 #[derive(Debug, Deserialize)]
@@ -67,25 +69,25 @@ struct Params {
     response: Expected,
 }
 
-/// What the rows must be, and what of them is put out. Evaluated over `response`.
+/// Checks and outputs for the result. The expressions are evaluated against `response`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Expected {
     #[serde(default)]
     condition: Option<String>,
-    /// Where it does not say: the columns of a single row, or all `rows`.
+    /// Default: the columns if there is exactly one row, otherwise all rows as `rows`.
     #[serde(default)]
     outputs: Option<BTreeMap<String, String>>,
 }
 
 impl Params {
-    /// Whether all of it takes effect together.
+    /// Returns whether the statements run in one transaction.
     fn is_transaction(&self) -> bool {
         let is_judged = self.response.condition.is_some();
         self.transaction.unwrap_or(self.statements.len() > 1 || is_judged) || self.once
     }
 
-    /// Whether the server may commit by itself: nothing is left to be said against it by then.
+    /// Returns whether the server may commit on its own, because no later check can fail the task.
     fn needs_no_judge(&self) -> bool {
         let nothing = Answer { rows: Vec::new(), affected: 1 };
         self.response.condition.is_none() && judge(nothing, &self.response).is_ok()
@@ -102,12 +104,12 @@ impl TaskKind for Sql {
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
         Params::deserialize(params)
-            .map_err(|error| format!("the params of a task of kind sql: {error}"))?;
+            .map_err(|error| format!("invalid parameters for a sql task: {error}"))?;
         Ok(Invocation::of_child(self.name(), params, context))
     }
 }
 
-/// Has the database do what it is to do, and puts out what it answers.
+/// Runs the statements and returns the outputs.
 pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failure> {
     let mut params =
         Params::deserialize(spec).map_err(|error| Failure::lasting(error.to_string()))?;
@@ -118,42 +120,44 @@ pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failu
         "postgres" | "postgresql" => attend::<postgres::Postgres>(&url, &params, told).await,
         "mysql" | "mariadb" => attend::<mysql::MySql>(&url, &params, told).await,
         "sqlite" => attend::<sqlite::Sqlite>(&url, &params, told).await,
-        // Not the URL itself: its password may be the part before the colon.
+        // Do not echo the URL: even the part before the colon may be a password.
         _ => Err(Failure::lasting(
-            "the URL of a database begins with postgres:, mysql: or sqlite:".to_owned(),
+            "the database URL must start with postgres:, mysql: or sqlite:".to_owned(),
         )),
     }
 }
 
-/// The URL that `connection` stands for.
+/// Resolves `connection` to a URL.
 fn address(connection: &str) -> Result<String, Failure> {
     if connection.contains(':') {
         return Ok(connection.to_owned());
     }
     std::env::var(connection).map_err(|_| {
         Failure::lasting(format!(
-            "the task has no variable {connection}: let it hold the URL of the database"
+            "environment variable {connection} is not set; set it to the database URL in \
+             the task's `env`"
         ))
     })
 }
 
-/// Works in a session of its own, and ends what that session does if the task is stopped.
+/// Runs the task in its own database session, and terminates that session if the task is stopped.
 ///
-/// A task is asked to stop as well when the lease of its worker runs out. It is killed soon then,
-/// and what the server does by itself is for the next attempt. So that is ended only once it is
-/// clear that the task was meant.
+/// A task also receives SIGTERM when its worker's lease is about to expire. It is then killed
+/// shortly afterwards, and work that the server runs on its own must be left for the next attempt.
+/// So with `once`, the session is terminated only if the task outlives the lease warning period.
 async fn attend<S: Session>(url: &str, params: &Params, told: &Told) -> Result<Outputs, Failure> {
-    let mut stopped = signal(SignalKind::terminate())
-        .map_err(|error| Failure::passing(format!("no signal can be heard: {error}")))?;
+    let mut stopped = signal(SignalKind::terminate()).map_err(|error| {
+        Failure::passing(format!("cannot install the SIGTERM handler: {error}"))
+    })?;
     let mut session = S::open(url, told).await.map_err(|error| failure(&error))?;
     let done = tokio::select! {
         done = work(&mut session, params, told) => done,
         ended = end_when_stopped::<S>(&mut stopped, url, params, told) => ended.and_then(|()| {
-            Err(Failure::passing("stopped, and the statement with it"))
+            Err(Failure::passing("the task was stopped and its statement was cancelled"))
         }),
     };
     if done.is_ok() {
-        // It is done; whether the server hears the goodbye changes nothing.
+        // The work is done, so a failure to close the session does not matter.
         drop(session.close().await);
     }
     done
@@ -168,7 +172,7 @@ async fn end_when_stopped<S: Session>(
     stopped.recv().await;
     let mut other = S::open(url, told).await.map_err(|error| failure(&error))?;
     if params.once {
-        say("asked to stop: what the server does ends unless only the worker has to");
+        say("asked to stop; the statement will be cancelled unless the cause is a lease expiry");
         tokio::time::sleep(Duration::from_millis(WARNING_MAX.0)).await;
     }
     other.end_claimant(&told.key).await.map_err(|error| failure(&error))
@@ -183,7 +187,7 @@ async fn work<S: Session>(
     if params.once {
         once::prepare(session).await?;
         if let Some(note) = once::find(session, &params.params).await? {
-            say("an earlier attempt has done it: not done again");
+            say("an earlier attempt already committed; skipping the statements");
             return note.outputs(&params.response);
         }
         if params.needs_no_judge()
@@ -203,7 +207,7 @@ async fn work<S: Session>(
         answer = session.run(statement, &params.params).await?;
         let (rows, changed) = (answer.rows.len(), answer.affected);
         let (shown, ms) = (shown(statement), began.elapsed().as_millis());
-        say(format_args!("{shown}: {rows} rows, {changed} changed, in {ms} ms"));
+        say(format_args!("{shown}: {rows} rows returned, {changed} affected in {ms} ms"));
         answer.affected += affected;
     }
     let outputs = judge(answer, &params.response)?;
@@ -216,35 +220,37 @@ async fn work<S: Session>(
     Ok(outputs)
 }
 
-/// Has the server do all of it by itself, if it can.
+/// Lets the server run and commit all statements on its own, if it can.
 async fn hand_over<S: Session>(session: &mut S, params: &Params) -> Result<Option<Note>, Failure> {
     let began = Instant::now();
     if !session.hand_over(&params.statements, &params.params).await? {
         return Ok(None);
     }
     let note = once::find(session, &params.params).await?;
-    let note = note.ok_or_else(|| Failure::lasting("the server has no note of what it did"))?;
+    let note = note.ok_or_else(|| Failure::lasting("no row for this task in quorate_once"))?;
     let (first, ms) = (shown(&params.statements[0]), began.elapsed().as_millis());
-    say(format_args!("done by the server in {ms} ms, to the end: {first}"));
+    say(format_args!("committed by the database server in {ms} ms: {first}"));
     Ok(Some(note))
 }
 
-/// Makes sure that no session of an earlier attempt is still at work: waits for what the server
-/// does by itself, and ends anything else.
+/// Ensures that no session of an earlier attempt is still active. Waits for work that the server
+/// runs on its own, and terminates any other session.
 async fn claim<S: Session>(session: &mut S, told: &Told) -> Result<(), Failure> {
     let (mut ended, mut is_told) = (0, false);
     while !session.claims(&told.key).await.map_err(|error| failure(&error))? {
         if session.is_handed_over(&told.key).await.map_err(|error| failure(&error))? {
             if !std::mem::replace(&mut is_told, true) {
-                say("the server is at what an earlier attempt gave it: waiting for that");
+                say("the database is still running an earlier attempt; waiting for it to finish");
             }
             tokio::time::sleep(WAIT_EVERY).await;
             continue;
         }
         if ended == CLAIMS_MAX {
-            return Err(Failure::passing("the session of an earlier attempt does not end"));
+            return Err(Failure::passing(
+                "cannot terminate the database session of an earlier attempt",
+            ));
         }
-        say("an earlier attempt has a session left: ending it");
+        say("terminating the database session of an earlier attempt");
         session.end_claimant(&told.key).await.map_err(|error| failure(&error))?;
         ended += 1;
         tokio::time::sleep(CLAIM_EVERY).await;
@@ -252,7 +258,7 @@ async fn claim<S: Session>(session: &mut S, told: &Told) -> Result<(), Failure> 
     Ok(())
 }
 
-/// The first words of a statement, without its values.
+/// Returns the beginning of a statement for logging, without parameter values.
 fn shown(statement: &[String]) -> String {
     let pieces = statement.iter().enumerate();
     let text: String = pieces
@@ -266,7 +272,7 @@ fn shown(statement: &[String]) -> String {
     words
 }
 
-/// What is put out, if the answer is as it must be.
+/// Checks the result and returns the outputs.
 fn judge(answer: Answer, expected: &Expected) -> Result<Outputs, Failure> {
     let Answer { mut rows, affected } = answer;
     let mut known = Known::default();
@@ -277,7 +283,7 @@ fn judge(answer: Answer, expected: &Expected) -> Result<Outputs, Failure> {
         let holds = quorate_expression::evaluate_condition(condition, &known)
             .map_err(|error| Failure::lasting(format!("{condition}: {error}")))?;
         if !holds {
-            let message = format!("what the database answered is not what it must be: {condition}");
+            let message = format!("the query result does not meet the condition: {condition}");
             return Err(Failure::lasting(message));
         }
     }
@@ -289,19 +295,22 @@ fn judge(answer: Answer, expected: &Expected) -> Result<Outputs, Failure> {
     let bytes = json!(outputs).to_string().len();
     if bytes > OUTPUT_BYTES_MAX {
         return Err(Failure::lasting(format!(
-            "the outputs would take {bytes} bytes; {OUTPUT_BYTES_MAX} is the most: say under \
-             `outputs` what of `response.rows` is needed, or `outputs: {{}}`"
+            "the outputs are {bytes} bytes, over the limit of {OUTPUT_BYTES_MAX}; select \
+             what you need from `response.rows` under `outputs`, or set `outputs: {{}}`"
         )));
     }
     Ok(outputs)
 }
 
-/// The columns of a row that have the name of an output.
+/// Keeps the columns whose names are valid output names.
 fn columns(row: Outputs) -> Outputs {
     let is_name = |(column, _): &(String, Value)| {
         let is_name = column.parse::<Name>().is_ok();
         if !is_name {
-            say(format_args!("{column:?} is no name for an output: say `... as total`"));
+            say(format_args!(
+                "skipping column {column:?}: not a valid output name; add an alias such as \
+                 `as total`"
+            ));
         }
         is_name
     };
@@ -320,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn one_row_is_put_out_by_its_columns_and_several_as_a_list() {
+    fn outputs_one_row_as_columns_and_several_as_a_list() {
         let none = || json!({});
         assert_eq!(judged(&json!([{"n": 1, "count(*)": 2}]), none()), Ok(json!({"n": 1})));
         assert_eq!(judged(&json!([]), none()), Ok(json!({"rows": []})));
@@ -332,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_it_must_be_is_refused() {
+    fn rejects_a_failed_condition_and_oversized_outputs() {
         let row = json!([{"late": 2}]);
         let expected = json!({"condition": "response.rows[0].late == 0"});
         assert!(judged(&row, expected).unwrap_err().contains("rows[0].late == 0"));

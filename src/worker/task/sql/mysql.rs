@@ -16,25 +16,26 @@ use super::super::child::{Failure, Told};
 use super::session::{Answer, Session, Values, bind, failure, gather, text};
 use super::value::{decimal, float, hex};
 
-/// Variables by which triggers can tell an older attempt from a newer one.
+/// Sets session variables that let triggers distinguish an older attempt from a newer one.
 const TELL: &str = "SET @quorate_fencing_token = ?, @quorate_idempotency_key = ?";
 
-/// A name may have 64 characters, which is what this takes.
+/// A lock name is limited to 64 characters, which is the length of a SHA-256 hash in hex.
 const CLAIM: &str = "SELECT CAST(GET_LOCK(SHA2(?, 256), 0) AS SIGNED)";
 
 const CLAIMANT: &str = "SELECT CAST(IS_USED_LOCK(SHA2(?, 256)) AS SIGNED)";
 
-/// Whether it works, and at one message with all that there is to do: statements come as `Execute`.
+/// Checks whether the lock holder is running a handed-over block. Such a block shows as `Query`,
+/// while single statements show as `Execute`.
 const HANDED_OVER: &str = "SELECT COUNT(*) FROM information_schema.processlist \
      WHERE id = IS_USED_LOCK(SHA2(?, 256)) AND command = 'Query'";
 
-/// MySQL has blocks of statements in procedures only.
+/// MySQL supports compound statements only in stored programs.
 const HAS_BLOCKS: &str = "SELECT CAST(VERSION() LIKE '%MariaDB%' AS SIGNED)";
 
-/// A statement that cannot have values, such as one that makes a procedure.
+/// Error number for a statement that cannot be prepared, such as `CREATE PROCEDURE`.
 const NOT_PREPARED: u16 = 1295;
 
-/// A session that has ended by itself.
+/// Error number for killing a session that has already ended.
 const NO_SUCH_THREAD: u16 = 1094;
 
 pub(super) struct MySql(MySqlConnection);
@@ -43,7 +44,7 @@ impl Session for MySql {
     const BEGIN: &'static str = "START TRANSACTION";
 
     async fn open(url: &str, told: &Told) -> Result<Self, Error> {
-        // As the server has it: `||` need not mean what it means elsewhere.
+        // Keep the server's SQL mode, in which `||` may not mean concatenation.
         let options = MySqlConnectOptions::from_str(url)?
             .pipes_as_concat(false)
             .no_engine_substitution(false)
@@ -124,13 +125,14 @@ impl Session for MySql {
     }
 }
 
-/// Does statements that are variables of the session by now, as their values are, and notes that.
-/// One message: the server commits before it finds out whether anybody is there to be told.
+/// Builds a block that runs the statements and records completion. The statements and their values
+/// are already in session variables. The block is one message, so the server commits it before it
+/// can notice that the client is gone.
 fn block(statements: &[Vec<String>], values: &Values) -> String {
     let mut block = "BEGIN NOT ATOMIC DECLARE quorate_changed, quorate_affected BIGINT DEFAULT 0; \
          START TRANSACTION; "
         .to_owned();
-    // Past the last is a variable that nobody has set: null.
+    // An unknown name maps to the index past the last variable, which is unset and so NULL.
     let variable = |name: &&str| {
         let at = values.keys().take_while(|known| known != name).count();
         format!("@quorate_value_{at}")
@@ -154,7 +156,7 @@ fn block(statements: &[Vec<String>], values: &Values) -> String {
     block
 }
 
-/// What the server calls an error.
+/// Returns the server's error number.
 fn number(error: &Error) -> Option<u16> {
     let error = error.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?;
     Some(error.number())
@@ -168,22 +170,22 @@ fn read(raw: MySqlValueRef<'_>) -> Result<Value, sqlx::error::BoxDynError> {
     }
     let kind = raw.type_info().name().to_owned();
     Ok(match kind.as_str() {
-        // BOOLEAN is a number of one digit there, and need not be 0 or 1.
+        // BOOLEAN is TINYINT(1), so it can hold values other than 0 and 1.
         "BOOLEAN" | "TINYINT" | "SMALLINT" | "MEDIUMINT" | "INT" | "BIGINT" => {
             as_::<i64>(raw)?.into()
         }
         "TINYINT UNSIGNED" | "SMALLINT UNSIGNED" | "MEDIUMINT UNSIGNED" | "INT UNSIGNED"
         | "BIGINT UNSIGNED" | "YEAR" => as_::<u64>(raw)?.into(),
-        // By its own digits: 0.1 is no 0.10000000149011612.
+        // Convert through the decimal form, so that 0.1 does not become 0.10000000149011612.
         "FLOAT" => float(as_::<f32>(raw)?.to_string().parse()?),
         "DOUBLE" => float(as_::<f64>(raw)?),
         "DECIMAL" => decimal(as_::<&str>(raw)?),
         "JSON" => serde_json::from_slice(as_::<&[u8]>(raw)?)?,
         "DATE" | "DATETIME" | "TIMESTAMP" | "TIME" => {
             let bytes = as_::<&[u8]>(raw)?;
-            time(&kind, bytes).ok_or("it is no time")?.into()
+            time(&kind, bytes).ok_or("invalid date or time value")?.into()
         }
-        // Text that is compared byte by byte goes by the same name as bytes.
+        // Text with a binary collation has the same type name as binary data.
         _ => {
             let bytes = as_::<&[u8]>(raw)?;
             str::from_utf8(bytes).map_or_else(|_| hex(bytes), Value::from)
@@ -191,7 +193,7 @@ fn read(raw: MySqlValueRef<'_>) -> Result<Value, sqlx::error::BoxDynError> {
     })
 }
 
-/// A time as it comes over the wire: a length, then as many of its parts as are not zero.
+/// Decodes a binary date or time: a length byte, then the fields, with trailing zeros omitted.
 fn time(kind: &str, bytes: &[u8]) -> Option<String> {
     let mut parts = [0_u8; 13];
     let given = bytes.get(1..)?;
@@ -222,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_told_as_everywhere_else() {
+    fn formats_dates_and_times_as_iso_strings() {
         let time = |kind, bytes: &[u8]| time(kind, bytes).unwrap();
         assert_eq!(time("DATE", &[4, 0xEA, 7, 11, 23]), "2026-11-23");
         assert_eq!(time("DATETIME", &[4, 0xEA, 7, 11, 23]), "2026-11-23T00:00:00");

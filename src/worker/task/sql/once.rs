@@ -1,9 +1,9 @@
-//! What was done, noted where it was done.
+//! Exactly-once execution, using a completion record in the target database.
 //!
-//! A worker can be lost between the moment when a database has committed and the one when that is
-//! known here. So the note that a task is done is committed together with what it did, under the
-//! name that all its attempts share. A later attempt finds it, and puts out what the first did, or
-//! would have.
+//! A worker can be lost after the database has committed but before the result is reported. The
+//! completion record is therefore committed in the same transaction as the task's work, under the
+//! idempotency key that all its attempts share. A later attempt finds the record and returns the
+//! outputs that the first attempt produced or would have produced.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -12,18 +12,18 @@ use super::super::child::{Failure, Outputs};
 use super::session::{Answer, Session, Values};
 use super::{Expected, judge};
 
-/// What is known of work that was committed.
+/// The completion record of committed work.
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Note {
-    /// How many rows the server has changed that did it by itself.
+    /// The number of affected rows, if the server ran the work on its own.
     Affected(u64),
-    /// What an attempt has put out.
+    /// The outputs of the attempt that committed.
     Outputs(Outputs),
 }
 
 impl Note {
-    /// What the task puts out.
+    /// Returns the task's outputs.
     pub(super) fn outputs(self, expected: &Expected) -> Result<Outputs, Failure> {
         match self {
             Self::Affected(affected) => judge(Answer { rows: Vec::new(), affected }, expected),
@@ -50,21 +50,22 @@ const KEEP: [&str; 7] = [
     ")",
 ];
 
-/// Makes the table, unless it is there: whoever may write to it need not be allowed to make it.
+/// Creates the table if it is missing. Checks first, because a user who may write to the table may
+/// lack the privilege to create it.
 pub(super) async fn prepare<S: Session>(session: &mut S) -> Result<(), Failure> {
     let none = Values::new();
     if session.run(&LOOK, &none).await.is_ok() {
         return Ok(());
     }
     let created = session.run(&CREATE, &none).await;
-    // Somebody else may have made it in between.
+    // Another session may have created it concurrently.
     match session.run(&LOOK, &none).await {
         Ok(_) => Ok(()),
         Err(failure) => created.map(drop).and(Err(failure)),
     }
 }
 
-/// What became of it, if it is done.
+/// Returns the task's completion record, if there is one.
 pub(super) async fn find<S: Session>(
     session: &mut S,
     values: &Values,
@@ -72,12 +73,12 @@ pub(super) async fn find<S: Session>(
     let answer = session.run(&FIND, values).await?;
     let found = answer.rows.first().and_then(|row| row["outputs"].as_str());
     let Some(text) = found else { return Ok(None) };
-    serde_json::from_str(text)
-        .map(Some)
-        .map_err(|error| Failure::lasting(format!("the note of what was done: {error}")))
+    serde_json::from_str(text).map(Some).map_err(|error| {
+        Failure::lasting(format!("invalid outputs in table quorate_once: {error}"))
+    })
 }
 
-/// Notes that it is done.
+/// Inserts the task's completion record.
 pub(super) async fn keep<S: Session>(
     session: &mut S,
     values: &Values,

@@ -15,13 +15,12 @@ use super::super::child::{Failure, Told};
 use super::session::{Answer, Session, Values, failure, gather, text};
 use super::value::{self, decimal, float, hex, moment};
 
-/// Variables by which triggers can tell an older attempt from a newer one.
+/// Sets session variables that let triggers distinguish an older attempt from a newer one.
 const TELL: &str = "SELECT set_config('quorate.fencing_token', $1, false), \
      set_config('quorate.idempotency_key', $2, false)";
 
-/// Has the server look every second whether anybody still waits for the answer, also while it
-/// works on it, and find out within half a minute that a machine is gone. Those settings it has:
-/// the first came with version 14.
+/// Makes the server check every second that the client is still connected, even during a query, and
+/// detect a dead host within 30 s. Unknown settings are skipped; the first needs version 14.
 const WATCH: &str = "SELECT set_config(name, value, false) FROM pg_settings JOIN (VALUES \
      ('client_connection_check_interval', '1000'), ('tcp_keepalives_idle', '10'), \
      ('tcp_keepalives_interval', '5'), ('tcp_keepalives_count', '3')) \
@@ -29,25 +28,25 @@ const WATCH: &str = "SELECT set_config(name, value, false) FROM pg_settings JOIN
 
 const CLAIM: &str = "SELECT pg_try_advisory_lock(hashtextextended($1, 0))";
 
-/// A lock by a number shows as two halves of it.
+/// `pg_locks` shows a 64-bit advisory lock key as two 32-bit halves.
 const END: &str = "SELECT pg_terminate_backend(pid) FROM pg_locks \
      WHERE locktype = 'advisory' AND objsubid = 1 AND pid <> pg_backend_pid() \
      AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
      AND (classid::bigint << 32 | objid::bigint) = hashtextextended($1, 0)";
 
-/// Whether it works, and at [`WORK`].
+/// Checks whether the lock holder is running [`WORK`].
 const HANDED_OVER: &str = "SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid) \
      WHERE locktype = 'advisory' AND objsubid = 1 AND state = 'active' \
      AND query LIKE 'DO $quorate$%' \
      AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
      AND (classid::bigint << 32 | objid::bigint) = hashtextextended($1, 0)";
 
-/// What [`WORK`] is to do; and nobody need wait for the answer any more.
+/// Stores the input for [`WORK`], and turns off the check that the client is still connected.
 const GIVE: &str = "SELECT set_config('quorate.work', $1, false), (SELECT set_config(name, '0', false) \
      FROM pg_settings WHERE name = 'client_connection_check_interval')";
 
-/// Does what it was given, and notes that. One message outside of a transaction: the server commits
-/// it before it finds out whether anybody is there to be told.
+/// Runs the stored statements and records completion. This is one message outside a transaction, so
+/// the server commits it before it can notice that the client is gone.
 const WORK: &str = "DO $quorate$
 DECLARE
     quorate_work CONSTANT jsonb := current_setting('quorate.work');
@@ -70,7 +69,8 @@ BEGIN
     );
 END $quorate$";
 
-/// The name of a type as a cast takes it; without the modifier, `character` would be one letter.
+/// Returns a type's name for use in a cast. Without the -1 modifier, `character` would mean
+/// `character(1)`.
 const TYPE: &str = "SELECT format_type($1::bigint::oid, -1)";
 
 pub(super) struct Postgres(PgConnection);
@@ -84,7 +84,7 @@ impl Session for Postgres {
             .disable_statement_logging();
         let mut connection = options.connect().await?;
         sqlx::query(TELL).bind(&told.token).bind(&told.key).execute(&mut connection).await?;
-        // Where the system cannot look, the server refuses to promise it.
+        // The server rejects the setting on platforms that do not support the check.
         let _ = sqlx::query(WATCH).execute(&mut connection).await;
         Ok(Self(connection))
     }
@@ -113,7 +113,7 @@ impl Session for Postgres {
             let Ok(Outline { types, columns }) = self.outline(plain).await else {
                 return Ok(false);
             };
-            // A function that returns nothing returns a column of it.
+            // A void function still returns one column, of type void.
             if columns.iter().any(|column| form(column.type_info()) != Some(Form::Nothing)) {
                 return Ok(false);
             }
@@ -138,7 +138,7 @@ impl Session for Postgres {
         let Outline { types, columns } =
             self.outline(plain).await.map_err(|error| failure(&error))?;
         check(&columns)?;
-        // What the server takes a value for, it reads from text as it reads its own literals.
+        // Bind values as text and cast them, so that the server parses them like literals.
         let cast = |at: usize| format!("${}::text::{}", at + 1, types[at]);
         let (cast, _) = text(statement, cast);
         let mut query = sqlx::query(AssertSqlSafe(cast));
@@ -146,14 +146,14 @@ impl Session for Postgres {
             query = query.bind(value);
         }
         gather::<sqlx::Postgres>(&mut self.0, query, PgQueryResult::rows_affected, |raw| {
-            let form = form(&raw.type_info()).ok_or("it is of an unknown type")?;
+            let form = form(&raw.type_info()).ok_or("unsupported type")?;
             let bytes = raw.as_bytes().map_err(|error| error.to_string())?;
-            read(&form, bytes).ok_or_else(|| "it is not what its type says".to_owned())
+            read(&form, bytes).ok_or_else(|| "the value does not match its type".to_owned())
         })
         .await
         .map(|answer| match answer.rows.len() {
             0 => answer,
-            // It counts rows that were read as well.
+            // PostgreSQL also counts returned rows as affected.
             _ => Answer { affected: 0, ..answer },
         })
     }
@@ -163,9 +163,9 @@ impl Session for Postgres {
     }
 }
 
-/// What the server takes a statement for.
+/// The server's description of a statement.
 struct Outline {
-    /// Of its values, as casts name them.
+    /// The parameter types, named as in a cast.
     types: Vec<String>,
     columns: Vec<PgColumn>,
 }
@@ -184,7 +184,7 @@ impl Postgres {
     }
 }
 
-/// The values of a statement as PostgreSQL reads them from text.
+/// Returns a statement's values in PostgreSQL's text format.
 fn literals<'v>(
     names: &'v [&str],
     types: &'v [String],
@@ -194,7 +194,7 @@ fn literals<'v>(
     typed.map(|(name, kind)| values.get(*name).and_then(|value| literal(value, kind)))
 }
 
-/// A value as PostgreSQL reads it from text; `None` for null.
+/// Returns a value in PostgreSQL's text format, or `None` for null.
 fn literal(value: &Value, kind: &str) -> Option<String> {
     if value.is_null() {
         return None;
@@ -203,7 +203,7 @@ fn literal(value: &Value, kind: &str) -> Option<String> {
     if !kind.ends_with("[]") {
         return Some(text);
     }
-    // A list is written differently there; what is none may be one in its own words.
+    // Convert a JSON array to an array literal. Any other string may already be such a literal.
     let Ok(Value::Array(items)) = serde_json::from_str(&text) else { return Some(text) };
     let items = items.iter().map(|item| {
         if item.is_null() {
@@ -215,7 +215,7 @@ fn literal(value: &Value, kind: &str) -> Option<String> {
     Some(format!("{{{}}}", items.collect::<Vec<_>>().join(",")))
 }
 
-/// How a value comes over the wire.
+/// The wire format of a value.
 #[derive(Debug, PartialEq)]
 enum Form {
     Bool,
@@ -224,7 +224,7 @@ enum Form {
     Numeric,
     Text,
     Json,
-    /// JSON behind the number of a version.
+    /// JSON preceded by a version byte.
     Jsonb,
     Date,
     DateTime,
@@ -263,13 +263,13 @@ fn form(kind: &PgTypeInfo) -> Option<Form> {
     })
 }
 
-/// Refuses columns that could not be read, before anything is done.
+/// Rejects unsupported column types before the statement runs.
 fn check(columns: &[PgColumn]) -> Result<(), Failure> {
     let unknown = columns.iter().find(|column| form(column.type_info()).is_none());
     unknown.map_or(Ok(()), |column| {
         let (name, kind) = (column.name(), column.type_info().name());
         Err(Failure::lasting(format!(
-            "the column {name:?} is of type {kind}, which is not read here: say {name}::text"
+            "column {name:?} has unsupported type {kind}; cast it with {name}::text"
         )))
     })
 }
@@ -287,7 +287,7 @@ fn read(form: &Form, bytes: &[u8]) -> Option<Value> {
         Form::Bool => (bytes == [1]).into(),
         Form::Int => number()?.into(),
         Form::Float => match bytes.try_into().map(f32::from_be_bytes) {
-            // By its own digits: 0.1 is no 0.10000000149011612.
+            // Convert through the decimal form, so that 0.1 does not become 0.10000000149011612.
             Ok(single) => float(single.to_string().parse().ok()?),
             Err(_) => float(f64::from_be_bytes(bytes.try_into().ok()?)),
         },
@@ -296,7 +296,7 @@ fn read(form: &Form, bytes: &[u8]) -> Option<Value> {
         Form::Json => serde_json::from_str(text()?).ok()?,
         Form::Jsonb => serde_json::from_slice(bytes.get(1..)?).ok()?,
         Form::Date => match number()? {
-            // What it has for infinity, both ways.
+            // The extreme values stand for positive and negative infinity.
             days if days.unsigned_abs() >= i32::MAX.unsigned_abs().into() => infinity(days),
             days => moment(days * 86_400_000_000, value::Told::Date)?,
         },
@@ -320,15 +320,15 @@ fn infinity(sign: i64) -> Value {
     if sign < 0 { "-infinity".into() } else { "infinity".into() }
 }
 
-/// Takes a number off the front.
+/// Consumes a big-endian `i32` from the front.
 fn take(bytes: &mut &[u8]) -> Option<i32> {
     let (number, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
     Some(i32::from_be_bytes(*number))
 }
 
-/// A list: dimensions, whether some are null, the type, then length and first index of each
-/// dimension, then the items.
+/// Decodes an array: the dimension count, a has-nulls flag, the element type, the length and lower
+/// bound of each dimension, and then the elements.
 fn list(of: &Form, mut bytes: &[u8]) -> Option<Value> {
     let dimensions = take(&mut bytes)?;
     take(&mut bytes)?;
@@ -348,15 +348,15 @@ fn list(of: &Form, mut bytes: &[u8]) -> Option<Value> {
         bytes = rest;
         items.push(read(of, item)?);
     }
-    // From the innermost out, lists of lists.
+    // Nest the elements, starting with the innermost dimension.
     for length in lengths.into_iter().skip(1).rev() {
         items = items.chunks(length.max(1)).map(|row| row.to_vec().into()).collect();
     }
     Some(items.into())
 }
 
-/// A number of any length, in digits to the base of 10,000: how many, the power of the first, the
-/// sign, the decimals to show, and the digits.
+/// Decodes a `numeric`: the digit count, the weight of the first digit, the sign, the display
+/// scale, and then the base-10,000 digits.
 fn numeric(bytes: &[u8]) -> Option<String> {
     let mut words = bytes.chunks_exact(2).map(|word| i16::from_be_bytes([word[0], word[1]]));
     let (_, power, sign, decimals) = (words.next()?, words.next()?, words.next()?, words.next()?);
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_written_as_the_server_reads_it() {
+    fn encodes_lists_as_array_literals() {
         let list = json!(["a", "b \"c\"", null, 3]);
         assert_eq!(literal(&list, "text[]").unwrap(), r#"{"a","b \"c\"",NULL,"3"}"#);
         assert_eq!(literal(&json!("[1, 2]"), "integer[]").unwrap(), r#"{"1","2"}"#);

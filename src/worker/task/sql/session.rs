@@ -1,4 +1,4 @@
-//! What the databases have in common, and what they must bring.
+//! The interface that each database driver implements, and code shared by the drivers.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use sqlx::{
 
 use super::super::child::{Failure, Told};
 
-/// Bytes of the rows of one statement, about. They are held in memory; what is larger is no
-/// answer but a file.
+/// Approximate size limit for the rows of one statement, which are held in memory. A larger result
+/// belongs in a file.
 const ROWS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// What statements refer to, by name.
+/// Statement parameters by name.
 pub(super) type Values = BTreeMap<String, Value>;
 
-/// What a statement came to.
+/// The result of a statement.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
     pub(super) rows: Vec<Map<String, Value>>,
@@ -33,40 +33,42 @@ pub(super) trait Session: Sized {
     /// Begins a transaction.
     const BEGIN: &'static str;
 
-    /// Connects, and tells the server who asks.
+    /// Connects and identifies the attempt to the server.
     async fn open(url: &str, told: &Told) -> Result<Self, Error>;
 
-    /// Claims the name of a task for this session, until it ends. Whether it has it: another may.
+    /// Tries to take the task's lock for the rest of this session. Returns `false` if another
+    /// session holds it.
     async fn claims(&mut self, key: &str) -> Result<bool, Error>;
 
-    /// Ends the session that has the name of a task, whatever it does.
+    /// Terminates the session that holds the task's lock, whatever it is doing.
     async fn end_claimant(&mut self, key: &str) -> Result<(), Error>;
 
-    /// Whether the session that has the name of a task works on what was handed over to it.
+    /// Returns whether the session that holds the task's lock is running handed-over work.
     async fn is_handed_over(&mut self, key: &str) -> Result<bool, Error>;
 
-    /// Has the server do all of a task, note that it is done, and commit: in one message, so that
-    /// it comes to an end whether or not anybody waits for the answer by then. `false`, and nothing
-    /// is done, where that cannot be: rows need somebody who takes them, and a statement must make
-    /// sense before those in front of it are done.
+    /// Lets the server run all statements, record completion and commit. This is one message, so
+    /// it completes even if the client disconnects.
+    ///
+    /// Returns `false` without running them if that is impossible. Returned rows need a client to
+    /// fetch them, and each statement must be preparable before the earlier ones have run.
     async fn hand_over(
         &mut self,
         statements: &[Vec<String>],
         values: &Values,
     ) -> Result<bool, Failure>;
 
-    /// Has a statement done, with its values bound.
+    /// Runs a statement with its values bound.
     async fn run<P: AsRef<str>>(
         &mut self,
         statement: &[P],
         values: &Values,
     ) -> Result<Answer, Failure>;
 
-    /// Says goodbye.
+    /// Closes the connection gracefully.
     async fn close(self) -> Result<(), Error>;
 }
 
-/// The text of a statement, and the names of its values in the order in which they are bound.
+/// Returns the SQL text of a statement and its parameter names in binding order.
 pub(super) fn text<P: AsRef<str>>(
     statement: &[P],
     placeholder: impl Fn(usize) -> String,
@@ -83,7 +85,7 @@ pub(super) fn text<P: AsRef<str>>(
     (text, names)
 }
 
-/// Binds the values of a statement, each as what it is; lists and mappings are text in JSON.
+/// Binds a statement's values by their JSON type. Arrays and objects are bound as JSON strings.
 pub(super) fn bind<'q, D: Database>(
     mut query: Query<'q, D, D::Arguments>,
     names: &[&str],
@@ -109,7 +111,7 @@ where
     query
 }
 
-/// Has a statement done, and reads what comes back.
+/// Runs a query and collects its result.
 pub(super) async fn gather<D: Database>(
     connection: &mut D::Connection,
     query: Query<'_, D, D::Arguments>,
@@ -137,7 +139,7 @@ where
             let raw = row.try_get_raw(column.ordinal()).map_err(|error| failure(&error))?;
             let read = if raw.is_null() { Ok(Value::Null) } else { value(raw) };
             let read = read.map_err(|reason| {
-                Failure::lasting(format!("the column {name:?} cannot be read: {reason}"))
+                Failure::lasting(format!("cannot read column {name:?}: {reason}"))
             })?;
             bytes += name.len() + read.as_str().map_or(8, str::len);
             fields.insert(name.to_owned(), read);
@@ -145,8 +147,8 @@ where
         answer.rows.push(fields);
         if bytes > ROWS_BYTES_MAX {
             return Err(Failure::lasting(format!(
-                "the rows take more than {} MiB; let the database sum them up, or write them to a \
-                 file in a task of kind run, and keep it as an artifact",
+                "the query result is larger than {} MiB; aggregate it in the query, or \
+                 export it to a file in a `run` task and keep the file as an artifact",
                 ROWS_BYTES_MAX / 1024 / 1024
             )));
         }
@@ -154,7 +156,7 @@ where
     Ok(answer)
 }
 
-/// What went wrong, and whether another try may go well.
+/// Converts a database error into a transient or permanent failure.
 pub(super) fn failure(error: &Error) -> Failure {
     let told = error.as_database_error();
     let may_pass = match told {
@@ -168,14 +170,14 @@ pub(super) fn failure(error: &Error) -> Failure {
     if may_pass { Failure::passing(message) } else { Failure::lasting(message) }
 }
 
-/// Whether an error that a database tells is one of the moment: a connection that broke, too many
-/// of them, somebody else's lock, a server that stops.
+/// Returns whether a database error is transient: a broken connection, too many connections, a lock
+/// conflict or a server shutdown.
 fn may_pass(code: &str, number: Option<u16>) -> bool {
-    // Of MySQL, where the code says nothing: a lock that was waited for too long.
+    // MySQL reports a lock wait timeout with a generic SQLSTATE, so check its error number.
     const LOCK_WAIT_TIMEOUT: u16 = 1205;
     let of_moment = ["08", "40", "53", "57"].iter().any(|class| code.starts_with(class));
-    // PostgreSQL's `lock_not_available`; SQLite's SQLITE_BUSY and SQLITE_LOCKED, with what is
-    // added to them in the higher bits.
+    // PostgreSQL's `lock_not_available`, and SQLite's SQLITE_BUSY and SQLITE_LOCKED including their
+    // extended codes.
     let is_locked = code == "55P03"
         || code.len() < 5 && code.parse::<u32>().is_ok_and(|code| matches!(code & 0xff, 5 | 6));
     number == Some(LOCK_WAIT_TIMEOUT) || is_locked || code.len() == 5 && of_moment
@@ -186,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_statement_is_put_together_without_its_values() {
+    fn builds_a_statement_with_placeholders() {
         let pieces = ["a = ", "x", " and b = ", "y", " or ", "x", ""];
         let (text, names) = text(&pieces, |at| format!("${}", at + 1));
         assert_eq!(text, "a = $1 and b = $2 or $3");
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_what_another_try_may_not_meet() {
+    fn classifies_transient_errors() {
         for code in ["08006", "40001", "40P01", "53300", "57P01", "55P03", "5", "517", "6"] {
             assert!(may_pass(code, None), "{code}");
         }

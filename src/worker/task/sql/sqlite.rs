@@ -1,4 +1,4 @@
-//! SQLite: a file. Nothing of it outlives the process that works on it.
+//! SQLite. The database is a file, so no session can outlive the task's process.
 
 use std::str::FromStr as _;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use super::super::child::{Failure, Told};
 use super::session::{Answer, Session, Values, bind, failure, gather, text};
 use super::value::{float, hex};
 
-/// How long somebody else may have the file to themselves.
+/// How long to wait for another connection's lock on the file.
 const BUSY_MAX: Duration = Duration::from_secs(30);
 
-/// Since the session began. What it tells of the last statement alone may be of one before it.
+/// Counts changes since the session began. `changes()` can refer to an earlier statement.
 const CHANGES: &str = "SELECT total_changes()";
 
 pub(super) struct Sqlite(SqliteConnection);
 
 impl Session for Sqlite {
-    /// At once, so that nobody comes in between a look and a change.
+    /// Takes the write lock up front, so no writer can run between our read and our write.
     const BEGIN: &'static str = "BEGIN IMMEDIATE";
 
     async fn open(url: &str, _told: &Told) -> Result<Self, Error> {

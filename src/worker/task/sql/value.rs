@@ -1,13 +1,13 @@
-//! Values of databases as JSON.
+//! Converts database values to JSON.
 
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-/// Digits of a decimal number that any JSON reader keeps.
+/// The number of decimal digits that every JSON parser preserves.
 const DIGITS_EXACT_MAX: usize = 15;
 
-/// A decimal number: a number as long as that loses no digit, and text from there on.
+/// Converts a decimal to a number, or to a string if a number would lose digits.
 pub(super) fn decimal(text: &str) -> Value {
     if let Ok(whole) = text.parse::<i64>() {
         return whole.into();
@@ -17,18 +17,18 @@ pub(super) fn decimal(text: &str) -> Value {
     number.and_then(serde_json::Number::from_f64).map_or_else(|| text.into(), Value::Number)
 }
 
-/// A number that may be none, or infinite: JSON has no word for that.
+/// Converts a float. NaN and infinities become strings, because JSON cannot represent them.
 pub(super) fn float(number: f64) -> Value {
     serde_json::Number::from_f64(number).map_or_else(|| number.to_string().into(), Value::Number)
 }
 
-/// Bytes, as PostgreSQL writes them.
+/// Formats bytes in PostgreSQL's hex format.
 pub(super) fn hex(bytes: &[u8]) -> Value {
     let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("\\x{digits}").into()
 }
 
-/// What of a moment is told.
+/// The output format of a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Told {
     Date,
@@ -38,7 +38,7 @@ pub(super) enum Told {
     Instant,
 }
 
-/// A moment, in microseconds since 2000, the epoch of PostgreSQL.
+/// Formats a timestamp given in microseconds since 2000, the PostgreSQL epoch.
 pub(super) fn moment(micros: i64, told: Told) -> Option<Value> {
     const EPOCH_SECONDS: i64 = 946_684_800;
     let epoch = Timestamp::from_second(EPOCH_SECONDS).ok()?;
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_told_as_everywhere_else() {
+    fn formats_timestamps_as_iso_strings() {
         let micros = 849_000_000_250_000;
         assert_eq!(moment(micros, Told::Date), Some(json!("2026-11-26")));
         assert_eq!(moment(micros, Told::DateTime), Some(json!("2026-11-26T09:20:00.25")));
