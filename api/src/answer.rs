@@ -1,5 +1,4 @@
-//! What every answer carries, whatever it is about; and the last layer before the client,
-//! where failures get their words.
+//! Common response headers, and the outermost middleware, which renders errors.
 
 use std::sync::Arc;
 
@@ -18,50 +17,50 @@ use crate::edge::Edge;
 use crate::error::{Code, Failure, PROBLEM_JSON};
 use crate::site::refuse_strangers;
 
-/// The entry that last changed what is answered: ask with `?index=` to wait for the next.
+/// Log index of the last change to the resource. Pass it as `?index=` to wait for the next change.
 pub const INDEX: HeaderName = HeaderName::from_static("quorate-index");
 
-/// The node that answered.
+/// ID of the node that served the request.
 pub const NODE: HeaderName = HeaderName::from_static("quorate-node");
 
-/// The leader that this node knows; absent if it knows none.
+/// ID of the leader known to this node. Absent if it knows no leader.
 pub const KNOWN_LEADER: HeaderName = HeaderName::from_static("quorate-known-leader");
 
-/// The last entry that the node had applied when it was asked: how new a stale answer is at least.
+/// The node's applied index when the request arrived. A stale read is at least this recent.
 pub const APPLIED: HeaderName = HeaderName::from_static("quorate-applied-index");
 
-/// How long ago the node heard the leader, or as leader its quorum, in milliseconds.
+/// Milliseconds since the node last heard from the leader or, on the leader, from a quorum.
 pub const LAST_CONTACT: HeaderName = HeaderName::from_static("quorate-last-contact");
 
-/// Where in a log the answer begins: ask with `?offset=` for the same place.
+/// Byte offset in the task log at which the response starts. It can be passed as `?offset=`.
 pub const LOG_OFFSET: HeaderName = HeaderName::from_static("quorate-log-offset");
 
-/// `true` on the answer to an earlier request with the same idempotency key.
+/// `true` if the response is replayed from an earlier request with the same idempotency key.
 pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 
-/// Names a request, to find it again in logs. Taken from the client if it is fit to print.
+/// Identifies a request in the logs. The client's value is used if it is printable.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 
-/// The longest request id that is taken from a client, in bytes.
+/// Maximum length of a client-supplied request ID, in bytes.
 const REQUEST_ID_BYTES_MAX: usize = 128;
 
-/// The largest head of a request, in bytes of names and values.
+/// Maximum combined size of the path, query and headers, in bytes.
 pub const HEADER_BYTES_MAX: usize = 16 * 1024;
 
-/// What a handler comes to.
+/// The result of a handler.
 pub(crate) type Answered = Result<Response, Failure>;
 
-/// A view as JSON, and the entry that last changed it.
+/// Builds a JSON response with the `Quorate-Index` header.
 pub(crate) fn found<T: Serialize>(index: LogIndex, view: &T) -> Response {
     ([(INDEX, HeaderValue::from(index.0))], Json(view)).into_response()
 }
 
-/// Marks the answer to an earlier request with the same key.
+/// Marks a response as replayed from an earlier request with the same idempotency key.
 pub(crate) fn mark_replayed(headers: &mut HeaderMap) {
     headers.insert(REPLAYED, HeaderValue::from_static("true"));
 }
 
-/// What the path of a route names.
+/// Extractor for path parameters.
 #[derive(Clone, Debug)]
 pub(crate) struct At<T>(pub(crate) T);
 
@@ -75,7 +74,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for At<T> {
     }
 }
 
-/// The outermost layer: tells who answers, and puts failures into words.
+/// The outermost middleware. Adds the common headers and renders failures as problem details.
 pub(crate) async fn seal(
     State(edge): State<Arc<Edge>>,
     mut request: Request,
@@ -83,7 +82,7 @@ pub(crate) async fn seal(
 ) -> Response {
     let id = request_id(request.headers());
     let checked = check_head(&request).and_then(|()| refuse_strangers(edge.gate, &request));
-    // So that another node to which it is passed on calls it the same.
+    // A forwarded request keeps the same ID on the other node.
     request.headers_mut().insert(REQUEST_ID, id.clone());
     let applied = edge.backend.cluster().applied_index;
     let path = request.uri().path().to_owned();
@@ -95,7 +94,7 @@ pub(crate) async fn seal(
     if let Some(failure) = response.extensions_mut().remove::<Failure>() {
         if failure.code.status() == StatusCode::INTERNAL_SERVER_ERROR {
             let detail = failure.detail.as_str();
-            tracing::error!(%method, path, request_id = ?id, detail, "a request broke something");
+            tracing::error!(%method, path, request_id = ?id, detail, "request failed with an internal error");
         }
         response = in_words(response, failure, path, &id);
     }
@@ -119,7 +118,8 @@ fn check_head(request: &Request) -> Result<(), Failure> {
     if headers.sum::<usize>() + target <= HEADER_BYTES_MAX {
         return Ok(());
     }
-    let detail = format!("path and headers may take {HEADER_BYTES_MAX} bytes together");
+    let detail =
+        format!("the path and headers together exceed the limit of {HEADER_BYTES_MAX} bytes");
     Err(Failure::new(Code::HeadersTooLarge, detail))
 }
 
@@ -139,6 +139,6 @@ fn request_id(headers: &HeaderMap) -> HeaderValue {
     let fit = |id: &&HeaderValue| id.len() <= REQUEST_ID_BYTES_MAX && id.to_str().is_ok();
     given.filter(fit).cloned().unwrap_or_else(|| {
         let id = Uuid::now_v7().to_string();
-        HeaderValue::from_str(&id).expect("a UUID is fit for a header")
+        HeaderValue::from_str(&id).expect("a UUID is a valid header value")
     })
 }

@@ -1,4 +1,4 @@
-//! From a request to an answer that stands in the log.
+//! Commits a request's command to the log and returns the result.
 
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
@@ -12,10 +12,10 @@ use crate::request::Write;
 /// A command that was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Done {
-    /// The entry; `None` if it was found in the state.
+    /// Log index of the command. `None` if the result came from the idempotency cache.
     pub(crate) index: Option<LogIndex>,
     pub(crate) reply: Reply,
-    /// Whether this is the answer to an earlier request with the same key.
+    /// Whether the result is replayed from an earlier request with the same idempotency key.
     pub(crate) replayed: bool,
 }
 
@@ -28,8 +28,7 @@ impl Done {
         }
     }
 
-    /// Tells in the headers of an answer where the command stands in the log, and whether it
-    /// was asked before.
+    /// Adds the log index and the replay marker to a response's headers.
     pub(crate) fn on(&self, answer: impl IntoResponse) -> Response {
         let mut response = answer.into_response();
         if let Some(LogIndex(index)) = self.index {
@@ -41,16 +40,16 @@ impl Done {
         response
     }
 
-    /// The reply is not one to this command. A key covers method, path and body; so no
-    /// request ever gets here.
+    /// Returns the error for a reply that does not match the command. This should be unreachable,
+    /// because an idempotency key covers the method, path and body.
     pub(crate) fn unexpected(&self) -> Failure {
-        Failure::new(Code::Internal, format!("{:?} is no answer to this", self.reply))
+        Failure::new(Code::Internal, format!("unexpected reply {:?}", self.reply))
     }
 }
 
 impl Write {
-    /// Commits a command. What the edge has to say against it counts only if the request has
-    /// not been accepted before: a repeat is answered as it was the first time.
+    /// Commits a command. If `command` is a validation error but the same request was accepted
+    /// earlier, returns the original result instead of the error.
     pub(crate) async fn commit(&self, command: Result<Command, Failure>) -> Result<Done, Failure> {
         let (backend, caller) = (&self.call.edge.backend, &self.call.caller);
         match command {

@@ -1,4 +1,4 @@
-//! What differs between two workflows, by what they mean: not by how they are written.
+//! Semantic diff of two workflows. Formatting is ignored.
 
 use std::collections::BTreeSet;
 
@@ -7,30 +7,29 @@ use serde_json::{Map, Value};
 
 use crate::view::WorkflowView;
 
-/// Fields of a view that say which version it is and what became of it, not what it does.
+/// Workflow fields that hold metadata or status. They do not affect behavior.
 const ABOUT: [&str; 5] = ["version", "created_at", "index", "source", "pause"];
 
-/// The same of a trigger.
+/// Trigger fields that hold status.
 const ABOUT_TRIGGER: [&str; 3] = ["since", "refusal", "refused_at"];
 
-/// Lists whose order is of no meaning, and what their items go by.
+/// Lists whose order does not matter, each with the field that identifies its items.
 const LISTS: [(&str, &str); 3] = [("tasks", "id"), ("schedules", "name"), ("triggers", "name")];
 
-/// One thing that differs. At least one side is there.
+/// One difference. At least one of `before` and `after` is set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Change {
-    /// What it is about, as `tasks.load.retry.limit`.
+    /// Path of the field, such as `tasks.load.retry.limit`.
     pub path: String,
-    /// What it was; `None` if it is new.
+    /// The old value, or `None` if the field was added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<Value>,
-    /// What it is; `None` if it is gone.
+    /// The new value, or `None` if the field was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<Value>,
 }
 
-/// What has to change in `before` for it to do what `after` does. The order of tasks in the
-/// file is of no meaning, and neither are comments and spelling.
+/// Lists the changes from `before` to `after`. Task order, comments and notation are ignored.
 #[must_use]
 pub fn diff(before: &WorkflowView, after: &WorkflowView) -> Vec<Change> {
     let mut changes = Vec::new();
@@ -38,9 +37,9 @@ pub fn diff(before: &WorkflowView, after: &WorkflowView) -> Vec<Change> {
     changes
 }
 
-/// A view as a tree in which tasks, schedules and triggers go by their names.
+/// Converts a view to a JSON tree in which tasks, schedules and triggers are keyed by name.
 fn meaning(view: &WorkflowView) -> Value {
-    let mut tree = serde_json::to_value(view).expect("a view has keys that are texts");
+    let mut tree = serde_json::to_value(view).expect("a view has string keys only");
     let Value::Object(fields) = &mut tree else { return tree };
     fields.retain(|key, _| !ABOUT.contains(&key.as_str()));
     for (list, key) in LISTS {
@@ -54,7 +53,7 @@ fn meaning(view: &WorkflowView) -> Value {
     tree
 }
 
-/// An item by its name; a task with what it is told beside its other fields, as in the file.
+/// Splits an item into its name and fields. A task's `params` are flattened, as in the file.
 fn named(mut item: Value, key: &str) -> Option<(String, Value)> {
     let fields = item.as_object_mut()?;
     let Some(Value::String(name)) = fields.remove(key) else { return None };
@@ -67,7 +66,7 @@ fn named(mut item: Value, key: &str) -> Option<(String, Value)> {
     Some((name, item))
 }
 
-/// Time spans are there twice, for people and for programs.
+/// Removes the `_ms` fields, which duplicate the human-readable durations.
 fn drop_milliseconds(tree: &mut Value) {
     match tree {
         Value::Object(fields) => {
@@ -85,7 +84,7 @@ fn drop_milliseconds(tree: &mut Value) {
 }
 
 fn compare(changes: &mut Vec<Change>, path: String, before: Option<&Value>, after: Option<&Value>) {
-    // What is not there and what is empty mean the same.
+    // An absent value and an empty value are equivalent.
     let before = before.filter(|value| !is_empty(value));
     let after = after.filter(|value| !is_empty(value));
     if before == after {
@@ -120,7 +119,7 @@ mod tests {
     use crate::spec;
 
     fn view(text: &str) -> WorkflowView {
-        WorkflowView::draft(&spec::parse(text, Some("w")).expect("it is a workflow"))
+        WorkflowView::draft(&spec::parse(text, Some("w")).expect("the workflow is valid"))
     }
 
     const OLD: &str = "\
@@ -172,9 +171,8 @@ tasks:
         assert_eq!(found[5].after, None);
     }
 
-    /// Each of these was passed over once.
     #[test]
-    fn what_stands_beside_the_tasks_counts_as_well() {
+    fn workflow_level_fields_are_compared() {
         let task = "run: echo\n";
         let old = format!("schedule: 0 2 * * *\ncatchup: last\n{task}");
         for (old, new, path) in [

@@ -1,4 +1,4 @@
-//! What every handler has at hand.
+//! State shared by all handlers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,36 +13,36 @@ use crate::forward::CONNECT_MAX;
 use crate::gate::Gate;
 use crate::under_way::UnderWay;
 
-/// Open streams of logs and events on one node. Each costs a connection and a few buffers.
+/// Maximum open log and event streams per node. Each costs a connection and a few buffers.
 pub const STREAMS_MAX: usize = 1_000;
 
-/// Requests that wait for a change on one node. Each costs a connection and little else.
+/// Maximum blocking queries per node. Each costs little more than a connection.
 pub const WAITS_MAX: usize = 10_000;
 
-/// The longest that a request may wait for a change, as with Nomad.
+/// Maximum wait time of a blocking query, as in Nomad.
 pub const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// How long a request waits for a change unless it says otherwise: under the habits of proxies.
+/// Default wait time of a blocking query. It is below common proxy timeouts.
 pub const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 
-/// The backend, and what the edge remembers itself.
+/// The backend and the API server's own state.
 #[derive(Debug)]
 pub(crate) struct Edge {
     pub(crate) backend: Shared,
     pub(crate) feed: Feed,
-    /// Whom it lets in.
+    /// The authentication mode.
     pub(crate) gate: Gate,
-    /// Leave to note the use of a token.
+    /// Allows one proposal at a time to record a token's last use.
     pub(crate) noting: Arc<Semaphore>,
-    /// Writes whose answer is yet to come.
+    /// Writes in progress, by idempotency key.
     pub(crate) under_way: Arc<UnderWay>,
-    /// Asks other nodes.
+    /// HTTP client for requests to other nodes.
     pub(crate) http: reqwest::Client,
     streams: Arc<Semaphore>,
     waits: Arc<Semaphore>,
 }
 
-/// The backend; with a `Debug`, that `Edge` can have one.
+/// Wraps the backend so that `Edge` can derive `Debug`.
 #[derive(Clone)]
 pub(crate) struct Shared(Arc<dyn Backend>);
 
@@ -60,24 +60,24 @@ impl std::ops::Deref for Shared {
 }
 
 impl Edge {
-    /// Begins to follow the backend's events. Must be called within a Tokio runtime.
+    /// Subscribes to the backend's events. Must be called within a Tokio runtime.
     pub(crate) fn new(backend: Arc<dyn Backend>, gate: Gate) -> Self {
         let feed = Feed::follow(&backend);
         let (streams, waits) = (Semaphore::new(STREAMS_MAX), Semaphore::new(WAITS_MAX));
         let (streams, waits) = (Arc::new(streams), Arc::new(waits));
         let http = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_MAX).build();
-        let http = http.expect("without TLS there is nothing to load");
+        let http = http.expect("building a client without TLS cannot fail");
         let noting = Arc::new(Semaphore::new(1));
         let under_way = Arc::default();
         Self { backend: Shared(backend), feed, gate, noting, under_way, http, streams, waits }
     }
 
-    /// Looks at the state as it is applied here. Holds up apply: be quick.
+    /// Runs a closure on the locally applied state. This blocks apply, so keep the closure short.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&State) -> T) -> T {
         look_at(&*self.backend, look)
     }
 
-    /// A run with what it executes, live or finished.
+    /// Returns a live or finished run with its workflow definition.
     pub(crate) fn run(&self, id: RunId) -> Result<Option<Retired>, Failure> {
         match self.look(|state| live_run(state, id)) {
             Some(found) => Ok(Some(found)),
@@ -85,23 +85,23 @@ impl Edge {
         }
     }
 
-    /// The last entry applied here.
+    /// Returns the index of the last entry applied on this node.
     pub(crate) fn applied(&self) -> LogIndex {
         self.look(State::applied)
     }
 
-    /// Leave to open one more stream; held as long as it is open.
+    /// Acquires a permit to hold while a stream is open.
     pub(crate) fn open_stream(&self) -> Result<OwnedSemaphorePermit, Failure> {
         permit(&self.streams, STREAMS_MAX)
     }
 
-    /// Leave to wait for a change; held as long as the request waits.
+    /// Acquires a permit to hold while a request waits for a change.
     pub(crate) fn open_wait(&self) -> Result<OwnedSemaphorePermit, Failure> {
         permit(&self.waits, WAITS_MAX)
     }
 }
 
-/// Looks at the state that a backend has applied.
+/// Runs a closure on a backend's applied state.
 pub(crate) fn look_at<T>(backend: &dyn Backend, look: impl FnOnce(&State) -> T) -> T {
     let (mut look, mut seen) = (Some(look), None);
     backend.with_state(&mut |state| {
@@ -109,10 +109,10 @@ pub(crate) fn look_at<T>(backend: &dyn Backend, look: impl FnOnce(&State) -> T) 
             seen = Some(look(state));
         }
     });
-    seen.expect("with_state shows the state")
+    seen.expect("with_state calls its closure")
 }
 
-/// A run that has not left the live state, with what it executes.
+/// Returns a run from the live state, with its workflow definition.
 pub(crate) fn live_run(state: &State, id: RunId) -> Option<Retired> {
     let run = state.runs().get(&id)?;
     let definition = Arc::clone(state.definition(run.definition));
@@ -121,7 +121,10 @@ pub(crate) fn live_run(state: &State, id: RunId) -> Option<Retired> {
 
 fn permit(semaphore: &Arc<Semaphore>, max: usize) -> Result<OwnedSemaphorePermit, Failure> {
     Arc::clone(semaphore).try_acquire_owned().map_err(|_| {
-        let detail = format!("{max} are open on this node, the most; close one or ask another");
+        let detail = format!(
+            "this node has reached its limit of {max} open streams or waiting requests; close one \
+             or use another node"
+        );
         Failure::new(Code::TooManyStreams, detail)
     })
 }

@@ -1,13 +1,13 @@
-//! Bytes that come as text.
+//! Hex and base64 encoding.
 
-/// The bytes of hexadecimal digits, two each.
+/// Decodes a hexadecimal string.
 pub fn hex(text: &str) -> Option<Vec<u8>> {
     let digit = |at: u8| char::from(at).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let pairs = text.as_bytes().chunks(2);
     pairs.map(|pair| Some(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?)).collect()
 }
 
-/// The bytes of a text in base64, with or without `=` at its end.
+/// Decodes base64, with or without padding.
 #[must_use]
 pub fn base64(text: &str) -> Option<Vec<u8>> {
     let (mut bytes, mut bits, mut count) = (Vec::new(), 0_u32, 0);
@@ -30,7 +30,7 @@ pub fn base64(text: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Bytes as text in base64, with `=` at its end where that belongs.
+/// Encodes bytes as padded base64.
 #[must_use]
 pub fn to_base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_read_as_they_are_written() {
+    fn hex_and_base64_match_known_values() {
         assert_eq!(hex("00ff7a").as_deref(), Some(&[0, 255, 122][..]));
         assert_eq!((hex("0"), hex("zz"), hex("é")), (None, None, None));
         for (text, bytes) in [("", ""), ("Zg==", "f"), ("Zm8=", "fo"), ("Zm9v", "foo")] {

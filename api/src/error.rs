@@ -1,7 +1,7 @@
-//! Everything that can go wrong, in one table, and how it is told.
+//! The table of API error codes, and the conversion of errors to responses.
 //!
-//! A handler fails with a `Failure`; the outermost layer turns that into a [`Problem`]
-//! (RFC 9457), where it also knows the request.
+//! A handler returns a `Failure`. The outermost layer adds the request's path and ID and renders it
+//! as a [`Problem`] (RFC 9457).
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -15,25 +15,25 @@ use crate::spec::Diagnostic;
 /// The media type of a [`Problem`].
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
-/// How long to wait before trying again, in seconds: about an election.
+/// Value of `Retry-After`, in seconds: about the duration of an election.
 const RETRY_AFTER_SECONDS: &str = "1";
 
-/// The same while a disk is full: somebody has to make room.
+/// Value of `Retry-After` while a disk is full. It is longer, because an operator must free space.
 const RETRY_AFTER_FULL_SECONDS: &str = "10";
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $code:ident = $text:literal $status:literal $retryable:literal $title:literal,)+) => {
-        /// What went wrong, for programs. Append-only: a code keeps its name and its meaning.
+        /// Machine-readable error code. Append-only: a code keeps its name and its meaning.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Code {
             $($(#[$doc])* #[doc = concat!("`", $text, "`, ", $status, ": ", $title, ".")] $code,)+
         }
 
         impl Code {
-            /// Every code there is, for documents and tests.
+            /// All codes, for documentation and tests.
             pub const ALL: &'static [Self] = &[$(Self::$code),+];
 
-            /// The code on the wire.
+            /// Returns the code as it appears in responses.
             #[must_use]
             pub fn text(self) -> &'static str {
                 match self { $(Self::$code => $text),+ }
@@ -46,157 +46,158 @@ macro_rules! codes {
     };
 }
 
-// Code = its name, the status, whether the same request may do better later, the title.
+// Variant = code, HTTP status, whether the request is retryable, title.
 codes! {
-    Syntax = "syntax" 400 false "The body is not well formed",
-    BadQuery = "bad-query" 400 false "A query parameter makes no sense",
-    UnknownParameter = "unknown-parameter" 400 false "There is no such query parameter",
-    UnknownField = "unknown-field" 400 false "There is no such field",
-    BadPageToken = "bad-page-token" 400 false "The page token is not of this list",
-    BadHeader = "bad-header" 400 false "A header makes no sense",
-    BadPath = "bad-path" 400 false "The path makes no sense",
-    BadKey = "bad-idempotency-key" 400 false "The idempotency key breaks a rule",
-    Unauthorized = "unauthorized" 401 false "The request does not say who asks",
-    Forbidden = "forbidden" 403 false "The token is not good for this",
-    BadSignature = "bad-signature" 401 false "The request is not signed as it must be",
-    CrossSite = "cross-site" 403 false "A page of another site asked for it",
-    NoSuchRoute = "no-such-route" 404 false "There is nothing at this path",
-    NoSuchWorkflow = "no-such-workflow" 404 false "There is no such workflow",
-    NoSuchVersion = "no-such-version" 404 false "The workflow has no such version",
-    NoSuchSchedule = "no-such-schedule" 404 false "There is no such schedule",
-    NoSuchBackfill = "no-such-backfill" 404 false "There is no such backfill",
-    NoSuchTrigger = "no-such-trigger" 404 false "The workflow has no such trigger",
-    NoSuchInstant = "no-such-instant" 404 false "The schedule has no such instant",
-    NoSuchRun = "no-such-run" 404 false "There is no such run",
-    NoSuchTask = "no-such-task" 404 false "The run has no such task",
-    NoSuchAttempt = "no-such-attempt" 404 false "The task has had no such attempt",
-    NoSuchFile = "no-such-file" 404 false "There is no such file",
-    NoSuchWorker = "no-such-worker" 404 false "There is no such worker",
-    NoSuchPool = "no-such-pool" 404 false "There is no such pool",
-    NoSuchToken = "no-such-token" 404 false "There is no such token",
-    NoSuchSetting = "no-such-setting" 404 false "Nothing of this name is set",
-    NoSuchEntry = "no-such-entry" 404 false "The log has no such entry, or none any more",
-    NoSuchMember = "no-such-member" 404 false "The cluster has no such member",
-    MethodNotAllowed = "method-not-allowed" 405 false "This path does not take this method",
-    BodyTimeout = "body-timeout" 408 true "The body did not arrive in time",
-    WorkflowExists = "workflow-exists" 409 false "There is a workflow with this name",
-    RunExists = "run-exists" 409 false "There is a run with this id",
-    RunEnded = "run-ended" 409 false "The run has ended",
-    RunSkipped = "run-skipped" 409 false "As many runs of the workflow go as may",
-    EventRepeated = "event-repeated" 409 false "The event has begun a run already",
-    TokenExists = "token-exists" 409 false "There is a token with this name",
-    PoolInUse = "pool-in-use" 409 false "Tasks run on the pool",
-    RunGoesOn = "run-goes-on" 409 false "The run has not ended",
-    UnderWay = "under-way" 409 true "The first request with this key is under way",
-    NothingFailed = "nothing-failed" 409 false "There is nothing to do again",
-    Conflict = "conflict" 409 false "The state does not allow it",
-    SettingInUse = "setting-in-use" 409 false "A workflow names it",
-    NoKey = "no-secret-key" 409 false "The node lacks the key for secrets",
-    Membership = "membership" 409 false "The membership cannot be changed so",
-    AmbiguousFile = "ambiguous-file" 409 false "Several tasks made a file of this name",
-    VersionMismatch = "version-mismatch" 412 false "It has changed meanwhile",
-    BodyTooLarge = "body-too-large" 413 false "The request is too large",
-    UnsupportedMediaType = "unsupported-media-type" 415 false "The body is of a type not taken here",
-    BadRange = "bad-range" 416 false "The range is not within the file",
-    Validation = "validation" 422 false "The document is not valid",
-    KeyReused = "idempotency-key-reused" 422 false "The idempotency key was used for something else",
-    HeadersTooLarge = "headers-too-large" 431 false "The head of the request is too large",
-    Overloaded = "overloaded" 429 true "Too many requests are waiting",
-    TooManyStreams = "too-many-streams" 429 true "Too many streams are open",
-    Internal = "internal" 500 false "Something broke on the server",
-    HistoryUnreadable = "history-unreadable" 500 false "The history could not be read",
-    ChannelFailed = "channel-failed" 502 false "The channel did not take a message",
+    Syntax = "syntax" 400 false "Malformed request body",
+    BadQuery = "bad-query" 400 false "Invalid query parameter",
+    UnknownParameter = "unknown-parameter" 400 false "Unknown query parameter",
+    UnknownField = "unknown-field" 400 false "Unknown field",
+    BadPageToken = "bad-page-token" 400 false "Invalid page token",
+    BadHeader = "bad-header" 400 false "Invalid header",
+    BadPath = "bad-path" 400 false "Invalid path",
+    BadKey = "bad-idempotency-key" 400 false "Invalid idempotency key",
+    Unauthorized = "unauthorized" 401 false "Authentication required",
+    Forbidden = "forbidden" 403 false "Permission denied",
+    BadSignature = "bad-signature" 401 false "Missing or invalid signature",
+    CrossSite = "cross-site" 403 false "Cross-site request rejected",
+    NoSuchRoute = "no-such-route" 404 false "Route not found",
+    NoSuchWorkflow = "no-such-workflow" 404 false "Workflow not found",
+    NoSuchVersion = "no-such-version" 404 false "Workflow version not found",
+    NoSuchSchedule = "no-such-schedule" 404 false "Schedule not found",
+    NoSuchBackfill = "no-such-backfill" 404 false "Backfill not found",
+    NoSuchTrigger = "no-such-trigger" 404 false "Trigger not found",
+    NoSuchInstant = "no-such-instant" 404 false "Scheduled time not found",
+    NoSuchRun = "no-such-run" 404 false "Run not found",
+    NoSuchTask = "no-such-task" 404 false "Task not found",
+    NoSuchAttempt = "no-such-attempt" 404 false "Attempt not found",
+    NoSuchFile = "no-such-file" 404 false "File not found",
+    NoSuchWorker = "no-such-worker" 404 false "Worker not found",
+    NoSuchPool = "no-such-pool" 404 false "Pool not found",
+    NoSuchToken = "no-such-token" 404 false "Token not found",
+    NoSuchSetting = "no-such-setting" 404 false "Setting not found",
+    NoSuchEntry = "no-such-entry" 404 false "Log entry not found or no longer retained",
+    NoSuchMember = "no-such-member" 404 false "Cluster member not found",
+    MethodNotAllowed = "method-not-allowed" 405 false "Method not allowed",
+    BodyTimeout = "body-timeout" 408 true "Timed out reading the request body",
+    WorkflowExists = "workflow-exists" 409 false "Workflow already exists",
+    RunExists = "run-exists" 409 false "Run already exists",
+    RunEnded = "run-ended" 409 false "Run has already finished",
+    RunSkipped = "run-skipped" 409 false "Run skipped: concurrency limit reached",
+    EventRepeated = "event-repeated" 409 false "Event has already started a run",
+    TokenExists = "token-exists" 409 false "Token already exists",
+    PoolInUse = "pool-in-use" 409 false "Pool is in use",
+    RunGoesOn = "run-goes-on" 409 false "Run has not finished",
+    UnderWay = "under-way" 409 true "A request with this idempotency key is in progress",
+    NothingFailed = "nothing-failed" 409 false "No failed tasks to rerun",
+    Conflict = "conflict" 409 false "Request conflicts with the current state",
+    SettingInUse = "setting-in-use" 409 false "Setting is used by a workflow",
+    NoKey = "no-secret-key" 409 false "Encryption key for secrets is missing on this node",
+    Membership = "membership" 409 false "Membership change rejected",
+    AmbiguousFile = "ambiguous-file" 409 false "Several tasks produced a file with this name",
+    VersionMismatch = "version-mismatch" 412 false "Version does not match",
+    BodyTooLarge = "body-too-large" 413 false "Request body too large",
+    UnsupportedMediaType = "unsupported-media-type" 415 false "Unsupported media type",
+    BadRange = "bad-range" 416 false "Range is outside the file",
+    Validation = "validation" 422 false "Validation failed",
+    KeyReused = "idempotency-key-reused" 422 false "Idempotency key reused for another request",
+    HeadersTooLarge = "headers-too-large" 431 false "Request headers too large",
+    Overloaded = "overloaded" 429 true "Too many pending requests",
+    TooManyStreams = "too-many-streams" 429 true "Too many open streams",
+    Internal = "internal" 500 false "Internal server error",
+    HistoryUnreadable = "history-unreadable" 500 false "Cannot read the history",
+    ChannelFailed = "channel-failed" 502 false "Notification delivery failed",
     NoLeader = "no-leader" 503 true "The cluster has no leader",
-    Stopping = "stopping" 503 true "The node is stopping",
-    NotReady = "not-ready" 503 true "The node has not caught up",
-    WorkerUnreachable = "worker-unreachable" 503 true "The worker that has it cannot be reached",
-    DiskFull = "disk-full" 503 true "The disk has no room for new work",
-    CommitUnknown = "commit-unknown" 504 true "The outcome is unknown",
+    Stopping = "stopping" 503 true "Node is shutting down",
+    NotReady = "not-ready" 503 true "Node is not ready",
+    WorkerUnreachable = "worker-unreachable" 503 true "Worker is unreachable",
+    DiskFull = "disk-full" 503 true "Not enough disk space for new work",
+    CommitUnknown = "commit-unknown" 504 true "Outcome of the write is unknown",
 }
 
 impl Code {
-    /// The HTTP status that goes with it.
+    /// Returns the HTTP status for this code.
     #[must_use]
     pub fn status(self) -> StatusCode {
         StatusCode::from_u16(self.row().0).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// Whether the same request, with the same idempotency key, may do better later.
+    /// Whether the same request, with the same idempotency key, may succeed later.
     #[must_use]
     pub fn is_retryable(self) -> bool {
         self.row().1
     }
 
-    /// The same for every occurrence. For people.
+    /// Returns a human-readable summary, which is the same for every error with this code.
     #[must_use]
     pub fn title(self) -> &'static str {
         self.row().2
     }
 }
 
-/// The body of every answer that is not a success: `application/problem+json`.
+/// The body of every error response, sent as `application/problem+json` (RFC 9457).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
-    /// Names the kind of problem: `urn:quorate:problem:` and the code.
+    /// Problem type: `urn:quorate:problem:` followed by the code.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The same for every occurrence. For people.
+    /// Human-readable summary, the same for every error with this code.
     pub title: String,
-    /// The HTTP status.
+    /// HTTP status code.
     pub status: u16,
-    /// What is wrong this time, and the way out. For people.
+    /// Human-readable description of this error and how to fix it.
     pub detail: String,
-    /// For programs; see [`Code`].
+    /// Machine-readable error code, such as `no-such-run`.
     pub code: String,
-    /// Whether the same request, with the same idempotency key, may do better later.
+    /// Whether the same request, with the same idempotency key, may succeed later.
     pub retryable: bool,
-    /// The path that was asked.
+    /// Path of the request.
     #[serde(default)]
     pub instance: String,
-    /// As in the header `Request-Id`: to find the request again in logs.
+    /// Value of the `Request-Id` header. Use it to find the request in the server logs.
     #[serde(default)]
     pub request_id: String,
-    /// The run that is in the way, or that was meant.
+    /// ID of the run that the error is about, or that caused the conflict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunId>,
-    /// Every fault of a document or a body, with its place.
+    /// All validation errors in the workflow file or request body, with their positions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<Fault>,
 }
 
-/// A fault in a document or a body. Lines and columns count from 1; an end is exclusive.
+/// A validation error or warning in a workflow file or request body. Lines and columns start at 1,
+/// and the end position is exclusive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// For programs.
+    /// Machine-readable code.
     #[serde(default)]
     pub code: String,
     /// `error` or `warning`.
     #[serde(default)]
     pub severity: String,
-    /// What is wrong. For people.
+    /// Human-readable description of the problem.
     pub message: String,
-    /// Where, as a JSON pointer.
+    /// Location of the problem, as a JSON pointer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pointer: Option<String>,
-    /// The line it begins on.
+    /// Start line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub line: Option<u32>,
-    /// The column it begins at.
+    /// Start column.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub column: Option<u32>,
-    /// The line it ends on.
+    /// End line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_line: Option<u32>,
-    /// The column it ends before.
+    /// End column (exclusive).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_column: Option<u32>,
-    /// The way out. For people.
+    /// Human-readable hint on how to fix the problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub help: Option<String>,
 }
 
 impl Fault {
-    /// An error at a JSON pointer.
+    /// Creates an error located at a JSON pointer.
     #[must_use]
     pub fn at(pointer: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
@@ -226,14 +227,14 @@ impl From<Diagnostic> for Fault {
     }
 }
 
-/// Why a handler gives up.
+/// The error type of handlers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) code: Code,
     pub(crate) detail: String,
     pub(crate) run: Option<RunId>,
     pub(crate) errors: Vec<Fault>,
-    /// Whether this is the answer to an earlier request with the same key.
+    /// Whether this is the replayed response to an earlier request with the same idempotency key.
     pub(crate) replayed: bool,
 }
 
@@ -251,10 +252,10 @@ impl Failure {
     }
 
     pub(crate) fn no_such_run(run: RunId) -> Self {
-        Self::new(Code::NoSuchRun, format!("no run {run}")).of_run(run)
+        Self::new(Code::NoSuchRun, format!("run {run} not found")).of_run(run)
     }
 
-    /// The problem, but for what only the request tells.
+    /// Converts to a problem. The caller fills in the request's path and ID.
     pub(crate) fn problem(self) -> Problem {
         let Self { code, detail, run, errors, replayed: _ } = self;
         Problem {
@@ -272,7 +273,7 @@ impl Failure {
     }
 }
 
-/// The body is left to the outermost layer, which finds the failure in the extensions.
+/// Leaves the body empty. The outermost layer takes the failure from the extensions and renders it.
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let mut response = self.code.status().into_response();
@@ -423,13 +424,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_has_a_name_of_its_own() {
+    fn codes_are_unique() {
         let names: BTreeSet<&str> = Code::ALL.iter().map(|code| code.text()).collect();
         assert_eq!(names.len(), Code::ALL.len());
     }
 
     #[test]
-    fn only_what_may_do_better_is_retryable() {
+    fn only_transient_errors_are_retryable() {
         for &code in Code::ALL {
             let status = code.status().as_u16();
             let expected = matches!(status, 408 | 429 | 503 | 504) || code == Code::UnderWay;

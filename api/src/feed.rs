@@ -1,7 +1,8 @@
-//! The last changes, for those who watch: a bounded ring, and who to wake.
+//! The change feed: a bounded ring buffer of recent events, with per-topic wake-ups.
 //!
-//! One task follows the backend. Streams read the ring at their own pace, and one that falls
-//! out of it is told to look afresh: nobody's slowness costs memory or holds up apply.
+//! One task copies events from the backend. Each stream reads the ring at its own pace, and a
+//! stream that falls too far behind is reset. A slow client therefore never uses extra memory or
+//! blocks apply.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -12,46 +13,47 @@ use tokio::sync::{broadcast, watch};
 use crate::backend::Backend;
 use crate::edge::look_at;
 
-/// Events kept for those who come back: at 5,000 a second, a network hiccup of 3 s.
+/// Events kept for clients that reconnect. At 5,000 events per second, this covers a 3 s outage.
 pub const EVENTS_KEPT_MAX: usize = 16_384;
 
-/// Events that a stream takes from the ring at once.
+/// Maximum events that a stream reads from the ring at once.
 pub(crate) const EVENTS_READ_MAX: usize = 256;
 
-/// Watched topics below which it is not worth looking for those that nobody watches any more.
+/// Minimum number of topics before those without watchers are removed.
 const TOPICS_SWEPT_MIN: usize = 64;
 
 /// Something that can be watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Topic {
-    /// Anything.
+    /// Every change.
     All,
     /// One run and its tasks.
     Run(RunId),
-    /// The runs, and their tasks.
+    /// All runs and their tasks.
     Runs,
-    /// The workflows.
+    /// All workflows.
     Workflows,
-    /// Schedules and backfills, and what they go by: workflows and calendars.
+    /// Schedules and backfills, plus the workflows and calendars they depend on.
     Schedules,
-    /// The workers, and what they do: any task may have taken a slot, or given one back.
+    /// Workers, plus all task changes, since any task may take or release a slot.
     Workers,
     /// Variables, environments, secrets, calendars, channels, pools and tokens.
     Settings,
 }
 
-/// The last changes. A clone shows the same.
+/// Recent changes. Clones share the same ring.
 #[derive(Clone, Debug)]
 pub(crate) struct Feed(Arc<Mutex<Ring>>);
 
 #[derive(Debug)]
 struct Ring {
     events: VecDeque<(LogIndex, Event)>,
-    /// How many events came before the first one kept.
+    /// Number of events before the oldest one in the ring.
     dropped: u64,
-    /// Every event of every later entry is kept.
+    /// The ring holds all events of the entries after this index.
     complete_after: LogIndex,
-    /// The last change of each; at least that, never more than is applied.
+    /// Index of the last change of each kind. It may be too high, but never above the applied
+    /// index.
     runs: LogIndex,
     tasks: LogIndex,
     workflows: LogIndex,
@@ -59,22 +61,24 @@ struct Ring {
     workers: LogIndex,
     settings: LogIndex,
     watched: HashMap<Topic, watch::Sender<()>>,
-    /// Sweep once as many topics are watched.
+    /// Number of topics at which those without watchers are next removed.
     sweep_at: usize,
 }
 
-/// Where a reader of the ring stands.
+/// A reader's position in the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor(u64);
 
-/// The ring no longer has what a reader would see next.
+/// The reader's next event has been dropped from the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Overrun;
 
 impl Feed {
-    /// Begins to follow. Ends by itself when the backend is gone.
+    /// Starts the task that follows the backend's events. The task ends when the backend is
+    /// dropped.
     pub(crate) fn follow(backend: &Arc<dyn Backend>) -> Self {
-        // Subscribed first: what is applied in between is in both, and does no harm.
+        // Subscribe before reading the index. An entry applied in between is seen twice, which is
+        // harmless.
         let events = backend.events();
         let applied = look_at(&**backend, State::applied);
         let feed = Self::new(applied);
@@ -108,7 +112,7 @@ impl Feed {
                 Ok((index, event)) => self.ring().push(index, event),
                 Err(broadcast::error::RecvError::Lagged(missed)) => {
                     let Some(backend) = backend.upgrade() else { return };
-                    tracing::warn!(missed, "events came faster than they were kept");
+                    tracing::warn!(missed, "the change feed fell behind and dropped events");
                     let applied = look_at(&*backend, State::applied);
                     self.ring().restart(applied);
                 }
@@ -117,8 +121,8 @@ impl Feed {
         }
     }
 
-    /// The index of the last change to a topic. May be too high, though never beyond what is
-    /// applied; never too low for long.
+    /// Returns the index of the last change to a topic. It may be too high, but never above the
+    /// applied index. It may be too low only briefly.
     pub(crate) fn changed(&self, topic: Topic) -> LogIndex {
         let ring = self.ring();
         match topic {
@@ -134,7 +138,7 @@ impl Feed {
         }
     }
 
-    /// Tells of every change to a topic from now on.
+    /// Subscribes to future changes of a topic.
     pub(crate) fn watch(&self, topic: Topic) -> watch::Receiver<()> {
         let mut ring = self.ring();
         if ring.watched.len() >= ring.sweep_at {
@@ -144,14 +148,14 @@ impl Feed {
         ring.watched.entry(topic).or_insert_with(|| watch::Sender::new(())).subscribe()
     }
 
-    /// Past the last event there is.
+    /// Returns a cursor after the newest event.
     pub(crate) fn end(&self) -> Cursor {
         let ring = self.ring();
         Cursor(ring.dropped + ring.events.len() as u64)
     }
 
-    /// Before the first event of the entries after `index`, if none of them is lost. Events of
-    /// earlier entries may yet come.
+    /// Returns a cursor at the first event after entry `index`, unless events after it were
+    /// dropped. Events of earlier entries may still arrive.
     pub(crate) fn after(&self, index: LogIndex) -> Result<Cursor, Overrun> {
         let ring = self.ring();
         if index < ring.complete_after {
@@ -161,7 +165,7 @@ impl Feed {
         Ok(Cursor(ring.dropped + before as u64))
     }
 
-    /// The next events, at most [`EVENTS_READ_MAX`], and where to go on.
+    /// Returns up to [`EVENTS_READ_MAX`] events and the cursor after them.
     pub(crate) fn read(
         &self,
         Cursor(from): Cursor,
@@ -233,9 +237,9 @@ impl Ring {
         }
     }
 
-    /// Events were missed: everything up to `applied` may have changed.
+    /// Resets the ring after missed events. Anything up to `applied` may have changed.
     fn restart(&mut self, applied: LogIndex) {
-        // One more than there were, so that no reader takes the gap for the end.
+        // Add one, so that a reader at the old end gets an overrun.
         self.dropped += self.events.len() as u64 + 1;
         self.events.clear();
         self.complete_after = applied;
@@ -256,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_on_from_an_index() {
+    fn reads_events_after_an_index() {
         let feed = Feed::new(LogIndex(3));
         for index in [5, 5, 8] {
             push(&feed, index);
@@ -272,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_a_reader_that_fell_out_of_the_ring() {
+    fn slow_reader_gets_an_overrun() {
         let feed = Feed::new(LogIndex(0));
         let cursor = feed.end();
         for index in 1..=EVENTS_KEPT_MAX as u64 + 1 {
@@ -284,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_every_reader_that_events_were_missed() {
+    fn restart_overruns_every_reader() {
         let feed = Feed::new(LogIndex(0));
         push(&feed, 1);
         let (cursor, mut watch) = (feed.end(), feed.watch(Topic::Workers));
@@ -297,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_has_all_that_is_shown_of_it() {
+    fn topic_wakes_on_changes_it_depends_on() {
         let feed = Feed::new(LogIndex(0));
         let task = quorate_model::TaskId::default();
         for (index, (event, topic)) in (1..).zip([
@@ -315,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn forgets_topics_that_nobody_watches() {
+    fn topics_without_watchers_are_removed() {
         let feed = Feed::new(LogIndex(0));
         for _ in 0..10 * TOPICS_SWEPT_MIN {
             drop(feed.watch(Topic::Run(RunId(uuid::Uuid::now_v7()))));

@@ -1,7 +1,7 @@
-//! Reads that this node cannot answer, or not fully, passed on to the leader.
+//! Forwards reads to the leader when this node cannot answer them fully.
 //!
-//! A node whose disk is full stores no news, and so cannot show what was just committed. It
-//! still knows who can.
+//! A node with a full disk stores no new entries, so it cannot serve up-to-date reads. It still
+//! knows which node is the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,29 +20,29 @@ use crate::error::{Code, Failure};
 use crate::page::{self, Page};
 use crate::view::{ClusterView, MemberView, WorkerView};
 
-/// On a request that another node has passed on: its id. It is not passed on again, or two
-/// nodes that take each other for the leader could go on for ever.
+/// Marks a forwarded request with the ID of the forwarding node. Such a request is not forwarded
+/// again, because two nodes that each consider the other the leader would loop forever.
 const FORWARDED: HeaderName = HeaderName::from_static("quorate-forwarded");
 
-/// How long the leader may take to accept a connection.
+/// Timeout for connecting to the leader.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// How long the leader may take to say whom it hears.
+/// Timeout for fetching member or worker liveness from the leader.
 const LEADER_MAX: Duration = Duration::from_millis(500);
 
 const WORKERS: &str = "/v1/workers";
 
-/// What it says of members or workers, in bytes: a page of a thousand.
+/// Maximum size of the leader's member or worker list, in bytes: enough for a page of 1,000 items.
 const TOLD_BYTES_MAX: usize = 1024 * 1024;
 
-/// What belongs to a connection, and not to what is said on it.
+/// Headers that apply to a single connection and are not forwarded.
 #[rustfmt::skip]
 const OF_THE_CONNECTION: [HeaderName; 5] = [
     header::CONNECTION, header::TRANSFER_ENCODING, header::CONTENT_LENGTH, header::HOST,
     header::ACCEPT_ENCODING,
 ];
 
-/// Has the leader answer reads that fail here because the disk of this node is full.
+/// Middleware that forwards a read to the leader if it failed because this node's disk is full.
 pub(crate) async fn forward(
     State(edge): State<Arc<Edge>>,
     request: Request,
@@ -57,13 +57,13 @@ pub(crate) async fn forward(
     match ask_leader(&edge, &uri, headers).await {
         Ok(answered) => answered.unwrap_or(response),
         Err(error) => {
-            tracing::debug!(%uri, %error, "the leader does not answer for this node");
+            tracing::debug!(%uri, %error, "cannot forward the request to the leader");
             response
         }
     }
 }
 
-/// The leader's answer; `None` if no other node is known to lead.
+/// Returns the leader's response, or `None` if this node is the leader or knows no leader.
 async fn ask_leader(
     edge: &Edge,
     uri: &Uri,
@@ -84,8 +84,8 @@ async fn ask_leader(
     Ok(Some(response))
 }
 
-/// What every node needs to know of the others, and only the leader does: whom it hears, and what
-/// they have. Told as this node sees it where that does not answer at once.
+/// Lists the members with their last contact and matched index, which only the leader knows. Falls
+/// back to this node's view if the leader does not respond quickly.
 pub(crate) async fn members(edge: &Edge, headers: &HeaderMap) -> Vec<MemberView> {
     let mut view = ClusterView::of(edge.backend.cluster());
     let is_known = view.leader.is_none_or(|leader| leader == view.node);
@@ -102,8 +102,8 @@ pub(crate) async fn members(edge: &Edge, headers: &HeaderMap) -> Vec<MemberView>
     view.members
 }
 
-/// Adds what only the leader knows of workers: what is left of their leases, and which can begin
-/// nothing. Left out where that does not answer at once.
+/// Adds the worker details that only the leader knows: the remaining lease, and whether the worker
+/// can start tasks. They are omitted if the leader does not respond quickly.
 pub(crate) async fn attend(edge: &Edge, headers: &HeaderMap, workers: &mut [WorkerView]) {
     let cluster = edge.backend.cluster();
     if cluster.leader.is_none_or(|leader| leader == cluster.node) {
@@ -114,7 +114,7 @@ pub(crate) async fn attend(edge: &Edge, headers: &HeaderMap, workers: &mut [Work
         return;
     }
     let Some(first) = workers.first().filter(|_| !headers.contains_key(FORWARDED)) else { return };
-    // The page that begins with the first of them.
+    // Request the page that starts at the first worker.
     let before = first.id.0.saturating_sub(1).to_be_bytes();
     let (limit, token) = (workers.len(), page::seal(WORKERS, &before));
     let uri = format!("{WORKERS}?limit={limit}&page_token={token}");
@@ -128,9 +128,9 @@ pub(crate) async fn attend(edge: &Edge, headers: &HeaderMap, workers: &mut [Work
     }
 }
 
-/// What the leader answers, if another node leads and that does so at once.
+/// Fetches JSON from the leader. Returns `None` unless another node leads and responds in time.
 async fn told<T: DeserializeOwned>(edge: &Edge, headers: &HeaderMap, uri: &str) -> Option<T> {
-    let uri = uri.parse().expect("it is one of ours");
+    let uri = uri.parse().expect("callers pass a valid URI");
     let asked = tokio::time::timeout(LEADER_MAX, ask_leader(edge, &uri, headers.clone())).await;
     let answer = asked.ok()?.ok()??;
     let read = axum::body::to_bytes(answer.into_body(), TOLD_BYTES_MAX).await.ok()?;

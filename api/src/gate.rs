@@ -1,8 +1,8 @@
-//! Who is let in, and how far.
+//! Authentication and authorization.
 //!
-//! Every route has its role (`v1`), and a guard in front of its handler that asks for it. Beyond
-//! that a token may be for some workflows only: what it changes is looked at where it is proposed
-//! (`commit`), since only the command tells.
+//! Every route in `v1` has a minimum role, which a guard checks before the handler runs. A token
+//! may also be restricted to some workflows. That is checked in `commit`, because only the command
+//! shows which workflows a request changes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,40 +23,40 @@ use crate::site::cookie;
 use crate::time::now;
 use crate::token;
 
-/// Whom a node lets in.
+/// The authentication mode of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gate {
-    /// Everybody, as an admin: where nobody else can reach it.
+    /// No authentication: every caller is an admin. For a node that nobody else can reach.
     Open,
-    /// The same, on loopback: so whoever calls the node by a name that is not this machine's was
-    /// led here by somebody else, who had that name mean it.
+    /// Like `Open`, on a loopback address. Requests for a non-local host name are rejected, to
+    /// prevent DNS rebinding.
     Loopback,
-    /// Whoever has a token of the cluster; and this one, which is in no log.
+    /// Requires a cluster token, or the node's own token with this digest, which is not in the log.
     Tokens(TokenDigest),
 }
 
-/// What whoever has the node's own token goes by. No token of the cluster can be called so.
+/// Caller name for the node's own token. It is not a valid name for a cluster token.
 const NODE_ITSELF: &str = "@node";
 
-/// The cookie that the console signs people in with.
+/// The console's sign-in cookie.
 pub(crate) const COOKIE: &str = "quorate_token";
 
-/// How exactly it is kept when a token was last used.
+/// Resolution of a token's last-used time.
 const USE_NOTED_EVERY: DurationMs = DurationMs(3_600_000);
 
-/// Who asks, and what they may do.
+/// The caller's identity and permissions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Caller {
     pub(crate) asker: Asker,
     pub(crate) role: Role,
-    /// The workflows that they may change; all if empty.
+    /// Workflows that the caller may change. Empty means all.
     pub(crate) workflows: Vec<WorkflowPattern>,
 }
 
-/// What a guard knows: the edge, and the role that its route asks for; `None` for everybody.
+/// A guard's state: the shared state and the route's minimum role (`None` for a public route).
 type Post = (Arc<Edge>, Option<Role>);
 
-/// Puts a guard in front of a handler.
+/// Wraps a handler in a role check.
 pub(crate) fn guard(
     edge: &Arc<Edge>,
     role: Option<Role>,
@@ -67,7 +67,7 @@ pub(crate) fn guard(
 }
 
 async fn admit(State((edge, role)): State<Post>, mut request: Request, next: Next) -> Response {
-    // Before anything is waited for: a body cannot be looked at meanwhile.
+    // Copy these before awaiting: the body is not `Sync`, so the request cannot stay borrowed.
     let (text, from) = (text(&request), address(&request));
     let caller = match role {
         Some(role) => Caller::of(&edge, text, from).await.and_then(|caller| caller.with(role)),
@@ -86,14 +86,15 @@ async fn admit(State((edge, role)): State<Post>, mut request: Request, next: Nex
 }
 
 impl Caller {
-    /// Whoever has a token of this text, and asks from this address.
+    /// Authenticates the token `text`, sent from the address `from`.
     async fn of(edge: &Arc<Edge>, text: Option<String>, from: String) -> Result<Self, Failure> {
         let Gate::Tokens(own) = edge.gate else {
             let asker = Asker { who: String::new(), from };
             return Ok(Self { asker, role: Role::Admin, workflows: Vec::new() });
         };
         let text = text.ok_or_else(|| {
-            let way = "send a token: --token, QUORATE_TOKEN, or the header Authorization: Bearer";
+            let way = "authentication required; pass a token with --token, QUORATE_TOKEN or the \
+                 Authorization: Bearer header";
             Failure::new(Code::Unauthorized, way)
         })?;
         let digest = TokenDigest::of(&text);
@@ -102,12 +103,12 @@ impl Caller {
             return Ok(Self { asker, role: Role::Admin, workflows: Vec::new() });
         }
         if !token::is_whole(&text) {
-            let detail = "that is no token, or not all of one; copy it again";
+            let detail = "the token is malformed or incomplete; copy it again";
             return Err(Failure::new(Code::Unauthorized, detail));
         }
         let (name, token) = find(edge, digest).await?;
         if token.has_expired(now()) {
-            let detail = format!("the token {name} has expired; have an admin make another");
+            let detail = format!("token {name} has expired; ask an admin to create a new one");
             return Err(Failure::new(Code::Unauthorized, detail));
         }
         note_use(edge, &name, &token);
@@ -120,16 +121,19 @@ impl Caller {
             return Ok(self);
         }
         let Self { asker, role: given, .. } = self;
-        let detail = format!("this asks for the role {role}; the token {} has {given}", asker.who);
+        let detail = format!(
+            "this request requires the {role} role, but token {} has the {given} role",
+            asker.who
+        );
         Err(Failure::new(Code::Forbidden, detail))
     }
 
-    /// Refuses a change of what the token is not for.
+    /// Rejects a command that changes something outside the token's workflows.
     pub(crate) async fn may(&self, edge: &Edge, command: &Command) -> Result<(), Failure> {
         if self.workflows.is_empty() {
             return Ok(());
         }
-        // The run that is meant may not have come here yet.
+        // The target run may not have been applied on this node yet.
         edge.backend.catch_up().await?;
         let all = concerned(edge, command)?;
         let covers = |name: &Name| self.workflows.iter().any(|one| one.covers(name));
@@ -140,16 +144,17 @@ impl Caller {
         let patterns: Vec<String> = self.workflows.iter().map(ToString::to_string).collect();
         let (who, patterns) = (&self.asker.who, patterns.join(", "));
         let subject = strange.map(|gist| gist.subject.as_str()).unwrap_or_default();
-        let detail = format!("the token {who} changes {patterns} and nothing else, not {subject}");
+        let detail =
+            format!("token {who} may change only workflows matching {patterns}, not {subject}");
         Err(Failure::new(Code::Forbidden, detail))
     }
 }
 
-/// All that a command changes, with the workflows that are concerned.
+/// Lists the objects that a command changes, each with its workflow.
 fn concerned(edge: &Edge, command: &Command) -> Result<Vec<Gist>, Failure> {
     let mut gist = edge.look(|state| command.gist(state));
     if let Some(gist) = gist.as_mut().filter(|gist| gist.workflow.is_none()) {
-        // What a run executed that has left for the history the state does not know.
+        // The state does not know the workflow of a run that has moved to the history.
         let mut words = gist.subject.split('/');
         let is_of_run = matches!(words.next(), Some("run" | "task"));
         let run = words.next().filter(|_| is_of_run).and_then(|id| id.parse().ok());
@@ -165,13 +170,13 @@ fn concerned(edge: &Edge, command: &Command) -> Result<Vec<Gist>, Failure> {
     Ok(gist.into_iter().chain(dependents).collect())
 }
 
-/// Where a request comes from; empty if it came without a network.
+/// Returns the client's IP address, or an empty string for an in-process request.
 fn address(request: &Request) -> String {
     let from = request.extensions().get::<ConnectInfo<SocketAddr>>();
     from.map(|ConnectInfo(from)| from.ip().to_string()).unwrap_or_default()
 }
 
-/// The token that a request comes with.
+/// Returns the request's token.
 fn text(request: &Request) -> Option<String> {
     let headers = request.headers();
     let said = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
@@ -179,14 +184,15 @@ fn text(request: &Request) -> Option<String> {
     let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     match bearer {
         Some((_, text)) => Some(text.trim().to_owned()),
-        // A link of the console to a file. What changes something takes no cookie: a browser
-        // sends that along whoever asks it to.
+        // The cookie lets console links download files. Writes never accept it, because a browser
+        // also sends cookies with cross-site requests.
         None if request.method().is_safe() => cookie(headers, COOKIE),
         None => None,
     }
 }
 
-/// The token of a digest. One that is not known here may have been made just now, elsewhere.
+/// Looks up a token by digest. On a miss, catches up and retries, because the token may just have
+/// been created through another node.
 async fn find(edge: &Edge, digest: TokenDigest) -> Result<(Name, Token), Failure> {
     let look = || {
         edge.look(|state| {
@@ -199,23 +205,23 @@ async fn find(edge: &Edge, digest: TokenDigest) -> Result<(Name, Token), Failure
     }
     edge.backend.catch_up().await?;
     look().ok_or_else(|| {
-        let detail = "the cluster has no such token: it was revoked, or is of another cluster";
+        let detail = "unknown token; it was revoked or belongs to another cluster";
         Failure::new(Code::Unauthorized, detail)
     })
 }
 
-/// Notes that a token is in use, unless that was noted lately. Nobody waits for it.
+/// Records a token's use in the background, unless it was recorded recently.
 fn note_use(edge: &Arc<Edge>, name: &Name, token: &Token) {
     if token.used_at.is_some_and(|at| now().since(at) < USE_NOTED_EVERY) {
         return;
     }
-    // One at a time: those that come meanwhile find it noted, or try again.
+    // One proposal at a time. Later requests find the use recorded, or try again.
     let Ok(turn) = Arc::clone(&edge.noting).try_acquire_owned() else { return };
     let (edge, name) = (Arc::clone(edge), name.clone());
     tokio::spawn(async move {
         let noted = edge.backend.propose(Command::NoteTokenUse(NoteTokenUse { name }).into()).await;
         if let Err(error) = noted {
-            tracing::debug!(%error, "the use of a token was not noted");
+            tracing::debug!(%error, "cannot record the use of a token");
         }
         drop(turn);
     });

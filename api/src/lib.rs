@@ -1,14 +1,15 @@
-//! The edge: what clients say and hear, over HTTP.
+//! The HTTP API: server, client and wire types.
 //!
-//! Knows the model and the ports it needs ([`backend`]); not raft, and not who implements them.
+//! This crate depends on the model and on the traits in [`backend`]. It does not depend on Raft or
+//! on the implementations of those traits.
 //!
 //! ```text
 //! client ─► seal ─► route ─► gate ─► Call, Write ─► handler ─► Backend
-//!            │                │ who may
-//!            │ names the request, tells who answers, puts a Failure into words
+//!            │                │ checks the token and role
+//!            │ adds the request ID and node headers, renders a Failure
 //! ```
 //!
-//! In front of it stands the console (`ui`), a client in the same process.
+//! The console (`ui`) sits in front of the API and calls it as an in-process client.
 
 mod answer;
 pub mod backend;
@@ -62,8 +63,8 @@ pub use v1::{ROUTES, Route};
 use backend::Backend;
 use edge::Edge;
 
-/// Every route and every page, answered by a backend for those whom the gate lets in. Must be called
-/// within a Tokio runtime: one task follows the backend's events until it is gone.
+/// Builds the router for the API and the console. Must be called within a Tokio runtime, because it
+/// spawns a task that follows the backend's events until the backend is dropped.
 pub fn router(backend: Arc<dyn Backend>, gate: Gate) -> Router {
     let edge = Arc::new(Edge::new(backend, gate));
     let seal = middleware::from_fn_with_state(Arc::clone(&edge), answer::seal);

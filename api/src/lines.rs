@@ -1,4 +1,4 @@
-//! Lines out of the bytes of a log, as workers keep it: `TIME stdout|stderr F|P TEXT`.
+//! Parses task logs in the workers' format: `TIME stdout|stderr F|P TEXT`.
 
 use jiff::Timestamp;
 use quorate_model::UnixMs;
@@ -6,55 +6,55 @@ use quorate_model::UnixMs;
 use crate::time::Time;
 use crate::view::{LogLine, LogStream};
 
-/// A line that is longer is passed on in pieces. Workers break lines well before.
+/// Longer lines are split. Workers already split lines at a much smaller size.
 const LINE_BYTES_MAX: usize = 1024 * 1024;
 
-/// A line, or a piece of one, as the task wrote it.
+/// A full or partial line of task output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
-    /// Empty where the worker noted none.
+    /// Timestamp, or empty if the worker recorded none.
     ts: String,
     pub(crate) stream: LogStream,
-    /// Whatever bytes it wrote, without the line feed.
+    /// The raw bytes, without the line feed.
     pub(crate) text: Vec<u8>,
-    /// It goes on in the next line of the same stream.
+    /// Whether the text continues in the next line of the same stream.
     pub(crate) partial: bool,
-    /// Where the log goes on behind it.
+    /// Byte offset of the next line.
     pub(crate) next: u64,
 }
 
 impl Line {
-    /// The line on the wire, where all text is UTF-8.
+    /// Converts to the wire type, replacing invalid UTF-8.
     pub(crate) fn view(&self) -> LogLine {
         let line = String::from_utf8_lossy(&self.text).into_owned();
         let (ts, stream) = (self.ts.clone(), self.stream);
         LogLine { ts, stream, line, partial: self.partial, next: self.next }
     }
 
-    /// Whether it was written before an instant, by the clock of its worker.
+    /// Whether the line was written before `instant`, by the worker's clock.
     pub(crate) fn is_before(&self, instant: UnixMs) -> bool {
         self.ts.parse().is_ok_and(|Time(at)| at < instant)
     }
 }
 
-/// Splits what comes in pieces into lines.
+/// Splits a chunked byte stream into lines.
 #[derive(Clone, Debug)]
 pub(crate) struct Lines {
-    /// Where the log goes on behind what was split.
+    /// Byte offset after the last complete line.
     next: u64,
-    /// The beginning of a line that goes on.
+    /// The incomplete line read so far.
     open: Vec<u8>,
     /// Whether the very first bytes may be the middle of a line.
     is_first: bool,
 }
 
 impl Lines {
-    /// Begins at an offset of the log.
+    /// Starts at a byte offset in the log.
     pub(crate) fn new(offset: u64) -> Self {
         Self { next: offset, open: Vec::new(), is_first: offset > 0 }
     }
 
-    /// Takes the next bytes, and gives the lines that are complete with them.
+    /// Consumes a chunk and returns the lines that it completes.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Vec<Line> {
         let mut lines = Vec::new();
         for piece in bytes.split_inclusive(|&byte| byte == b'\n') {
@@ -66,7 +66,7 @@ impl Lines {
         lines
     }
 
-    /// A last line that nobody ended.
+    /// Returns the buffered line, even if it has no line feed.
     pub(crate) fn rest(&mut self) -> Option<Line> {
         if self.open.is_empty() {
             return None;
@@ -76,7 +76,7 @@ impl Lines {
         let is_first = std::mem::take(&mut self.is_first);
         let text = line.strip_suffix(b"\n").unwrap_or(&line);
         match parse(text, self.next) {
-            // Somebody asked for an offset within a line: there the log is not cut.
+            // The start offset was in the middle of a line. Skip the fragment.
             Some(line) if is_first && line.ts.parse::<Timestamp>().is_err() => None,
             None if is_first => None,
             Some(line) => Some(line),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn splits_a_log_however_it_comes() {
+    fn result_does_not_depend_on_chunk_size() {
         let expected = [
             ("one", LogStream::Stdout, false),
             ("tw", LogStream::Stderr, true),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn goes_on_where_a_line_said() {
+    fn resumes_at_the_offset_of_a_line() {
         let all = Lines::new(0).push(LOG);
         let from = usize::try_from(all[0].next).unwrap();
         let rest = Lines::new(all[0].next).push(&LOG[from..]);
@@ -153,14 +153,14 @@ mod tests {
     }
 
     #[test]
-    fn passes_over_half_a_line_at_the_beginning_only() {
+    fn skips_a_partial_line_only_at_the_start() {
         let lines = Lines::new(3).push(&LOG[3..]);
         assert_eq!(shown(&lines)[0], ("tw", LogStream::Stderr, true));
         assert_eq!(lines.len(), 4);
     }
 
     #[test]
-    fn passes_on_a_line_without_end_in_pieces() {
+    fn splits_an_overlong_line() {
         let mut lines = Lines::new(0);
         let long = vec![b'x'; LINE_BYTES_MAX + 1];
         assert_eq!(lines.push(&long).len(), 1);

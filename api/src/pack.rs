@@ -1,19 +1,19 @@
-//! Answers packed on their way, for whoever takes them so: a page of a large run is a fifth.
+//! Compresses responses with gzip. A large run page shrinks about five times.
 
 use axum::body::HttpBody;
 use axum::http::Response;
 use tower_http::CompressionLevel;
 use tower_http::compression::{CompressionLayer, Predicate};
 
-/// Below this many bytes an answer fits into a packet or two as it is.
+/// Smaller responses already fit in a packet or two.
 const PACKED_BYTES_MIN: u64 = 1_024;
 
-/// Packs every answer that is worth it.
+/// Fast compression, for dynamic responses.
 pub(crate) fn layer() -> CompressionLayer<Whole> {
     of(CompressionLevel::Fastest)
 }
 
-/// Packs more tightly, which takes longer: what browsers keep is sent once.
+/// Slower and stronger compression, for assets that browsers cache.
 pub(crate) fn tight_layer() -> CompressionLayer<Whole> {
     of(CompressionLevel::Default)
 }
@@ -22,7 +22,7 @@ fn of(quality: CompressionLevel) -> CompressionLayer<Whole> {
     CompressionLayer::new().quality(quality).compress_when(Whole)
 }
 
-/// What is there as a whole. A stream is not: its lines would wait until there are enough of them.
+/// Compresses only bodies of known size. Compressing a stream would buffer and delay its lines.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Whole;
 

@@ -1,47 +1,47 @@
-//! Pages of a list, and the tokens that go from one to the next.
+//! Cursor-based pagination.
 //!
-//! A token says where the last page ended, not how many items came before: so it stays good
-//! while items come and go, on every node and under every leader.
+//! A page token holds the position at which the last page ended, not an item count. It stays valid
+//! while items are added and removed, on every node and across leader changes.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::encoding::hex;
 
-/// Items on a page unless the request says otherwise.
+/// Default page size.
 pub const PAGE_LIMIT_DEFAULT: usize = 50;
 
-/// The most items on a page: what can be made and read in a moment.
+/// Maximum page size. A page this large is still quick to build and read.
 pub const PAGE_LIMIT_MAX: usize = 1_000;
 
 /// A page of a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page<T> {
-    /// In the order of the list. May be fewer than asked for, or none, and still not the last.
+    /// Items on this page. A page can be short or empty and still not be the last one.
     pub items: Vec<T>,
-    /// Asks for the next page; absent on the last.
+    /// Pass this as `page_token` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_page_token: Option<String>,
-    /// How many there are on all pages; only if `count=true` asks for it.
+    /// Number of items on all pages. Present only with `count=true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total: Option<u64>,
 }
 
 impl<T> Page<T> {
-    /// A list that fits on one page.
+    /// Wraps a list that fits on one page.
     #[must_use]
     pub fn whole(items: Vec<T>) -> Self {
         Self { items, next_page_token: None, total: None }
     }
 }
 
-/// Makes a token for a position in a list. The list is named by its path and its filters.
+/// Encodes a position as a page token. `list` identifies the list by its path and filters.
 pub(crate) fn seal(list: &str, position: &[u8]) -> String {
     let check = checksum(list, position);
     position.iter().chain(&check).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Reads a token back; `None` unless it was made for this very list.
+/// Decodes a page token. Returns `None` unless the token was issued for this list.
 pub(crate) fn open(list: &str, token: &str) -> Option<Vec<u8>> {
     let bytes = hex(token)?;
     let (position, check) = bytes.split_at_checked(bytes.len().checked_sub(CHECK_BYTES)?)?;
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn opens_a_token_for_its_own_list_only() {
+    fn token_is_valid_only_for_its_own_list() {
         let token = seal("/v1/runs?state=failed", b"here");
         assert_eq!(open("/v1/runs?state=failed", &token).as_deref(), Some(&b"here"[..]));
         assert_eq!(open("/v1/runs", &token), None);

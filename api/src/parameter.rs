@@ -1,108 +1,154 @@
-//! What the parameters of a query mean.
+//! Types and descriptions of query parameters.
 //!
-//! Each route knows which it takes, and refuses others; here is what there is to say of them, once.
-//! The description of the API is made of both.
+//! Each handler lists the parameters it accepts and rejects all others. The OpenAPI document is
+//! generated from those lists and this table.
 
-/// A parameter by its name, or by its route and its name where that route means another thing by
-/// it; the Rust type that it is read as; and what it says.
+/// A query parameter: its name, the Rust type it is parsed as, and its description. The name is
+/// written `ROUTE?NAME` if the parameter has a different meaning on that route.
 pub type Parameter = (&'static str, &'static str, &'static str);
 
-/// Every parameter that a route takes.
+/// All query parameters.
 pub const PARAMETERS: &[Parameter] = &[
-    ("limit", "1..=1000", "The most items on the page: 1 to 1,000, 50 if nothing is said."),
-    ("page_token", "String", "The `next_page_token` of the page before."),
+    ("limit", "1..=1000", "Maximum number of items per page, from 1 to 1,000. Default: 50."),
+    ("page_token", "String", "The `next_page_token` of the previous page."),
     (
         "stale",
         "bool",
-        "Answers with what the node knows by itself, however old, and waits for nobody.",
+        "Read from this node's local state without contacting the leader. The result may be out \
+         of date.",
     ),
     (
         "index",
         "u64",
-        "Waits until there is something newer than this entry: `Quorate-Index` of the last answer.",
+        "Block until there is a change after this log index. Use the `Quorate-Index` header of \
+         the previous response.",
     ),
-    ("wait", "Span", "How long to wait for that: `30s` if nothing is said, `5m` at most."),
-    ("/v1/events?index", "u64", "Begins behind this entry; `Last-Event-ID` does the same."),
+    ("wait", "Span", "Maximum time to block when `index` is set, up to `5m`. Default: `30s`."),
+    (
+        "/v1/events?index",
+        "u64",
+        "Stream the changes after this log index. The `Last-Event-ID` header also sets the start.",
+    ),
     (
         "topics",
         "Vec<String>",
-        "`run:ID`, `workflow:NAME` or `cluster`; everything if nothing is said.",
+        "Topics to watch: `run:ID`, `workflow:NAME` or `cluster`. Default: all.",
     ),
-    ("workflow", "Vec<Name>", "Of this workflow."),
-    ("/v1/schedules?workflow", "Name", "Of this workflow."),
-    ("state", "Vec<RunState>", "In this state."),
-    ("/v1/runs/{run}/tasks?state", "Vec<TaskState>", "In this state."),
-    ("label", "Vec<String>", "With this label: `NAME=VALUE`."),
-    ("id", "String", "4 to 32 hexadecimal digits that the id begins or ends with."),
-    ("asking", "bool", "With a task that waits for a person."),
-    ("/v1/runs/{run}/tasks?asking", "bool", "Those that wait for a person."),
+    ("workflow", "Vec<Name>", "Filter by workflow name."),
+    ("/v1/schedules?workflow", "Name", "Filter by workflow name."),
+    ("state", "Vec<RunState>", "Filter by run state."),
+    ("/v1/runs/{run}/tasks?state", "Vec<TaskState>", "Filter by task state."),
+    ("label", "Vec<String>", "Filter by label, written as `NAME=VALUE`."),
+    ("id", "String", "Filter by a prefix or suffix of the run ID (4 to 32 hexadecimal digits)."),
+    (
+        "asking",
+        "bool",
+        "Return only runs with a task that is waiting for approval or a manual decision.",
+    ),
+    (
+        "/v1/runs/{run}/tasks?asking",
+        "bool",
+        "Return only tasks that are waiting for approval or a manual decision.",
+    ),
     (
         "stuck",
         "bool",
-        "Only what no worker can take as things are: of tasks that ask for the same, the first.",
+        "Return only tasks that cannot start without operator action. Of tasks with the same \
+         requirements, only the first is returned.",
     ),
-    ("tasks", "bool", "Tells the state of each task as well."),
-    ("parent", "RunId", "Begun by tasks of this run."),
-    ("children", "bool", "Also those that tasks of other runs wait for."),
-    ("retry_of", "RunId", "That do this run again."),
-    ("created_after", "Time", "Created then or later."),
-    ("created_before", "Time", "Created before."),
-    ("order_by", "-created_at", "The one order there is."),
+    ("tasks", "bool", "Include the state of each task."),
+    ("parent", "RunId", "Return only runs started by tasks of the run with this ID."),
+    ("children", "bool", "Include child runs that a task of another run waits for."),
+    ("retry_of", "RunId", "Return only reruns of the run with this ID."),
+    ("created_after", "Time", "Return only runs created at or after this time."),
+    ("created_before", "Time", "Return only runs created before this time."),
+    ("order_by", "-created_at", "Sort order. Only `-created_at` (newest first) is supported."),
     (
         "/v1/schedules?order_by",
         "name|next",
-        "By `name` if nothing is said; `next` is those that come again, the soonest first.",
+        "Sort order. `next` sorts by next scheduled time and omits schedules that have none. \
+         Default: `name`.",
     ),
-    ("who", "Vec<String>", "Done with this token."),
-    ("verb", "Vec<String>", "Such as `cancel`."),
-    ("subject", "Vec<String>", "Done to this, as `run/ID`, or to all of a kind: `run`."),
-    ("after", "Time", "Done then or later."),
-    ("before", "Time", "Done before."),
-    ("name", "Name", "What the workflow is called if it does not say."),
+    ("who", "Vec<String>", "Filter by the name of the token that performed the action."),
+    ("verb", "Vec<String>", "Filter by action, such as `cancel`."),
+    (
+        "subject",
+        "Vec<String>",
+        "Filter by target: one object, such as `run/ID`, or a kind, such as `run`.",
+    ),
+    ("after", "Time", "Return only actions performed at or after this time."),
+    ("before", "Time", "Return only actions performed before this time."),
+    ("name", "Name", "Workflow name to use if the file does not set one."),
     (
         "format",
         "yaml|json",
-        "The file as it was submitted, or what it says; by `Accept` if nothing is said.",
+        "`yaml` returns the file as submitted, and `json` the parsed workflow. Default: chosen by \
+         the `Accept` header.",
     ),
-    ("/v1/workflows/{name}/graph?format", "svg|json|dot|mermaid", "`svg` if nothing is said."),
-    ("timeout", "Span", "How long to wait for the end: `30s` if nothing is said, `5m` at most."),
-    ("task", "Name", "Which task left it, where several left a file of the name."),
+    (
+        "/v1/workflows/{name}/graph?format",
+        "svg|json|dot|mermaid",
+        "Output format. Default: `svg`, or `json` if the `Accept` header requests it.",
+    ),
+    ("timeout", "Span", "Maximum time to wait for the run to finish, up to `5m`. Default: `30s`."),
+    (
+        "task",
+        "Name",
+        "Task that produced the artifact. Required if several tasks produced this path.",
+    ),
     (
         "/v1/runs/{run}/tasks/{task}/attempts/{attempt}/log?format",
         "text|ndjson|sse|raw",
-        "How lines are told, or `raw` for the file as it is kept; by `Accept` if nothing is said.",
+        "Output format. `raw` returns the log file as stored. Default: chosen by the `Accept` \
+         header.",
     ),
-    ("follow", "bool", "Goes on until the attempt has ended."),
-    ("tail", "0..=100000", "Begins so many lines before the end."),
+    ("follow", "bool", "Stream new lines until the attempt ends."),
+    ("tail", "0..=100000", "Start this many lines before the end of the log."),
     (
         "/v1/schedules/{schedule}/backlog?since",
         "Time",
-        "As if nobody had led the cluster from then on.",
+        "Simulate an outage: compute the backlog as if the cluster had had no leader since this \
+         time.",
     ),
-    ("since", "String", "Begins with what was written then, or so long ago: `5m`."),
-    ("offset", "u64", "Begins at this byte: `Quorate-Log-Offset`, or `next` of a line."),
-    ("stream", "LogStream", "Only what was written there."),
-    ("count", "bool", "Tells how many there are on all pages, as `total`."),
+    (
+        "since",
+        "String",
+        "Return only lines written since this time. Accepts a timestamp or a duration, such as \
+         `5m`.",
+    ),
+    (
+        "offset",
+        "u64",
+        "Start at this byte offset. Use the `Quorate-Log-Offset` header or the `next` field of a \
+         line.",
+    ),
+    ("stream", "LogStream", "Return only lines from this output stream."),
+    ("count", "bool", "Include `total`, the number of items on all pages."),
     (
         "/v1/schedules/{schedule}/next?count",
         "1..=1000",
-        "How many instants: 1 to 1,000, 10 if nothing is said.",
+        "Number of scheduled times to return, from 1 to 1,000. Default: 10.",
     ),
-    ("/v1/workflows?q", "String", "A piece of the name or of the description."),
+    ("/v1/workflows?q", "String", "Filter by a substring of the name or description."),
     (
         "q",
         "String",
-        "A piece of a name, or 4 or more digits that the id of a run begins or ends with.",
+        "A substring of a name, or a prefix or suffix of a run ID (at least 4 digits).",
     ),
     (
         "trigger",
         "Vec<String>",
-        "Begun by this: `manual`, `retry`, `schedule`, `backfill`, `task` or `event`.",
+        "Filter by what started the run: `manual`, `retry`, `schedule`, `backfill`, `task` or \
+         `event`.",
     ),
-    ("from", "Time", "Instants from then on; from now if nothing is said."),
-    ("/v1/cluster/log?from", "u64", "The first entry; the last ones if nothing is said."),
-    ("at", "u64", "As things were after this entry."),
-    ("hash", "bool", "With a digest of the state, which takes the node a moment."),
-    ("dry_run", "bool", "Only tells the instants."),
-    ("graph", "bool", "With the place of each task, for whoever draws them."),
+    ("from", "Time", "Return scheduled times at or after this time. Default: now."),
+    (
+        "/v1/cluster/log?from",
+        "u64",
+        "Index of the first entry to return. By default, the latest entries are returned.",
+    ),
+    ("at", "u64", "Back up the state as of this log index."),
+    ("hash", "bool", "Include a hash of the state. Computing it briefly blocks the node."),
+    ("dry_run", "bool", "Return the scheduled times without starting the backfill."),
+    ("graph", "bool", "Include the graph layout, with the position of each task."),
 ];

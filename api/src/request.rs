@@ -1,5 +1,5 @@
-//! What a request says: its query, its headers and its body, each refused where it makes no
-//! sense, so that a slip of the pen never widens a list or a deletion.
+//! Extractors for the query, headers and body of a request. Unknown or invalid input is rejected,
+//! so that a typo never widens a listing or a deletion.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -26,23 +26,22 @@ use crate::page::{self, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
 use crate::time::{Span, Time};
 use crate::under_way::Turn;
 
-/// The largest body, in bytes: a workflow of ten thousand tasks takes about two million.
+/// Maximum body size in bytes. A workflow with 10,000 tasks takes about 2 MB.
 pub const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// How much of a body that is too large is read, so that the client comes to see the answer.
+/// How much of an oversized body is drained, so that the client gets to read the error response.
 const BODY_BYTES_DRAINED: usize = 4 * BODY_BYTES_MAX;
 
-/// How long a body may take to arrive: 4 MiB at 1 Mbit/s.
+/// Timeout for reading a body: enough for 4 MiB at 1 Mbit/s.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(34);
 
-/// Names the request for repeats of it.
+/// Header that identifies a request across retries.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// Parameters that say how to read, and do not name what is read.
+/// Parameters that control paging and freshness. They are not filters.
 const READING: [&str; 6] = ["limit", "page_token", "count", "stale", "index", "wait"];
 
-/// How far a word may be from a known one to be taken for it: 1 is the same, 0 has nothing
-/// in common.
+/// Minimum Jaro-Winkler similarity for a "did you mean" suggestion: 1 is identical, 0 is unrelated.
 const SIMILARITY_MIN: f64 = 0.6;
 
 /// A request without its body.
@@ -50,7 +49,6 @@ const SIMILARITY_MIN: f64 = 0.6;
 pub(crate) struct Call {
     pub(crate) edge: Arc<Edge>,
     pub(crate) headers: HeaderMap,
-    /// Who asks.
     pub(crate) caller: Caller,
     method: Method,
     uri: Uri,
@@ -71,37 +69,37 @@ impl FromRequestParts<Arc<Edge>> for Call {
 }
 
 impl Call {
-    /// The query; refuses parameters that are not known here.
+    /// Returns the query, or an error if it has a parameter that is not in `known`.
     pub(crate) fn query(&self, known: &[&str]) -> Result<Query<'_>, Failure> {
         match self.pairs.iter().find(|(name, _)| !known.contains(&name.as_str())) {
             Some((name, _)) => {
-                let detail = format!("no parameter {name:?} here{}", nearest(name, known));
+                let detail = format!("unknown query parameter {name:?}{}", nearest(name, known));
                 Err(Failure::new(Code::UnknownParameter, detail))
             }
             None => Ok(Query { call: self }),
         }
     }
 
-    /// A header as text.
+    /// Returns a header's value as a string.
     pub(crate) fn header(&self, name: &HeaderName) -> Result<Option<&str>, Failure> {
         let Some(value) = self.headers.get(name) else { return Ok(None) };
         let text = value.to_str();
         Ok(Some(text.map_err(|_| bad_header(name, "use visible ASCII characters"))?))
     }
 
-    /// Whether the client would rather have `media` than what comes by default.
+    /// Whether the `Accept` header lists `media`.
     pub(crate) fn accepts(&self, media: &str) -> bool {
         let accept = self.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
         let offers = accept.unwrap_or_default().split(',');
         offers.map(|offer| offer.split(';').next().unwrap_or_default().trim()).any(|m| m == media)
     }
 
-    /// How the request names itself to those who repeat it. Covers all that it says, so that
-    /// a key cannot stand for two requests.
+    /// Returns the idempotency key with a hash of the method, path, query and body. The hash
+    /// detects reuse of a key for a different request.
     fn key(&self, body: &[u8]) -> Result<Option<IdempotencyKey>, Failure> {
         let Some(key) = self.header(&IDEMPOTENCY_KEY)? else { return Ok(None) };
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            let detail = format!("an idempotency key has 1 to {KEY_BYTES_MAX} characters");
+            let detail = format!("the idempotency key must have 1 to {KEY_BYTES_MAX} characters");
             return Err(Failure::new(Code::BadKey, detail));
         }
         let mut said = format!("{} {}\n", self.method, self.uri.path());
@@ -119,51 +117,51 @@ pub(crate) fn bad_header(name: &HeaderName, why: impl Display) -> Failure {
     Failure::new(Code::BadHeader, format!("header {name}: {why}"))
 }
 
-/// The query of a call, of which every parameter is known.
+/// A query that contains only known parameters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Query<'a> {
     call: &'a Call,
 }
 
 impl<'a> Query<'a> {
-    /// Every value of a parameter that may come more than once.
+    /// Returns all values of a repeatable parameter.
     pub(crate) fn all(self, name: &str) -> impl Iterator<Item = &'a str> {
         let pairs = self.call.pairs.iter().filter(move |pair| pair.0 == name);
         pairs.map(|pair| pair.1.as_str())
     }
 
-    /// The value of a parameter that may come once.
+    /// Returns the value of a parameter that must not be repeated.
     pub(crate) fn one(self, name: &str) -> Result<Option<&'a str>, Failure> {
         let mut values = self.all(name);
         let value = values.next();
         if values.next().is_some() {
-            return Err(bad_query(name, "it may be given once only"));
+            return Err(bad_query(name, "must not be repeated"));
         }
         Ok(value)
     }
 
-    /// The values of a parameter that may come more than once, read as what they are.
+    /// Parses all values of a repeatable parameter.
     pub(crate) fn each<T: FromStr<Err: Display>>(self, name: &str) -> Result<Vec<T>, Failure> {
         let parse = |text: &str| text.parse().map_err(|error| bad_query(name, error));
         self.all(name).map(parse).collect()
     }
 
-    /// The value of a parameter, read as what it is.
+    /// Parses the value of a parameter.
     pub(crate) fn parsed<T: FromStr<Err: Display>>(self, name: &str) -> Result<Option<T>, Failure> {
         let parse = |text: &str| text.parse().map_err(|error| bad_query(name, error));
         self.one(name)?.map(parse).transpose()
     }
 
-    /// A parameter that is `true`, `false`, or there without a value.
+    /// Parses a boolean parameter. A parameter without a value is true.
     pub(crate) fn flag(self, name: &str) -> Result<bool, Failure> {
         match self.one(name)? {
             None | Some("false") => Ok(false),
             Some("" | "true") => Ok(true),
-            Some(_) => Err(bad_query(name, "say true or false")),
+            Some(_) => Err(bad_query(name, "must be true or false")),
         }
     }
 
-    /// A span of time, cut at `max`.
+    /// Parses a duration and caps it at `max`.
     pub(crate) fn span(
         self,
         name: &str,
@@ -174,41 +172,42 @@ impl<'a> Query<'a> {
         Ok(span.map_or(default, Span::duration).min(max))
     }
 
-    /// An instant.
+    /// Parses a timestamp.
     pub(crate) fn time(self, name: &str) -> Result<Option<Time>, Failure> {
         self.parsed(name)
     }
 
-    /// How many items a page may have.
+    /// Returns the page size.
     pub(crate) fn limit(self) -> Result<usize, Failure> {
         match self.parsed("limit")? {
             None => Ok(PAGE_LIMIT_DEFAULT),
             Some(limit @ 1..=PAGE_LIMIT_MAX) => Ok(limit),
-            Some(_) => Err(bad_query("limit", format!("say 1 to {PAGE_LIMIT_MAX}"))),
+            Some(_) => Err(bad_query("limit", format!("must be between 1 and {PAGE_LIMIT_MAX}"))),
         }
     }
 
-    /// Where the page before ended.
+    /// Returns the position at which the previous page ended.
     pub(crate) fn page_position(self) -> Result<Option<Vec<u8>>, Failure> {
         let Some(token) = self.one("page_token")? else { return Ok(None) };
         page::open(&self.list(), token).map(Some).ok_or_else(|| {
-            let detail = "take the token of a page of this list, with the same filters";
+            let detail = "invalid page token; use the next_page_token of the same list, with the same \
+                 filters";
             Failure::new(Code::BadPageToken, detail)
         })
     }
 
-    /// A page that ends at a position, or is the last.
+    /// Builds a page that ends at `end`, or the last page if `end` is `None`.
     pub(crate) fn page<T>(self, items: Vec<T>, end: Option<&[u8]>) -> Page<T> {
         let next_page_token = end.map(|position| page::seal(&self.list(), position));
         Page { items, next_page_token, total: None }
     }
 
-    /// How many items there are on all pages, if that is asked for.
+    /// Returns the total number of items if the query has `count=true`.
     pub(crate) fn total(self, count: impl FnOnce() -> usize) -> Result<Option<u64>, Failure> {
         Ok(self.flag("count")?.then(|| count() as u64))
     }
 
-    /// Names what is listed: the path and the filters.
+    /// Identifies the list by its path and filters.
     fn list(self) -> String {
         let filters = self.call.pairs.iter().filter(|(name, _)| !READING.contains(&name.as_str()));
         let mut filters: Vec<_> = filters.collect();
@@ -226,9 +225,9 @@ pub(crate) fn bad_query(name: &str, why: impl Display) -> Failure {
 pub(crate) struct Write {
     pub(crate) call: Call,
     pub(crate) body: Bytes,
-    /// Names it for repeats.
+    /// The idempotency key.
     pub(crate) key: Option<IdempotencyKey>,
-    /// Has repeats wait.
+    /// Makes concurrent requests with the same key wait.
     _turn: Option<Arc<Turn>>,
 }
 
@@ -248,21 +247,23 @@ impl FromRequest<Arc<Edge>> for Write {
     }
 }
 
-/// Reads a body, unless it takes too long to arrive.
+/// Reads a body with a timeout.
 pub(crate) async fn body_in_time(body: Body) -> Result<Bytes, Failure> {
     let read = tokio::time::timeout(BODY_TIME_MAX, read_body(body)).await;
     read.map_err(|_| {
-        let detail = format!("a body must arrive within {}", Span::from(BODY_TIME_MAX));
+        let detail =
+            format!("the request body did not arrive within {}", Span::from(BODY_TIME_MAX));
         Failure::new(Code::BodyTimeout, detail)
     })?
 }
 
-/// Reads a body. One that is too large is read on for a while, as many a client does not
-/// look at the answer before it has sent everything.
+/// Reads a body. An oversized body is drained up to a limit, because many clients do not read the
+/// response until they have sent everything.
 async fn read_body(body: Body) -> Result<Bytes, Failure> {
     let (mut chunks, mut bytes, mut read) = (body.into_data_stream(), 0, BytesMut::new());
     while let Some(chunk) = chunks.next().await {
-        let broken = |error| Failure::new(Code::Syntax, format!("the body broke off: {error}"));
+        let broken =
+            |error| Failure::new(Code::Syntax, format!("cannot read the request body: {error}"));
         let chunk = chunk.map_err(broken)?;
         bytes += chunk.len();
         if bytes > BODY_BYTES_DRAINED {
@@ -274,36 +275,36 @@ async fn read_body(body: Body) -> Result<Bytes, Failure> {
     }
     if bytes > BODY_BYTES_MAX {
         let mib = BODY_BYTES_MAX / (1024 * 1024);
-        let detail = format!("a body may take {mib} MiB at the most");
+        let detail = format!("the request body exceeds the limit of {mib} MiB");
         return Err(Failure::new(Code::BodyTooLarge, detail));
     }
     Ok(read.freeze())
 }
 
-/// The longest reason or comment, in bytes: it stays with what it is about.
+/// Maximum length of a reason or comment, in bytes. It is stored with the object it describes.
 pub(crate) const REASON_BYTES_MAX: usize = 1_024;
 
-/// The longest name that somebody goes by, in bytes.
+/// Maximum length of a `by` name, in bytes.
 pub(crate) const BY_BYTES_MAX: usize = 128;
 
-/// What a body is written in.
+/// The format of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// Anything that is not said to be JSON: YAML contains it.
+    /// YAML, the default. It is a superset of JSON.
     Yaml,
-    /// Said to be JSON.
+    /// Declared as JSON by `Content-Type`.
     Json,
 }
 
 impl Write {
-    /// Names the request for repeats without regard to its body. The name stands in the log, and
-    /// whoever has that could try out what a short secret is.
+    /// Recomputes the idempotency hash without the body. The hash is stored in the log, so anyone
+    /// with the log could otherwise brute-force a short secret.
     pub(crate) fn of_secret(self) -> Result<Self, Failure> {
         let key = self.call.key(&[])?;
         Ok(Self { key, ..self })
     }
 
-    /// What the body is written in.
+    /// Returns the body's format, based on `Content-Type`.
     pub(crate) fn format(&self) -> Result<Format, Failure> {
         let media = self.call.header(&header::CONTENT_TYPE)?.unwrap_or("application/yaml");
         match media.split(';').next().unwrap_or_default().trim() {
@@ -312,25 +313,27 @@ impl Write {
                 Ok(Format::Yaml)
             }
             other => {
-                let detail = format!("send application/yaml or application/json, not {other}");
+                let detail = format!(
+                    "unsupported content type {other}; use application/yaml or application/json"
+                );
                 Err(Failure::new(Code::UnsupportedMediaType, detail))
             }
         }
     }
 
-    /// The body as text.
+    /// Returns the body as a string.
     pub(crate) fn text(&self) -> Result<&str, Failure> {
         std::str::from_utf8(&self.body)
             .map_err(|error| Failure::new(Code::Syntax, format!("the body is not UTF-8: {error}")))
     }
 
-    /// What a JSON body says, on a route that takes no parameters. An empty body says nothing.
+    /// Parses a JSON body on a route without query parameters. An empty body is treated as `{}`.
     pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         self.call.query(&[])?;
         self.fields().map(|(said, Nothing {})| said)
     }
 
-    /// What a JSON body says, in two parts.
+    /// Parses a JSON body into two structs that share its fields.
     pub(crate) fn fields<A, B>(&self) -> Result<(A, B), Failure>
     where
         A: DeserializeOwned,
@@ -347,24 +350,24 @@ impl Write {
     }
 }
 
-/// A text of at most so many bytes.
+/// Deserializes a string of at most `BYTES_MAX` bytes.
 pub(crate) fn at_most<'de, const BYTES_MAX: usize, D: Deserializer<'de>>(
     text: D,
 ) -> Result<String, D::Error> {
     let text = String::deserialize(text)?;
     if text.len() > BYTES_MAX {
-        return Err(D::Error::custom(format!("it has at most {BYTES_MAX} bytes")));
+        return Err(D::Error::custom(format!("must be at most {BYTES_MAX} bytes")));
     }
     Ok(text)
 }
 
-/// Guesses what was meant, for the end of a sentence.
+/// Returns a suffix for an error message: the closest match, or else the list of valid values.
 pub(crate) fn nearest(word: &str, known: &[&str]) -> String {
     let scored = known.iter().map(|&known| (strsim::jaro_winkler(word, known), known));
     let near = scored.filter(|&(score, _)| score >= SIMILARITY_MIN);
     match near.max_by(|a, b| a.0.total_cmp(&b.0)) {
         Some((_, known)) => format!("; did you mean {known:?}?"),
-        None if known.is_empty() => "; it takes none".to_owned(),
-        None => format!("; known are {}", known.join(", ")),
+        None if known.is_empty() => "; none are accepted here".to_owned(),
+        None => format!("; valid values: {}", known.join(", ")),
     }
 }

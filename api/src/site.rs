@@ -1,7 +1,7 @@
-//! What browsers say, and whether one was sent here by a page of somebody else.
+//! Protection against cross-site request forgery (CSRF) and DNS rebinding.
 //!
-//! Whoever can reach the port may change things, and so could any page that their browser shows:
-//! it need not read the answer to have started a run. Browsers say where a request comes from.
+//! Any page open in a user's browser can send requests to a port that the user can reach, and it
+//! can start a run without reading the response. Browser headers reveal a request's origin.
 
 use std::net::IpAddr;
 
@@ -12,17 +12,17 @@ use axum::http::{HeaderMap, HeaderName, Uri, header};
 use crate::error::{Code, Failure};
 use crate::gate::Gate;
 
-/// `same-origin`, `same-site`, `cross-site`, or `none` if nobody's page asked for it. Told to
-/// `https` and to loopback only.
+/// `same-origin`, `same-site`, `cross-site`, or `none` if the user started the request. Browsers
+/// send this header only to `https` and loopback addresses.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Refuses changes that come from the page of another site. Clients that are no browsers say
-/// nothing of the kind and pass. On loopback whatever another site has asked for is refused.
+/// Rejects cross-site writes. Clients other than browsers send no origin headers and pass. In
+/// loopback mode, also rejects every request whose `Host` is not local.
 pub(crate) fn refuse_strangers(gate: Gate, request: &Request) -> Result<(), Failure> {
     let header = |name: &HeaderName| request.headers().get(name).map(|value| value.to_str());
     if gate == Gate::Loopback && !header(&header::HOST).is_none_or(|host| host.is_ok_and(is_local))
     {
-        let detail = "this node is for its machine only: ask for it as 127.0.0.1 or localhost";
+        let detail = "this server accepts only local requests; connect to 127.0.0.1 or localhost";
         return Err(Failure::new(Code::CrossSite, detail));
     }
     let is_ours = match (header(&FETCH_SITE), header(&header::ORIGIN)) {
@@ -38,11 +38,11 @@ pub(crate) fn refuse_strangers(gate: Gate, request: &Request) -> Result<(), Fail
     if is_ours || request.method().is_safe() {
         return Ok(());
     }
-    let detail = "a page of another site asked for this; open the console and do it there";
+    let detail = "cross-site request rejected; perform this action in the console";
     Err(Failure::new(Code::CrossSite, detail))
 }
 
-/// Whether a host is this machine whatever a name server says.
+/// Whether `host` is an IP address or a `localhost` name, which DNS cannot redirect.
 fn is_local(host: &str) -> bool {
     let authority = host.parse::<Authority>();
     authority.is_ok_and(|authority| {
@@ -51,7 +51,7 @@ fn is_local(host: &str) -> bool {
     })
 }
 
-/// What a browser was told to remember.
+/// Returns the value of a cookie.
 pub(crate) fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
     let all = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut pairs = all.flat_map(|text| text.split(';')).map(str::trim);

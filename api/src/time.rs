@@ -1,4 +1,4 @@
-//! Time on the wire: instants in RFC 3339, spans with their unit.
+//! Wire formats for time: RFC 3339 timestamps, and durations with units.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,18 +8,18 @@ use jiff::{SpanRelativeTo, Timestamp};
 use quorate_model::{DurationMs, UnixMs};
 use serde::{Deserialize, Serialize};
 
-/// The clock of this node.
+/// Returns the current time on this node.
 pub(crate) fn now() -> UnixMs {
     UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0))
 }
 
-/// An instant, written `2026-11-20T09:30:00.123Z`: UTC, to the millisecond.
+/// A UTC timestamp with millisecond precision, such as `2026-11-20T09:30:00.123Z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Time(pub UnixMs);
 
 impl Time {
-    /// How long after `earlier` this is; zero if it is not.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Span {
         Span(self.0.since(earlier.0))
@@ -34,9 +34,9 @@ impl fmt::Display for Time {
     }
 }
 
-/// Why a text is no [`Time`].
+/// Error from parsing a [`Time`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not an instant; write 2026-11-20T09:30:00Z")]
+#[error("invalid timestamp {0:?}; use a format like 2026-11-20T09:30:00Z")]
 pub struct TimeError(String);
 
 impl FromStr for Time {
@@ -62,13 +62,13 @@ impl From<Time> for String {
     }
 }
 
-/// A span of time, written with its units: `90ms`, `1.5s`, `2m30s`, `1h`. Read are also `2d` and
-/// `1w`, days of 24 hours.
+/// A duration with units, such as `90ms`, `1.5s`, `2m30s` or `1h`. Parsing also accepts days and
+/// weeks (`2d`, `1w`), where a day is 24 hours.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span(pub DurationMs);
 
 impl Span {
-    /// For timers.
+    /// Converts to a [`Duration`].
     #[must_use]
     pub fn duration(self) -> Duration {
         Duration::from_millis(self.0.0)
@@ -105,9 +105,9 @@ impl fmt::Display for Span {
     }
 }
 
-/// Why a text is no [`Span`].
+/// Error from parsing a [`Span`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a span of time; write it with a unit: 500ms, 30s, 1h30m or 2d")]
+#[error("invalid duration {0:?}; use a number with a unit, such as 500ms, 30s, 1h30m or 2d")]
 pub struct SpanError(String);
 
 impl FromStr for Span {
@@ -115,14 +115,14 @@ impl FromStr for Span {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let error = || SpanError(text.to_owned());
         let span: jiff::Span = text.parse().map_err(|_| error())?;
-        // A month has no length of its own, and is refused.
+        // Months are rejected because their length varies.
         let span = span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| error())?;
         let ms = u64::try_from(span.as_millis()).map_err(|_| error())?;
         Ok(Self(DurationMs(ms)))
     }
 }
 
-/// Writes a span in at most two units and seven characters, to be compared at a glance.
+/// Formats a duration in at most two units and seven characters, for easy comparison.
 #[must_use]
 pub fn brief(span_ms: u64) -> String {
     let seconds = span_ms / 1_000;
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shows_an_instant_to_the_millisecond() {
+    fn timestamp_has_millisecond_precision() {
         let time = Time(UnixMs(1_795_167_000_000));
         assert_eq!(time.to_string(), "2026-11-20T09:30:00.000Z");
         assert_eq!("2026-11-20T10:30:00+01:00".parse(), Ok(time));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn shows_a_span_so_that_it_reads_back() {
+    fn duration_round_trips() {
         let shown = |ms| Span(DurationMs(ms)).to_string();
         assert_eq!(shown(0), "0ms");
         assert_eq!(shown(90), "90ms");
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_is_shown_in_two_units() {
+    fn brief_duration_has_at_most_two_units() {
         let shown = [0, 999, 1_000, 9_990, 12_345, 60_000, 61_000, 3_600_000, 100_000_000];
         let shown: Vec<_> = shown.into_iter().map(brief).collect();
         assert_eq!(shown, ["0ms", "999ms", "1.0s", "9.9s", "12s", "1m", "1m1s", "1h", "1d3h"]);

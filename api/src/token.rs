@@ -1,40 +1,39 @@
-//! The text of tokens: `qr_`, 64 hexadecimal digits at random, and 8 that check them.
+//! The API token format: `qr_`, 64 random hexadecimal digits, and an 8-digit checksum.
 //!
-//! The beginning is for programs that look for secrets where none belong. The check tells a token
-//! that was cut or mistyped from one that is no more.
+//! The prefix helps secret scanners find leaked tokens. The checksum distinguishes a truncated or
+//! mistyped token from a revoked one.
 
 use std::fmt::Write as _;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// What every token begins with.
 const PREFIX: &str = "qr_";
 
-/// Bytes at random: nobody guesses one of 2^256.
+/// 256 random bits cannot be guessed.
 const RANDOM_BYTES: usize = 32;
 
-/// Digits that check the others.
+/// Length of the checksum.
 const CHECK_DIGITS: usize = 8;
 
-/// The text of a new token.
+/// Generates a new token.
 ///
 /// # Panics
 ///
-/// If the system has no random numbers.
+/// If the system random number generator fails.
 #[must_use]
 pub fn mint() -> String {
     let mut random = [0; RANDOM_BYTES];
-    getrandom::fill(&mut random).expect("the system has random numbers");
+    getrandom::fill(&mut random).expect("the system random number generator works");
     let mut text = PREFIX.to_owned();
     for byte in random {
-        // A string takes all that is written to it.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{byte:02x}");
     }
     let check = check(&text);
     text + &check
 }
 
-/// Whether a text could be a token, as far as that can be told by looking at it.
+/// Whether `text` has the token prefix and a valid checksum.
 pub(crate) fn is_whole(text: &str) -> bool {
     let parts = text.len().checked_sub(CHECK_DIGITS).and_then(|at| text.split_at_checked(at));
     parts.is_some_and(|(rest, digits)| rest.starts_with(PREFIX) && check(rest) == digits)
@@ -49,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_a_token_from_what_is_left_of_one() {
+    fn detects_truncated_and_mistyped_tokens() {
         let (one, other) = (mint(), mint());
         assert_ne!(one, other);
         assert!(is_whole(&one) && one.len() == 75);

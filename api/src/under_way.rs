@@ -1,7 +1,7 @@
-//! Writes that are under way on this node, by their idempotency keys.
+//! Writes in progress on this node, by idempotency key.
 //!
-//! The log tells a repeat by what came of the first. Until something has, the repeat waits here: most
-//! take but a moment, and a client that has to ask again would take longer.
+//! The log can deduplicate a retry only after the first request has a result. Until then, the retry
+//! waits here. Most writes finish quickly, so waiting is faster than another round trip.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,17 +12,18 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::{Code, Failure};
 
-/// How long a repeat waits for the first: most take milliseconds, and an election passes meanwhile.
+/// How long a retry waits for the first request. Most take milliseconds, and this covers an
+/// election.
 pub const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The keys.
+/// The idempotency keys of the writes in progress.
 #[derive(Debug, Default)]
 pub(crate) struct UnderWay {
     keys: Mutex<BTreeSet<String>>,
     ended: Notify,
 }
 
-/// Held for as long as a write is under way.
+/// Guard held while a write is in progress.
 #[derive(Debug)]
 pub(crate) struct Turn {
     of: Arc<UnderWay>,
@@ -30,11 +31,11 @@ pub(crate) struct Turn {
 }
 
 impl UnderWay {
-    /// Has a write begin, once no other of its key is under way.
+    /// Waits until no other write with this key is in progress, then claims the key.
     pub(crate) async fn begin(self: &Arc<Self>, key: &str) -> Result<Turn, Failure> {
         let until = Instant::now() + PATIENCE;
         loop {
-            // Before the look, so that no end falls in between.
+            // Register before checking, so that no notification is missed.
             let ended = self.ended.notified();
             if self.keys().insert(key.to_owned()) {
                 return Ok(Turn { of: Arc::clone(self), key: key.to_owned() });
@@ -50,9 +51,9 @@ impl UnderWay {
     }
 }
 
-/// Nothing has come of the first request yet.
+/// Returns the error for a retry whose first request has not finished.
 pub(crate) fn under_way() -> Failure {
-    let detail = "the first request with this key is under way; ask again in a moment";
+    let detail = "an earlier request with this idempotency key is still in progress; retry shortly";
     Failure::new(Code::UnderWay, detail)
 }
 

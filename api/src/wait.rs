@@ -1,4 +1,4 @@
-//! Waiting for a change: `?index=N&wait=30s`, and `/wait`.
+//! Blocking queries: `?index=N&wait=30s` and `/wait`.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::request::{Call, Query};
 pub(crate) const READ: [&str; 3] = ["stale", "index", "wait"];
 
 impl Call {
-    /// Waits until what is read here is as fresh as asked.
+    /// Catches up with the leader, unless the query allows a stale read.
     pub(crate) async fn refresh(&self, query: Query<'_>) -> Result<(), Failure> {
         if !query.flag("stale")? {
             self.edge.backend.catch_up().await?;
@@ -22,8 +22,7 @@ impl Call {
         Ok(())
     }
 
-    /// Waits until what is read here is as fresh as asked, and for `?index=N` until a list
-    /// has changed since N or the time is up. Answers its last change.
+    /// Like `read`, for a list. Returns the index of the topic's last change.
     pub(crate) async fn refresh_list(
         &self,
         query: Query<'_>,
@@ -35,8 +34,9 @@ impl Call {
             .map(|(index, ())| index)
     }
 
-    /// Looks at something, and for `?index=N` goes on until it has changed since N or the time
-    /// is up. `look` tells its last change.
+    /// Catches up and reads a resource. With `?index=N`, blocks until the resource has changed
+    /// after N or the wait time is over. `look` returns the resource and the index of its last
+    /// change.
     pub(crate) async fn read<T>(
         &self,
         query: Query<'_>,
@@ -55,16 +55,17 @@ impl Call {
     }
 }
 
-/// Up to a sixteenth less of a wait, by chance: those who began to wait together, as after a restart,
-/// would come back together each time. Not more of it, as they may count on an answer by then.
+/// Shortens a wait by a random amount of up to 1/16, so that clients that started together (for
+/// example after a restart) do not stay synchronized. It never lengthens the wait, because clients
+/// may rely on the deadline.
 fn spread(wait: Duration) -> Duration {
     let mut chance = [0];
-    // Without chance it is none the worse.
+    // On failure there is no jitter, which is harmless.
     let _ = getrandom::fill(&mut chance);
     wait - wait / 16 * u32::from(chance[0]) / 256
 }
 
-/// Looks at something at every change until it is as wanted, or the time is up.
+/// Calls `look` after every change until `is_wanted` holds or the wait time is over.
 pub(crate) async fn until<T>(
     edge: &Edge,
     topic: Topic,
@@ -73,7 +74,7 @@ pub(crate) async fn until<T>(
     is_wanted: impl Fn(&T) -> bool,
 ) -> Result<T, Failure> {
     let deadline = Instant::now() + wait;
-    // Before the first look, so that no change falls in between.
+    // Subscribe before the first read, so that no change is missed.
     let mut changes = edge.feed.watch(topic);
     let mut permit = None;
     loop {

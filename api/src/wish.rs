@@ -1,5 +1,4 @@
-//! What the cluster is asked to do: bodies of requests, as the client sends them and the handlers
-//! read them.
+//! Request bodies shared by the client and the handlers.
 
 use quorate_model::{BackfillId, Name, Role, ScheduleId, WorkflowPattern};
 use serde::{Deserialize, Serialize};
@@ -7,70 +6,72 @@ use serde_json::{Map, Value};
 
 use crate::request::{BY_BYTES_MAX, REASON_BYTES_MAX, at_most};
 
-/// Who asks for something, and why.
+/// Who requests an action, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Words {
-    /// As they call themselves.
+    /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,
-    /// In their words.
+    /// Reason for the action.
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     pub reason: String,
 }
 
-/// Which runs for instants that are past.
+/// A request to create runs for past scheduled times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackfillWish {
-    /// Whose instants they are. Must be there unless `failed_of` is.
+    /// Schedule to backfill. Required unless `failed_of` is set.
     pub schedule: Option<ScheduleId>,
-    /// From when on, as `2026-11-01` or `2026-11-01T09:30`.
+    /// Start of the range, such as `2026-11-01` or `2026-11-01T09:30`.
     pub from: Option<String>,
-    /// Up to when; a day is meant whole. Up to now if it is not said.
+    /// End of the range, inclusive. A date includes the whole day. Default: now.
     pub to: Option<String>,
-    /// These, and not all of a span; a day stands for all of that day.
+    /// Specific scheduled times to use instead of a range. A date selects all scheduled times on
+    /// that day.
     pub instants: Vec<String>,
-    /// Those whose run did not succeed in another backfill.
+    /// ID of an earlier backfill. Selects the scheduled times whose runs did not succeed in it.
     pub failed_of: Option<BackfillId>,
-    /// Which come first.
+    /// Order in which the runs start.
     pub order: Order,
-    /// How many runs there may be at once; 1 if it is not said.
+    /// Maximum number of concurrent runs. Default: 1.
     pub parallel: Option<u32>,
-    /// Whether those come after it that wait for its runs, and so on, for the same span; or from
-    /// each instant that is named to the next.
+    /// Also backfill the workflows that depend on this one, directly or indirectly, for the same
+    /// range. If specific times are selected, each covers the period up to the next scheduled time.
     pub dependents: bool,
-    /// What they are given beyond what the schedule gives them.
+    /// Parameters for the runs. They override those of the schedule.
     pub params: Map<String, Value>,
-    /// Who asks for it, as they call themselves.
+    /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,
-    /// In their words.
+    /// Reason for the backfill.
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     pub reason: String,
 }
 
-/// Which instants come first.
+/// The order in which a backfill starts its runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
-    /// The oldest.
+    /// Oldest first.
     #[default]
     Ascending,
-    /// The latest.
+    /// Newest first.
     Descending,
 }
 
-/// A token to be made.
+/// A request to create an API token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenWish {
-    /// What it is to go by.
+    /// Unique name of the token.
     pub name: Name,
-    /// What it is to be good for.
+    /// Role that the token grants.
     pub role: Role,
-    /// The workflows that it may change, by name or as `sales-*`; all if empty.
+    /// Workflows that the token may change, as names or patterns such as `sales-*`. Empty means
+    /// all.
     #[serde(default)]
     pub workflows: Vec<WorkflowPattern>,
-    /// How long it is to be good for anything, as `90d` or `12h`; for ever if it is not said.
+    /// Lifetime of the token, such as `90d` or `12h`. By default, the token never expires.
     pub expires_in: Option<String>,
 }

@@ -1,7 +1,8 @@
-//! The description of the API, OpenAPI 3.1: written off the table of routes, the handlers' comments
-//! and the types of the wire; and held against every answer that these tests get.
+//! Generates the OpenAPI 3.1 document from the route table, the handlers' doc comments and the wire
+//! types. Also validates every response in these tests against that document.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-api --test edge` writes it; read the diff.
+//! To regenerate it, run `UPDATE_GOLDENFILES=1 cargo test -p quorate-api --test edge` and review
+//! the diff.
 
 mod operation;
 mod source;
@@ -22,16 +23,19 @@ static DESCRIPTION: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(&fs::read_to_string(PATH).unwrap()).unwrap());
 
 #[tokio::test]
-async fn the_description_says_what_the_routes_do() {
+async fn openapi_document_is_up_to_date() {
     let written = operation::describe().await;
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         let text = serde_json::to_string_pretty(&written).unwrap();
         return fs::write(PATH, format!("{text}\n")).unwrap();
     }
-    assert!(*DESCRIPTION == written, "it is out of date: run this with UPDATE_GOLDENFILES=1");
+    assert!(
+        *DESCRIPTION == written,
+        "openapi.json is out of date: rerun with UPDATE_GOLDENFILES=1"
+    );
 }
 
-/// Holds an answer against the description, whatever it is the answer to.
+/// Validates a response against the OpenAPI document.
 #[track_caller]
 pub(crate) fn check(method: &Method, target: &str, answer: &Answer) {
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
@@ -45,11 +49,14 @@ pub(crate) fn check(method: &Method, target: &str, answer: &Answer) {
     }
     let (status, asked) = (answer.status.as_str(), format!("{method} {target}"));
     let said = followed(&operation["responses"][status]);
-    assert!(!said.is_null(), "{asked}: {status} is in no description: {}", answer.text);
+    assert!(!said.is_null(), "{asked}: status {status} is not documented: {}", answer.text);
     let media = answer.header("content-type").unwrap_or_default().split(';').next().unwrap();
     let forms = &said["content"];
     let form = if forms["*/*"].is_null() { &forms[media] } else { &forms["*/*"] };
-    assert!(answer.text.is_empty() || !form.is_null(), "{asked}: {status} comes as {media}");
+    assert!(
+        answer.text.is_empty() || !form.is_null(),
+        "{asked}: media type {media} is not documented for status {status}"
+    );
     if !media.ends_with("json") || media.ends_with("ndjson") {
         return;
     }
@@ -60,12 +67,12 @@ pub(crate) fn check(method: &Method, target: &str, answer: &Answer) {
     assert!(wrong.is_empty(), "{asked}: {wrong:#?}");
 }
 
-/// What holds a value against a schema of the description. Made once.
+/// Returns a cached validator for a schema of the document.
 fn validator(schema: &Value) -> Arc<Validator> {
     static MADE: Mutex<BTreeMap<String, Arc<Validator>>> = Mutex::new(BTreeMap::new());
     let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
     let make = || {
-        // References are to the whole description, so it stands around the schema.
+        // `$ref` paths are relative to the document root, so the schema needs the components.
         let mut schema = schema.clone();
         schema["components"] = DESCRIPTION["components"].clone();
         Arc::new(jsonschema::draft202012::new(&schema).unwrap())
@@ -73,7 +80,7 @@ fn validator(schema: &Value) -> Arc<Validator> {
     Arc::clone(made.entry(schema.to_string()).or_insert_with(make))
 }
 
-/// The path of the description that a path belongs to: of several the most exact.
+/// Returns the most specific path template that matches `path`.
 fn template(path: &str) -> Option<&'static str> {
     let suits = |template: &&'static str| {
         let (mut asked, mut known) = (path.split('/'), template.split('/'));

@@ -1,4 +1,4 @@
-//! Every route as an operation of the description.
+//! Builds an OpenAPI operation for every route.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,39 +11,37 @@ use super::source::{Side, Types, arguments, comment, last};
 use crate::access::nowhere;
 use crate::site::Site;
 
-/// What is to be known before anything else.
+/// The introduction of the OpenAPI document.
 const ABOUT: &str = "\
-Everything that the console and the command line do is done by these routes, on any node.
+The REST API of Quorate. The console and the CLI use these routes, and every node serves them.
 
-* **Lists** come in pages: ask with `page_token` for the next, as long as there is a \
-`next_page_token`. A parameter that comes several times means any of its values.
-* **What goes wrong** is said as `application/problem+json` (RFC 9457): `code` is for programs, \
-`detail` tells people the way out, and `retryable` whether the same request may do better later.
-* **Writes** take an `Idempotency-Key`. Whoever sends a request again with the same key is told \
-what came of the first, for a day and among the last million. Only the text of a new token is told \
-once: to repeat that is a 409.
-* **Reads** are as fresh as the last write that was answered, unless they say `stale=true`.
-* **Changes** are waited for with `index` and `wait`, or come as a stream from `/v1/events`.";
+* **Pagination.** If a response has a `next_page_token`, pass it as `page_token` to get the next \
+page. A repeated filter parameter matches any of its values.
+* **Errors** use `application/problem+json` (RFC 9457). `code` is machine-readable, `detail` \
+describes the error and the fix, and `retryable` is true if the same request may succeed later.
+* **Idempotency.** Writes accept an `Idempotency-Key` header. Repeating a request with the same \
+key returns the original result. Keys are kept for one day, up to the latest million. The value \
+of a new token is returned only once, so repeating that request returns 409.
+* **Consistency.** Reads reflect every acknowledged write, unless you pass `stale=true`.
+* **Watching.** Use `index` and `wait` to block until a change, or stream `/v1/events`.";
 
-/// Forms of a body that are no JSON of a type: the media type, and what it is.
+/// Returns the media type and description of a response format that has no Rust type.
 fn form(name: &str) -> Option<(&'static str, &'static str)> {
     Some(match name {
-        "Bytes" => {
-            ("application/octet-stream", "A backup, as `quorate snapshot restore` takes it.")
-        }
+        "Bytes" => ("application/octet-stream", "A backup file for `quorate snapshot restore`."),
         "Events" => ("text/event-stream", "Server-sent events."),
-        "File" => ("*/*", "The file, or the range of it that was asked for."),
-        "Lines" => ("application/x-ndjson", "An object of JSON a line."),
-        "Metrics" => ("application/openmetrics-text", "For Prometheus."),
-        "Picture" => ("image/svg+xml", "A picture."),
+        "File" => ("*/*", "The file, or the requested byte range."),
+        "Lines" => ("application/x-ndjson", "One JSON object per line."),
+        "Metrics" => ("application/openmetrics-text", "Metrics for Prometheus."),
+        "Picture" => ("image/svg+xml", "An SVG image."),
         "Schema" => ("application/schema+json", "A JSON Schema, draft 2020-12."),
-        "Text" => ("text/plain", "Lines of text."),
-        "Yaml" => ("application/yaml", "The file as it was submitted."),
+        "Text" => ("text/plain", "Plain text."),
+        "Yaml" => ("application/yaml", "The workflow file as submitted."),
         _ => return None,
     })
 }
 
-/// The description of all routes.
+/// Generates the whole OpenAPI document.
 pub(super) async fn describe() -> Value {
     let mut writer = Writer { types: Types::read(), site: Site::new(), names: BTreeSet::new() };
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
@@ -73,8 +71,8 @@ pub(super) async fn describe() -> Value {
             "securitySchemes": {"token": {
                 "type": "http",
                 "scheme": "bearer",
-                "description": "`quorate token create` makes one. A node on loopback that was \
-                                started with `--dev` needs none.",
+                "description": "Create a token with `quorate token create`. A server started with `--dev` on \
+                     a loopback address does not require one.",
             }},
             "schemas": writer.types.schemas,
             "responses": failures,
@@ -82,7 +80,7 @@ pub(super) async fn describe() -> Value {
     })
 }
 
-/// Everything that goes wrong with one status.
+/// Builds the error response for one status, listing all of its error codes.
 fn failure(status: u16, problem: &Value) -> Value {
     let codes = Code::ALL.iter().filter(|code| code.status().as_u16() == status);
     let lines: Vec<String> =
@@ -95,9 +93,9 @@ fn failure(status: u16, problem: &Value) -> Value {
 
 struct Writer {
     types: Types,
-    /// Says itself which parameters a route takes.
+    /// A test server, used to discover the query parameters of each route.
     site: Site,
-    /// Names of operations that are taken.
+    /// Operation IDs used so far.
     names: BTreeSet<String>,
 }
 
@@ -105,7 +103,7 @@ impl Writer {
     async fn operation(&mut self, route: &Route) -> Value {
         let Route { path, method, role, handler, body, .. } = *route;
         let name = name(route);
-        assert!(self.names.insert(name.clone()), "two routes would be called {name}");
+        assert!(self.names.insert(name.clone()), "duplicate operation ID {name}");
         let handler = Handler::find(handler);
         let names = path.split('/').filter_map(|word| word.strip_prefix('{'));
         let mut parameters = Vec::new();
@@ -130,13 +128,16 @@ impl Writer {
             operation["requestBody"] = self.body(body);
         }
         match role {
-            Some(role) => operation["description"] = json!(format!("Asks for the role `{role}`.")),
+            Some(role) => {
+                operation["description"] = json!(format!("Requires the `{role}` role or higher."))
+            }
             None => operation["security"] = json!([]),
         }
         operation
     }
 
-    /// The parameters that a route takes: it tells them to whoever sends another.
+    /// Discovers a route's query parameters by sending an unknown one. The error lists the valid
+    /// ones.
     async fn query(&self, &Route { path, method, .. }: &Route) -> Vec<String> {
         let method = method.to_uppercase().parse().unwrap();
         let answer = self.site.send(method, &format!("{}?~", nowhere(path)), &[], "").await;
@@ -145,7 +146,7 @@ impl Writer {
         }
         let problem = answer.refused(400, "unknown-parameter");
         let detail = problem["detail"].as_str().unwrap();
-        let known = detail.split_once("known are ").map(|(_, known)| known.split(", "));
+        let known = detail.split_once("valid values: ").map(|(_, known)| known.split(", "));
         known.into_iter().flatten().map(str::to_owned).collect()
     }
 
@@ -167,7 +168,7 @@ impl Writer {
 
     fn body(&mut self, types: &[&str]) -> Value {
         if types == ["Document"] {
-            let file = "A workflow file; `/v1/schema/workflow.json` says what may be in it.";
+            let file = "A workflow file. See `/v1/schema/workflow.json` for its schema.";
             let example = json!({"name": "hello", "tasks": [{"id": "hi", "run": "echo hi"}]});
             return json!({"required": true, "description": file, "content": {
                 "application/yaml": {"schema": {"type": "string"}, "example": example.to_string()},
@@ -183,7 +184,7 @@ impl Writer {
         let mut body = json!({"content": {"application/json": {"schema": schema}}});
         if types.contains(&"Inline") {
             let file =
-                json!({"type": "string", "description": "A workflow file, and nothing else."});
+                json!({"type": "string", "description": "A workflow file, without run options."});
             body["content"]["application/yaml"]["schema"] = file;
         }
         body
@@ -198,10 +199,12 @@ impl Writer {
                     let schema = if is_text { json!({"type": "string"}) } else { json!({}) };
                     (media, about.to_owned(), schema)
                 }
-                (None, 204) => ("", "It is done.".to_owned(), Value::Null),
-                (None, 304) => {
-                    ("", "It is still what `If-None-Match` says.".to_owned(), Value::Null)
-                }
+                (None, 204) => ("", "Success. The response has no body.".to_owned(), Value::Null),
+                (None, 304) => (
+                    "",
+                    "Not modified: the `ETag` matches `If-None-Match`.".to_owned(),
+                    Value::Null,
+                ),
                 (None, _) => {
                     let schema = self.types.schema(of, Side::Told);
                     ("application/json", self.types.gist(of), schema)
@@ -221,7 +224,7 @@ impl Writer {
     }
 }
 
-/// With what a route may answer that something went wrong.
+/// Returns the error statuses that a route can respond with.
 fn failures(route: &Route) -> BTreeSet<u16> {
     let mut all = BTreeSet::from([400, 403, 431, 500]);
     if route.path == "/healthz" {
@@ -239,7 +242,7 @@ fn failures(route: &Route) -> BTreeSet<u16> {
     all
 }
 
-/// Whether a write can be made to depend on the version that is there.
+/// Whether the route supports conditional writes (`If-Match`).
 fn is_versioned(route: &Route) -> bool {
     let tells = |method, status| {
         let mut here = ROUTES.iter().filter(|one| one.path == route.path && one.method == method);
@@ -254,31 +257,36 @@ fn headers(route: &Route) -> Vec<Value> {
     let header = |name: &str, about: &str| json!({"name": name, "in": "header", "description": about, "schema": text});
     let mut headers = Vec::new();
     if route.method != "get" {
-        headers.push(header("Idempotency-Key", "Names the request for repeats of it."));
+        headers.push(header("Idempotency-Key", "Unique key that makes the request safe to retry."));
     }
     if is_versioned(route) {
         headers.push(header(
             "If-Match",
-            "The `ETag` that it must have still; or `*`: it must be there.",
+            "Apply the write only if the current `ETag` matches. `*` requires that the resource \
+             exists.",
         ));
     }
     if is_versioned(route) && route.method == "put" {
-        headers.push(header("If-None-Match", "`*`: it must not be there yet."));
+        headers.push(header(
+            "If-None-Match",
+            "Pass `*` to apply the write only if the resource does not exist.",
+        ));
     }
     if route.answers.iter().any(|answer| answer.0 == 304) {
-        headers.push(header("If-None-Match", "The `ETag` that is known already."));
+        headers
+            .push(header("If-None-Match", "Return 304 if the current `ETag` matches this value."));
     }
     headers
 }
 
-/// `list_runs`, `get_run`, `cancel_run`, `create_workflow_run`.
+/// Derives the operation ID, such as `list_runs`, `get_run`, `cancel_run` or `create_workflow_run`.
 fn name(route: &Route) -> String {
     let path = route.path.trim_start_matches("/v1");
     let words: Vec<&str> = path.split('/').filter(|word| !word.is_empty()).collect();
     let last = *words.last().unwrap();
     let is_list = route.answers.iter().any(|answer| answer.1.starts_with("Page"));
     let is_collection = ROUTES.iter().any(|one| one.path == route.path && one.method == "get");
-    // `cancel` in `/runs/{run}/cancel`, and not `leader` in `/cluster/leader`.
+    // True for `cancel` in `/runs/{run}/cancel`, false for `leader` in `/cluster/leader`.
     let is_act = words.iter().rev().nth(1).is_some_and(|word| word.ends_with(['s', '}']));
     let one = |noun: &&str| noun.trim_end_matches('s').to_owned();
     let mut nouns: Vec<String> =
@@ -296,10 +304,10 @@ fn name(route: &Route) -> String {
     words.collect::<Vec<_>>().join("_").replace(['-', '.'], "_")
 }
 
-/// The source of a function that answers.
+/// The parsed source of a handler function.
 struct Handler {
     found: ItemFn,
-    /// What stands around it.
+    /// The file that defines the handler.
     file: File,
 }
 
@@ -317,18 +325,19 @@ impl Handler {
         Self { found, file }
     }
 
-    /// What its comment says behind the routes that it names, which must be right.
+    /// Returns the doc comment after its leading list of routes, which must include `path`.
     fn summary(&self, path: &str) -> String {
         let (name, said) = (&self.found.sig.ident, comment(&self.found.attrs));
         let (routes, text) = said.split_once("`: ").unwrap_or_else(|| {
-            panic!("begin the comment of {name} with `METHOD /path`: and say what it does")
+            panic!("start the doc comment of {name} with `METHOD /path`: and a verb plus object")
         });
         assert!(routes.contains(path), "the comment of {name} does not name {path}");
         let mut letters = text.chars();
         letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
     }
 
-    /// What it reads the names of its path as: `At<(RunId, String)>`, by itself or by another name.
+    /// Returns the types of the path parameters, from an argument such as `At<(RunId, String)>` or
+    /// an alias of it.
     fn path_types(&self) -> Vec<Type> {
         let inputs = self.found.sig.inputs.iter().filter_map(|input| {
             let FnArg::Typed(input) = input else { return None };

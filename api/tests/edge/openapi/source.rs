@@ -1,8 +1,8 @@
-//! What the types of the wire look like as JSON Schema, read off their source.
+//! Derives JSON Schemas for the wire types by parsing their source.
 //!
-//! Their fields, their comments and what serde is told of them say it all already: so nothing is
-//! annotated for this, and no program carries it. What serde is told and nobody here knows makes
-//! the test fail, not the description wrong.
+//! Fields, doc comments and serde attributes hold all the information, so the types need no extra
+//! annotations and the binary contains no schema code. An unknown serde attribute fails the test
+//! instead of producing a wrong schema.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,11 +15,11 @@ use syn::{
     PathArguments, PathSegment, Type,
 };
 
-/// Where the types are. What comes later counts where two have one name: the wire has some of its
-/// own that are called as in the model.
+/// Directories to search for types. If two types share a name, the later one wins, because some
+/// wire types have the same name as a model type.
 const FOLDERS: [&str; 3] = ["../raft/model/src", "src", "src/v1"];
 
-/// Types that serde writes as a text or a number.
+/// Returns the schema of a type that serializes as a scalar.
 fn scalar(name: &str) -> Option<Value> {
     let name = match name {
         "String" | "str" | "ScheduleId" | "WorkflowPattern" => json!({"type": "string"}),
@@ -41,22 +41,22 @@ fn scalar(name: &str) -> Option<Value> {
     Some(name)
 }
 
-/// Whether a type is written by those who ask, or by those who answer. A field that has a default
-/// need not be there in the one case, and always is in the other.
+/// Whether a type appears in a request (`Asked`) or a response (`Told`). A field with a default is
+/// optional in a request, but always present in a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Asked,
     Told,
 }
 
-/// The types that serde knows, and the schemas that were made of them so far.
+/// The serde types found in the source, and the schemas generated so far.
 #[derive(Default)]
 pub(super) struct Types {
     structs: BTreeMap<String, ItemStruct>,
     enums: BTreeMap<String, ItemEnum>,
-    /// By the names that the description has for them.
+    /// Schemas by OpenAPI name.
     pub(super) schemas: BTreeMap<String, Value>,
-    /// What Rust calls these.
+    /// Rust type names by OpenAPI name.
     origins: BTreeMap<String, String>,
 }
 
@@ -97,13 +97,13 @@ impl Types {
         }
     }
 
-    /// The schema of a type as Rust writes it: `Page<RunView>`.
+    /// Returns the schema of a type written in Rust syntax, such as `Page<RunView>`.
     pub(super) fn schema(&mut self, text: &str, side: Side) -> Value {
-        let of = syn::parse_str(text).unwrap_or_else(|_| panic!("{text} is no type"));
+        let of = syn::parse_str(text).unwrap_or_else(|_| panic!("cannot parse {text} as a type"));
         self.of(&of, side, &BTreeMap::new())
     }
 
-    /// What a type is for, in the first sentence of its comment.
+    /// Returns the first sentence of a type's doc comment.
     pub(super) fn gist(&self, text: &str) -> String {
         let name = text.split(['<', ' ']).next().unwrap_or_default();
         let attributes = self.structs.get(name).map(|found| &found.attrs);
@@ -111,7 +111,7 @@ impl Types {
         comment.split_inclusive(". ").next().unwrap_or_default().trim().to_owned()
     }
 
-    /// The schema of a type, where those of some parameters are given.
+    /// Returns the schema of a type. `given` binds its generic parameters.
     pub(super) fn of(&mut self, of: &Type, side: Side, given: &BTreeMap<String, Type>) -> Value {
         let name = last(of).ident.to_string();
         if let Some(given) = given.get(&name) {
@@ -132,14 +132,14 @@ impl Types {
         }
     }
 
-    /// Refers to a type that has a schema of its own.
+    /// Returns a `$ref` to a named schema, and generates that schema on first use.
     fn named(&mut self, name: &str, arguments: &[Type], side: Side) -> Value {
         let told: String = arguments.iter().map(name_of).collect();
         let told = format!("{told}{}", short(name));
         let origin = self.origins.entry(told.clone()).or_insert_with(|| name.to_owned());
-        assert_eq!(origin, name, "both would be called {told}");
+        assert_eq!(origin, name, "duplicate schema name {told}");
         if !self.schemas.contains_key(&told) {
-            // Before it is known: it may have itself within.
+            // Insert a placeholder first, because the type may be recursive.
             self.schemas.insert(told.clone(), Value::Null);
             let schema = self.define(name, arguments, side);
             self.schemas.insert(told.clone(), schema);
@@ -147,13 +147,13 @@ impl Types {
         json!({"$ref": format!("#/components/schemas/{told}")})
     }
 
-    /// The schema of a struct or an enum, written out.
+    /// Builds the full schema of a struct or enum.
     pub(super) fn define(&mut self, name: &str, arguments: &[Type], side: Side) -> Value {
         if let Some(found) = self.enums.get(name).cloned() {
             return self.of_enum(&found, side);
         }
         let found = self.structs.get(name).cloned();
-        let found = found.unwrap_or_else(|| panic!("serde knows no type {name}"));
+        let found = found.unwrap_or_else(|| panic!("serde type {name} not found"));
         if serde(&found.attrs).contains_key("try_from") {
             return json!({"type": "string", "description": comment(&found.attrs)});
         }
@@ -204,7 +204,7 @@ impl Types {
         is_left_out: bool,
         given: &BTreeMap<String, Type>,
     ) -> Value {
-        // What is `None` is not there, rather than null.
+        // With `skip_serializing_if`, `None` is omitted and never appears as null.
         let is_never_null = side == Side::Told && is_left_out && is_option(field);
         let of = if is_never_null { arguments(&field.ty).remove(0) } else { field.ty.clone() };
         let mut schema = self.of(&of, side, given);
@@ -223,7 +223,7 @@ impl Types {
             renamed.unwrap_or_else(|| match rule {
                 Some("snake_case") => snake(&ident.to_string()),
                 None => ident.to_string(),
-                Some(rule) => panic!("nobody here renames by {rule}"),
+                Some(rule) => panic!("unsupported rename_all rule {rule}"),
             })
         };
         let about = comment(&found.attrs);
@@ -239,7 +239,11 @@ impl Types {
         }
         let (mut values, mut lines) = (Vec::new(), vec![about, String::new()]);
         for variant in &found.variants {
-            assert!(variant.fields.is_empty(), "{}: say how serde tags it", found.ident);
+            assert!(
+                variant.fields.is_empty(),
+                "{}: an enum with fields needs a serde tag",
+                found.ident
+            );
             let value = name(&variant.ident, &variant.attrs);
             lines.push(format!("* `{value}`: {}", comment(&variant.attrs)));
             values.push(value);
@@ -256,7 +260,7 @@ fn is_of_serde(attributes: &[Attribute]) -> bool {
     })
 }
 
-/// What serde is told of something: `default` and the like, with what stands behind it.
+/// Returns the serde attributes of an item, such as `default`, with their values.
 fn serde(attributes: &[Attribute]) -> BTreeMap<String, String> {
     let mut told = BTreeMap::new();
     for attribute in attributes.iter().filter(|one| one.path().is_ident("serde")) {
@@ -273,7 +277,10 @@ fn serde(attributes: &[Attribute]) -> BTreeMap<String, String> {
                 "tag",
                 "try_from",
             ];
-            assert!(known.contains(&key.as_str()), "serde is told {key}: say here what that means");
+            assert!(
+                known.contains(&key.as_str()),
+                "unsupported serde attribute {key}: add support here"
+            );
             let value = meta.value().ok().map(|value| value.parse::<LitStr>().unwrap().value());
             told.insert(key, value.unwrap_or_default());
             Ok(())
@@ -283,7 +290,7 @@ fn serde(attributes: &[Attribute]) -> BTreeMap<String, String> {
     told
 }
 
-/// A comment as Markdown, without what only links within Rust.
+/// Returns a doc comment as Markdown, with intra-doc links reduced to code spans.
 pub(super) fn comment(attributes: &[Attribute]) -> String {
     let lines = attributes.iter().filter(|one| one.path().is_ident("doc")).filter_map(|one| {
         let Meta::NameValue(said) = &one.meta else { return None };
@@ -295,13 +302,13 @@ pub(super) fn comment(attributes: &[Attribute]) -> String {
     text.replace('\0', "\n\n").replace("[`", "`").replace("`]", "`")
 }
 
-/// `Page<RunView>` of `page::Page<RunView>`.
+/// Returns the last path segment: `Page<RunView>` for `page::Page<RunView>`.
 pub(super) fn last(of: &Type) -> &PathSegment {
-    let Type::Path(path) = of else { panic!("no schema for such a type") };
+    let Type::Path(path) = of else { panic!("only path types have a schema") };
     path.path.segments.last().unwrap()
 }
 
-/// `RunView` of `Page<RunView>`.
+/// Returns the generic arguments: `RunView` for `Page<RunView>`.
 pub(super) fn arguments(of: &Type) -> Vec<Type> {
     let PathArguments::AngleBracketed(all) = &last(of).arguments else { return Vec::new() };
     let types = all.args.iter().filter_map(|one| {
@@ -311,16 +318,16 @@ pub(super) fn arguments(of: &Type) -> Vec<Type> {
     types.collect()
 }
 
-/// What the description calls a type: `RunPage` for `Page<RunView>`.
+/// Returns the OpenAPI name of a type: `RunPage` for `Page<RunView>`.
 fn name_of(of: &Type) -> String {
     let within: String = arguments(of).iter().map(name_of).collect();
     format!("{within}{}", short(&last(of).ident.to_string()))
 }
 
-/// The name of a type where all are views.
+/// Strips the `View` suffix from a type name.
 fn short(name: &str) -> &str {
     match name {
-        // `TransitionView` has one, and is the more important.
+        // The name `Transition` is taken by `TransitionView`.
         "Transition" => "TransitionKind",
         _ => name.strip_suffix("View").unwrap_or(name),
     }
@@ -330,7 +337,7 @@ fn is_option(field: &Field) -> bool {
     last(&field.ty).ident == "Option"
 }
 
-/// The same, or null.
+/// Makes a schema nullable.
 fn or_null(mut schema: Value) -> Value {
     if schema["$ref"].is_string() {
         return json!({"anyOf": [schema, {"type": "null"}]});
