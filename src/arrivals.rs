@@ -1,10 +1,12 @@
-//! Files that arrive on this machine, for workflows that begin with them.
+//! File triggers: start a run when a file arrives on this machine.
 //!
-//! Every server looks for itself, and says what it found under a key made of the path, the size
-//! and the time of the last change. So a file that several see, on a disk that they share, or that
-//! one sees again after a restart, starts one run. What arrived while everything was down does, too: a
-//! trigger knows the last thousand that did. What may not begin beside another run is tried again; that,
-//! and what cannot begin at all, the trigger says.
+//! Each server polls independently and identifies a file by its path, size and modification time. A
+//! file therefore starts one run, even if several servers see it on a shared disk or one sees it
+//! again after a restart. Files that arrived while the cluster was down also start one run, because
+//! a trigger remembers the last thousand files that started runs.
+//!
+//! A file blocked by a concurrency limit is retried. The trigger records the reason for that and
+//! for any other rejection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
@@ -27,24 +29,23 @@ use uuid::Uuid;
 
 use crate::worker::find_files;
 
-/// How often it is looked which triggers are due.
+/// How often to check which triggers are due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A file that was changed longer ago starts nothing: whoever it was for has seen by now that it did
-/// not.
+/// Files changed longer ago than this start no run. By then, users have noticed that it is missing.
 const AGE_MAX: DurationMs = DurationMs(7 * 24 * 3_600_000);
 
-/// The same for a trigger that has forgotten files which began runs: well under the day for which their
-/// keys are known.
+/// The age limit for a trigger that has already evicted files from its memory. It is well under the
+/// one-day lifetime of idempotency keys, which then prevent duplicates.
 const AGE_MAX_UNKNOWN: DurationMs = DurationMs(20 * 3_600_000);
 
-/// How long a run may take to be accepted.
+/// Timeout of a proposal.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// When a trigger is looked at next, and what is there that needs no other look.
+/// A trigger's next poll time, and the files that it has already handled.
 type Looked = (Instant, BTreeSet<String>);
 
-/// Looks for files until the node stops.
+/// Polls for files until the node stops.
 pub(crate) async fn watch(node: Node, stop: CancellationToken) {
     let mut looked: BTreeMap<TriggerName, Looked> = BTreeMap::new();
     loop {
@@ -64,7 +65,7 @@ pub(crate) async fn watch(node: Node, stop: CancellationToken) {
     }
 }
 
-/// The triggers that are for files, and what is known of each.
+/// Returns the file triggers with their state, and the variables.
 fn triggers(state: &State) -> (Vec<(TriggerName, FoundTrigger, TriggerState)>, Settings) {
     let found = state.watched().filter_map(|id| {
         let known = state.workflows().get(&id.0)?.triggers.get(&id.1)?.clone();
@@ -73,7 +74,7 @@ fn triggers(state: &State) -> (Vec<(TriggerName, FoundTrigger, TriggerState)>, S
     (found.collect(), state.settings(SettingKind::Variable))
 }
 
-/// Starts a run for each file that is new; answers how long it need not look again.
+/// Starts a run for each new file. Returns the delay until the next poll.
 async fn look(
     node: &Node,
     trigger: &FoundTrigger,
@@ -100,7 +101,7 @@ async fn look(
         let changed = UnixMs(seconds.saturating_mul(1_000) + nanoseconds / 1_000_000);
         let modified = about.modified().map_or(changed, unix_ms);
         let name = format!("{} {} {}", file.display(), about.len(), modified);
-        // What was there before the trigger was never meant.
+        // Ignore files that predate the trigger or may still be changing.
         if changed < since || now.since(changed) < unchanged_for {
             continue;
         }
@@ -126,15 +127,15 @@ async fn look(
         let (workflow, trigger, hours) = (&trigger.workflow, &trigger.name, age_max.0 / 3_600_000);
         warn!(
             %workflow, %trigger, files = late,
-            "files that were changed more than {hours} hours ago start nothing any more"
+            "file trigger ignored files last changed more than {hours} hours ago"
         );
     }
     Duration::from_millis(every.0)
 }
 
-/// Starts a run, unless there is one for that event. `false` if it is worth another try. Of those
-/// that wait for one turn, `taken` so far, only the first is tried each time: each try is an entry
-/// of the log.
+/// Starts a run for an event, unless one exists. Returns `false` if it should be retried.
+/// `taken` holds the concurrency keys found blocked during this poll. Only the first file per
+/// blocked key is proposed, because every proposal costs a log entry.
 async fn start(
     node: &Node,
     trigger: &FoundTrigger,
@@ -155,7 +156,7 @@ async fn start(
     let rejection = match node.propose(request, DEADLINE).await {
         Ok(committed) => committed.answer.reply.err(),
         Err(error) => {
-            debug!(%error, "a file has to wait");
+            debug!(%error, "could not start a run for a file; will retry");
             return false;
         }
     };
@@ -172,10 +173,11 @@ async fn start(
     is_told && !may_begin_later
 }
 
-/// Has a trigger say why there is no run, if it does not yet. `false` if that could not be.
+/// Records on the trigger why no run started, unless that reason is already recorded. Returns
+/// `false` if the proposal fails.
 async fn refuse(node: &Node, trigger: &FoundTrigger, reason: String, is_meant: bool) -> bool {
     let (workflow, name) = (trigger.workflow.clone(), trigger.name.clone());
-    warn!(%workflow, trigger = %name, %reason, "a file starts no run");
+    warn!(%workflow, trigger = %name, %reason, "file trigger did not start a run");
     let is_said = node.with_state(|state| state.says_refusal(&workflow, &name, &reason));
     let refuse = RefuseEvent { workflow, trigger: name, reason, is_meant };
     is_said || node.propose(Command::RefuseEvent(refuse).into(), DEADLINE).await.is_ok()

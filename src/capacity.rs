@@ -1,4 +1,4 @@
-//! What a worker offers to tasks that say how much they take.
+//! The CPU and memory that a worker offers to tasks with resource requests.
 
 use std::fs;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use std::thread;
 use quorate_model::workflow::Resources;
 use serde::Deserialize;
 
-/// Files that say how much memory there is for this process, in bytes or as `max`.
+/// The cgroup memory limit of this process, in bytes or `max`.
 const CGROUP_LIMIT: &str = "/sys/fs/cgroup/memory.max";
 
 /// Cores, in thousandths; written as `4`, `0.5` or `500m`.
@@ -24,7 +24,9 @@ impl FromStr for Cores {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let millis = Resources::read_cpu(text).map(Self);
-        millis.ok_or_else(|| format!("{text:?} is no number of cores; say 4, 0.5 or 500m"))
+        millis.ok_or_else(|| {
+            format!("invalid number of cores {text:?}; expected a value such as 4, 0.5 or 500m")
+        })
     }
 }
 
@@ -32,7 +34,9 @@ impl FromStr for Memory {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let bytes = Resources::read_memory(text).map(Self);
-        bytes.ok_or_else(|| format!("{text:?} is no amount of memory; say 512Mi or 8G"))
+        bytes.ok_or_else(|| {
+            format!("invalid amount of memory {text:?}; expected a value such as 512Mi or 8G")
+        })
     }
 }
 
@@ -50,7 +54,7 @@ impl TryFrom<String> for Memory {
     }
 }
 
-/// What is said, and what this machine has where nothing is.
+/// Returns the configured capacity. Unset values default to all that the machine has.
 pub(crate) fn offered(cpu: Option<Cores>, memory: Option<Memory>) -> Resources {
     Resources {
         cpu_millis: cpu.map_or_else(all_cores, |Cores(millis)| millis),
@@ -63,7 +67,7 @@ fn all_cores() -> u32 {
     u32::try_from(cores.saturating_mul(1_000)).unwrap_or(u32::MAX)
 }
 
-/// The memory of the machine, or of the container if that is less. 0 if neither can be told.
+/// Returns the machine's memory, or the container's limit if that is lower. Returns 0 if unknown.
 fn all_memory() -> u64 {
     let machine = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let container = fs::read_to_string(CGROUP_LIMIT).unwrap_or_default();
@@ -71,7 +75,7 @@ fn all_memory() -> u64 {
     total(&machine).map_or(0, |total| total.min(limit))
 }
 
-/// `MemTotal:       16384000 kB`, in bytes.
+/// Parses `MemTotal: 16384000 kB` into bytes.
 fn total(meminfo: &str) -> Option<u64> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;

@@ -1,4 +1,4 @@
-//! The key that the nodes and the workers of a cluster share, as a file.
+//! The file that holds the key shared by a cluster's nodes and workers.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,29 +8,31 @@ use quorate_raft::codec::ClusterKey;
 use crate::config::Config;
 use crate::keyring::{KeyError, add_key, read_keys, write_keys};
 
-/// Where a node keeps it, in its folder.
+/// The file's name in a node's data directory.
 const FILE: &str = "cluster.key";
 
 /// Reads the key from a file that only its owner can read.
 ///
 /// # Errors
 ///
-/// If it cannot be read, or others can.
+/// Fails if the file cannot be read or is readable by other users.
 pub(crate) fn read(file: &Path) -> Result<ClusterKey, KeyError> {
     read_keys(file).map(|text| ClusterKey::of(&text))
 }
 
-/// Where a node with this folder keeps it.
+/// Returns the path of the key file in a data directory.
 pub(crate) fn file_in(folder: &Path) -> PathBuf {
     folder.join(FILE)
 }
 
-/// The key of a node: the one that it is given, or the one that it has; never one in the place of
-/// another. Who founds a cluster makes one. `None` where nobody `is_asked` for anything.
+/// Returns a node's key: the configured one or the stored one. A configured key never replaces a
+/// stored key. The first node of a cluster generates one. Returns `None` if no key is configured
+/// and either authentication is off (`is_asked` is false) or a later node has no stored key.
 ///
 /// # Errors
 ///
-/// If it has one and is given another, or one cannot be read or stored, or others can read it.
+/// Fails if the configured and stored keys differ, or if a key file cannot be read or written or is
+/// readable by other users.
 pub(crate) fn of_node(
     config: &Config,
     is_asked: bool,
@@ -55,12 +57,12 @@ pub(crate) fn of_node(
     read(&own).map(Some)
 }
 
-/// Has a node keep the key that it is given. Once it is let in with it: a wrong one would be in the
-/// way of the right one.
+/// Stores the configured key in the data directory. Call this only after the cluster has accepted
+/// the key, because a stored wrong key would block the right one.
 ///
 /// # Errors
 ///
-/// If it cannot be stored.
+/// Fails if the key cannot be stored.
 pub(crate) fn keep(config: &Config) -> Result<(), KeyError> {
     let own = file_in(&config.data);
     let Some(given) = config.cluster_key.as_ref().filter(|_| !own.exists()) else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! How a node is set up: flags over environment over file over defaults.
+//! Node configuration. Precedence, highest first: flags, environment, file, defaults.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,80 +13,80 @@ use crate::http::{LOOPBACK, Network};
 use crate::keyring::KeySource;
 use crate::secret::Secret;
 
-/// A file with every setting of a server, at its default where it has one.
+/// A sample file with every server setting, at its default value where there is one.
 pub(crate) const SETTINGS: &str = include_str!("config.toml");
 
-/// Where a node listens unless told otherwise: loopback, since whoever reaches it may run code.
+/// The default listen address. It is loopback, because access to a node allows running code.
 pub(crate) const LISTEN_DEFAULT: &str = "127.0.0.1:8780";
 
-/// A worker is given up when it was not heard for this long. Shorter finds dead workers
-/// sooner; longer survives longer outages of the leader without killing tasks.
+/// The default worker lease. A shorter lease detects dead workers sooner. A longer one survives
+/// longer leader outages without killing tasks.
 const LEASE_DEFAULT: Duration = Duration::from_secs(10);
 
-/// Below this, ordinary pauses of a busy machine end leases.
+/// Below this, ordinary pauses on a busy machine would expire leases.
 const LEASE_MIN: Duration = Duration::from_millis(500);
 
-/// The longest that a follower waits for its leader before it stands for election.
+/// The longest time a follower waits for its leader before it starts an election.
 const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(300);
 
-/// Below this, a slow disk deposes leaders.
+/// Below this, a slow disk would cause leader elections.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-/// Below this, a node would take snapshots and do little else.
+/// Below this, a node would spend most of its time taking snapshots.
 const SNAPSHOT_AFTER_MIN: u64 = 100;
 
-/// How one node is set up.
+/// The complete configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Config {
-    /// A cluster of one, founded at the first start.
+    /// Development mode: bootstraps a single-node cluster on first start.
     pub(crate) dev: bool,
-    /// The folder that holds everything the node knows.
+    /// The data directory.
     pub(crate) data: PathBuf,
-    /// Where it listens, for clients, nodes and workers alike: `HOST:PORT`.
+    /// The `HOST:PORT` to listen on, for clients, nodes and workers.
     pub(crate) listen: String,
-    /// Where others reach it, if not at the address it listens at: `HOST:PORT`.
+    /// The `HOST:PORT` that others use to reach this node, if it differs from `listen`.
     pub(crate) advertise: Option<String>,
-    /// Nodes of the cluster to join, at the first start. Empty to found one.
+    /// Nodes to join on first start. Empty to bootstrap a new cluster.
     pub(crate) join: Vec<String>,
-    /// The name of its worker. Unset: the host's name.
+    /// The worker's name. Defaults to the hostname.
     pub(crate) name: Option<String>,
-    /// The labels of its worker.
+    /// The worker's labels.
     pub(crate) labels: BTreeMap<String, String>,
-    /// How many tasks its worker runs at once. Unset: by the number of cores.
+    /// The worker's maximum number of concurrent tasks. The default depends on the core count.
     pub(crate) slots: Option<u32>,
-    /// Cores of its worker for tasks that say how many they take. Unset: all.
+    /// CPU available to tasks with resource requests. Defaults to all cores.
     pub(crate) cpu: Option<Cores>,
-    /// Memory of its worker for tasks that say how much they take. Unset: all.
+    /// Memory available to tasks with resource requests. Defaults to all memory.
     pub(crate) memory: Option<Memory>,
-    /// How its worker holds the processes of a task together, if that can be had.
+    /// The preferred containment for task processes, used if the machine supports it.
     pub(crate) containment: Containment,
-    /// Where its tasks of kind `http` may reach, besides the addresses of other machines that are
-    /// not services of a cloud. `--dev` adds this machine.
+    /// Extra networks that `http` tasks may reach. By default they may reach only other machines,
+    /// excluding cloud metadata services. `--dev` adds loopback.
     pub(crate) http_allow: Vec<Network>,
-    /// The folder with the programs that channels may start, if any may.
+    /// The directory of programs that channels may run. If unset, they may run none.
     pub(crate) alert_scripts: Option<PathBuf>,
-    /// The key that nodes and workers prove themselves with, to be kept at the first start.
+    /// The file with the key that authenticates nodes and workers. The key is stored on first
+    /// start.
     pub(crate) cluster_key: Option<PathBuf>,
-    /// The keys that secrets are sealed with. `--dev` makes one beside the data.
+    /// The keys that encrypt secrets. `--dev` generates one in the data directory.
     pub(crate) secret_keys: KeySource,
-    /// Whether clients need a token. Unset: unless it is a node for development, and on loopback.
+    /// Whether clients need a token. Defaults to true, except in development mode on loopback.
     pub(crate) tokens: Option<bool>,
-    /// Whether it may listen elsewhere than on loopback though nothing is encrypted.
+    /// Whether the node may listen on a non-loopback address without encryption.
     pub(crate) insecure: bool,
-    /// Whether it joins without a vote, until it is given one.
+    /// Whether the node joins as a learner and stays one until promoted.
     pub(crate) learner: bool,
-    /// Whether it runs tasks at all.
+    /// Whether the node runs tasks.
     pub(crate) worker: bool,
-    /// How long a worker may go unheard before its tasks are given to others.
+    /// How long a worker may be unreachable before its tasks are reassigned.
     pub(crate) lease: Duration,
-    /// How long a follower waits for its leader, at most, before it stands for election.
+    /// The longest time a follower waits for its leader before it starts an election.
     pub(crate) election_timeout: Duration,
-    /// A snapshot is taken after so many entries of the log, and about as many can be looked back
-    /// over.
+    /// Log entries between snapshots. This is also roughly how far back past state can be read.
     pub(crate) snapshot_after: u64,
 }
 
-/// The same, where only some of it is said. Also the form of the file.
+/// A partial configuration from one source. Also the format of the configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Overrides {
@@ -120,7 +120,7 @@ pub(crate) struct Overrides {
     pub(crate) cluster_key: Option<PathBuf>,
     /// See [`Config::secret_keys`]: a file that only its owner can read.
     pub(crate) secret_keys: Option<PathBuf>,
-    /// The keys themselves, separated by commas. In the environment only.
+    /// The secret keys themselves, separated by commas. Read only from the environment.
     #[serde(skip)]
     pub(crate) secret_key: Option<Secret>,
     /// See [`Config::tokens`].
@@ -131,15 +131,15 @@ pub(crate) struct Overrides {
     pub(crate) learner: Option<bool>,
     /// See [`Config::worker`].
     pub(crate) worker: Option<bool>,
-    /// See [`Config::lease`]: a span with a unit, as `10s`.
+    /// See [`Config::lease`]: a duration with a unit, such as `10s`.
     pub(crate) lease: Option<Span>,
-    /// See [`Config::election_timeout`]: a span with a unit, as `300ms`.
+    /// See [`Config::election_timeout`]: a duration with a unit, such as `300ms`.
     pub(crate) election_timeout: Option<Span>,
     /// See [`Config::snapshot_after`]: a number of entries.
     pub(crate) snapshot_after: Option<u64>,
 }
 
-/// A span of time as people write it: `300ms`, `10s`, `1m 30s`.
+/// A human-readable duration: `300ms`, `10s`, `1m 30s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Span(pub Duration);
@@ -160,7 +160,7 @@ impl TryFrom<String> for Span {
     }
 }
 
-/// What is wrong with a configuration.
+/// A configuration error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
     /// The file cannot be read.
@@ -168,45 +168,45 @@ pub(crate) enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The file is no such file.
-    #[error("{path} is not a configuration: {reason}")]
+    /// The file is not a valid configuration.
+    #[error("invalid configuration file {path}: {reason}")]
     Parse {
         /// The file.
         path: PathBuf,
-        /// Where and why.
+        /// The position and cause of the error.
         reason: String,
     },
-    /// A variable of the environment has a bad value.
-    #[error("{name}={value}: {reason}")]
+    /// An environment variable has an invalid value.
+    #[error("invalid environment variable {name}={value}: {reason}")]
     Variable {
-        /// Its name.
+        /// The variable's name.
         name: String,
-        /// Its value.
+        /// The variable's value.
         value: String,
-        /// What is wrong with it.
+        /// Why the value is invalid.
         reason: String,
     },
-    /// A span of time is not one.
-    #[error("{text:?} is not a span of time; say for example 300ms, 10s or 5m")]
+    /// A duration cannot be parsed.
+    #[error("invalid duration {text:?}; expected a value such as 300ms, 10s or 5m")]
     BadSpan {
-        /// As given.
+        /// The rejected input.
         text: String,
     },
-    /// A setting is out of its range.
+    /// A setting is out of range.
     #[error("{0}")]
     Range(String),
 }
 
 impl Config {
-    /// The configuration by `flags`, then the environment, then the file, then the defaults.
+    /// Merges `flags`, the environment, the file and the defaults, in that order of precedence.
     ///
     /// # Errors
     ///
-    /// If the file or a variable can't be understood, or a value is out of range.
+    /// Fails if the file or a variable cannot be parsed, or a value is out of range.
     pub(crate) fn load(file: Option<&Path>, flags: Overrides) -> Result<Self, ConfigError> {
         let from_file = file.map(read).transpose()?.unwrap_or_default();
         let variables = std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_"));
@@ -214,7 +214,7 @@ impl Config {
         flags.or(from_env).or(from_file).complete()
     }
 
-    /// Whether clients have to show a token, and nodes and workers to have the key.
+    /// Returns whether clients need a token, and nodes and workers need the cluster key.
     pub(crate) fn asks_for_tokens(&self, is_loopback: bool) -> bool {
         self.tokens.unwrap_or(!(self.dev && is_loopback))
     }
@@ -228,7 +228,7 @@ fn read(path: &Path) -> Result<Overrides, ConfigError> {
 }
 
 impl Overrides {
-    /// What `QUORATE_*` variables say. Those of the client and of tasks are passed over.
+    /// Reads `QUORATE_*` variables. Ignores those meant for the client or for tasks.
     fn from_env(variables: impl Iterator<Item = (String, String)>) -> Result<Self, ConfigError> {
         let mut said = Self::default();
         for (name, value) in variables {
@@ -274,7 +274,7 @@ impl Overrides {
         Ok(())
     }
 
-    /// These settings, and where they say nothing, `other`.
+    /// Fills in unset values from `other`.
     fn or(self, other: Self) -> Self {
         Self {
             dev: self.dev.or(other.dev),
@@ -307,10 +307,10 @@ impl Overrides {
     ///
     /// # Errors
     ///
-    /// If a value is out of its range.
+    /// Fails if a value is out of range.
     pub(crate) fn complete(self) -> Result<Config, ConfigError> {
         let is_dev = self.dev.unwrap_or(false);
-        // Whoever tries things out has what they try on their own machine.
+        // In development, the services that tasks call usually run on the same machine.
         let http_allow = self.http_allow.into_iter().flatten();
         let http_allow = http_allow.chain(LOOPBACK.into_iter().filter(|_| is_dev)).collect();
         let folder = self.data.unwrap_or_else(|| "quorate-data".into());
@@ -350,27 +350,27 @@ impl Overrides {
 }
 
 impl Config {
-    /// Whether every value is in its range.
+    /// Checks that every value is in range.
     fn check(&self) -> Result<(), ConfigError> {
         let range = |text: String| Err(ConfigError::Range(text));
         if self.lease < LEASE_MIN {
             let lease = self.lease;
-            return range(format!("a lease of {lease:?} is too short; {LEASE_MIN:?} is the least"));
+            return range(format!("lease {lease:?} is too short; the minimum is {LEASE_MIN:?}"));
         }
         if self.election_timeout < ELECTION_TIMEOUT_MIN {
             return range(format!(
-                "an election timeout of {:?} is too short; {ELECTION_TIMEOUT_MIN:?} is the least",
+                "election timeout {:?} is too short; the minimum is {ELECTION_TIMEOUT_MIN:?}",
                 self.election_timeout
             ));
         }
         if self.snapshot_after < SNAPSHOT_AFTER_MIN {
             return range(format!(
-                "a snapshot after {} entries is too often; {SNAPSHOT_AFTER_MIN} is the least",
+                "snapshot interval of {} entries is too small; the minimum is {SNAPSHOT_AFTER_MIN}",
                 self.snapshot_after
             ));
         }
         if self.dev && !self.join.is_empty() {
-            let text = "--dev founds a cluster of one and --join joins another; leave one out";
+            let text = "--dev starts a single-node cluster and cannot be used with --join";
             return range(text.to_owned());
         }
         Ok(())
@@ -385,10 +385,10 @@ fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(value: &str) -> Result<T,
 ///
 /// # Errors
 ///
-/// If there is no `=`.
+/// Fails if there is no `=`.
 pub(crate) fn label(text: &str) -> Result<(String, String), String> {
     let (name, value) =
-        text.split_once('=').ok_or_else(|| format!("{text:?} is not name=value"))?;
+        text.split_once('=').ok_or_else(|| format!("expected NAME=VALUE, got {text:?}"))?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -402,7 +402,7 @@ mod tests {
             toml::from_str("listen = 'file:1'\nslots = 1\nlease = '4s'").expect("it is TOML");
         let variables = [("QUORATE_LISTEN", "env:1"), ("QUORATE_SLOTS", "2")];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let env = Overrides::from_env(variables.into_iter()).expect("the values are good");
+        let env = Overrides::from_env(variables.into_iter()).expect("the values are valid");
         let flags = Overrides { listen: Some("flag:1".to_owned()), ..Overrides::default() };
         let config = flags.or(env).or(file).complete().expect("it is in range");
         assert_eq!(config.listen, "flag:1");
@@ -416,10 +416,11 @@ mod tests {
         let named =
             |line: &str| Some(line.trim_start_matches("# ").split_once(" = ")?.0.to_owned());
         let keys: std::collections::BTreeSet<String> = SETTINGS.lines().filter_map(named).collect();
-        // An unknown key is refused with a list of those there are.
+        // The error for an unknown key lists all valid keys.
         let refused = toml::from_str::<Overrides>("none = 1").expect_err("there is no such key");
         let refused = refused.to_string();
-        let known = refused.split_once("expected one of").expect("it says which there are").1;
+        let known =
+            refused.split_once("expected one of").expect("the error lists the valid keys").1;
         let known: Vec<&str> = known.split('`').skip(1).step_by(2).collect();
         assert!(known.len() > 10, "{refused}");
         for key in known {

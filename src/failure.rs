@@ -1,6 +1,6 @@
-//! Why something that was asked of others failed.
+//! The error of a call to an external service.
 
-/// What went wrong, and whether to ask again.
+/// An error message, and whether the call is worth retrying.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     message: String,
@@ -8,22 +8,22 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// A failure that another try would come to as well.
+    /// Creates a permanent failure, which a retry would not fix.
     pub(crate) fn lasting(message: impl Into<String>) -> Self {
         Self { message: message.into(), may_pass: false }
     }
 
-    /// A failure that another try may not meet.
+    /// Creates a transient failure, which a retry may fix.
     pub(crate) fn passing(message: impl Into<String>) -> Self {
         Self { message: message.into(), may_pass: true }
     }
 
-    /// Whether another try may succeed.
+    /// Returns whether a retry may succeed.
     pub(crate) fn may_pass(&self) -> bool {
         self.may_pass
     }
 
-    /// For people.
+    /// Returns the human-readable message.
     pub(crate) fn message(&self) -> &str {
         &self.message
     }

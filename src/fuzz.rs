@@ -1,5 +1,5 @@
-//! F4: whatever workers and leaders hear from each other, neither panics, and a message that can
-//! be read says the same when it is sent on.
+//! F4: no message between a worker and a leader causes a panic, and every message that decodes
+//! survives an encode and decode round trip.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 
 use crate::protocol::{FromWorker, Heard, ToWorker};
 
-/// The first byte says which of the two speaks; what stands in a frame follows.
+/// The first byte selects the sender, and the rest is the frame's payload.
 fn read_message(input: &[u8]) -> String {
     let Some((&speaker, payload)) = input.split_first() else { return "nothing".to_owned() };
     let (who, is_understood) = if speaker.is_multiple_of(2) {
@@ -37,19 +37,19 @@ where
     let checksum = crc32c::crc32c(payload).to_le_bytes();
     let frame = [&length.to_le_bytes(), &checksum, payload].concat();
     let Some(message) = receive::<T>(&frame) else { return false };
-    assert_eq!(receive::<T>(&send(&message)).expect("what was sent arrives"), message);
+    assert_eq!(receive::<T>(&send(&message)).expect("an encoded message decodes"), message);
     true
 }
 
 fn receive<T: DeserializeOwned>(frame: &[u8]) -> Option<T> {
     let read = FrameReader::new(frame).next::<T>().now_or_never();
-    read.expect("bytes in memory are there").ok().flatten()
+    read.expect("reading from memory never blocks").ok().flatten()
 }
 
 fn send<T: Serialize>(message: &T) -> Vec<u8> {
     let mut frame = Vec::new();
     let sent = FrameWriter::new(&mut frame).send(message).now_or_never();
-    sent.expect("memory takes it").expect("it is small");
+    sent.expect("writing to memory never blocks").expect("the message fits in a frame");
     frame
 }
 
@@ -97,7 +97,7 @@ fn to_worker() -> Vec<ToWorker> {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    /// Bytes of a frame before its payload.
+    /// The size of a frame header.
     const HEADER_BYTES: usize = 8;
     let said = |speaker: u8, frame: Vec<u8>| [&[speaker], &frame[HEADER_BYTES..]].concat();
     let workers = from_worker().into_iter().map(|message| said(0, send(&message)));

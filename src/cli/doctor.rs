@@ -1,6 +1,7 @@
-//! `doctor`: whether this machine is fit for a node or a worker, and what to do if it is not.
+//! `doctor`: checks whether this machine can run a node or a worker, and suggests fixes.
 //!
-//! Each check is tried, not read off a setting: a namespace is made, a port taken, a disk synced.
+//! Checks perform the real operation instead of reading a setting: they create a namespace, bind a
+//! port and fsync a file.
 
 use std::io::{self, Write as _};
 use std::net::TcpListener;
@@ -19,45 +20,45 @@ use super::{Global, block_on, connect, stdout};
 use crate::config::LISTEN_DEFAULT;
 use crate::worker::{best_containment, is_clock_synchronised};
 
-/// How often the disk is synced: enough for a median, and less than a second on most disks.
+/// The number of fsyncs measured: enough for a median, and under a second on most disks.
 const SYNCS: usize = 25;
 
-/// What is written before each: a small entry of the log.
+/// Bytes written before each fsync, about the size of a small log entry.
 const SYNC_BYTES: usize = 4 * 1024;
 
-/// Every step of a task waits for about one sync on a quorum. Disks with a cache that outlives
-/// a power cut take less than a millisecond, others a few.
+/// The median fsync time that counts as slow. Each step of a task waits for about one fsync on a
+/// quorum. Disks with power-loss protection take under a millisecond, others a few.
 const SYNC_SLOW: Duration = Duration::from_millis(20);
 
-/// What a server may need: its connections, and the files of the log and of the history.
+/// The recommended open file limit, for connections, log files and history files.
 const FILES_MIN: u64 = 16_384;
 
-/// A worker starts some for each slot, and so do tasks.
+/// The recommended process limit. A worker starts several per slot, and tasks start more.
 const PROCESSES_MIN: u64 = 4_096;
 
-/// How long a node that is asked may take: it is there or it is not.
+/// Timeout of the request to a node. It is short because there may be no node at all.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// What `quorate doctor` is told.
+/// Arguments of `quorate doctor`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DoctorArgs {
-    /// The folder that the node uses or will use
+    /// Data directory to check
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     data: PathBuf,
-    /// Where it listens or will listen
+    /// Listen address to check
     #[arg(long, value_name = "HOST:PORT", default_value = LISTEN_DEFAULT)]
     listen: String,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What one check found.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Finding {
     what: &'static str,
     health: Health,
     found: String,
-    /// What to do; empty if there is nothing to be done.
+    /// The suggested fix, or empty if none is needed.
     cure: &'static str,
 }
 
@@ -65,7 +66,7 @@ struct Finding {
 #[serde(rename_all = "snake_case")]
 enum Health {
     Good,
-    /// It works, with less than is promised or slower than it could.
+    /// Works, but with weaker guarantees or lower performance.
     Poor,
     /// A node or a worker would not work here.
     Bad,
@@ -85,12 +86,12 @@ impl Finding {
     }
 }
 
-/// Looks at this machine, and at the cluster if one answers. To be called while this process has
-/// one thread, as it is forked.
+/// Checks this machine, and the cluster if it is reachable. This function forks, so call it while
+/// the process is single-threaded.
 ///
 /// # Errors
 ///
-/// If a node or a worker would not work here, or stdout cannot be written.
+/// Fails if a node or a worker would not work here, or if stdout cannot be written.
 pub(super) fn doctor(global: &Global, args: &DoctorArgs) -> anyhow::Result<Exit> {
     let containment = containment(best_containment());
     let node = ask(global);
@@ -105,7 +106,7 @@ pub(super) fn doctor(global: &Global, args: &DoctorArgs) -> anyhow::Result<Exit>
     match findings.iter().filter(|finding| finding.health == Health::Bad).count() {
         0 => Ok(Exit::Done),
         bad => {
-            let message = format!("{bad} of {} checks say that it will not work", findings.len());
+            let message = format!("{bad} of {} checks failed", findings.len());
             Err(Failure::new(Exit::Error, message).into())
         }
     }
@@ -113,7 +114,7 @@ pub(super) fn doctor(global: &Global, args: &DoctorArgs) -> anyhow::Result<Exit>
 
 impl Item for Finding {
     const KIND: &'static str = "check";
-    const HEADINGS: &'static [&'static str] = &["CHECK", "STATE", "FOUND", "WHAT TO DO"];
+    const HEADINGS: &'static [&'static str] = &["CHECK", "STATE", "RESULT", "FIX"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -132,17 +133,19 @@ impl Item for Finding {
 
 fn clock() -> Finding {
     match is_clock_synchronised() {
-        Ok(true) => Finding::good("clock", "kept right by the system"),
+        Ok(true) => Finding::good("clock", "synchronized"),
         Ok(false) => Finding::poor(
             "clock",
-            "nothing keeps it right, as far as the kernel knows",
-            "run chrony or systemd-timesyncd: delays and dates go by the leader's clock",
+            "not synchronized, according to the kernel",
+            "run chrony or systemd-timesyncd; delays and schedules depend on the leader's clock",
         ),
-        Err(error) => Finding::poor("clock", error.to_string(), "see that it is kept right"),
+        Err(error) => {
+            Finding::poor("clock", error.to_string(), "check that the clock is synchronized")
+        }
     }
 }
 
-/// How the processes of tasks would be held together.
+/// Reports the best available containment for task processes.
 fn containment(best: io::Result<Containment>) -> Finding {
     let what = "containment";
     match best {
@@ -153,7 +156,7 @@ fn containment(best: io::Result<Containment>) -> Finding {
             "pgroup only: a task can outlive its lease if its keeper is killed",
             "run as root, or allow user namespaces: sysctl user.max_user_namespaces=10000",
         ),
-        Err(error) => Finding::bad(what, error.to_string(), "this machine can run no tasks"),
+        Err(error) => Finding::bad(what, error.to_string(), "run workers on another machine"),
     }
 }
 
@@ -161,15 +164,17 @@ fn port(listen: &str, is_answered: bool) -> Finding {
     match TcpListener::bind(listen) {
         Ok(_) => Finding::good("port", format!("{listen} is free")),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_answered => {
-            Finding::good("port", format!("a node listens at {listen}"))
+            Finding::good("port", format!("a node is listening on {listen}"))
         }
-        Err(error) => {
-            Finding::bad("port", format!("{listen}: {error}"), "choose another with --listen")
-        }
+        Err(error) => Finding::bad(
+            "port",
+            format!("{listen}: {error}"),
+            "choose another address with --listen",
+        ),
     }
 }
 
-/// What the system allows a process to have, by its own table.
+/// Checks the soft resource limits in the contents of `/proc/self/limits`.
 fn limits(table: &str) -> [Finding; 2] {
     let soft = |name: &str| {
         let line = table.lines().find_map(|line| line.strip_prefix(name))?;
@@ -177,28 +182,28 @@ fn limits(table: &str) -> [Finding; 2] {
         if word == "unlimited" { Some(u64::MAX) } else { word.parse().ok() }
     };
     let judge = |what, limit: Option<u64>, min: u64, cure| match limit {
-        Some(u64::MAX) => Finding::good(what, "as many as there can be"),
+        Some(u64::MAX) => Finding::good(what, "unlimited"),
         Some(limit) if limit >= min => Finding::good(what, limit.to_string()),
-        Some(limit) => Finding::poor(what, format!("{limit}; {min} are better"), cure),
-        None => Finding::poor(what, "the system does not tell", cure),
+        Some(limit) => Finding::poor(what, format!("{limit} (recommended: at least {min})"), cure),
+        None => Finding::poor(what, "could not read the limit", cure),
     };
     [
         judge(
             "open files",
             soft("Max open files"),
             FILES_MIN,
-            "ulimit -n 65536, or LimitNOFILE=65536 in the unit",
+            "run ulimit -n 65536, or set LimitNOFILE=65536 in the systemd unit",
         ),
         judge(
             "processes",
             soft("Max processes"),
             PROCESSES_MIN,
-            "ulimit -u 16384, or TasksMax=infinity in the unit",
+            "run ulimit -u 16384, or set TasksMax=infinity in the systemd unit",
         ),
     ]
 }
 
-/// The folder itself, or what it will be made in.
+/// Returns the directory, or its nearest existing ancestor.
 fn existing(folder: &Path) -> &Path {
     let is_there = |folder: &&Path| folder.is_dir();
     folder.ancestors().find(is_there).unwrap_or_else(|| Path::new("."))
@@ -207,20 +212,26 @@ fn existing(folder: &Path) -> &Path {
 fn room(folder: &Path) -> Finding {
     let usage = match Usage::of(folder) {
         Ok(usage) => usage,
-        Err(error) => return Finding::bad("disk", error.to_string(), "choose another with --data"),
+        Err(error) => {
+            return Finding::bad("disk", error.to_string(), "choose another directory with --data");
+        }
     };
-    let found = format!("{} of {} left", size(usage.bytes_free), size(usage.bytes_total));
+    let found = format!("{} free of {}", size(usage.bytes_free), size(usage.bytes_total));
     match usage.room(Room::Ample) {
         Room::Ample => Finding::good("disk", found),
-        Room::Low => Finding::poor("disk", found, "make room: a leader here refuses new runs"),
-        Room::Full => Finding::bad("disk", found, "make room, or choose another with --data"),
+        Room::Low => {
+            Finding::poor("disk", found, "free up space; a leader on this disk rejects new runs")
+        }
+        Room::Full => {
+            Finding::bad("disk", found, "free up space, or choose another directory with --data")
+        }
     }
 }
 
-/// How long the disk takes to keep a small entry for good, each time.
+/// Measures the latency of small durable writes. Returns the times in ascending order.
 fn measure_syncs(folder: &Path) -> io::Result<Vec<Duration>> {
     let file = tempfile::tempfile_in(folder)?;
-    // As in the log, the room is there before: only the bytes are synced, not how many.
+    // Preallocate as the log does, so that only data is synced and not the file size.
     file.write_all_at(&vec![0; SYNCS * SYNC_BYTES], 0)?;
     file.sync_all()?;
     let mut times = Vec::with_capacity(SYNCS);
@@ -238,19 +249,25 @@ fn syncs(times: io::Result<Vec<Duration>>) -> Finding {
     let what = "disk sync";
     let times = match times {
         Ok(times) => times,
-        Err(error) => return Finding::bad(what, error.to_string(), "choose another with --data"),
+        Err(error) => {
+            return Finding::bad(what, error.to_string(), "choose another directory with --data");
+        }
     };
     let at = |position: usize| times.get(position).copied().unwrap_or_default();
     let (median, longest) = (at(times.len() / 2), at(times.len().saturating_sub(1)));
     let ms = |time: Duration| time.as_secs_f64() * 1_000.0;
-    let found = format!("{:.1} ms, at worst {:.1} ms", ms(median), ms(longest));
+    let found = format!("median {:.1} ms, max {:.1} ms", ms(median), ms(longest));
     if median < SYNC_SLOW {
         return Finding::good(what, found);
     }
-    Finding::poor(what, found, "give the log a faster disk: every step of a task waits for it")
+    Finding::poor(
+        what,
+        found,
+        "use a faster disk; every step of a task waits for an fsync of the Raft log",
+    )
 }
 
-/// The cluster, if a node answers.
+/// Fetches the cluster status, if a node is reachable.
 fn ask(global: &Global) -> Option<ClusterView> {
     let client = connect::to(global, connect::addresses(global).ok()?).ok()?;
     let client = client.with_deadline(ANSWER_MAX).with_stale(true);
@@ -264,11 +281,13 @@ fn ask(global: &Global) -> Option<ClusterView> {
 
 fn cluster(view: &ClusterView) -> [Finding; 2] {
     let quorum = match view.leader {
-        Some(leader) if view.quorate => Finding::good("quorum", format!("node {leader} leads")),
+        Some(leader) if view.quorate => {
+            Finding::good("quorum", format!("node {leader} is the leader"))
+        }
         Some(_) | None => Finding::bad(
             "quorum",
-            "no leader has one",
-            "bring back a majority of the voters; quorate cluster status tells who is missing",
+            "no leader with a quorum",
+            "restore a majority of the voters; `quorate cluster status` shows which are missing",
         ),
     };
     let voters = view.members.iter().filter(|member| member.voter).count();
@@ -277,9 +296,13 @@ fn cluster(view: &ClusterView) -> [Finding; 2] {
         1 => Finding::poor(
             "voters",
             found,
-            "one node is enough to try things out; three survive the loss of one",
+            "one voter is fine for testing; run three to tolerate a node failure",
         ),
-        2 => Finding::poor("voters", found, "two are lost with either of them: add a third"),
+        2 => Finding::poor(
+            "voters",
+            found,
+            "add a third voter; with two, either failure loses the quorum",
+        ),
         _ => Finding::good("voters", found),
     };
     [quorum, voters]

@@ -1,4 +1,4 @@
-//! Workflow files on this machine.
+//! Reads and parses local workflow files.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -9,24 +9,24 @@ use quorate_api::spec::{self, Diagnostic, Parsed};
 use super::exit::{Exit, Failure};
 use super::say;
 
-/// Stands for standard input.
+/// The file name that means standard input.
 const STDIN: &str = "-";
 
-/// The endings of workflow files.
+/// File extensions of workflow files.
 const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// A workflow file as it was read.
+/// An unparsed workflow file.
 #[derive(Clone, Debug)]
 pub(super) struct Document {
-    /// Where it is from, for people.
+    /// The file name to show in messages.
     pub(super) file: String,
-    /// What it says.
+    /// The file's contents.
     pub(super) source: String,
     /// Whether it came from standard input.
     pub(super) is_stdin: bool,
 }
 
-/// Whether a word on the command line means a file rather than the name of a workflow.
+/// Returns whether a command-line argument names a file rather than a workflow.
 pub(super) fn is_file(word: &str) -> bool {
     word == STDIN || word.contains('/') || has_ending(Path::new(word))
 }
@@ -39,7 +39,7 @@ fn has_ending(path: &Path) -> bool {
 ///
 /// # Errors
 ///
-/// If it cannot be read, or is not text.
+/// Fails if the input cannot be read or is not UTF-8.
 pub(super) fn read(file: &str) -> anyhow::Result<Document> {
     if file == STDIN {
         let mut source = String::new();
@@ -50,11 +50,11 @@ pub(super) fn read(file: &str) -> anyhow::Result<Document> {
     Ok(Document { file: file.to_owned(), source, is_stdin: false })
 }
 
-/// Reads files, and of folders every workflow file in them, in the order of their names.
+/// Reads files. A directory expands to its workflow files, sorted by name.
 ///
 /// # Errors
 ///
-/// If one cannot be read, or a folder has none.
+/// Fails if a file cannot be read or a directory contains no workflow files.
 pub(super) fn read_all(files: &[String]) -> anyhow::Result<Vec<Document>> {
     let mut documents = Vec::new();
     for file in files {
@@ -67,7 +67,7 @@ pub(super) fn read_all(files: &[String]) -> anyhow::Result<Vec<Document>> {
             documents.push(read(&path)?);
         }
         if documents.len() == before {
-            anyhow::bail!("no workflow file in {file}: none ends in .yaml, .yml or .json");
+            anyhow::bail!("no workflow files (.yaml, .yml or .json) found in {file}");
         }
     }
     Ok(documents)
@@ -86,20 +86,20 @@ fn workflow_files(dir: &str) -> std::io::Result<Vec<String>> {
 }
 
 impl Document {
-    /// What it means; or everything that is wrong with it.
+    /// Parses the workflow without printing anything.
     ///
     /// # Errors
     ///
-    /// If it is no workflow.
+    /// Returns all diagnostics if the workflow is invalid.
     pub(super) fn check(&self) -> Result<Parsed, Vec<Diagnostic>> {
         spec::parse(&self.source, spec::name_of_file(&self.file).as_deref())
     }
 
-    /// What it means. What is odd or wrong with it is told on stderr.
+    /// Parses the workflow and prints warnings and errors to stderr.
     ///
     /// # Errors
     ///
-    /// If it is no workflow.
+    /// Fails if the workflow is invalid.
     pub(super) fn parse(&self) -> anyhow::Result<Parsed> {
         match self.check() {
             Ok(parsed) => {
@@ -108,12 +108,13 @@ impl Document {
             }
             Err(found) => {
                 self.tell(&found);
-                Err(Failure::new(Exit::Error, format!("{} is no valid workflow", self.file)).into())
+                Err(Failure::new(Exit::Error, format!("{} is not a valid workflow", self.file))
+                    .into())
             }
         }
     }
 
-    /// Says on stderr what was found.
+    /// Prints diagnostics to stderr.
     pub(super) fn tell(&self, found: &[Diagnostic]) {
         let text = spec::render_ansi(found, &self.file, &self.source);
         if !text.is_empty() {

@@ -1,4 +1,4 @@
-//! `log`: the replicated log, entry by entry.
+//! `log`: lists entries of the Raft log.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -12,39 +12,39 @@ use super::exit::Exit;
 use super::output::{Cell, Format, Item, OutputArgs, Table, print_list};
 use super::{Global, stdout};
 
-/// Between two looks for more, with --follow.
+/// The polling interval for `--follow`.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// What is shown of a command unless all is asked for, in characters: the rest of a line.
+/// Characters of a command's details shown without `-o wide`, so that a row fits on one line.
 const SAID_MAX: usize = 96;
 
-/// What `quorate log` is told.
+/// Arguments of `quorate log`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct LogArgs {
-    /// The first entry; the last ones unless said
+    /// Log index to start from [default: show the latest entries]
     #[arg(value_name = "ENTRY", value_parser = entry)]
     from: Option<u64>,
-    /// At most so many
+    /// Maximum number of entries to show
     #[arg(short = 'n', long, default_value_t = 20, value_parser = super::list::limit)]
     limit: usize,
-    /// Go on with those to come
+    /// Stream new entries as they are committed
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Reads `4711`, or `@4711` as entries are told elsewhere.
+/// Parses a log index: `4711`, or `@4711` as other commands print it.
 pub(super) fn entry(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix('@').unwrap_or(text).parse();
-    number.map_err(|_| format!("{text:?} is no entry; say for example 4711"))
+    number.map_err(|_| format!("invalid log index {text:?}; expected a number such as 4711"))
 }
 
-/// Prints entries.
+/// Prints log entries.
 ///
 /// # Errors
 ///
-/// If the node that is asked does not keep them, or stdout cannot be written.
+/// Fails if the node no longer retains the entries or stdout cannot be written.
 pub(super) async fn log(global: &Global, args: LogArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let LogArgs { mut from, limit, follow, mut output } = args;
@@ -66,13 +66,13 @@ pub(super) async fn log(global: &Global, args: LogArgs) -> anyhow::Result<Exit> 
     }
 }
 
-/// For people a line for each command.
+/// Prints a page of entries. The table format has one row per command.
 fn print(out: &mut dyn Write, args: &OutputArgs, page: &Page<EntryView>) -> io::Result<()> {
     if !args.is_for_people() {
         return print_list(out, args, &page.items, page, now_ms());
     }
     let all = if args.format == Format::Wide { usize::MAX } else { SAID_MAX };
-    let mut table = Table::new(&["ENTRY", "AT", "COMMAND", "SAYS"], !args.no_headers);
+    let mut table = Table::new(&["ENTRY", "TIME", "COMMAND", "DETAILS"], !args.no_headers);
     for entry in &page.items {
         let at = entry.at.map(super::local_time::precise).unwrap_or_default();
         let row = |name: &str, says: String| {
@@ -83,7 +83,7 @@ fn print(out: &mut dyn Write, args: &OutputArgs, page: &Page<EntryView>) -> io::
             table.push(row(
                 "",
                 format!(
-                    "term {} of node {}: it begins, or the members change",
+                    "new leader or membership change (term {}, node {})",
                     entry.term, entry.leader
                 ),
             ));
@@ -99,7 +99,7 @@ fn print(out: &mut dyn Write, args: &OutputArgs, page: &Page<EntryView>) -> io::
     table.print(out)
 }
 
-/// What a command says, without what it leaves open; the longest last.
+/// Formats a command's non-empty fields, longest last.
 fn brief(says: &Value) -> String {
     let Some(fields) = says.as_object() else { return says.to_string() };
     let said = fields.iter().filter(|(_, value)| {

@@ -1,4 +1,4 @@
-//! `events`: changes as they happen.
+//! `events`: streams state changes.
 
 use std::io::Write as _;
 
@@ -11,33 +11,34 @@ use super::output::{OutputArgs, PLAIN, paint, print_id};
 use super::worker_names::WorkerNames;
 use super::{Global, connect, entries, stdout};
 
-/// What `quorate events` is told.
+/// Arguments of `quorate events`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "As in `quorate events @last`, or `quorate events --from 4711` for what came after \
-                  an entry. It goes on, over lost connections too, until Ctrl-C."
+    after_help = "Streams events until you press Ctrl-C, and reconnects if the connection is \
+                  lost. For example, `quorate events @last` follows one run, and `quorate events \
+                  --from 4711` starts after a log index."
 )]
 pub(super) struct EventsArgs {
-    /// Only of these runs: ids, unique parts of them, or @last
+    /// Filter by run: IDs, unique parts of IDs, or @last
     runs: Vec<String>,
-    /// Only of the runs and versions of this workflow; repeat for more
+    /// Filter by workflow, including its runs and versions (repeatable)
     #[arg(short = 'W', long = "workflow", value_name = "NAME")]
     workflows: Vec<String>,
-    /// Also those after this entry, as far as they are remembered
+    /// Start with the events after this log index, if they are still retained
     #[arg(long, value_name = "ENTRY", value_parser = entries::entry)]
     from: Option<u64>,
-    /// As with `logs`; changes go on by themselves
+    /// Accepted for consistency with `logs`; events are always streamed
     #[arg(short, long, hide = true)]
     follow: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Prints changes until somebody ends it.
+/// Prints events until interrupted.
 ///
 /// # Errors
 ///
-/// If there is no such run, nobody answers for long, or stdout cannot be written.
+/// Fails if a run does not exist, the cluster stays unreachable, or stdout cannot be written.
 pub(super) async fn events(global: &Global, args: EventsArgs) -> anyhow::Result<Exit> {
     let EventsArgs { runs: texts, workflows, from, follow: _, output } = args;
     let client = connect::client(global).await?;
@@ -76,18 +77,17 @@ fn sentence(change: &ChangeView, names: &WorkerNames) -> String {
         }
         ChangeView::Workflow { name: Some(name), .. } => format!("workflow {name} changed"),
         ChangeView::Workflow { name: None, .. } => "a workflow was deleted".to_owned(),
-        ChangeView::Schedules { .. } => "schedules or backfills went on".to_owned(),
+        ChangeView::Schedules { .. } => "a schedule or backfill changed".to_owned(),
         ChangeView::Settings { .. } => "a setting or a token changed".to_owned(),
         ChangeView::Worker { id, worker, .. } => {
-            let state =
-                worker.as_ref().map_or("is forgotten", |worker| super::rows::state_of(worker));
+            let state = worker.as_ref().map_or("removed", |worker| super::rows::state_of(worker));
             format!("worker {} {state}", names.of(*id))
         }
         ChangeView::Leader { leader: Some(leader), term } => {
-            format!("node {leader} leads in term {term}")
+            format!("node {leader} is the leader in term {term}")
         }
-        ChangeView::Leader { leader: None, .. } => "there is no leader".to_owned(),
-        ChangeView::Reset { .. } => "some changes were missed before this".to_owned(),
+        ChangeView::Leader { leader: None, .. } => "the cluster has no leader".to_owned(),
+        ChangeView::Reset { .. } => "some earlier events were missed".to_owned(),
     };
     format!("{index:<8} {what}")
 }

@@ -1,4 +1,4 @@
-//! `fmt`: writes workflow files in their canonical form.
+//! `fmt`: rewrites workflow files in canonical form.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -10,28 +10,30 @@ use super::document::{self, Document};
 use super::exit::Exit;
 use super::{say, stdout};
 
-/// What `quorate fmt` is told.
+/// Arguments of `quorate fmt`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "\
-Our words for other programs', keys in their usual order, two spaces a level, lists indented \
-below their key, no more than one blank line in a row. Comments are kept. What stands in {} or \
-[], quotes, long lines and the insides of scripts stay as they are; where a file has anchors, \
-keys stay where they are, too. A file that would mean anything else, or lose a comment, is left \
-alone, and so is one that is no valid workflow.")]
+#[command(
+    after_help = "Formatting replaces key aliases from other tools with Quorate's names, sorts \
+                  keys into the standard order, indents by two spaces, indents lists under their \
+                  key, and collapses repeated blank lines.\n\nComments, {} and [] collections, \
+                  quoting, long lines and script bodies are preserved. Keys are not reordered in \
+                  a file with anchors. A file is left unchanged if it is not a valid workflow, or \
+                  if formatting would change its meaning or drop a comment."
+)]
 pub(super) struct FmtArgs {
-    /// Files, folders of files, or - for standard input, which is written to standard output
+    /// Files or directories; - reads standard input and writes to standard output
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// Write nothing; name the files that are not in form, and exit with 1 if there are any
+    /// List unformatted files without changing them; exit with 1 if there are any
     #[arg(long)]
     check: bool,
 }
 
-/// Formats files, and names those that changed.
+/// Formats files and prints the names of those that changed.
 ///
 /// # Errors
 ///
-/// If a file cannot be read or written, or stdout cannot be.
+/// Fails if a file cannot be read or written, or if stdout cannot be written.
 pub(super) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
     let mut out = stdout();
     let mut exit = Exit::Done;
@@ -58,21 +60,21 @@ pub(super) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
 }
 
 impl Document {
-    /// Its canonical form. What is wrong with it is told on stderr.
+    /// Returns the canonical form. Prints diagnostics to stderr on failure.
     fn format(&self) -> Result<String, ()> {
         let name = spec::name_of_file(&self.file);
         spec::format(&self.source, name.as_deref()).map_err(|found| {
             self.tell(&found);
-            say(format_args!("{}: left as it is", self.file));
+            say(format_args!("{}: left unchanged", self.file));
         })
     }
 }
 
-/// Puts a file in place of another at once: nobody reads half of it, and it is not lost when
-/// the disk is full.
+/// Replaces a file atomically, so that readers never see a partial file and a full disk does not
+/// destroy the original.
 fn replace(file: &str, text: &str) -> anyhow::Result<()> {
     let context = || format!("could not write {file}");
-    // What a link leads to is written, not the link.
+    // Write to the target of a symlink instead of replacing the link.
     let path = std::fs::canonicalize(file).with_context(context)?;
     let folder = path.parent().unwrap_or_else(|| Path::new("."));
     let mut written = tempfile::NamedTempFile::new_in(folder).with_context(context)?;

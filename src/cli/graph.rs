@@ -1,4 +1,4 @@
-//! `graph`: draws the tasks of a workflow, or of a run.
+//! `graph`: draws the task graph of a workflow or a run.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -10,38 +10,39 @@ use super::exit::Exit;
 use super::progress::TaskNow;
 use super::{Global, connect, stdout, stored};
 
-/// What `quorate graph` is told.
+/// Arguments of `quorate graph`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "As in `quorate graph etl.yaml > etl.svg`, or `quorate graph @last -o mermaid`. The \
-                  tasks of a run have marks: ✓ succeeded, ✗ failed, ▶ running, ↻ to be tried again, \
-                  ? asks, - left out, · waiting."
+    after_help = "For example, `quorate graph etl.yaml > etl.svg` or `quorate graph @last -o \
+                  mermaid`. In a run's graph, each task is marked with its state: ✓ succeeded, ✗ \
+                  failed, ▶ running, ↻ waiting to retry, ? needs a decision, - skipped, · \
+                  waiting."
 )]
 pub(super) struct GraphArgs {
-    /// FILE, NAME or NAME@VERSION; - is standard input; or run/ID or @last, for how a run stands
+    /// FILE, NAME, NAME@VERSION or - for standard input; run/ID or @last shows a run's task states
     #[arg(value_name = "WORKFLOW")]
     workflow: String,
-    /// How to draw it
+    /// Output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: Picture,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 enum Picture {
-    /// A picture for browsers
+    /// SVG image
     #[default]
     Svg,
-    /// For Graphviz
+    /// Graphviz DOT
     Dot,
-    /// For Markdown
+    /// Mermaid diagram, for Markdown
     Mermaid,
 }
 
-/// Prints the graph of a workflow, or of a run.
+/// Prints the graph of a workflow or a run.
 ///
 /// # Errors
 ///
-/// If it is no workflow, the cluster does not have it, or stdout cannot be written.
+/// Fails if the workflow is invalid or not found, or if stdout cannot be written.
 pub(super) async fn graph(global: &Global, args: GraphArgs) -> anyhow::Result<Exit> {
     let (name, graph) = if connect::is_run(&args.workflow) {
         let client = connect::client(global).await?;
@@ -62,7 +63,7 @@ pub(super) async fn graph(global: &Global, args: GraphArgs) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
-/// The tasks of a run, each with the mark of its state.
+/// Builds a run's graph, with a state symbol in each task's title.
 fn of_run(tasks: &[TaskView]) -> Graph {
     let mut graph = Graph::of_run(tasks);
     let marks = tasks.iter().map(|task| {

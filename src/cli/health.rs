@@ -1,4 +1,5 @@
-//! `cluster health` and `cluster debug`: every node is asked, as each knows best how it is itself.
+//! `cluster health` and `cluster debug`. Both query each node directly, because only a node knows
+//! its own local condition.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -15,14 +16,14 @@ use super::exit::{Exit, Failure};
 use super::output::{Cell, Item, OutputArgs, print_list};
 use super::{Global, stdout};
 
-/// How long one node may take to answer.
+/// Timeout of a request to one node.
 const NODE_DEADLINE: Duration = Duration::from_secs(3);
 
-/// Entries that a node may be behind the others: what a busy cluster writes in a moment.
+/// The largest healthy replication lag, in entries: about what a busy cluster writes in a burst.
 const BEHIND_MAX: u64 = 10_000;
 
-/// What a node tells of itself and of the work, for whoever looks into trouble. Nothing of it has
-/// parameters, outputs or secrets.
+/// The endpoints that `cluster debug` collects from each node. None of them returns parameters,
+/// outputs or secrets.
 const TOLD: [(&str, &str); 5] = [
     ("cluster", "/v1/cluster"),
     ("version", "/v1/version"),
@@ -31,21 +32,21 @@ const TOLD: [(&str, &str); 5] = [
     ("queue", "/v1/queue?limit=100&stale=true"),
 ];
 
-/// How a node is.
+/// The health of one node.
 #[derive(Clone, Debug, Serialize)]
 struct Health {
     node: u64,
     address: String,
     healthy: bool,
-    /// What is wrong; empty if nothing is.
+    /// The problem, or empty if the node is healthy.
     trouble: String,
 }
 
-/// Asks every node how it is.
+/// Checks the health of every node.
 ///
 /// # Errors
 ///
-/// If one is not well, or nobody answers at all.
+/// Fails if any node is unhealthy or the cluster is unreachable.
 pub(super) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let of_all = client.cluster().await?;
@@ -66,8 +67,9 @@ pub(super) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Resu
     if ill == 0 {
         return Ok(Exit::Done);
     }
-    let failure = Failure::new(Exit::Error, format!("{ill} of {} nodes are not well", found.len()));
-    Err(failure.hint("quorate help operations says what to do about a node that is lost").into())
+    let failure =
+        Failure::new(Exit::Error, format!("{ill} of {} nodes are unhealthy", found.len()));
+    Err(failure.hint("run `quorate help operations` to see how to replace a lost node").into())
 }
 
 fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
@@ -75,27 +77,27 @@ fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
     Ok(client.with_deadline(NODE_DEADLINE))
 }
 
-/// What is wrong with a node, as it says itself.
+/// Returns the problem that a node's own status shows, if any.
 fn trouble(view: &ClusterView, committed: u64) -> Option<String> {
     let behind = committed.saturating_sub(view.applied_index);
     if !view.quorate {
-        Some("it hears no quorum: more than half of the voters must be up".to_owned())
+        Some("no quorum: a majority of the voters must be reachable".to_owned())
     } else if view.storage.state != "ok" {
-        Some(format!("its disk is {}", view.storage.state))
+        Some(format!("disk is {}", view.storage.state))
     } else if view.agreement.different_at.is_some() {
-        Some("its state is not that of the others".to_owned())
+        Some("state has diverged from the other nodes".to_owned())
     } else if behind > BEHIND_MAX {
-        Some(format!("it is {behind} entries behind"))
+        Some(format!("lagging by {behind} log entries"))
     } else {
         None
     }
 }
 
-/// Prints what every node tells, as one JSON document.
+/// Prints diagnostics from every node as one JSON document.
 ///
 /// # Errors
 ///
-/// If nobody answers at all.
+/// Fails if the cluster is unreachable.
 pub(super) async fn debug(global: &Global) -> anyhow::Result<Exit> {
     let members = connect::client(global).await?.members().await?;
     let mut nodes = Vec::new();
@@ -104,7 +106,9 @@ pub(super) async fn debug(global: &Global) -> anyhow::Result<Exit> {
         let mut told = json!({ "node": member.id, "address": member.address });
         for (name, path) in TOLD {
             told[name] = match ask(&client, path).await {
-                Ok(bytes) => serde_json::from_slice(&bytes).context("an answer is JSON")?,
+                Ok(bytes) => {
+                    serde_json::from_slice(&bytes).context("a node returned invalid JSON")?
+                }
                 Err(error) => json!({ "error": format!("{error:#}") }),
             };
         }
@@ -129,7 +133,7 @@ async fn ask(client: &Client, path: &str) -> anyhow::Result<Vec<u8>> {
 
 impl Item for Health {
     const KIND: &'static str = "node";
-    const HEADINGS: &'static [&'static str] = &["NODE", "ADDRESS", "HEALTH", "TROUBLE"];
+    const HEADINGS: &'static [&'static str] = &["NODE", "ADDRESS", "HEALTH", "PROBLEM"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {

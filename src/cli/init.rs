@@ -1,4 +1,4 @@
-//! `init`: begins a workflow file.
+//! `init`: creates a starter workflow file.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -10,28 +10,28 @@ use quorate_api::spec::name_of_file;
 use super::exit::{Exit, Failure};
 use super::{Global, connect, document, say};
 
-/// What a new file says. The first lines depend on where it is begun.
+/// The template of a new file. [`scaffold`] prepends a line that depends on the current context.
 const SCAFFOLD: &str = include_str!("init/scaffold.yaml");
 
-/// What stands for the name of the workflow in [`SCAFFOLD`].
+/// The placeholder for the workflow name in [`SCAFFOLD`].
 const NAME: &str = "scaffold";
 
-/// The name where none is given.
+/// The default workflow name.
 const NAME_DEFAULT: &str = "hello";
 
-/// What `quorate init` is told.
+/// Arguments of `quorate init`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct InitArgs {
-    /// NAME, or the FILE to write
+    /// Workflow name, or path of the file to create
     #[arg(value_name = "NAME", default_value = NAME_DEFAULT)]
     name: String,
 }
 
-/// Writes a file that can be run as it is. One that is there is left alone.
+/// Writes a runnable workflow file. Never overwrites an existing file.
 ///
 /// # Errors
 ///
-/// If the name is none, or the file is there already or cannot be written.
+/// Fails if the name is invalid, or if the file already exists or cannot be written.
 pub(super) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
     let file = if document::is_file(&args.name) {
         args.name.clone()
@@ -39,15 +39,18 @@ pub(super) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
         format!("{}.quorate.yaml", args.name)
     };
     let Some(name) = name_of_file(&file) else {
-        let failure = Failure::new(Exit::Usage, format!("{file:?} makes no name of a workflow"));
-        return Err(failure.hint("say, for example, quorate init daily-sales").into());
+        let failure =
+            Failure::new(Exit::Usage, format!("cannot derive a valid workflow name from {file:?}"));
+        return Err(failure
+            .hint("use a name such as daily-sales: quorate init daily-sales")
+            .into());
     };
     let text = scaffold(&name, connect::addresses(global)?.first().map_or("", String::as_str));
     let mut created = match OpenOptions::new().write(true).create_new(true).open(&file) {
         Ok(created) => created,
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-            let failure = Failure::new(Exit::Conflict, format!("{file} is there already"));
-            return Err(failure.hint("name another, or remove it").into());
+            let failure = Failure::new(Exit::Conflict, format!("{file} already exists"));
+            return Err(failure.hint("choose another name, or remove the file").into());
         }
         Err(error) => return Err(error).with_context(|| format!("could not write {file}")),
     };
@@ -57,7 +60,7 @@ pub(super) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// The new file of a workflow. Editors that know YAML get the schema from `address`.
+/// Renders a new workflow file. YAML-aware editors fetch the schema from `address`.
 fn scaffold(name: &str, address: &str) -> String {
     let address = address.trim_end_matches('/');
     let modeline = format!("# yaml-language-server: $schema={address}/v1/schema/workflow.json\n");

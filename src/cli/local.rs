@@ -1,4 +1,4 @@
-//! `run`: a workflow file, here and now. A whole node lives for as long as the run does.
+//! `run`: runs a workflow file locally, on a temporary in-process node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -26,34 +26,34 @@ use super::{document, logs, say, stdout};
 use crate::config::Overrides;
 use crate::server::{Farewell, Server};
 
-/// Lines of the log of a failed task that are shown.
+/// How many log lines to show for a failed task.
 const LOG_LINES_SHOWN: u64 = 10;
 
-/// What `quorate run` is told.
+/// Arguments of `quorate run`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RunArgs {
-    /// The workflow file (- for standard input)
+    /// Workflow file, or - for standard input
     file: String,
     #[command(flatten)]
     params: ParamArgs,
-    /// Parameters once more
+    /// Additional parameters, the same as -p
     #[arg(last = true, value_name = "NAME=VALUE", value_parser = super::key_value)]
     more_params: Vec<(String, String)>,
-    /// Keep the artifacts of the run in this folder
+    /// Save the run's artifacts to this directory
     #[arg(long, value_name = "DIR")]
     artifacts: Option<PathBuf>,
-    /// Whose exit code to exit with when the run has failed
+    /// Source of the exit code when the run fails
     #[arg(long, value_name = "OF", value_enum, default_value_t)]
     exit_code: ExitCodeOf,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Runs a workflow file, prints what its tasks write, and exits as the run did.
+/// Runs a workflow file and streams its task logs. The exit code reflects the run's result.
 ///
 /// # Errors
 ///
-/// If the file is no workflow, or the node does not start.
+/// Fails if the workflow is invalid or the node does not start.
 pub(super) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let document = document::read(&args.file)?;
     let parsed = document.parse()?;
@@ -63,7 +63,7 @@ pub(super) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let vars = args.params.vars();
     let start = Start { params, vars, logical_time, ..Start::of(What::Inline { source, name }) };
 
-    // Before anything is there that must not be left behind.
+    // Install the signal handler before creating anything that needs cleanup.
     let mut interrupts = Interrupts::new()?;
     crate::telemetry::init("error");
     let scratch = Scratch::new("quorate-run-")?;
@@ -76,12 +76,13 @@ pub(super) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
         Box::pin(on_node(&client, &start, &args, &mut interrupts)).await
     };
     let outcome = outcome.await;
-    // Also where it failed: nothing that runs is left behind.
+    // Shut down on errors too, so that no task is left running.
     server.shutdown(Farewell::Leave).await;
     outcome
 }
 
-/// Sets the secrets that the workflow asks for, as far as they are variables here.
+/// Sets each secret that the workflow references from the environment variable of the same name, if
+/// there is one.
 async fn set_secrets(
     client: &Client,
     definition: &Definition,
@@ -125,12 +126,12 @@ fn config(dir: &Path) -> anyhow::Result<crate::config::Config> {
         name: Some("local".to_owned()),
         ..Overrides::default()
     };
-    // Not from the environment: that speaks of servers.
+    // Ignore the environment, whose settings are meant for real servers.
     Ok(settings.complete()?)
 }
 
-/// Makes the pools that tasks ask for, as large as the greatest share: how large they are in a
-/// cluster is not known here, and so no two tasks run that might not run together there.
+/// Creates the pools that tasks use, each sized to the largest single request. The real pool sizes
+/// are unknown here, so this is the smallest size at which every task can run.
 async fn make_pools(client: &Client, definition: &Definition) -> anyhow::Result<()> {
     let shares = definition.tasks.iter().filter_map(|task| task.demand.pool.as_ref());
     let mut pools: BTreeMap<&Name, u32> = BTreeMap::new();
@@ -146,7 +147,7 @@ async fn make_pools(client: &Client, definition: &Definition) -> anyhow::Result<
     Ok(())
 }
 
-/// Makes the channels that the workflow names. Whoever tries a file out bothers nobody.
+/// Creates the workflow's channels with kind `log`, so that a local run notifies no one.
 async fn make_channels(client: &Client, definition: &Definition) -> anyhow::Result<()> {
     let named = definition.alerts.iter().flatten().flat_map(|rule| &rule.to);
     for name in named.collect::<BTreeSet<_>>() {
@@ -162,7 +163,7 @@ async fn on_node(
     interrupts: &mut Interrupts,
 ) -> anyhow::Result<Exit> {
     let started = client.start(start).await?;
-    // Where data are asked for, stdout is theirs alone.
+    // With machine-readable output, keep task logs off stdout.
     let shows_logs = args.output.is_for_people();
     let mut display = if shows_logs { Display::of_lines() } else { Display::new() };
     let mut follow = Follow::begin(client, started.id, &mut display).await?;
@@ -176,7 +177,7 @@ async fn on_node(
                 if cancelled {
                     return Ok(Exit::Interrupted);
                 }
-                display.note("cancelling; press Ctrl-C again not to wait for it");
+                display.note("cancelling; press Ctrl-C again to exit without waiting");
                 let reason = "interrupted".to_owned();
                 let words = Words { by: super::user(), reason };
                 client.cancel(started.id, &words, None).await?;
@@ -198,7 +199,7 @@ async fn on_node(
     exit_as(client, run, args.exit_code).await
 }
 
-/// The end of the log of each task that failed: with the node it will be gone.
+/// Prints the log tail of each failed task, because the logs are deleted with the temporary node.
 async fn tell_why(client: &Client, run: &RunView) -> anyhow::Result<()> {
     use quorate_api::client::LogQuery;
     for name in &run.failed_tasks {
@@ -236,9 +237,9 @@ async fn save(
     dir: &Path,
 ) -> anyhow::Result<()> {
     for artifact in artifacts {
-        // A folder a task, as two may use one name.
+        // One directory per task, since two tasks may use the same artifact name.
         let path = dir.join(artifact.task.as_str()).join(&artifact.path);
-        let parent = path.parent().context("an artifact lies in a folder")?;
+        let parent = path.parent().context("the artifact path has no parent directory")?;
         std::fs::create_dir_all(parent)?;
         let mut file = std::fs::File::create(&path)?;
         let bytes = client.artifact(run.id, &artifact.path, Some(artifact.task.as_str())).await?;

@@ -1,4 +1,4 @@
-//! `login`: a token that the cluster has taken, kept with its name.
+//! `login`: verifies a token with the cluster and saves it in a context.
 
 use quorate_api::client::Error;
 
@@ -6,54 +6,58 @@ use super::context::{Cluster, Contexts};
 use super::exit::{Exit, Failure};
 use super::{Global, connect, say, secret};
 
-/// What a cluster is called that nobody gave a name.
+/// The context name used when none is given.
 const NAME_DEFAULT: &str = "default";
 
-/// What `quorate login` is told.
+/// Arguments of `quorate login`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(
-    after_help = "As in `quorate login prod http://10.0.0.1:8780`, and `quorate login prod` when \
-                  there is a new token. It is asked for and not shown, or comes from standard \
-                  input: `quorate login prod < FILE`."
-)]
+#[command(after_help = "Prompts for a token without echoing it, or reads it from standard input: \
+                  `quorate login prod < FILE`. Run `quorate login prod http://10.0.0.1:8780` the \
+                  first time, and `quorate login prod` to replace the token.")]
 pub(super) struct LoginArgs {
-    /// What to call the cluster [default: as it is called by now]
+    /// Context name [default: the current context, or `default` if URL is given]
     #[arg(id = "cluster", value_name = "NAME")]
     name: Option<String>,
-    /// Its nodes [default: those that it is known to have]
+    /// Server URLs [default: those saved in the context]
     #[arg(value_name = "URL", value_delimiter = ',')]
     nodes: Vec<String>,
 }
 
-/// Asks for a token, has the cluster say whether it is good, and keeps it. The cluster is the one
-/// that is meant from then on.
+/// Prompts for a token, verifies it with the cluster and saves it. The context becomes the current
+/// one.
 ///
 /// # Errors
 ///
-/// If the cluster is not known or does not answer, or does not take the token.
+/// Fails if the context is unknown, or if the cluster is unreachable or rejects the token.
 pub(super) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Exit> {
     if global.token.is_some() {
-        let message = "--token and QUORATE_TOKEN come before whatever is kept";
+        let message = "cannot log in while --token or QUORATE_TOKEN is set, because they override \
+                       a saved token";
         let failure = Failure::new(Exit::Usage, message);
-        return Err(failure.hint("leave them out, and the token is asked for").into());
+        return Err(failure
+            .hint("remove --token and unset QUORATE_TOKEN to be prompted for the token")
+            .into());
     }
     let mut contexts = Contexts::read()?;
     let (name, nodes) = meant(global, args, &contexts)?;
     let before = contexts.find(&name).ok().cloned().unwrap_or_default();
     if before.asks_a_command() {
-        let message = format!("a command tells the token for {name}");
+        let message = format!("context {name} gets its token from a command");
         let failure = Failure::new(Exit::Usage, message);
-        return Err(failure.hint(format!("to keep one: quorate config rm {name}")).into());
+        return Err(failure
+            .hint(format!("to save a token instead, first run: quorate config rm {name}"))
+            .into());
     }
     if name == NAME_DEFAULT && !before.address.is_empty() && before.address != nodes {
-        let failure = Failure::new(Exit::Usage, "another cluster is called default already");
-        return Err(failure.hint("give this one a name: quorate login NAME URL").into());
+        let failure =
+            Failure::new(Exit::Usage, "context \"default\" already points to another cluster");
+        return Err(failure.hint("choose a context name: quorate login NAME URL").into());
     }
     let asked = Global { address: nodes.clone(), context: None, ..global.clone() };
-    // Before anybody looks for a token: there may be nobody to show it to, or no need.
+    // Probe before prompting: the cluster may be unreachable or may not require a token.
     let token = match connect::client(&asked).await?.me().await {
         Ok(_) => {
-            say(format_args!("{name} asks nobody for a token"));
+            say(format_args!("{name} does not require a token"));
             before.kept_token()
         }
         Err(Error::Problem(problem)) if problem.code == "unauthorized" => {
@@ -61,7 +65,7 @@ pub(super) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
             let token = Some(token.trim().to_owned());
             let asked = Global { token: token.clone(), ..asked };
             let me = connect::client(&asked).await?.me().await?;
-            say(format_args!("{name} knows you as {}, with the role {}", me.name, me.role));
+            say(format_args!("logged in to {name} as {} with role {}", me.name, me.role));
             token
         }
         Err(error) => return Err(error.into()),
@@ -71,20 +75,20 @@ pub(super) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
     contexts.write()?;
     if connect::meant(&Global::default())?.0.as_ref() != Some(&name) {
         say(format_args!(
-            "the environment means another cluster; for this one say --context {name}"
+            "environment variables select another cluster; pass --context {name} to use this one"
         ));
     }
     Ok(Exit::Done)
 }
 
-/// What the cluster is called, and where it is.
+/// Resolves the context name and the server addresses.
 fn meant(
     global: &Global,
     args: LoginArgs,
     contexts: &Contexts,
 ) -> anyhow::Result<(String, Vec<String>)> {
     let LoginArgs { mut name, mut nodes } = args;
-    // Whoever has but one cluster says where it is, and no name.
+    // A user with only one cluster may give just a URL and no name.
     nodes.splice(0..0, name.take_if(|name| name.contains("://")));
     if nodes.is_empty() {
         nodes.clone_from(&global.address);
@@ -121,7 +125,7 @@ mod tests {
         assert_eq!(of(Some("lab"), &["n:1", "n:2"], &[]).unwrap(), "lab n:1,n:2");
         assert_eq!(of(Some("lab"), &[], &["a:1"]).unwrap(), "lab a:1");
         assert_eq!(of(Some("http://n:1"), &[], &[]).unwrap(), "default http://n:1");
-        // One that has a name already is not made another by the way.
+        // An address without a name must not overwrite a named context.
         assert_eq!(of(None, &[], &["a:1"]).unwrap(), "default a:1");
         assert!(of(Some("prod"), &[], &[]).is_err());
     }

@@ -1,4 +1,4 @@
-//! `logs`: what tasks wrote, of one or of all, as it is or as it comes.
+//! `logs`: prints or follows the logs of one task or a whole run.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -17,59 +17,60 @@ use super::exit::{Exit, Failure};
 use super::output::{DIM, PLAIN, YELLOW, print_line};
 use super::{Global, say, stdout};
 
-/// How long one look waits for the run to change, before it looks for new attempts anyway.
+/// How long a poll waits for the run to change before checking for new attempts anyway.
 const LOOK_WAIT: Duration = Duration::from_secs(10);
 
-/// The same where tasks are runs: what begins within those does not change the one around them.
+/// The same wait when the run has child runs, whose new attempts do not change the parent.
 const LOOK_WAIT_INSIDE: Duration = Duration::from_millis(500);
 
-/// How many times as long as a look took no other follows: of the largest runs it takes a second.
+/// The pause after a poll, as a multiple of the poll's duration. Polling the largest runs takes a
+/// second.
 const LOOK_REST: u32 = 4;
 
-/// What `quorate logs` is told.
+/// Arguments of `quorate logs`.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct LogsArgs {
-    /// Id of a run, a unique part of it, or @last
+    /// Run ID, a unique part of the ID, or @last
     run: String,
-    /// Which task; all of them unless said
+    /// Task to show [default: all tasks]
     task: Option<String>,
-    /// Go on as long as the run does
+    /// Stream logs until the run finishes
     #[arg(short, long)]
     follow: bool,
-    /// Begin with the last so many lines of each log
+    /// Start with the last LINES lines of each log
     #[arg(long, value_name = "LINES")]
     tail: Option<u64>,
-    /// Begin with what was written so long ago, as 5m, or since an instant
+    /// Show only lines newer than a duration, such as 5m, or a timestamp
     #[arg(long, value_name = "SPAN|TIME")]
     since: Option<String>,
-    /// Begin each line with its time
+    /// Prefix each line with its timestamp
     #[arg(long)]
     timestamps: bool,
-    /// Begin each line with its task, as is done anyway for more than one
+    /// Prefix each line with its task; always on when showing several tasks
     #[arg(long)]
     prefix: bool,
-    /// Which try, from 1; the latest unless said
+    /// Attempt number, starting at 1 [default: the latest attempt]
     #[arg(long, value_name = "N", requires = "task")]
     attempt: Option<u32>,
-    /// The try before the latest
+    /// Show the attempt before the latest one
     #[arg(long, requires = "task", conflicts_with = "attempt")]
     previous: bool,
-    /// How to print
+    /// Output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: LogFormat,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 enum LogFormat {
-    /// As the tasks wrote it
+    /// Plain log lines
     #[default]
     Text,
-    /// One JSON document per line, with its task, its time and its stream
+    /// One JSON object per line, with task, timestamp and stream
     #[value(alias = "jsonl")]
     Json,
 }
 
-/// A line, for programs.
+/// A log line in JSON output.
 #[derive(Debug, Serialize)]
 struct Told<'a> {
     task: &'a str,
@@ -77,11 +78,12 @@ struct Told<'a> {
     line: &'a LogLine,
 }
 
-/// Prints what tasks wrote.
+/// Prints task logs.
 ///
 /// # Errors
 ///
-/// If there is no such run, task or try, its worker cannot be reached, or stdout not written.
+/// Fails if the run, task or attempt does not exist, its worker is unreachable, or stdout cannot be
+/// written.
 pub(super) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let id = connect::find_run(&client, &args.run).await?;
@@ -108,11 +110,11 @@ pub(super) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit
     }
 }
 
-/// Prints what the tasks of a run write, until it has ended.
+/// Streams the task logs of a run until the run finishes.
 ///
 /// # Errors
 ///
-/// If there is no such run, nobody answers for long, or stdout cannot be written.
+/// Fails if the run does not exist, the cluster stays unreachable, or stdout cannot be written.
 pub(super) async fn follow_run(client: &Client, id: RunId) -> anyhow::Result<RunView> {
     let args = LogsArgs { follow: true, ..LogsArgs::default() };
     let mut logs = Logs::new(connect::patient(client), &args);
@@ -123,23 +125,25 @@ pub(super) async fn follow_run(client: &Client, id: RunId) -> anyhow::Result<Run
 }
 
 fn missing(task: &str) -> String {
-    format!("what {task} wrote cannot be read")
+    format!("could not read the log of task {task}")
 }
 
 fn nothing_yet(run: &RunView, args: &LogsArgs) -> Failure {
     let (id, is_over) = (run.id, run.state.is_final());
     let message = match (&args.task, args.attempt) {
-        (Some(task), Some(attempt)) => format!("{task} has had no try #{attempt}"),
-        (Some(task), None) if args.previous => format!("{task} has had no try before this one"),
-        (Some(task), None) if is_over => format!("{task} never began, and its run has ended"),
-        (Some(task), None) => format!("{task} has not begun"),
-        (None, _) if is_over => "no task ever began, and the run has ended".to_owned(),
-        (None, _) => "no task has begun".to_owned(),
+        (Some(task), Some(attempt)) => format!("task {task} has no attempt #{attempt}"),
+        (Some(task), None) if args.previous => format!("task {task} has no previous attempt"),
+        (Some(task), None) if is_over => {
+            format!("task {task} never started, and its run has finished")
+        }
+        (Some(task), None) => format!("task {task} has not started yet"),
+        (None, _) if is_over => "the run finished without starting any task".to_owned(),
+        (None, _) => "no task has started yet".to_owned(),
     };
     let hint = match &args.task {
         Some(task) if is_over => format!("to see why: quorate why {id}/{task}"),
         None if is_over => format!("to see why: quorate why {id}"),
-        Some(_) | None => format!("to wait for it, add -f; quorate ls tasks {id}"),
+        Some(_) | None => format!("add -f to wait for logs, or run: quorate ls tasks {id}"),
     };
     Failure::new(Exit::NotFound, message).hint(hint)
 }
@@ -153,7 +157,7 @@ async fn follow(
         let began = Instant::now();
         logs.look(&run).await?;
         if run.state.is_final() {
-            // Of attempts that began last, the streams end by themselves.
+            // The run has finished, so the remaining streams end on their own.
             while let Some((task, line)) = logs.next().await {
                 printer.print(&task, &line)?;
             }
@@ -184,20 +188,21 @@ async fn follow(
 
 type Lines = Pin<Box<dyn Stream<Item = (String, Result<LogLine, Error>)> + Send>>;
 
-/// The logs of a run, merged as they come.
+/// The logs of a run, merged in arrival order.
 struct Logs {
     client: Client,
     task: Option<String>,
     attempt: Option<u32>,
-    /// How many of the latest tries to pass over.
+    /// How many of the latest attempts to skip.
     passed: usize,
     query: LogQuery,
-    /// Whether a task is a run, so that there is more than one log to it; and whether it goes on.
+    /// Whether a task has a child run, and so several logs. `is_nested` is set while such a task is
+    /// still active.
     is_divided: bool,
     is_nested: bool,
     seen: BTreeSet<(RunId, String, u32)>,
     streams: SelectAll<Lines>,
-    /// The first log that could not be read. The others are told all the same.
+    /// The first log that could not be read. The other logs are still printed.
     missing: Option<(String, Error)>,
 }
 
@@ -211,13 +216,13 @@ impl Logs {
         Self { client, task, attempt, passed, query, is_divided, is_nested, seen, streams, missing }
     }
 
-    /// Opens the logs of attempts that were not there before.
+    /// Opens the logs of new attempts.
     async fn look(&mut self, run: &RunView) -> Result<(), Error> {
         let mut id = run.id;
         let tasks = match &self.task {
             Some(name) => {
                 let mut task = self.client.task(id, name).await?;
-                // What another run did has its log there.
+                // A task reused from an earlier run has its log in that run.
                 if let Some(done_by) = task.done_by {
                     id = done_by;
                     task = self.client.task(done_by, name).await?;
@@ -240,13 +245,13 @@ impl Logs {
         if self.query.follow {
             self.streams.extend(opened);
         } else {
-            // What is written already is told task by task.
+            // Without --follow, print the logs one task after another.
             self.streams.push(Box::pin(stream::iter(opened).flatten()));
         }
         Ok(())
     }
 
-    /// Opens the latest logs of the runs that a task is, each line with the way there.
+    /// Opens the latest logs in a task's child runs, labelled with their task paths.
     async fn look_inside(&mut self, run: RunId, of: &TaskView) -> Result<Vec<Lines>, Error> {
         self.is_divided = true;
         let mut opened = Vec::new();
@@ -254,7 +259,7 @@ impl Logs {
         while let Some((run, way, of)) = runs.pop() {
             self.is_nested |= !of.state.is_final();
             for task in self.client.tasks(run).await? {
-                // What is done for an item is called after the task already.
+                // The name of a per-item task already includes its parent's name.
                 let way =
                     if task.item.is_some() { way.clone() } else { format!("{way}{}/", of.id) };
                 let latest = task.attempts.last().map(|attempt| attempt.attempt);
@@ -286,7 +291,7 @@ impl Logs {
         Some(Box::pin(lines.map(move |line| (name.clone(), line))))
     }
 
-    /// The next line of any log; `None` if there is none for now.
+    /// Returns the next line of any log, or `None` if all open logs have ended.
     async fn next(&mut self) -> Option<(String, LogLine)> {
         loop {
             match self.streams.next().await? {
@@ -298,13 +303,13 @@ impl Logs {
     }
 }
 
-/// Writes lines, whole or in pieces, with what they are to begin with.
+/// Writes whole or partial log lines with their prefixes.
 struct Printer<W> {
     out: W,
     format: LogFormat,
     timestamps: bool,
     prefix: bool,
-    /// The task and the stream whose line is not at its end.
+    /// The task and stream of the current unterminated line.
     open: Option<(String, LogStream)>,
 }
 

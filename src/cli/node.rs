@@ -1,4 +1,4 @@
-//! `server`, `worker` and the hidden `keeper`: the verbs that stay.
+//! The long-running commands: `server`, `worker` and the hidden `keeper`.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -22,114 +22,115 @@ use crate::seeds::{self, Seeds};
 use crate::server::{Farewell, Server, StartError};
 use crate::worker::{Worker, WorkerOptions};
 
-/// How long running tasks may go on once a worker was told to stop: what Kubernetes gives.
+/// The grace period for running tasks when a worker stops. Matches the Kubernetes default.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What `quorate server` is told.
+/// Arguments of `quorate server`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ServerArgs {
-    /// A cluster of one, ready at once; data in ./quorate-data
+    /// Start a single-node development cluster, with data in ./quorate-data
     #[arg(long)]
     dev: bool,
     /// Read settings from a TOML file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Folder for everything the node knows
+    /// Data directory
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Where to listen; port 0 takes a free one [default: 127.0.0.1:8780]
+    /// Address to listen on; port 0 picks a free port [default: 127.0.0.1:8780]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Where others reach this node, if not where it listens
+    /// Address that others use to reach this node [default: the listen address]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Join the cluster of these nodes, at the first start
+    /// Addresses of existing nodes to join on first start
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     join: Vec<String>,
     #[command(flatten)]
     worker: WorkerSettings,
-    /// Folder with the programs that channels of kind script may start here, when this node leads
+    /// Directory of programs that `script` channels may run while this node is the leader
     #[arg(long, value_name = "DIR")]
     alert_scripts: Option<PathBuf>,
-    /// File with the key of the cluster to join, as cluster.key in the folder of any of its nodes
+    /// Key file of the cluster to join: cluster.key in the data directory of any of its nodes
     #[arg(long, value_name = "FILE")]
     cluster_key: Option<PathBuf>,
-    /// File with the keys that secrets are sealed with, the same on every node
+    /// File with the keys that encrypt secrets; must be the same on every node
     #[arg(long, value_name = "FILE")]
     secret_keys: Option<PathBuf>,
-    /// Ask nobody for a token: whoever reaches this node may do anything
+    /// Disable authentication; anyone who can reach this node has full access
     #[arg(long)]
     no_tokens: bool,
-    /// Listen elsewhere than on loopback though nothing is encrypted: on a network that you trust
+    /// Allow a non-loopback listen address; traffic is not encrypted, so use a trusted network
     #[arg(long)]
     insecure: bool,
-    /// Join without a vote, as a copy that answers; `quorate cluster promote` gives it one
+    /// Join as a non-voting replica; `quorate cluster promote` makes it a voter
     #[arg(long)]
     learner: bool,
-    /// Run no tasks on this node
+    /// Do not run tasks on this node
     #[arg(long)]
     no_worker: bool,
-    /// How long a worker may go unheard before its tasks are given to others [default: 10s]
+    /// Worker lease: how long a worker may be unreachable before its tasks are reassigned [default:
+    /// 10s]
     #[arg(long, value_name = "SPAN")]
     lease: Option<Span>,
-    /// How long a follower waits for its leader, at most, before an election [default: 300ms]
+    /// Maximum time a follower waits for the leader before starting an election [default: 300ms]
     #[arg(long, value_name = "SPAN")]
     election_timeout: Option<Span>,
-    /// Entries of the log from one snapshot to the next, and about how far `quorate at` looks back
-    /// [default: 200000]
+    /// Log entries between snapshots; also roughly how far back `quorate at` can go [default:
+    /// 200000]
     #[arg(long, value_name = "ENTRIES")]
     snapshot_after: Option<u64>,
 }
 
-/// What `quorate worker` is told.
+/// Arguments of `quorate worker`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct WorkerArgs {
     #[command(subcommand)]
     pub(super) verb: Option<worker::WorkerVerb>,
-    /// Nodes of the cluster; one is enough if the others can be reached from here [default: as for
-    /// every other verb, by --address and the like]
+    /// Server addresses; one is enough if the others are reachable from here [default: from
+    /// --address or the current context]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     server: Vec<String>,
-    /// Folder for attempts and for results that are not yet recorded
+    /// Data directory for attempts and for results that are not yet recorded
     #[arg(long, value_name = "DIR", default_value = "quorate-worker")]
     data: PathBuf,
-    /// File with the key of the cluster, as cluster.key in the folder of any of its nodes
+    /// Cluster key file: cluster.key in the data directory of any node
     #[arg(long, value_name = "FILE", env = "QUORATE_CLUSTER_KEY")]
     cluster_key: Option<PathBuf>,
     #[command(flatten)]
     worker: WorkerSettings,
 }
 
-/// What `quorate keeper` is told, by a worker.
+/// Arguments of `quorate keeper`, passed by a worker.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct KeeperArgs {
-    /// The worker's folder
+    /// Data directory of the worker
     #[arg(long)]
     dir: PathBuf,
-    /// How to hold the processes of a task together, at best
+    /// Preferred containment for task processes
     #[arg(long)]
     containment: Containment,
-    /// Keep tasks that do not end with the lease
+    /// Supervise tasks that outlive the lease
     #[arg(long)]
     lasting: bool,
 }
 
-/// What `quorate task` is told, by a keeper.
+/// Arguments of `quorate task`, passed by a keeper.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct TaskArgs {
-    /// The kind of the task
+    /// Task kind
     kind: String,
-    /// What it is to do
+    /// File with the task specification
     spec: PathBuf,
 }
 
-/// Carries out a task that is no program of somebody else.
+/// Runs a task of a built-in kind, one that needs no external program.
 pub(super) fn task(args: &TaskArgs) -> ExitCode {
     crate::worker::run_child(&args.kind, &args.spec)
 }
 
-/// Starts and kills the tasks of a worker, in a process with one thread.
+/// Runs the keeper, the single-threaded process that starts and kills a worker's tasks.
 pub(super) fn keeper(args: &KeeperArgs) -> Exit {
     crate::telemetry::init("info");
     match crate::worker::keeper::run(&args.dir, args.containment, args.lasting) {
@@ -138,32 +139,31 @@ pub(super) fn keeper(args: &KeeperArgs) -> Exit {
     }
 }
 
-/// What a worker is, alone or inside a server.
+/// Settings of a worker, standalone or embedded in a server.
 #[derive(Clone, Debug, clap::Args)]
 struct WorkerSettings {
-    /// Name of the worker, for people [default: the name of the host]
+    /// Worker name [default: the hostname]
     #[arg(long)]
     name: Option<String>,
-    /// Label that tasks may ask for with runs_on; repeat for more
+    /// Set a label that tasks can select with `runs_on` (repeatable)
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = super::key_value)]
     labels: Vec<(String, String)>,
-    /// Group that tasks may ask for with group: short for --label group=NAME
+    /// Worker group that tasks can select with `group`; short for --label group=NAME
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
-    /// How many tasks to run at once [default: by the number of cores]
+    /// Maximum number of concurrent tasks [default: based on the number of cores]
     #[arg(long)]
     slots: Option<u32>,
-    /// Cores for tasks that say how many they take, as 4 or 500m [default: all]
+    /// CPU available to tasks with resource requests, such as 4 or 500m [default: all]
     #[arg(long, value_name = "CORES")]
     cpu: Option<Cores>,
-    /// Memory for tasks that say how much they take, as 8Gi [default: all]
+    /// Memory available to tasks with resource requests, such as 8Gi [default: all]
     #[arg(long, value_name = "BYTES")]
     memory: Option<Memory>,
-    /// How to hold the processes of a task together, at best: pidns, cgroup or pgroup
-    /// [default: pidns]
+    /// Preferred containment for task processes: pidns, cgroup or pgroup [default: pidns]
     #[arg(long, value_name = "HOW")]
     containment: Option<Containment>,
-    /// Where tasks of kind http may reach besides other machines: 127.0.0.1, or 127.0.0.0/8
+    /// Allow `http` tasks to reach addresses blocked by default, such as 127.0.0.1 or 127.0.0.0/8
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     http_allow: Vec<Network>,
 }
@@ -205,11 +205,11 @@ impl From<ServerArgs> for Overrides {
     }
 }
 
-/// Runs a node until it is told to stop, or stops by itself.
+/// Runs a node until it receives a stop signal or fails.
 ///
 /// # Errors
 ///
-/// If it does not start, or its storage fails.
+/// Fails if the node does not start or its storage fails.
 pub(super) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
     crate::telemetry::init("info");
     let file = args.config.clone();
@@ -225,10 +225,10 @@ pub(super) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
     writeln!(out, "listening on {}", server.url())?;
     if let Some(token) = server.first_token() {
         writeln!(out, "export QUORATE_TOKEN={}", token.reveal())?;
-        // What is said of it comes after it.
+        // Flush so that the token appears before the explanation on stderr.
         out.flush()?;
-        say("That is the token of an admin. Keep it: it is shown this once.");
-        say(format_args!("Other nodes join with --cluster-key {}", key.display()));
+        say("This is the admin token. Save it now: it will not be shown again.");
+        say(format_args!("To add nodes, start them with --cluster-key {}", key.display()));
     }
     out.flush()?;
     let stop = tokio::select! {
@@ -244,12 +244,12 @@ pub(super) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
     };
     tokio::select! {
         () = server.shutdown(farewell) => Ok(Exit::Done),
-        // Asked twice: leadership and tasks are then left as they are.
+        // A second signal exits at once, without handing over leadership or tasks.
         _ = stops.next() => Ok(Exit::Interrupted),
     }
 }
 
-/// Says by its code whether a node did not start because of what lies on its disk.
+/// Maps a startup error caused by the data on disk to its own exit code.
 fn not_started(error: StartError) -> anyhow::Error {
     if let StartError::Open(refused) = &error
         && refused.is_of_storage()
@@ -259,11 +259,11 @@ fn not_started(error: StartError) -> anyhow::Error {
     error.into()
 }
 
-/// Runs a worker until it is told to stop.
+/// Runs a worker until it receives a stop signal.
 ///
 /// # Errors
 ///
-/// If it does not start.
+/// Fails if the worker does not start.
 pub(super) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<Exit> {
     crate::telemetry::init("info");
     #[rustfmt::skip]

@@ -1,4 +1,4 @@
-//! `pool`: slots that tasks of all workflows share.
+//! `pool`: manages pools, whose slots are shared by tasks of all workflows.
 
 use std::io::Write as _;
 
@@ -9,59 +9,59 @@ use super::exit::Exit;
 use super::output::{OutputArgs, print_id, print_list, print_one};
 use super::{Global, stdout};
 
-/// What can be done about pools.
+/// Subcommands of `quorate pool`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum PoolVerb {
-    /// Make a pool, or change how many slots it has; 0 closes it, and what runs goes on
+    /// Create or resize a pool; with 0 slots, running tasks finish and no new ones start
     Set(SetArgs),
-    /// Print a pool
+    /// Show a pool and the tasks using it
     Get(NameArgs),
-    /// List the pools
+    /// List pools
     Ls(ListArgs),
-    /// Delete pools that nothing runs on
+    /// Delete pools that have no running tasks
     Rm(RemoveArgs),
 }
 
-/// What `quorate pool set` is told.
+/// Arguments of `quorate pool set`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SetArgs {
-    /// What tasks call it, as in `pool: reports`
+    /// Pool name that tasks refer to, as in `pool: reports`
     name: String,
-    /// How many slots it has
+    /// Number of slots
     slots: u32,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate pool get` is told.
+/// Arguments of `quorate pool get`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct NameArgs {
-    /// Name of the pool
+    /// Pool name
     name: String,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate pool ls` is told.
+/// Arguments of `quorate pool ls`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ListArgs {
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate pool rm` is told.
+/// Arguments of `quorate pool rm`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RemoveArgs {
-    /// Names of pools
+    /// Pool names
     #[arg(required = true)]
     names: Vec<String>,
 }
 
-/// Does what a verb says.
+/// Runs a `pool` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such pool, something runs on one that is to go, or the cluster does not answer.
+/// Fails if the pool does not exist, a pool to delete is in use, or the cluster is unreachable.
 pub(super) async fn pool(global: &Global, verb: PoolVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut out = stdout();

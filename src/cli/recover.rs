@@ -1,4 +1,4 @@
-//! `recover`: a cluster that has lost its quorum for good goes on from one node.
+//! `recover`: rebuilds a cluster from one node after a permanent loss of quorum.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -12,23 +12,25 @@ use super::output::{BOLD, Cell, Item, OutputArgs, PLAIN, RED, print_one};
 use super::{Global, connect, say, stdout};
 use crate::cluster_key;
 
-/// What `quorate recover` is told.
+/// Arguments of `quorate recover`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "Without --force-new-cluster it only tells what the node has. Look at all \
-                        that are left, and go on from the one with the greatest TERM; of those, \
-                        from the one with the last ENTRY.")]
+#[command(
+    after_help = "Without --force-new-cluster, this command only reports the node's log position. \
+                  Run it on every surviving node, then recover from the one with the highest \
+                  TERM. If several tie, choose the one with the highest ENTRY."
+)]
 pub(super) struct RecoverArgs {
-    /// Folder of the node, which must be stopped
+    /// Data directory of the node, which must be stopped
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     data: PathBuf,
-    /// Make it the only node of a new cluster, with all that it has
+    /// Create a new single-node cluster from this node's data
     #[arg(long)]
     force_new_cluster: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What a node has, as it is told of.
+/// A stopped node's log position, for output.
 #[derive(Debug, Serialize)]
 struct View {
     node: u64,
@@ -70,11 +72,12 @@ impl Item for View {
     }
 }
 
-/// Tells what a node has, and makes it a cluster of its own if that is asked for.
+/// Prints a node's log position and, if requested, makes it a new single-node cluster.
 ///
 /// # Errors
 ///
-/// If no node lives there, it runs, its files are refused, or nobody agrees.
+/// Fails if the directory holds no node, the node is running, its files are invalid, or the user
+/// does not confirm.
 pub(super) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Result<Exit> {
     let RecoverArgs { data: folder, force_new_cluster, output } = args;
     let view = View::from(remains(&folder).await?);
@@ -82,33 +85,34 @@ pub(super) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Resul
     print_one(&mut out, &output, &view, connect::now_ms())?;
     out.flush()?;
     if !force_new_cluster {
-        say("nothing was changed; to go on from this node alone: --force-new-cluster");
+        say("nothing was changed; to recover from this node alone, pass --force-new-cluster");
         return Ok(Exit::Done);
     }
     warn(&view);
-    confirm(global, &format!("make node {} a new cluster of its own?", view.node))?;
+    confirm(global, &format!("create a new cluster from node {} alone?", view.node))?;
     let (successor, aside) = go_on(&folder).await?;
-    say(format_args!("{BOLD}cluster {} goes on from here{PLAIN}", successor.cluster));
-    say(format_args!("  what the node was before is in {}", aside.display()));
-    say(format_args!("  start it: quorate server --data {}", folder.display()));
+    say(format_args!("{BOLD}created cluster {} from this node{PLAIN}", successor.cluster));
+    say(format_args!("  the node's previous data is saved in {}", aside.display()));
+    say(format_args!("  start the node: quorate server --data {}", folder.display()));
     let key = cluster_key::file_in(&folder);
     let key =
         if key.exists() { format!(" --cluster-key {}", key.display()) } else { String::new() };
     say(format_args!(
-        "  then join others with empty folders: quorate server --listen OWN:PORT --join HOST:PORT{key}"
+        "  then add nodes with empty data directories: quorate server --listen OWN:PORT --join \
+         HOST:PORT{key}"
     ));
     Ok(Exit::Done)
 }
 
-/// Says what is at stake, since nothing else will stop whoever has not thought of it.
+/// Prints the risks of a forced recovery. This warning is the only safeguard against them.
 fn warn(view: &View) {
     let View { cluster, last_index, committed_index, .. } = view;
-    say(format_args!("{RED}this ends cluster {cluster}{PLAIN}"));
-    say(format_args!("  - what it committed after entry @{last_index} is lost, if anything was"));
+    say(format_args!("{RED}this permanently replaces cluster {cluster}{PLAIN}"));
+    say(format_args!("  - any entries it committed after @{last_index} will be lost"));
     if last_index > committed_index {
         let doubtful = last_index - committed_index;
-        say(format_args!("  - {doubtful} entries that may not have been committed will be"));
+        say(format_args!("  - {doubtful} possibly uncommitted entries will become committed"));
     }
-    say("  - its other nodes must never start again with the folders they have: if one still");
-    say("    runs, or a majority can be brought back, do that instead");
+    say("  - its other nodes must never start again with their current data directories");
+    say("  - do not continue if one of them is still running, or if you can restore a majority");
 }

@@ -1,9 +1,9 @@
-//! Findings as SARIF 2.1.0, which code hosts and editors gather.
+//! Renders diagnostics as SARIF 2.1.0, for code hosts and editors.
 
 use quorate_api::spec::{Diagnostic, Label, Severity, Span};
 use serde_json::{Value, json};
 
-/// The log of one run of the checker over files, each with what was found in it.
+/// Builds a SARIF log with one run from files and their diagnostics.
 pub(super) fn log<'a>(files: impl IntoIterator<Item = (&'a str, &'a [Diagnostic])>) -> Value {
     let mut results = Vec::new();
     let mut rules: Vec<Value> = Vec::new();
@@ -73,7 +73,7 @@ fn location(file: &str, span: Option<Span>) -> Value {
     json!({"physicalLocation": place})
 }
 
-/// A path as a relative URI.
+/// Percent-encodes a path as a relative URI.
 fn uri(file: &str) -> String {
     let mut uri = String::with_capacity(file.len());
     for byte in file.bytes() {

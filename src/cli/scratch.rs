@@ -1,17 +1,17 @@
-//! A folder that is gone when its work is done.
+//! A temporary directory that is removed on drop.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// How long the folder may resist being removed.
+/// How long to keep retrying the removal.
 const REMOVE_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Between two tries to remove it.
+/// The delay between removal attempts.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// A temporary folder that whole servers live in. Removed when dropped.
+/// A temporary directory that can hold the data of running servers. Removed on drop.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     path: PathBuf,
@@ -19,25 +19,25 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// A folder of this name and some more letters, where temporary files go.
+    /// Creates a temporary directory whose name starts with `prefix`.
     ///
     /// # Errors
     ///
-    /// If there is no room for it.
+    /// Fails if the directory cannot be created.
     pub(crate) fn new(prefix: &str) -> std::io::Result<Self> {
         let dir = tempfile::Builder::new().prefix(prefix).tempdir()?;
         Ok(Self { path: dir.path().to_owned(), dir: Some(dir) })
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Leaves it to the user.
+    /// Disables the removal on drop.
     pub(crate) fn keep(&mut self) {
         if let Some(dir) = self.dir.take() {
-            // It answers the path, which is known.
+            // The returned path is already in `self.path`.
             drop(dir.keep());
         }
     }
@@ -48,8 +48,8 @@ impl Drop for Scratch {
         if self.dir.is_none() {
             return;
         }
-        // What servers had started is killed by their keepers in the next moment, and a thread
-        // of a storage engine may be at its last file. Both may write until then.
+        // Tasks that their keepers are about to kill, and storage engine threads, may still write
+        // here for a moment, so retry.
         let deadline = Instant::now() + REMOVE_DEADLINE;
         while std::fs::remove_dir_all(&self.path).is_err() && Instant::now() < deadline {
             std::thread::sleep(RETRY);

@@ -1,42 +1,43 @@
-//! The signals that are heard: from the first on they no longer end the process by themselves.
+//! Signal handlers. Once a handler is installed, its signal no longer terminates the process.
 
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Ctrl-C. One that comes while nobody waits is not lost.
+/// A listener for Ctrl-C. A signal that arrives while no one is waiting is not lost.
 #[derive(Debug)]
 pub(crate) struct Interrupts(Signal);
 
 impl Interrupts {
-    /// Hears from now on.
+    /// Installs the handler.
     ///
     /// # Errors
     ///
-    /// If the system does not let it.
+    /// Fails if the handler cannot be installed.
     pub(crate) fn new() -> io::Result<Self> {
         signal(SignalKind::interrupt()).map(Self)
     }
 
-    /// Waits for the next one.
+    /// Waits for the next Ctrl-C.
     pub(crate) async fn next(&mut self) {
         if self.0.recv().await.is_none() {
-            // Nothing will come any more; whoever waits for this waits for something else too.
+            // No more signals can arrive. Blocking is safe, because callers also wait for something
+            // else.
             std::future::pending().await
         }
     }
 }
 
-/// How a process was asked to stop.
+/// The signal that asked the process to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// By Ctrl-C: somebody has enough of it.
+    /// SIGINT: the user pressed Ctrl-C.
     Interrupt,
-    /// By SIGTERM, as service managers do, also when they are about to start it again.
+    /// SIGTERM, which service managers send both to stop and to restart a process.
     Terminate,
 }
 
-/// The two ways in which a process is asked to stop.
+/// A listener for SIGINT and SIGTERM.
 #[derive(Debug)]
 pub(crate) struct Stops {
     interrupts: Interrupts,
@@ -44,17 +45,17 @@ pub(crate) struct Stops {
 }
 
 impl Stops {
-    /// Hears from now on.
+    /// Installs the handlers.
     ///
     /// # Errors
     ///
-    /// If the system does not let it.
+    /// Fails if a handler cannot be installed.
     pub(crate) fn new() -> io::Result<Self> {
         let terminate = signal(SignalKind::terminate())?;
         Ok(Self { interrupts: Interrupts::new()?, terminate })
     }
 
-    /// Waits until it is asked to stop, once more, and says how.
+    /// Waits for the next stop signal.
     pub(crate) async fn next(&mut self) -> Stop {
         tokio::select! {
             () = self.interrupts.next() => Stop::Interrupt,

@@ -1,4 +1,4 @@
-//! `snapshot`: backups of a cluster, and new clusters that begin with one.
+//! `snapshot`: saves, inspects and restores cluster backups.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,59 +16,59 @@ use super::{Global, connect, say, stdout};
 use crate::cluster_key;
 use crate::keyring::add_key;
 
-/// What is added to the name of a backup that is on its way.
+/// The suffix of a backup file that is still being downloaded.
 const PARTIAL: &str = "partial";
 
-/// What `quorate snapshot` can do.
+/// Subcommands of `quorate snapshot`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum SnapshotVerb {
-    /// Save all that the cluster knows to a file, while it goes on
+    /// Save a backup of the running cluster to a file
     #[command(alias = "backup")]
     Save(SaveArgs),
-    /// Check whether a backup is whole, and tell what is in it
+    /// Verify a backup and show its contents
     Inspect(InspectArgs),
-    /// Begin a new cluster with a backup
+    /// Create a new cluster from a backup
     Restore(RestoreArgs),
 }
 
-/// What `quorate snapshot save` is told.
+/// Arguments of `quorate snapshot save`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SaveArgs {
-    /// Where to; a file that is there is replaced once the new one is whole
-    /// [default: quorate-ENTRY.snapshot]
+    /// Output file; an existing file is replaced only after the new backup is verified [default:
+    /// quorate-ENTRY.snapshot]
     file: Option<PathBuf>,
-    /// As it was after this entry, as far as the log reaches back
+    /// Back up the state at this log index, if it is still retained
     #[arg(long, value_name = "ENTRY", value_parser = super::entries::entry)]
     at: Option<u64>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate snapshot inspect` is told.
+/// Arguments of `quorate snapshot inspect`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct InspectArgs {
-    /// The backup
+    /// Backup file
     file: PathBuf,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate snapshot restore` is told.
+/// Arguments of `quorate snapshot restore`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RestoreArgs {
-    /// The backup
+    /// Backup file
     file: PathBuf,
-    /// Folder for the first node of the new cluster
+    /// Data directory for the first node of the new cluster
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     data: PathBuf,
-    /// Pause all workflows, so that nothing starts before you say so
+    /// Pause all workflows, so that nothing starts until you resume them
     #[arg(long)]
     paused: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// A backup as it is told of.
+/// A backup's metadata, for output.
 #[derive(Debug, Serialize)]
 struct View<'a> {
     file: &'a Path,
@@ -78,11 +78,11 @@ struct View<'a> {
     backup: &'a Backup,
 }
 
-/// Does what a verb says.
+/// Runs a `snapshot` subcommand.
 ///
 /// # Errors
 ///
-/// If the cluster does not answer, a file is no whole backup, or the disk fails.
+/// Fails if the cluster is unreachable, the backup is invalid, or disk I/O fails.
 pub(super) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Result<Exit> {
     let mut out = stdout();
     match verb {
@@ -103,7 +103,7 @@ pub(super) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Res
     Ok(Exit::Done)
 }
 
-/// Takes a backup to a file beside the one that it is to be, and checks it there.
+/// Downloads a backup to a temporary file next to the target, verifies it, then renames it.
 async fn save(global: &Global, args: &SaveArgs) -> anyhow::Result<(PathBuf, Backup)> {
     let aim = args.file.clone().unwrap_or_else(|| "quorate.snapshot".into());
     let mut partial = aim.into_os_string();
@@ -114,25 +114,26 @@ async fn save(global: &Global, args: &SaveArgs) -> anyhow::Result<(PathBuf, Back
         let backup = look(&partial).await?;
         let named = || format!("quorate-{}.snapshot", backup.index).into();
         let file = args.file.clone().unwrap_or_else(named);
-        fs::rename(&partial, &file).with_context(|| format!("naming {}", file.display()))?;
+        fs::rename(&partial, &file)
+            .with_context(|| format!("could not rename the backup to {}", file.display()))?;
         anyhow::Ok((file, backup))
     };
     let taken = taken.await;
     if taken.is_err() {
-        // What is not whole is of no use; the error says why.
+        // A partial backup is useless, and the original error is the one to report.
         drop(fs::remove_file(&partial));
     }
     taken
 }
 
-/// Writes a backup to a file, as the cluster is or was after an entry.
+/// Downloads a backup of the current state, or of the state at log index `at`.
 ///
 /// # Errors
 ///
-/// If the cluster does not give it, or the disk does not take it.
+/// Fails if the download fails or the file cannot be written.
 pub(super) async fn fetch(global: &Global, at: Option<u64>, file: &Path) -> anyhow::Result<()> {
     let client = connect::client(global).await?;
-    let failed = || format!("writing {}", file.display());
+    let failed = || format!("could not write {}", file.display());
     let mut pieces = Box::pin(client.backup(at).await?);
     let mut copy = File::create(file).with_context(failed)?;
     while let Some(piece) = pieces.next().await {
@@ -147,7 +148,7 @@ async fn look(file: &Path) -> anyhow::Result<Backup> {
     looked.map_err(|error| {
         let exit =
             if error.kind() == io::ErrorKind::NotFound { Exit::NotFound } else { Exit::Error };
-        Failure::new(exit, format!("{} is no whole backup: {error}", file.display())).into()
+        Failure::new(exit, format!("{} is not a valid backup: {error}", file.display())).into()
     })
 }
 
@@ -162,24 +163,27 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     print_id(out, &output, "cluster", &cluster, &body)?;
     say(format_args!("{}", sentence(&backup)));
     if !paused {
-        say("what was under way then goes on there: the old cluster must not run any more");
+        say(
+            "runs that were active in the backup will resume; make sure the old cluster is stopped",
+        );
     }
     if let Some(key) = backup.secret_key {
-        say(format_args!("secrets are sealed with key {key}: start nodes with --secret-keys"));
+        say(format_args!("secrets are encrypted with key {key}; start nodes with --secret-keys"));
     }
-    // The old one is not in the backup, which many may have seen.
+    // Generate a new cluster key. Backups omit the old one, since many people may have access to
+    // them.
     let key = cluster_key::file_in(&folder);
     add_key(&key)?;
-    say(format_args!("start it: quorate server --data {}", folder.display()));
-    say(format_args!("others join it with --cluster-key {}", key.display()));
+    say(format_args!("start the node: quorate server --data {}", folder.display()));
+    say(format_args!("to add nodes, start them with --cluster-key {}", key.display()));
     Ok(())
 }
 
-/// What is in a backup, in a line.
+/// Summarizes a backup in one line.
 fn sentence(backup: &Backup) -> String {
     let Backup { index, at, workflows, runs_live, runs_finished, bytes, .. } = backup;
     format!(
-        "all up to entry @{index} of {}: {}, {} live, {runs_finished} finished, {}",
+        "backup at entry @{index} ({}): {}, {} active, {runs_finished} finished, {}",
         super::local_time::show(Time(*at)),
         counted(*workflows, "workflow"),
         counted(*runs_live, "run"),
@@ -194,15 +198,15 @@ fn print(out: &mut dyn Write, args: &OutputArgs, view: &View<'_>) -> io::Result<
     let Backup { index, term, members, workflows, runs_live, runs_finished, .. } = view.backup;
     let Backup { secret_key, state_hash, bytes, .. } = view.backup;
     let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
-    field("Backup", format!("{}, {}, whole", view.file.display(), size(*bytes)))?;
-    field("Entry", format!("@{index} of {}, term {term}", super::local_time::show(view.at)))?;
+    field("Backup", format!("{}, {}, verified", view.file.display(), size(*bytes)))?;
+    field("Entry", format!("@{index} at {}, term {term}", super::local_time::show(view.at)))?;
     for (id, address) in members {
         field("Node", format!("{id} at {address}"))?;
     }
     field("Workflows", workflows.to_string())?;
-    field("Runs", format!("{runs_live} live, {runs_finished} finished"))?;
+    field("Runs", format!("{runs_live} active, {runs_finished} finished"))?;
     if let Some(key) = secret_key {
-        field("Secrets", format!("sealed with key {key}, which is not in here"))?;
+        field("Secrets", format!("encrypted with key {key}, which is not in the backup"))?;
     }
     field("State", state_hash.clone())
 }

@@ -1,4 +1,4 @@
-//! `token`: who may ask the cluster for something.
+//! `token`: manages API tokens.
 
 use std::io::Write as _;
 
@@ -13,55 +13,55 @@ use super::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
 use super::rows::age;
 use super::{Global, stdout};
 
-/// What can be done about tokens.
+/// Subcommands of `quorate token`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum TokenVerb {
-    /// Make a token, and print it: nobody can be told again
+    /// Create a token and print it; it is shown only once
     Create(CreateArgs),
-    /// List the tokens, and when each was last used
+    /// List tokens and when each was last used
     Ls(OutputArgs),
-    /// Make tokens good for nothing, at once
+    /// Revoke tokens immediately
     Revoke(RevokeArgs),
 }
 
-/// What `quorate token create` is told.
+/// Arguments of `quorate token create`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "Roles, each of which may do what those before it may:\n  \
-                        viewer    look at everything but tokens and the audit trail\n  \
-                        operator  start, stop and steer runs; drain workers; size pools\n  \
-                        author    put workflows, variables and secrets: so run anything\n  \
-                        admin     give out tokens, change the cluster")]
+#[command(after_help = "Roles (each includes the permissions of those above it):\n  \
+                        viewer    read everything except tokens and the audit trail\n  \
+                        operator  start, stop and manage runs; drain workers; resize pools\n  \
+                        author    edit workflows, variables and secrets (can run any code)\n  \
+                        admin     manage tokens and the cluster")]
 pub(super) struct CreateArgs {
-    /// Whose it is, as lists and the audit trail say
+    /// Token name, shown in lists and in the audit trail
     name: Name,
-    /// What it is good for: viewer, operator, author or admin
+    /// Role: viewer, operator, author or admin
     #[arg(long)]
     role: Role,
-    /// Let it change this workflow only, or those that begin so: 'sales-*'; repeat for more
+    /// Restrict changes to a workflow name or a prefix such as 'sales-*' (repeatable)
     #[arg(long = "workflow", value_name = "PATTERN")]
     workflows: Vec<WorkflowPattern>,
-    /// How long it is good for anything, as 90d or 12h [default: until it is revoked]
+    /// Token lifetime, such as 90d or 12h [default: valid until revoked]
     #[arg(long, value_name = "SPAN")]
     expires: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What `quorate token revoke` is told.
+/// Arguments of `quorate token revoke`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RevokeArgs {
-    /// Names of tokens
+    /// Token names
     #[arg(required = true)]
     names: Vec<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Does what a verb says.
+/// Runs a `token` subcommand.
 ///
 /// # Errors
 ///
-/// If there is no such token, or one already, or the cluster does not let one.
+/// Fails if the token does not exist, its name is already taken, or the caller lacks permission.
 pub(super) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut out = stdout();

@@ -1,4 +1,4 @@
-//! `validate`: what is wrong with workflow files, for people and for programs.
+//! `validate`: checks workflow files and prints diagnostics.
 
 use std::io::{self, Write};
 
@@ -15,38 +15,38 @@ use super::exit::Exit;
 use super::output::{BOLD, GREEN, PLAIN, RED, counted, print_json};
 use super::{sarif, say, stdout};
 
-/// Instants told of each schedule: enough to see what a pattern means.
+/// How many upcoming times to show per schedule: enough to see what its pattern means.
 const FORECAST: usize = 3;
 
-/// What `quorate validate` is told.
+/// Arguments of `quorate validate`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ValidateArgs {
-    /// Files, folders of files, or - for standard input
+    /// Files, directories, or - for standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// How to print what is found
+    /// Output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: ReportFormat,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 enum ReportFormat {
-    /// As a compiler would
+    /// Compiler-style diagnostics
     #[default]
     Text,
     /// One JSON document
     Json,
-    /// SARIF 2.1.0, for what gathers the findings of many tools
+    /// SARIF 2.1.0, for code scanning tools
     Sarif,
-    /// Annotations of a GitHub workflow
+    /// GitHub Actions annotations
     Github,
 }
 
-/// Checks files, without a server. Answers [`Exit::Error`] if any is refused.
+/// Validates files without a server. Returns [`Exit::Error`] if any file is invalid.
 ///
 /// # Errors
 ///
-/// If a file cannot be read, or stdout cannot be written.
+/// Fails if a file cannot be read or stdout cannot be written.
 pub(super) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
     let documents = document::read_all(&args.files)?;
     let checks: Vec<_> = documents.iter().map(|document| (document, document.check())).collect();
@@ -69,7 +69,7 @@ pub(super) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
         return Ok(Exit::Done);
     }
     if checks.len() > 1 {
-        say(format_args!("{refused} of {} files are no valid workflows", checks.len()));
+        say(format_args!("{refused} of {} files are invalid", checks.len()));
     }
     Ok(Exit::Error)
 }
@@ -83,7 +83,8 @@ fn findings(check: &Check) -> &[Diagnostic] {
     }
 }
 
-/// One line for a file that is valid. What is found goes to stdout: here it is the data.
+/// Prints a file's diagnostics and a summary. Diagnostics go to stdout, because they are this
+/// command's result.
 fn tell(out: &mut dyn Write, document: &Document, check: &Check) -> io::Result<()> {
     let Document { file, source, is_stdin: _ } = document;
     out.write_all(render_ansi(findings(check), file, source).as_bytes())?;
@@ -93,7 +94,7 @@ fn tell(out: &mut dyn Write, document: &Document, check: &Check) -> io::Result<(
             writeln!(out, "{GREEN}✓{PLAIN} {file}: {BOLD}{name}{PLAIN}, {tasks}")?;
             for Forecast { schedule, next, but_for } in coming(definition) {
                 let next: Vec<String> = next.into_iter().map(|instant| instant.local).collect();
-                let but_for = but_for.map(|name| format!(", but for the calendar {name}"));
+                let but_for = but_for.map(|name| format!(" (calendar {name} not applied)"));
                 let next = next.join(", ");
                 writeln!(out, "  schedule {schedule}: {next}{}", but_for.unwrap_or_default())?;
             }
@@ -106,12 +107,12 @@ fn tell(out: &mut dyn Write, document: &Document, check: &Check) -> io::Result<(
     }
 }
 
-/// When it would run by itself. Calendars are known to the cluster alone.
+/// Returns the next scheduled times. Calendars are not applied, since only the cluster has them.
 fn coming(definition: &Definition) -> Vec<Forecast> {
     forecast(definition, &Settings::default(), UnixMs(now_ms()), FORECAST)
 }
 
-/// What is known of a file, as JSON.
+/// The JSON report for one file.
 #[derive(Debug, Serialize)]
 struct Report<'a> {
     file: &'a str,
@@ -139,7 +140,7 @@ impl<'a> Report<'a> {
     }
 }
 
-/// Workflow commands of GitHub: `::error file=…,line=…::message`.
+/// Prints GitHub Actions workflow commands: `::error file=…,line=…::message`.
 fn annotate(out: &mut dyn Write, document: &Document, check: &Check) -> io::Result<()> {
     for found in findings(check) {
         let level = match found.severity {
@@ -159,7 +160,7 @@ fn annotate(out: &mut dyn Write, document: &Document, check: &Check) -> io::Resu
     Ok(())
 }
 
-/// Writes `%`, line ends and `special` as GitHub wants them.
+/// Escapes `%`, line breaks and `special` characters for GitHub Actions.
 fn escape(text: &str, special: &[char]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for char in text.chars() {

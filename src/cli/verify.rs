@@ -1,8 +1,8 @@
-//! `verify`: proves or refutes what the log promises, on an operator's own data.
+//! `verify`: checks the log's guarantees against an operator's own data.
 //!
-//! Two proofs, alone or together. Offline, what one stopped node has on its disk is replayed,
-//! from a copy: nothing is ever written to the folder itself. Online, servers are asked for
-//! the digest of their state until all have given it after one and the same entry.
+//! There are two checks, which can run alone or together. The offline check replays a copy of a
+//! stopped node's data and never writes to the original. The online check polls servers until all
+//! have reported a state hash at the same log index.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,38 +21,40 @@ use super::output::{BOLD, GREEN, OutputArgs, PLAIN, RED, YELLOW, print_id};
 use super::scratch::Scratch;
 use super::{Global, connect, say, stdout};
 
-/// How long servers are asked until all were seen at the same entry. Under load that is a
-/// matter of luck; a cluster that has nothing to do needs one round.
+/// How long to poll for all servers to be at the same index. Under load that takes luck; an idle
+/// cluster needs one round.
 const ASK_MAX: Duration = Duration::from_secs(30);
 
-/// Between two rounds.
+/// The delay between polling rounds.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// How long one server may take to answer before it counts as silent in this round.
+/// Timeout of one request. A server that exceeds it is skipped for this round.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Faults that are printed. All that were kept are in the JSON.
+/// How many violations the text output shows. The JSON output has all recorded ones.
 const FAULTS_SHOWN: usize = 20;
 
-/// What `quorate verify` is told.
+/// Arguments of `quorate verify`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "Exits with 0 if everything that was looked at holds, 1 if something does \
-                        not, 2 if too little could be looked at to tell.")]
+#[command(
+    after_help = "Exits with 0 if all checks pass, 1 if a check fails, and 2 if there was too \
+                  little data to decide."
+)]
 pub(super) struct VerifyArgs {
-    /// Folder of a node that is stopped; a copy of it is replayed
+    /// Data directory of a stopped node; a copy of it is replayed
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Look at the entries after this one only, as far as the log reaches back
+    /// Check only the entries after this log index, if they are still retained
     #[arg(long, value_name = "INDEX", requires = "data")]
     from: Option<u64>,
-    /// Servers whose states are compared [default: without --data, every node of the cluster]
+    /// Servers whose states to compare [default: all nodes, unless --data is given]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     server: Vec<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// What came of it.
+/// The overall result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Verdict {
@@ -61,7 +63,7 @@ enum Verdict {
     Unknown,
 }
 
-/// All that is printed.
+/// The command's output.
 #[derive(Debug, Serialize)]
 struct Report {
     verdict: Verdict,
@@ -71,27 +73,27 @@ struct Report {
     replicas: Option<Replicas>,
 }
 
-/// What servers said of their states.
+/// The result of comparing state hashes across servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 struct Replicas {
-    /// How many were asked.
+    /// The number of servers polled.
     asked: usize,
-    /// The entry after which most of them gave their digests, and how many did.
+    /// The log index at which the most servers reported a hash. `agreed` is their number.
     index: u64,
     agreed: usize,
-    /// Entries after which more than one gave it.
+    /// The number of indexes at which more than one server reported a hash.
     compared: usize,
-    /// Those that never gave one.
+    /// The servers that never reported a hash.
     silent: Vec<String>,
-    /// Entries after which they differ.
+    /// The hash mismatches found.
     faults: Vec<String>,
 }
 
-/// Looks at what it is told to, and says whether it holds.
+/// Runs the requested checks and prints the verdict.
 ///
 /// # Errors
 ///
-/// If a folder cannot be read, or an address makes no sense.
+/// Fails if a directory cannot be read or an address is invalid.
 pub(super) async fn verify(global: &Global, args: VerifyArgs) -> anyhow::Result<Exit> {
     let log = match &args.data {
         Some(folder) => {
@@ -132,21 +134,24 @@ fn judge(log: Option<&Audit>, replicas: Option<&Replicas>) -> Verdict {
     }
 }
 
-/// Replays a copy of a folder.
+/// Replays a copy of a data directory.
 fn replay(folder: &Path, from: Option<u64>) -> anyhow::Result<Audit> {
     if !holds_node(folder) {
-        let message = format!("no node lives in {}", folder.display());
+        let message = format!("no node data found in {}", folder.display());
         return Err(Failure::new(Exit::NotFound, message).into());
     }
-    // Held until the copy is complete: the node cannot start meanwhile.
+    // Hold the lock until the copy is complete, so that the node cannot start meanwhile.
     let lock = folder.join("lock");
-    let lock = File::open(&lock).with_context(|| format!("opening {}", lock.display()))?;
+    let lock = File::open(&lock).with_context(|| format!("could not open {}", lock.display()))?;
     if lock.try_lock().is_err() {
-        let message = format!("{} is in use, and changes while it is read", folder.display());
+        let message = format!("{} is in use by a running node", folder.display());
         let failure = Failure::new(Exit::Conflict, message);
-        return Err(failure.hint("stop the node first; running ones: --server").into());
+        return Err(failure
+            .hint("stop the node first, or use --server to check running nodes")
+            .into());
     }
-    let scratch = Scratch::new("quorate-verify-").context("making a folder for a copy")?;
+    let scratch =
+        Scratch::new("quorate-verify-").context("could not create a temporary directory")?;
     let bytes = ["wal", "snapshots", "history"]
         .into_iter()
         .try_fold(0, |sum, name| {
@@ -156,14 +161,18 @@ fn replay(folder: &Path, from: Option<u64>) -> anyhow::Result<Audit> {
             let identity = fs::copy(folder.join("identity"), scratch.path().join("identity"))?;
             Ok(sum + identity)
         })
-        .with_context(|| format!("copying {}; TMPDIR says where to", folder.display()))?;
+        .with_context(|| {
+            format!(
+                "could not copy {} to the temporary directory (set by TMPDIR)",
+                folder.display()
+            )
+        })?;
     drop(lock);
     say(format_args!("replaying a copy of {bytes} bytes"));
     Ok(audit(scratch.path(), from)?)
 }
 
-/// Copies a folder of files and folders; answers how many bytes that were. One that is not
-/// there has nothing in it.
+/// Copies a directory recursively and returns the bytes copied. A missing source counts as empty.
 fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     fs::create_dir_all(to)?;
     let entries = match fs::read_dir(from) {
@@ -183,13 +192,13 @@ fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Where the nodes of the cluster are.
+/// Returns the URLs of all cluster members.
 async fn members(global: &Global) -> anyhow::Result<Vec<String>> {
     let members = connect::client(global).await?.members().await?;
     Ok(members.iter().map(|member| format!("http://{}", member.address)).collect())
 }
 
-/// Asks servers for the digests of their states until all have given one after the same entry.
+/// Polls servers until all have reported a state hash at the same log index.
 async fn ask(global: &Global, servers: &[String]) -> anyhow::Result<Replicas> {
     let clients: Vec<Client> = servers
         .iter()
@@ -199,7 +208,7 @@ async fn ask(global: &Global, servers: &[String]) -> anyhow::Result<Replicas> {
     let until = Instant::now() + ASK_MAX;
     loop {
         for (number, client) in clients.iter().enumerate() {
-            // One that is silent just now may answer in the next round.
+            // A server that does not respond now may respond in the next round.
             if let Ok(view) = client.cluster_hash().await
                 && let Some(hash) = view.state_hash
             {
@@ -229,7 +238,7 @@ fn compare(servers: &[String], seen: &BTreeMap<u64, BTreeMap<usize, String>>) ->
         let differing = each.filter(|(_, other)| *other != hash);
         replicas.faults.extend(differing.map(|(other, theirs)| {
             format!(
-                "after entry {index} the state of {} is {hash}, and that of {} is {theirs}",
+                "state hashes differ at entry {index}: {} has {hash}, but {} has {theirs}",
                 servers[*first], servers[*other]
             )
         }));
@@ -253,16 +262,19 @@ fn print(out: &mut dyn Write, args: &OutputArgs, report: &Report) -> io::Result<
         for (count, what) in lines(log) {
             writeln!(out, "{count:>10}  {what}")?;
         }
-        writeln!(out, "  state after entry {}: {}", log.last, log.hash)?;
+        writeln!(out, "  state hash at entry {}: {}", log.last, log.hash)?;
         faults.extend(&log.faults);
     }
     if let Some(replicas) = &report.replicas {
         let Replicas { asked, index, agreed, compared, .. } = replicas;
         writeln!(out, "{BOLD}Replicas{PLAIN}")?;
-        writeln!(out, "{agreed:>10}  of {asked} servers gave their state after entry {index}")?;
-        writeln!(out, "{compared:>10}  entries after which states could be compared")?;
+        writeln!(out, "{agreed:>10}  of {asked} servers reported a state hash at entry {index}")?;
+        writeln!(out, "{compared:>10}  entries at which state hashes were compared")?;
         for server in &replicas.silent {
-            writeln!(out, "{YELLOW}?{PLAIN} {server} has not answered; --server names the others")?;
+            writeln!(
+                out,
+                "{YELLOW}?{PLAIN} {server} did not respond; use --server to check only the others"
+            )?;
         }
         faults.extend(&replicas.faults);
     }
@@ -270,26 +282,26 @@ fn print(out: &mut dyn Write, args: &OutputArgs, report: &Report) -> io::Result<
         writeln!(out, "{RED}✗{PLAIN} {fault}")?;
     }
     if let Some(more) = faults.len().checked_sub(FAULTS_SHOWN).filter(|more| *more > 0) {
-        writeln!(out, "  and {more} more: -o json")?;
+        writeln!(out, "  and {more} more; use -o json to list them")?;
     }
     writeln!(out, "{paint}{word}{PLAIN}")?;
     out.flush()
 }
 
-/// What was looked at, with counts.
+/// Returns the counts and labels of the replay summary.
 fn lines(log: &Audit) -> [(u64, String); 11] {
     [
         (log.entries, format!("entries up to {}, replayed from {}", log.last, log.base)),
-        (log.requests, format!("requests, {} of them without effect", log.without_effect)),
-        (log.superseded, "of those for attempts or workers that others had followed".to_owned()),
-        (log.assignments, "assignments, each made once, under a token of its own".to_owned()),
-        (log.ends, "ends of attempts, each recorded once, before the next began".to_owned()),
-        (log.changes, "changes of tasks, all of them legal".to_owned()),
-        (log.instants, "instants of schedules, each decided once".to_owned()),
-        (log.runs_ended, "runs that ended, for good".to_owned()),
-        (log.snapshots, "snapshots on the way that say the same".to_owned()),
-        (log.history_runs, "runs in the history with sound records".to_owned()),
-        (log.faults.len() as u64, "faults".to_owned()),
+        (log.requests, format!("requests, {} of which had no effect", log.without_effect)),
+        (log.superseded, "of those were for superseded attempts or workers".to_owned()),
+        (log.assignments, "assignments, each made once with a unique fencing token".to_owned()),
+        (log.ends, "attempt results, each recorded once before the next attempt".to_owned()),
+        (log.changes, "task state transitions, all valid".to_owned()),
+        (log.instants, "scheduled times, each handled once".to_owned()),
+        (log.runs_ended, "runs finished and never reopened".to_owned()),
+        (log.snapshots, "snapshots that match the replayed state".to_owned()),
+        (log.history_runs, "runs in the history with valid records".to_owned()),
+        (log.faults.len() as u64, "violations".to_owned()),
     ]
 }
 
@@ -326,7 +338,7 @@ mod tests {
         let replicas = seen(&[(7, 0, "a"), (8, 1, "b"), (9, 2, "c")]);
         assert_eq!(judge(None, Some(&replicas)), Verdict::Unknown);
         let (one, log) = (Replicas { asked: 1, agreed: 1, ..replicas }, Audit::default());
-        assert_eq!(judge(None, Some(&one)), Verdict::Unknown, "with itself everybody agrees");
+        assert_eq!(judge(None, Some(&one)), Verdict::Unknown, "a single server proves nothing");
         assert_eq!(judge(Some(&log), None), Verdict::Unknown, "nothing was replayed");
     }
 }

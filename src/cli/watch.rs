@@ -1,4 +1,4 @@
-//! Following a run to its end, whatever happens to the node that was asked first.
+//! Follows a run until it finishes, even if the node that was contacted first fails.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -13,11 +13,11 @@ use super::connect::now_ms;
 use super::display::Display;
 use super::progress::{Progress, TaskNow};
 
-/// How long one poll waits for a change, where streams do not get through.
+/// The long-poll timeout, used when streaming does not work.
 const POLL_WAIT: Duration = Duration::from_secs(10);
 
-/// After so long without a change, it is asked whether there was none: the stream may come from
-/// a node that is cut off from the others.
+/// After this long without an event, fetch the run again: the stream may come from a partitioned
+/// node.
 const QUIET_MAX: Duration = Duration::from_secs(10);
 
 type Changes = Pin<Box<dyn Stream<Item = Result<ChangeView, Error>> + Send>>;
@@ -26,20 +26,20 @@ type Changes = Pin<Box<dyn Stream<Item = Result<ChangeView, Error>> + Send>>;
 pub(crate) struct Follow {
     client: Client,
     workers: BTreeMap<WorkerId, String>,
-    /// `None` once streams are given up; then it is polled.
+    /// `None` after streaming has failed; the run is then polled.
     changes: Option<Changes>,
     run: RunView,
     progress: Progress,
-    /// What is known may not be what is: look afresh before anything else.
+    /// The cached state may be outdated and must be refreshed first.
     stale: bool,
 }
 
 impl Follow {
-    /// Begins to follow a run, and shows where it stands.
+    /// Starts following a run and displays its current state.
     ///
     /// # Errors
     ///
-    /// If there is no such run, or nobody to ask.
+    /// Fails if the run does not exist or the cluster is unreachable.
     pub(crate) async fn begin(
         client: &Client,
         id: RunId,
@@ -60,26 +60,27 @@ impl Follow {
         Ok(follow)
     }
 
-    /// The run as of the last look. Complete, with its outputs, once it has ended.
+    /// Returns the last known state of the run. Once the run has finished, this includes its
+    /// outputs.
     pub(crate) fn run(&self) -> &RunView {
         &self.run
     }
 
-    /// What has been shown.
+    /// Returns the progress displayed so far.
     pub(crate) fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// Whether nothing changes any more.
+    /// Returns whether the run has finished.
     pub(crate) fn has_ended(&self) -> bool {
         self.run.state.is_final()
     }
 
-    /// Waits for the next change and shows it. May be dropped at any time and called again.
+    /// Waits for the next change and displays it. Cancel-safe.
     ///
     /// # Errors
     ///
-    /// If nobody has answered for longer than the client's patience.
+    /// Fails if the cluster stays unreachable past the client's timeout.
     pub(crate) async fn step(&mut self, display: &mut Display) -> Result<(), Error> {
         if self.stale {
             return self.look_afresh(display).await;
@@ -113,7 +114,7 @@ impl Follow {
                 }
             }
             ChangeView::Run { run, .. } if run.id == self.run.id => {
-                // The last word is read, since a stream carries less.
+                // Fetch the final state, because streamed events omit some fields.
                 self.stale |= run.state.is_final();
                 self.run = RunView { state: self.run.state, ..*run };
             }
@@ -129,7 +130,8 @@ impl Follow {
     }
 
     async fn look_afresh(&mut self, display: &mut Display) -> Result<(), Error> {
-        // The run first: its tasks are then at least as new, and all ended if it has.
+        // Read the run first. Its tasks are then at least as recent, so a finished run has only
+        // finished tasks.
         let run = self.client.run(self.run.id).await?;
         let tasks = self.client.tasks(run.id).await?;
         if !tasks.iter().all(|task| self.knows_worker(task)) {
@@ -140,7 +142,7 @@ impl Follow {
             display.tell(task, &self.progress);
         }
         if let Some(what) = run.waits_for.as_ref().filter(|_| run.waits_for != self.run.waits_for) {
-            display.note(&format!("queued; waits for {what}"));
+            display.note(&format!("queued; waiting for {what}"));
         }
         self.run = run;
         self.stale = false;
@@ -148,7 +150,7 @@ impl Follow {
         Ok(())
     }
 
-    /// Takes in how a task stands; answers it if that is worth telling.
+    /// Records a task's state, and returns it if the change is worth displaying.
     fn see(&mut self, task: &TaskView) -> Option<TaskNow> {
         let now = TaskNow::new(task, &self.workers, now_ms());
         self.progress.see(task.position, now.clone()).then_some(now)
@@ -158,7 +160,7 @@ impl Follow {
         task.attempts.last().is_none_or(|latest| self.workers.contains_key(&latest.worker))
     }
 
-    /// Workers have names for people. Where there is no answer, the ids have to do.
+    /// Fetches worker names. Falls back to worker ids if the request fails.
     async fn learn_workers(&mut self, tasks: &[TaskView]) {
         self.workers.extend(super::worker_names::WorkerNames::fetch(&self.client).await);
         for attempt in tasks.iter().flat_map(|task| &task.attempts) {

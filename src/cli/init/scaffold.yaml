@@ -1,13 +1,13 @@
-# Check it:  quorate validate FILE     Draw it:  quorate graph FILE
-# Run it:    quorate run FILE          Keep it:  quorate apply -f FILE
+# Validate:  quorate validate FILE     Draw:    quorate graph FILE
+# Run:       quorate run FILE          Deploy:  quorate apply -f FILE
 name: scaffold
-description: Counts words, and says how many.
+description: Counts the words in a string and prints the result.
 
-# What a run may be given: quorate run FILE -p text="some words"
+# Parameters. Override one with: quorate run FILE -p text="some words"
 params:
   text: {type: string, default: one two three}
 
-# For tasks that do not say otherwise.
+# Defaults for all tasks. A task can override them.
 defaults:
   retry: {limit: 2, delay: 5s}
   timeout: 10m
@@ -15,7 +15,7 @@ defaults:
 tasks:
   - id: count
     run: |
-      # What is written to this file is known to later tasks.
+      # Lines written to this file become outputs that later tasks can read.
       echo "words=$(echo "$TEXT" | wc -w)" >> "$QUORATE_OUTPUT"
     env: {TEXT: "${{ params.text }}"}
 
@@ -24,5 +24,5 @@ tasks:
     run: echo "$WORDS words"
     env: {WORDS: "${{ tasks.count.outputs.words }}"}
 
-# What the run puts out.
+# Outputs of the run.
 outputs: {words: "${{ tasks.count.outputs.words }}"}

@@ -1,4 +1,4 @@
-//! `top`: what goes on, as it goes on, and a hand on it.
+//! `top`: a live, interactive terminal view of the cluster.
 
 mod screen;
 
@@ -17,35 +17,37 @@ use super::exit::Exit;
 use super::{Global, connect};
 use screen::{Ask, Screen};
 
-/// How often it is looked again.
+/// The refresh interval.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How long one look may take: then the screen says that nobody answers, and goes on.
+/// Timeout of a request. After it, the screen shows the error and keeps refreshing.
 const LOOK_MAX: Duration = Duration::from_secs(3);
 
-/// Runs that are looked at: more than a screen has lines.
+/// How many runs to fetch: more than fit on a screen.
 const RUNS: usize = 200;
 
-/// Lines of a log that are read: more than a screen has.
+/// How many log lines to fetch: more than fit on a screen.
 const LOG_LINES: u64 = 200;
 
-/// An own screen without a cursor, on which long lines are cut; and back.
+/// Switches to the alternate screen, hides the cursor and disables line wrap. `CLOSE` undoes it.
 const OPEN: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 const CLOSE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
-/// What `quorate top` is told.
+/// Arguments of `quorate top`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "Keys: up and down choose a run, Enter shows its tasks, and l what the \
-                        chosen one of them wrote last; Esc goes back, c cancels the run, p pauses \
-                        it or has it go on, w shows the queue, / looks for workflows, q ends. \
-                        Without a terminal it is printed once.")]
+#[command(
+    after_help = "Keys: Up and Down select a run or task, Enter shows a run's tasks, l shows a \
+                  task's log, and Esc goes back. c cancels the run, p pauses or resumes it, w \
+                  shows the queue, / filters by workflow, and q quits.\n\nWithout a terminal, the \
+                  view is printed once."
+)]
 pub(super) struct TopArgs {}
 
-/// Shows what goes on until somebody has seen enough.
+/// Shows the live view until the user quits.
 ///
 /// # Errors
 ///
-/// If no node can be reached at the beginning, or the terminal cannot be used.
+/// Fails if no node is reachable at startup or the terminal cannot be used.
 pub(super) async fn top(global: &Global, _: TopArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?.with_deadline(LOOK_MAX);
     let mut screen = Screen::default();
@@ -88,7 +90,7 @@ async fn watch(client: &Client, screen: &mut Screen) -> anyhow::Result<()> {
         screen.draw(&mut frame, usize::from(lines), connect::now_ms())?;
         screen.draw_foot(&mut frame)?;
         let mut out = anstream::stdout().lock();
-        // Over what was there, and no more than that: nothing flickers.
+        // Draw over the previous frame instead of clearing it, to avoid flicker.
         write!(out, "\x1b[H")?;
         out.write_all(&frame)?;
         write!(out, "\x1b[J")?;
@@ -96,8 +98,8 @@ async fn watch(client: &Client, screen: &mut Screen) -> anyhow::Result<()> {
     }
 }
 
-/// Keys as they are pressed. Whoever takes one says whether there is to be a next: while one is
-/// waited for, the terminal is not as it was before.
+/// A stream of key presses. The receiver must request each next key, because the terminal is in raw
+/// mode while a read is pending.
 struct Keys {
     pressed: mpsc::Receiver<Key>,
     next: std::sync::mpsc::Sender<()>,
@@ -117,7 +119,7 @@ fn keys() -> Keys {
     Keys { pressed, next }
 }
 
-/// What went wrong, if something did.
+/// Returns the error message, if any.
 fn tell(done: Result<(), Error>) -> Option<String> {
     done.err().map(|error| error.to_string())
 }
@@ -132,7 +134,7 @@ async fn look(client: &Client, screen: &mut Screen) -> Result<(), Error> {
         None => Vec::new(),
     };
     screen.log = match screen.read() {
-        // Of no use to what else is shown: a worker may be gone with it.
+        // A log error must not fail the whole refresh: the log may be gone with its worker.
         Some((run, task)) => {
             log(client, run, task).await.unwrap_or_else(|error| vec![error.to_string()])
         }
@@ -143,10 +145,10 @@ async fn look(client: &Client, screen: &mut Screen) -> Result<(), Error> {
     Ok(())
 }
 
-/// The end of what the latest try at a task wrote, as text that does nothing to the screen.
+/// Fetches the log tail of a task's latest attempt, without escape or control characters.
 async fn log(client: &Client, run: RunId, task: &TaskView) -> Result<Vec<String>, Error> {
     let Some(latest) = task.attempts.last() else {
-        return Ok(vec!["nothing: no worker had it".to_owned()]);
+        return Ok(vec!["no log: the task has not run on a worker".to_owned()]);
     };
     let query = LogQuery { tail: Some(LOG_LINES), ..LogQuery::default() };
     let lines = client.log(run, task.id.as_str(), latest.attempt, query);

@@ -1,4 +1,4 @@
-//! What is on the screen, and what keys do to it. No terminal, no network.
+//! Screen state, rendering and key handling for `top`, with no terminal or network access.
 
 use std::io::{self, Write};
 
@@ -14,70 +14,70 @@ use super::super::output::{BOLD, DIM, Item, OutputArgs, PLAIN, RED, print_list};
 use super::super::rows::TaskRow;
 use super::super::worker_names::WorkerNames;
 
-/// Lines for workers; the rest is for runs.
+/// The maximum rows for workers. Runs get the remaining space.
 const WORKERS: usize = 8;
 
-/// Lines that are neither of runs nor of workers, with the headings of both.
+/// Lines used by everything except run and worker rows, including the table headings.
 const OTHERS: usize = 8;
 
-/// What somebody wants by a key.
+/// The action requested by a key press.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ask {
     Nothing,
-    /// Something else is to be looked at.
+    /// Refresh now, because the view changed.
     Look,
     Cancel(RunId),
     Pause(RunId),
     Resume(RunId),
 }
 
-/// Where keys go.
+/// The view that receives key presses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Mode {
-    /// To the list of runs.
+    /// The list of runs.
     #[default]
     Runs,
-    /// To what is looked for.
+    /// The workflow filter input.
     Search,
-    /// To the question whether a run is to be cancelled.
+    /// The confirmation prompt for cancelling a run.
     Cancel(RunId),
-    /// To the tasks of a run.
+    /// The tasks of a run.
     Tasks(RunId),
-    /// To what one of them wrote.
+    /// The log of the selected task.
     Log(RunId),
-    /// To the tasks that wait for a worker or a pool.
+    /// The tasks waiting for a worker or a pool.
     Queue,
 }
 
-/// All that is shown.
+/// The state of the screen.
 #[derive(Debug, Default)]
 pub(super) struct Screen {
     cluster: Option<ClusterView>,
     workers: Vec<WorkerView>,
     names: WorkerNames,
     runs: Vec<RunView>,
-    /// Of the run that is opened.
+    /// The tasks of the opened run.
     pub(super) tasks: Vec<TaskView>,
-    /// The one of them that is chosen.
+    /// The index of the selected task.
     task: usize,
-    /// The end of what that wrote; while it is looked at.
+    /// The selected task's log tail, while the log view is open.
     pub(super) log: Vec<String>,
-    /// Whose turn it is, and what they wait for; while that is looked at.
+    /// The queued tasks, while the queue view is open.
     pub(super) queue: Vec<QueuedView>,
-    /// Why the last look or wish came to nothing.
+    /// The error of the last refresh or action.
     pub(super) trouble: Option<String>,
     mode: Mode,
-    /// Only workflows with this in their name.
+    /// Show only workflows whose name contains this string.
     search: String,
-    /// The run that is chosen; by its id, as others come and go.
+    /// The selected run, tracked by id because the list changes.
     chosen: Option<RunId>,
-    /// When which entry was the last, and how many there were a second since.
+    /// The time and commit index of the last refresh, used to compute `pace` in entries per second.
     paced: Option<(Instant, u64)>,
     pace: u64,
 }
 
 impl Screen {
-    /// Takes in how things stand.
+    /// Updates the screen with freshly fetched data.
     pub(super) fn see(
         &mut self,
         cluster: ClusterView,
@@ -122,7 +122,7 @@ impl Screen {
         self.runs.iter().filter(|run| run.workflow.as_str().contains(&self.search))
     }
 
-    /// Takes a key; `None` if that is the end.
+    /// Handles a key press. Returns `None` to quit.
     pub(super) fn press(&mut self, key: &Key) -> Option<Ask> {
         if *key == Key::CtrlC {
             return None;
@@ -203,14 +203,14 @@ impl Screen {
         Ask::Nothing
     }
 
-    /// Writes how things stand, in at most so many lines with the foot.
+    /// Renders the screen, fitting it and the footer into `lines` lines.
     ///
     /// # Errors
     ///
-    /// If `out` cannot be written.
+    /// Fails if `out` cannot be written.
     pub(super) fn draw(&self, out: &mut dyn Write, lines: usize, now_ms: u64) -> io::Result<()> {
         let Some(cluster) = &self.cluster else {
-            let trouble = self.trouble.as_deref().unwrap_or("asking the cluster");
+            let trouble = self.trouble.as_deref().unwrap_or("connecting to the cluster");
             return line(out, trouble);
         };
         self.draw_cluster(out, cluster)?;
@@ -236,16 +236,16 @@ impl Screen {
     fn draw_cluster(&self, out: &mut dyn Write, cluster: &ClusterView) -> io::Result<()> {
         let ClusterView { term, committed_index, applied_index, storage, .. } = cluster;
         let leader = match cluster.leader {
-            Some(leader) if cluster.quorate => format!("node {leader} leads in term {term}"),
-            Some(_) | None => format!("{RED}no leader has a quorum{PLAIN}"),
+            Some(leader) if cluster.quorate => format!("leader is node {leader} (term {term})"),
+            Some(_) | None => format!("{RED}no leader with a quorum{PLAIN}"),
         };
         let behind = committed_index.saturating_sub(*applied_index);
         let (pace, sync) = (self.pace, storage.sync_max_ms);
         line(
             out,
             &format!(
-                "{BOLD}Cluster{PLAIN}  {leader}; @{committed_index}, {pace} entries/s, {behind} to \
-                 apply; longest sync {sync} ms, disk {}",
+                "{BOLD}Cluster{PLAIN}  {leader}; @{committed_index}, {pace} entries/s, {behind} \
+                 to apply; max fsync {sync} ms, disk {}",
                 storage.state
             ),
         )?;
@@ -256,33 +256,33 @@ impl Screen {
         line(
             out,
             &format!(
-                "{BOLD}Work{PLAIN}     {runs} runs open, {queued} tasks wait for a worker, {busy} of \
-                 {slots} slots taken"
+                "{BOLD}Work{PLAIN}     {runs} active runs, {queued} queued tasks, {busy} of \
+                 {slots} slots in use"
             ),
         )
     }
 
-    /// Writes what keys do, or what the last one came to.
+    /// Renders the footer: the last error, if any, and the key help.
     ///
     /// # Errors
     ///
-    /// If `out` cannot be written.
+    /// Fails if `out` cannot be written.
     pub(super) fn draw_foot(&self, out: &mut dyn Write) -> io::Result<()> {
         let foot = match &self.mode {
             Mode::Search => format!("/{}", self.search),
-            Mode::Cancel(run) => format!("cancel run {run}? y cancels it, any other key does not"),
+            Mode::Cancel(run) => {
+                format!("cancel run {run}? y to confirm, any other key to go back")
+            }
             Mode::Tasks(run) => {
-                format!("run {run}; up down choose, l what it wrote, Esc goes back")
+                format!("run {run}; Up/Down select, l log, Esc back")
             }
             Mode::Log(run) => {
                 let task = self.read().map(|(_, task)| task.id.as_str()).unwrap_or_default();
-                format!("what {task} of run {run} wrote last; Esc goes back")
+                format!("log of task {task} in run {run}; Esc back")
             }
-            Mode::Queue => {
-                "tasks whose turn it is, and what they wait for; Esc goes back".to_owned()
-            }
+            Mode::Queue => "queued tasks and what they wait for; Esc back".to_owned(),
             Mode::Runs => {
-                "up down choose, Enter tasks, w what waits, c cancel, p pause, / find, q end"
+                "Up/Down select, Enter tasks, w queue, c cancel, p pause, / filter, q quit"
                     .to_owned()
             }
         };
@@ -291,12 +291,12 @@ impl Screen {
     }
 }
 
-/// A line, and nothing of what stood there before.
+/// Writes a line and erases the rest of the row.
 fn line(out: &mut dyn Write, text: &str) -> io::Result<()> {
     writeln!(out, "{text}\x1b[K\r")
 }
 
-/// A table of at most so many lines besides its headings, those around the chosen one.
+/// Renders a table with at most `lines` rows below the headings, scrolled to the selected row.
 fn draw_table<T: Item + Serialize>(
     out: &mut dyn Write,
     items: &[T],
@@ -311,7 +311,7 @@ fn draw_table<T: Item + Serialize>(
     print_list(&mut table, &OutputArgs::default(), shown, &shown, now_ms)?;
     let table = String::from_utf8_lossy(&table).into_owned();
     for (row, text) in table.lines().enumerate() {
-        // Behind the headings.
+        // Row 0 is the headings.
         let is_chosen = at.is_some_and(|at| row == at - from + 1);
         line(out, &format!("{}{text}", if is_chosen { "▸ " } else { "  " }))?;
     }
@@ -380,7 +380,7 @@ mod tests {
         assert!(screen.read().is_none() && screen.opened() == Some(ids[1]));
         screen.press(&Key::Escape);
         screen.press(&Key::Char('c'));
-        assert!(drawn(&screen, 40).contains("y cancels it"));
+        assert!(drawn(&screen, 40).contains("y to confirm"));
         assert_eq!(screen.press(&Key::Char('n')), Some(Ask::Nothing));
         screen.press(&Key::Char('c'));
         assert_eq!(screen.press(&Key::Char('y')), Some(Ask::Cancel(ids[1])));
