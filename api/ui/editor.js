@@ -55,7 +55,7 @@ async function check() {
   if (turn !== asked) return
   isChecked = !!response?.ok
   if (response?.ok) findings.innerHTML = await response.text()
-  else findings.textContent = response ? 'Not checked.' : 'Not checked: nobody answers.'
+  else findings.textContent = response ? 'Validation request failed.' : 'Cannot validate: the server is unreachable.'
   paint()
 }
 

@@ -41,7 +41,7 @@ const ask = async path => {
 }
 
 async function find() {
-  const box = dialog('<input aria-label="Find" placeholder="A page, a workflow, a run, or what to do here" role="combobox" aria-expanded="true" aria-controls="found"><ul id="found" role="listbox"></ul>')
+  const box = dialog('<input aria-label="Search" placeholder="Search pages, workflows, runs and actions" role="combobox" aria-expanded="true" aria-controls="found"><ul id="found" role="listbox"></ul>')
   const input = /** @type {HTMLInputElement} */ (box.querySelector('input'))
   const list = /** @type {HTMLElement} */ (box.querySelector('ul'))
   let near = places()
@@ -75,11 +75,11 @@ async function find() {
   }
   const look = async () => {
     const [mine, text] = [++turn, input.value.trim()]
-    word = 'Looking…'
+    word = 'Searching…'
     const hits = text ? await ask(`/v1/search?stale=true&limit=20&q=${encodeURIComponent(text)}`).catch(() => null) : []
     // An answer that was overtaken is old.
     if (mine !== turn) return
-    word = hits ? 'Nothing is called that.' : 'Nobody answers.'
+    word = hits ? 'No results.' : 'Search is unavailable.'
     far = (hits ?? []).map((/** @type {any} */ { kind, id, about, path }) => kind === 'run'
       ? { name: `${about.split(' ')[0]} ${id.slice(-8)}`, kind: `${about.split(' ')[1]} run`, href: page(path) }
       : { name: kind === 'worker' ? about : id, kind, href: page(path) })
@@ -101,13 +101,13 @@ async function find() {
 }
 
 function help() {
-  const keys = [['⌘K', 'find anything'], ['j k', 'next, previous row'], ['Enter', 'open it'], ['?', 'these keys']]
+  const keys = [['⌘K', 'Search'], ['j k', 'Next or previous row'], ['Enter', 'Open the selected row'], ['?', 'Show shortcuts']]
   for (const place of document.querySelectorAll('[data-go]')) keys.push([`g ${place.getAttribute('data-go')}`, place.textContent?.trim() ?? ''])
   for (const place of [...document.querySelectorAll('[data-key]')].filter(one => one.checkVisibility())) {
     const name = place.getAttribute('aria-label') ?? place.textContent?.trim() ?? ''
     keys.push([place.getAttribute('data-key') ?? '', name])
   }
-  const list = dialog('<h2>Keys</h2><ul></ul>').querySelector('ul')
+  const list = dialog('<h2>Keyboard shortcuts</h2><ul></ul>').querySelector('ul')
   list?.append(...keys.map(([key, name]) => {
     const [item, line, sign] = ['li', 'a', 'kbd'].map(tag => document.createElement(tag))
     line.textContent = name

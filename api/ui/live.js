@@ -150,7 +150,7 @@ function tellLeader() {
   const now = leads()
   if (now === led || !now.startsWith('node')) return
   led = now
-  news.textContent = `Now ${now}.`
+  news.textContent = `Leader changed: ${now}.`
   clearTimeout(newsTimer)
   newsTimer = setTimeout(() => { news.textContent = '' }, NEWS_MS)
 }

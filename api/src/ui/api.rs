@@ -111,7 +111,7 @@ impl Api {
         }
         let request = request.body(body).map_err(|error| {
             // What a path of the console names can be no more than what the API takes.
-            Failure::new(Code::BadPath, format!("{uri} is no path: {error}"))
+            Failure::new(Code::BadPath, format!("invalid path {uri}: {error}"))
         })?;
         let answered = self.router.clone().oneshot(request).await;
         let response = answered.unwrap_or_else(|never| match never {});
@@ -129,7 +129,8 @@ fn with_query(path: &str, query: &[(&str, &str)]) -> String {
 }
 
 async fn parse<T: DeserializeOwned>(response: Response) -> Result<T, Trouble> {
-    let broken = |error: String| Failure::new(Code::Internal, format!("an answer broke: {error}"));
+    let broken =
+        |error: String| Failure::new(Code::Internal, format!("invalid API response: {error}"));
     let body = to_bytes(response.into_body(), usize::MAX).await;
     let body = body.map_err(|error| broken(error.to_string()))?;
     // Nothing to say is `null`.

@@ -41,7 +41,7 @@ static TAG: LazyLock<String> = LazyLock::new(|| {
 pub(super) async fn get(Path(name): Path<String>, headers: HeaderMap) -> Drawn {
     let found = ASSETS.iter().find(|asset| asset.0 == name);
     let Some(&(_, media, text)) = found else {
-        return Err(Failure::new(Code::NoSuchRoute, format!("nothing at /assets/{name}")).into());
+        return Err(Failure::new(Code::NoSuchRoute, format!("/assets/{name} not found")).into());
     };
     let told = [(header::ETAG, TAG.as_str()), (header::CONTENT_TYPE, media), KEPT];
     let is_known = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| *tag == **TAG);

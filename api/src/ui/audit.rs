@@ -11,7 +11,7 @@ use crate::view::DeedView;
 
 /// What the trail is filtered by, and what that is called.
 const FILTERS: [(&str, &str); 3] =
-    [("who", "Token"), ("subject", "run/ID, or secret"), ("workflow", "Workflow")];
+    [("who", "Token"), ("subject", "Resource (run/ID, secret)"), ("workflow", "Workflow")];
 
 #[derive(Template)]
 #[template(path = "audit.html")]

@@ -38,7 +38,8 @@ const REST: Duration = Duration::from_millis(50);
 pub(super) async fn ring(State(console): State<Console>, visit: Visit) -> Drawn {
     let topic = match visit.asked("topic").split_once(':') {
         Some(("run", id)) => {
-            let id = id.parse().map_err(|_| Failure::new(Code::BadQuery, "topic: no such run"))?;
+            let id =
+                id.parse().map_err(|_| Failure::new(Code::BadQuery, "topic: invalid run id"))?;
             Topic::Run(id)
         }
         _ => match visit.asked("topic") {

@@ -63,18 +63,16 @@ impl ClusterPage<'_> {
         let (voters, silent) = (self.voters(), self.silent());
         let quorum = voters / 2 + 1;
         match (self.visit.can_change(), voters) {
-            (true, 1) => {
-                "Quorate with its one voter, whose loss would stop it: join two more.".to_owned()
-            }
+            (true, 1) => "Single voter, no fault tolerance. Add two more nodes.".to_owned(),
             (true, _) => {
                 let spare = (voters - silent.len()).saturating_sub(quorum);
                 format!("{} {}", answering(voters, &silent), surviving(spare, silent.is_empty()))
             }
             (false, 1) => {
-                "Not quorate: nothing can be decided until the one voter answers.".to_owned()
+                "No quorum. Writes are blocked until the only voter is reachable.".to_owned()
             }
             (false, _) => format!(
-                "Not quorate: nothing can be decided until {quorum} of {voters} voters answer \
+                "No quorum. Writes are blocked until {quorum} of {voters} voters can reach \
                  each other."
             ),
         }
@@ -98,21 +96,24 @@ fn answering(voters: usize, silent: &[u64]) -> String {
     let answer = voters - silent.len();
     let names: Vec<String> = silent.iter().map(u64::to_string).collect();
     match names.len() {
-        0 => format!("All {voters} voters answer."),
-        1 => format!("{answer} of {voters} voters answer; node {} does not.", names[0]),
-        _ => format!("{answer} of {voters} voters answer; nodes {} do not.", names.join(" and ")),
+        0 => format!("All {voters} voters are reachable."),
+        1 => format!("{answer} of {voters} voters are reachable; node {} is not.", names[0]),
+        _ => format!(
+            "{answer} of {voters} voters are reachable; nodes {} are not.",
+            names.join(" and ")
+        ),
     }
 }
 
 /// What becomes of the cluster when more of them die.
 fn surviving(spare: usize, is_whole: bool) -> String {
     match (spare, is_whole) {
-        (0, true) => "The loss of one would stop it: join one more.".to_owned(),
-        (0, false) => "The loss of another would stop it.".to_owned(),
-        (1, true) => "It survives the loss of one.".to_owned(),
-        (1, false) => "It survives the loss of one more.".to_owned(),
-        (_, true) => format!("It survives the loss of {spare}."),
-        (_, false) => format!("It survives the loss of {spare} more."),
+        (0, true) => "Any failure would lose quorum. Add another node.".to_owned(),
+        (0, false) => "One more failure would lose quorum.".to_owned(),
+        (1, true) => "The cluster tolerates 1 failure.".to_owned(),
+        (1, false) => "The cluster tolerates 1 more failure.".to_owned(),
+        (_, true) => format!("The cluster tolerates {spare} failures."),
+        (_, false) => format!("The cluster tolerates {spare} more failures."),
     }
 }
 
@@ -121,15 +122,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_it_survives_is_said_of_those_that_answer() {
+    fn fault_tolerance_counts_only_reachable_voters() {
         let said = |voters: usize, silent: &[u64]| {
             let spare = voters - silent.len() - (voters / 2 + 1);
             format!("{} {}", answering(voters, silent), surviving(spare, silent.is_empty()))
         };
-        assert_eq!(said(3, &[]), "All 3 voters answer. It survives the loss of one.");
-        let one_less = "2 of 3 voters answer; node 1 does not. The loss of another would stop it.";
+        assert_eq!(said(3, &[]), "All 3 voters are reachable. The cluster tolerates 1 failure.");
+        let one_less =
+            "2 of 3 voters are reachable; node 1 is not. One more failure would lose quorum.";
         assert_eq!(said(3, &[1]), one_less);
-        let one_more = "4 of 5 voters answer; node 2 does not. It survives the loss of one more.";
+        let one_more =
+            "4 of 5 voters are reachable; node 2 is not. The cluster tolerates 1 more failure.";
         assert_eq!(said(5, &[2]), one_more);
     }
 }

@@ -47,7 +47,7 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(routes);
 
 /// All that the description has, by path.
 fn routes() -> Vec<Route> {
-    let described: Described = serde_json::from_str(OPENAPI).expect("a test has read it");
+    let described: Described = serde_json::from_str(OPENAPI).expect("a test checks that it parses");
     let of_path = |(path, asked): (String, BTreeMap<String, Operation>)| {
         asked.into_iter().map(move |(method, Operation { summary })| {
             let (method, path) = (method.to_uppercase(), path.clone());
@@ -78,7 +78,7 @@ pub(super) async fn page(visit: Visit) -> Drawn {
 pub(super) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Drawn {
     let known = FILES.iter().find(|file| file.0 == name);
     let Some((media, packed)) = known.and_then(|file| Some((file.1, Packed::find(file.0)?))) else {
-        return Err(Failure::new(Code::NoSuchRoute, format!("nothing at /docs/{name}")).into());
+        return Err(Failure::new(Code::NoSuchRoute, format!("/docs/{name} not found")).into());
     };
     let tag = format!("\"{:08x}\"", packed.checksum);
     let is_known = headers.get(header::IF_NONE_MATCH).is_some_and(|known| *known == *tag);

@@ -56,7 +56,7 @@ fn policy(members: &[Member]) -> HeaderValue {
 /// Draws a page.
 pub(super) fn draw(page: &impl Template) -> Drawn {
     let drawn = page.render();
-    let broken = |error| Failure::new(Code::Internal, format!("a page broke: {error}"));
+    let broken = |error| Failure::new(Code::Internal, format!("cannot render page: {error}"));
     Ok(Html(drawn.map_err(broken)?).into_response())
 }
 
@@ -103,7 +103,7 @@ pub(super) async fn stray(
     if answer.status() != StatusCode::NOT_FOUND {
         return answer;
     }
-    let failure = Failure::new(Code::NoSuchRoute, format!("there is no page {path}"));
+    let failure = Failure::new(Code::NoSuchRoute, format!("page {path} not found"));
     let page = explain(&console, &parts, &failure.into()).await;
     finish(&console, &parts, page).await
 }
@@ -111,7 +111,7 @@ pub(super) async fn stray(
 /// Who loads the address of a button again is taken to where the button is.
 pub(super) async fn step_back(method: Method, uri: Uri) -> Drawn {
     if method != Method::GET {
-        let detail = format!("nothing is done by {method} here");
+        let detail = format!("method {method} is not allowed here");
         return Err(Failure::new(Code::MethodNotAllowed, detail).into());
     }
     let (above, _) = uri.path().rsplit_once('/').unwrap_or_default();

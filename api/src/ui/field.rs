@@ -94,10 +94,10 @@ impl Field {
         let kind = match self.param.kind {
             // The input itself shows it.
             ParamKind::String | ParamKind::Float | ParamKind::Bool | ParamKind::Date => "",
-            ParamKind::Int => "whole number",
-            ParamKind::Datetime => "point in time, as 2026-02-28T02:30",
-            ParamKind::List => "list, as [a, b]",
-            ParamKind::Map => "map, as {a: 1}",
+            ParamKind::Int => "integer",
+            ParamKind::Datetime => "timestamp, such as 2026-02-28T02:30",
+            ParamKind::List => "list, such as [a, b]",
+            ParamKind::Map => "map, such as {a: 1}",
             ParamKind::Secret => "name of a secret",
         };
         let rule = |name: &str, value: Option<String>| value.map(|value| format!("{name} {value}"));
@@ -105,10 +105,10 @@ impl Field {
         let rules = [
             rule("at least", self.param.min.as_ref().map(mark::value)),
             rule("at most", self.param.max.as_ref().map(mark::value)),
-            rule("length from", length(self.param.min_length)),
-            rule("length up to", length(self.param.max_length)),
-            rule("like", self.param.pattern.clone()),
-            rule("by default", self.computed()),
+            rule("minimum length", length(self.param.min_length)),
+            rule("maximum length", length(self.param.max_length)),
+            rule("must match", self.param.pattern.clone()),
+            rule("default:", self.computed()),
         ];
         let kind = (!kind.is_empty()).then(|| kind.to_owned());
         let said: Vec<String> = [kind].into_iter().chain(rules).flatten().collect();

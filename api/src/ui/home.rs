@@ -78,13 +78,13 @@ impl HomePage<'_> {
         };
         let failed = counted(self.failures as u64, "run");
         match (self.asked, self.under_way()) {
-            (0, _) if self.has_more_failed => format!("More than {failed} failed lately"),
-            (0, _) if !self.failed.is_empty() => format!("{failed} failed lately"),
-            (0, 0) if self.is_empty => "Nothing has run yet".to_owned(),
-            (0, 0) => "All quiet".to_owned(),
-            (0, runs) => format!("{} under way", counted(runs, "run")),
-            (1, _) => "1 run waits for you".to_owned(),
-            (asked, _) => format!("{asked} runs wait for you"),
+            (0, _) if self.has_more_failed => format!("More than {failed} failed recently"),
+            (0, _) if !self.failed.is_empty() => format!("{failed} failed recently"),
+            (0, 0) if self.is_empty => "No runs yet".to_owned(),
+            (0, 0) => "No active runs".to_owned(),
+            (0, runs) => format!("{} active", counted(runs, "run")),
+            (1, _) => "1 run needs a decision".to_owned(),
+            (asked, _) => format!("{asked} runs need a decision"),
         }
     }
 

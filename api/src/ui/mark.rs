@@ -46,7 +46,7 @@ pub(super) fn dot(name: &str) -> Markup {
 pub(super) fn run(run: &RunView) -> Markup {
     match (run.stopping, run.ending) {
         (true, _) => state(run.state.text(), "stopping"),
-        (false, Some(end)) => state(end.text(), &format!("{}, hooks run", words(end.text()))),
+        (false, Some(end)) => state(end.text(), &format!("{}, running hooks", words(end.text()))),
         (false, None) => run_state(&run.state),
     }
 }
@@ -93,7 +93,7 @@ pub(super) fn ending(tried: &AttemptView) -> String {
 /// What a schedule that is paused does as soon as it goes on.
 pub(super) fn backlog(backlog: &Backlog) -> String {
     if *backlog == Backlog::default() {
-        return "starts nothing at once".to_owned();
+        return "starts no catch-up runs".to_owned();
     }
     let Backlog { starts, leaves_out, more } = *backlog;
     let least = if more { "at least " } else { "" };
@@ -101,15 +101,15 @@ pub(super) fn backlog(backlog: &Backlog) -> String {
         1 => format!("1 {what}"),
         count => format!("{count} {what}s"),
     };
-    let (runs, instants) = (many(starts, "run"), many(leaves_out, "instant"));
-    format!("starts {least}{runs} at once and leaves out {least}{instants}")
+    let (runs, instants) = (many(starts, "run"), many(leaves_out, "scheduled time"));
+    format!("starts {least}{runs} immediately and skips {least}{instants}")
 }
 
 /// What keeps the processes of a task together, so that none outlives it.
 pub(super) fn isolation(found: &Containment) -> &'static str {
     match found {
-        Containment::Pidns => "process namespace",
-        Containment::Cgroup => "control group",
+        Containment::Pidns => "PID namespace",
+        Containment::Cgroup => "cgroup",
         Containment::Pgroup => "process group",
     }
 }
@@ -118,7 +118,7 @@ pub(super) fn isolation(found: &Containment) -> &'static str {
 pub(super) fn worker(worker: &WorkerView) -> Markup {
     match (worker.state, worker.eligible) {
         (WorkerState::Gone, _) => state("cancelled", "gone"),
-        (WorkerState::Live, false) => state("paused", "given nothing more"),
+        (WorkerState::Live, false) => state("paused", "ineligible"),
         (WorkerState::Live, true) => state("succeeded", "live"),
     }
 }
@@ -128,7 +128,7 @@ pub(super) fn schedule(found: &str) -> Markup {
     match found {
         "active" => state("succeeded", "active"),
         "paused" => state("paused", "paused"),
-        _ => state("cancelled", "over"),
+        _ => state("cancelled", "ended"),
     }
 }
 

@@ -33,7 +33,7 @@ impl Pictures {
         }
         let wanted = graph.clone();
         let found = tokio::task::spawn_blocking(move || layout(&wanted)).await;
-        let broken = |error| Failure::new(Code::Internal, format!("laying out broke: {error}"));
+        let broken = |error| Failure::new(Code::Internal, format!("graph layout failed: {error}"));
         let found = Arc::new(found.map_err(broken)?);
         let mut known = known();
         known.push_front((graph.clone(), Arc::clone(&found)));

@@ -87,9 +87,9 @@ impl<'a> Question<'a> {
     /// What it comes to, in a sentence.
     pub(super) fn words(&self) -> &str {
         if self.task.held {
-            return "Its worker was lost, and nobody knows how far it came.";
+            return "The task's worker was lost, so its progress is unknown.";
         }
-        self.task.question.as_deref().unwrap_or("Shall it go on?")
+        self.task.question.as_deref().unwrap_or("Continue?")
     }
 
     /// Those of some tasks that ask, or are held.
@@ -269,7 +269,7 @@ pub(super) async fn data(At(id): At<RunId>, visit: Visit) -> Drawn {
     let artifacts: Page<ArtifactView> = visit.get(&format!("/v1/runs/{id}/artifacts"), &[]).await?;
     let labels = run.labels.iter().map(|(name, value)| (name.to_string(), value.clone()));
     let missing = run.missing_outputs.iter();
-    let missing = missing.map(|(name, why)| (name.to_string(), format!("none: {why}")));
+    let missing = missing.map(|(name, why)| (name.to_string(), format!("not available: {why}")));
     let groups = vec![
         ("Parameters", pairs(run.params.as_ref())),
         ("Outputs", pairs(run.outputs.as_ref()).into_iter().chain(missing).collect()),

@@ -14,7 +14,7 @@ use crate::view::{RunView, WorkflowSummary};
 /// What people look for, and the words for that.
 const STATES: [(&str, &str); 7] = [
     ("", "All"),
-    (UNDER_WAY, "Under way"),
+    (UNDER_WAY, "Active"),
     ("failed", "Failed"),
     ("succeeded", "Succeeded"),
     ("queued", "Queued"),

@@ -156,9 +156,9 @@ fn lateness(past: &[TickView]) -> Option<Chart> {
         Some(Column { most, usual: most, state: "running", cells })
     };
     let columns: Vec<Column> = past.iter().rev().filter_map(column).collect();
-    let (title, legend) = ("Lateness", "from the instant to its run");
+    let (title, legend) = ("Start delay", "from the scheduled time to the start of the run");
     columns
         .iter()
         .any(|column| column.most > 0)
-        .then(|| Chart::new(title, legend, &["Instant", "Late by"], columns))
+        .then(|| Chart::new(title, legend, &["Scheduled time", "Delay"], columns))
 }

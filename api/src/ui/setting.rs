@@ -17,10 +17,10 @@ use crate::time::Time;
 
 /// The kinds as the API has them, with what each is for.
 const KINDS: [(&str, &str, &str); 4] = [
-    ("variables", "Variables", "vars.NAME in every template"),
-    ("secrets", "Secrets", "for the tasks that ask for them, and nobody else"),
-    ("environments", "Environments", "picked by environment: NAME"),
-    ("calendars", "Calendars", "days on which schedules come that say calendar: NAME"),
+    ("variables", "Variables", "available as vars.NAME in templates"),
+    ("secrets", "Secrets", "available only to tasks that request them"),
+    ("environments", "Environments", "selected with environment: NAME"),
+    ("calendars", "Calendars", "limit the days of schedules that set calendar: NAME"),
 ];
 
 /// What there is to show of a setting: its value does not come as far as this.
@@ -73,7 +73,8 @@ pub(super) async fn delete(At(kind): At<String>, visit: Visit, form: Form) -> Dr
 
 fn path(kind: &str, form: &Form) -> Result<String, Failure> {
     let known = KINDS.iter().find(|known| known.0 == kind);
-    let known = known.ok_or_else(|| Failure::new(Code::NoSuchRoute, format!("no {kind} here")))?;
+    let known = known
+        .ok_or_else(|| Failure::new(Code::NoSuchRoute, format!("unknown setting kind {kind}")))?;
     let name: Result<Name, NameError> = form.one("name").parse();
     let name = name.map_err(|error| Failure::new(Code::Validation, error.to_string()))?;
     Ok(format!("/v1/{}/{name}", known.0))

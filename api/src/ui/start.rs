@@ -95,7 +95,7 @@ fn fill_in(
     let parsed = spec::parse(&workflow.source, Some(workflow.name.as_str()));
     // It was valid when it was put, by the rules of that release.
     let Parsed { definition, .. } = parsed.map_err(|_| {
-        let text = "is not valid any more as it is stored: edit it, and what is wrong is shown";
+        let text = "is no longer valid; open it in the editor to see the errors";
         Failure::new(Code::Validation, format!("{} {text}", workflow.name))
     })?;
     for field in fields {

@@ -28,9 +28,8 @@ pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let path = format!("/v1/workflows/{name}");
     let workflow: WorkflowView = visit.get(&path, &[]).await?;
     let trend: TrendView = visit.get(&format!("{path}/trend"), &[]).await?;
-    let (title, legend) =
-        ("How long runs take", "dark: half of them; light: nine of ten; red: some failed");
-    let heads = &["When", "Runs", "Failed", "Half within", "9 of 10 within"];
+    let (title, legend) = ("Run duration", "dark: p50; light: p90; red: includes failed runs");
+    let heads = &["Time", "Runs", "Failed", "p50 duration", "p90 duration"];
     draw(&TrendPage {
         visit: &visit,
         workflow: &workflow,

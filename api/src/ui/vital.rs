@@ -46,20 +46,18 @@ pub(super) async fn picture(visit: &Visit, shown: Vital) -> Result<Option<Chart>
     }
     let (title, legend, heads): (_, _, &[&str]) = match shown {
         Vital::Log => (
-            "Longest sync of the log",
-            "yellow: another leader; red: no quorum",
-            &["When", "Longest sync", "Leader", "Term", "Quorum"],
+            "Slowest log sync",
+            "yellow: leader election; red: no quorum",
+            &["Time", "Slowest sync", "Leader", "Term", "Quorum"],
         ),
-        Vital::Queue => {
-            ("Longest wait in the queue", "", &["When", "A task had waited for", "Quorum"])
-        }
+        Vital::Queue => ("Longest queue wait", "", &["Time", "Longest wait", "Quorum"]),
         Vital::Schedules => {
-            ("Lateness", "how long a schedule was overdue", &["When", "Overdue by", "Quorum"])
+            ("Schedule delay", "how long a schedule was overdue", &["Time", "Delay", "Quorum"])
         }
         Vital::Leases => (
-            "Left of the shortest lease",
-            "workers renew them all the time; at nothing their tasks are given to others",
-            &["When", "Left", "Quorum"],
+            "Shortest remaining lease",
+            "workers renew leases continuously; at zero, their tasks are reassigned",
+            &["Time", "Remaining", "Quorum"],
         ),
     };
     Ok(Some(Chart::new(title, legend, heads, columns)))
@@ -83,6 +81,6 @@ fn column(one: &VitalView, is_new_term: bool, shown: Vital) -> Column {
             one.leader.map_or_else(|| "none".to_owned(), |leader| format!("node {leader}"));
         cells.extend([leader, format!("term {}", one.term)]);
     }
-    cells.push(if one.quorate { "quorate" } else { "no quorum" }.to_owned());
+    cells.push(if one.quorate { "quorum OK" } else { "no quorum" }.to_owned());
     Column { most: value, usual: value, state, cells }
 }
