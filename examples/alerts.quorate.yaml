@@ -1,14 +1,14 @@
-# Who is told of what. Channels are set once, for all workflows, and tried out:
+# Sends alerts to notification channels. Create and test the channels once, for all workflows:
 #
 #   quorate secret set SLACK_URL
 #   quorate channel set ops slack url='${{ secrets.SLACK_URL }}'
 #   quorate channel set night email server=smtp.example.com from=quorate@example.com to=night@example.com
 #   quorate channel test ops
 #
-# Without `alerts` each channel is told of what it asks for by itself: all trouble, unless it was set
-# with --when.
+# Without `alerts`, each channel receives the events it subscribes to: all problems by default, or
+# those set with --when.
 name: alerts
-deadline: 30m                                     # later than that, it is late; nothing is killed
+deadline: 30m                                     # reports the run as late; nothing is killed
 alerts:
   - {when: [failure, deadline], to: [ops, night]}
   - {when: success, to: ops}

@@ -1,5 +1,5 @@
-# Waits for a person: `quorate approve @last sign_off -i copies=2`, or `quorate reject`. Nobody
-# within a day means no.
+# Waits for a person to run `quorate approve @last sign_off -i copies=2` or `quorate reject`. With
+# no response within a day, the approval is rejected.
 name: approval
 params:
   report: {type: string, default: sales}

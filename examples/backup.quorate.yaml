@@ -1,13 +1,13 @@
-# A backup that is read back before the old ones go.
+# Creates a backup and verifies it before deleting old backups.
 #
 #     quorate run examples/backup.quorate.yaml -p source=/etc/ssl -p target=/srv/backups
 name: backup
-description: Packs a folder, reads it back, and keeps the newest few.
+description: Archives a directory, verifies the archive and rotates old backups.
 timezone: Europe/Paris
 
 params:
-  source: {type: string, description: The folder to pack.}
-  target: {type: string, description: Where backups are kept.}
+  source: {type: string, description: Directory to back up.}
+  target: {type: string, description: Directory for the backups.}
   keep: {type: int, default: 7, min: 1}
   day: {type: date, default: "${{ run.logical_time | date }}"}
 
@@ -19,7 +19,7 @@ tasks:
   - id: pack
     run: |
       mkdir -p "$(dirname "$FILE")"
-      # Under another name until it is whole: a second attempt begins anew.
+      # Write to a temporary name, so that a retry never sees a partial archive.
       tar -czf "$FILE.part" -C "$SOURCE" .
       mv "$FILE.part" "$FILE"
       echo "bytes=$(stat -c %s "$FILE")" >> "$QUORATE_OUTPUT"
@@ -29,14 +29,14 @@ tasks:
     run: |
       tar -xzf "$FILE"
       diff -r "$SOURCE" .
-      echo "$FILE is as it should be"
+      echo "$FILE is verified"
 
   - id: rotate
     needs: verify
     env: {KEEP: "${{ params.keep }}"}
     run: |
       cd "$(dirname "$FILE")"
-      # By name, which is by day.
+      # Sorting by name also sorts by date.
       ls backup-*.tar.gz | sort -r | tail -n "+$((KEEP + 1))" | xargs -r rm -v --
 
 outputs: {file: "${{ params.target }}/backup-${{ params.day }}.tar.gz", bytes: "${{ tasks.pack.outputs.bytes }}"}

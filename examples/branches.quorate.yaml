@@ -1,5 +1,5 @@
-# Chooses by what was found: a switch takes the first condition that holds. What it does not
-# take is skipped; the join behind it goes by its rule.
+# Branches on a task's output. A switch takes the first condition that is true and skips the other
+# branches. The join task's trigger rule lets it run after whichever load was chosen.
 name: branches
 params:
   rows: {type: int, default: 50}

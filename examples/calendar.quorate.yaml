@@ -1,5 +1,5 @@
-# Runs on working days, which are said once for all workflows, and on the next one instead of a
-# holiday:
+# Runs on business days and moves a holiday's run to the next business day.
+# Create the calendar once, for all workflows:
 #   quorate calendar set business-days --include MON-FRI --exclude 01-01,12-25,12-26 --shift next
 name: opening
 timezone: Europe/Paris

@@ -1,8 +1,8 @@
-# Programs that know nothing of Quorate: what they print is what they put out.
+# Captures standard output as task outputs, so programs need no Quorate-specific code.
 #
 #     quorate run examples/capture.quorate.yaml
 name: capture
-description: Takes what programs print.
+description: Captures standard output as task outputs.
 
 tasks:
   - id: version
@@ -10,7 +10,7 @@ tasks:
     run: uname -r
 
   - id: usage
-    capture: json # an object; its fields are the outputs
+    capture: json # each field of the JSON object becomes an output
     run: |
       df -P / | awk 'NR == 2 { printf "{\"mount\": \"%s\", \"used\": %d, \"free_kb\": %d}\n", $6, $5, $4 }'
 
@@ -24,5 +24,5 @@ tasks:
 
   - id: alarm
     needs: usage
-    when: tasks.usage.outputs.used > 200 # a number, as it was in the object
+    when: tasks.usage.outputs.used > 200 # JSON numbers keep their type
     run: echo "the disk is full"

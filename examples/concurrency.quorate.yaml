@@ -1,8 +1,8 @@
-# One load of a region at a time: a second one waits for its turn, in the order in which they were
-# submitted, on whatever node. Loads of different regions go side by side.
+# Allows one run per region at a time. Further runs queue in submission order, whichever node
+# received them. Runs for different regions run in parallel.
 #
-# Instead of `queue`: `skip` refuses the second one, `replace` cancels the first and begins once
-# nothing of it runs any more, `allow` lets both go.
+# Other values of `on_conflict`: `skip` rejects the new run, `replace` cancels the old run and
+# starts once its tasks have stopped, and `allow` runs both.
 name: concurrency
 params:
   region: {type: string, enum: [eu, us], default: eu}

@@ -1,4 +1,4 @@
-# What is in a Cargo.lock? Sixteen tasks find out, check each other, and write a report.
+# Analyses a Cargo.lock in a larger DAG whose tasks cross-check each other and write a report.
 #
 #     quorate run examples/crates.quorate.yaml -p lockfile="$PWD/Cargo.lock"
 #
@@ -13,25 +13,25 @@
 #             ├─ recount ─────────────────────────────────────────────────┤
 #             └─ unchanged ───────────────────────────────────────────────┘
 #
-# Tasks share no files: they may run on different machines. Small tables go from one to the
-# next as outputs, which may take 64 KiB a task, and arrive as environment variables.
+# Tasks share no files, because they may run on different machines. They pass small tables as
+# outputs (up to 64 KiB per task), which downstream tasks read from environment variables.
 name: crates
-description: Counts the packages of a Cargo.lock, measures their dependency graph, and reports.
+description: Reports on the packages and the dependency graph of a Cargo.lock.
 labels: {example: crates}
 
 params:
   lockfile:
     type: string
     required: true
-    description: the file to look at, as an absolute path, such as -p lockfile="$PWD/Cargo.lock"
+    description: absolute path of the lockfile, such as -p lockfile="$PWD/Cargo.lock"
   ledger:
     type: string
     default: ""
-    description: a file to which every attempt adds a line when it begins and when it ends
+    description: file in which every attempt logs its start and end
   pace:
     type: float
     default: 0
-    description: seconds that every attempt sleeps first, to have time to watch
+    description: seconds that every attempt sleeps first, so that you can watch the run
 
 timeout: 10m
 
@@ -39,11 +39,11 @@ env:
   LOCKFILE: ${{ params.lockfile }}
   LEDGER: ${{ params.ledger }}
   PACE: ${{ params.pace }}
-  LC_ALL: C # one order for sort, join and comm
+  LC_ALL: C # the same collation for sort, join and comm
 
 defaults:
   timeout: 1m
-  # Scripts run inside of this: it keeps the ledger and the pace. `$0` is the script.
+  # A wrapper for all scripts that writes the ledger and sleeps. `$0` is the script.
   shell:
     - bash
     - -euo
@@ -54,7 +54,7 @@ defaults:
         [ -z "$LEDGER" ] ||
           echo "$(date +%s%N) $QUORATE_TASK $QUORATE_ATTEMPT $1" >> "$LEDGER"
       }
-      # Once, also if whoever stops it says so twice.
+      # Log the end once, even if SIGTERM arrives twice.
       trap 'trap "" TERM; note ended' EXIT
       note began
       sleep "$PACE"
@@ -62,24 +62,24 @@ defaults:
 
 tasks:
   - id: lockfile
-    name: Is it a lockfile, and which
+    name: Validate and hash the lockfile
     run: |
       fail() { echo "$1: $LOCKFILE" >&2; exit 1; }
       [[ "$LOCKFILE" = /* ]] || fail "not an absolute path"
       grep -q '^\[\[package\]\]$' "$LOCKFILE" || fail "not a Cargo.lock"
       echo "sha256=$(sha256sum < "$LOCKFILE" | cut -d' ' -f1)" | tee -a "$QUORATE_OUTPUT"
 
-  # Counts are worth nothing if cargo rewrites the file meanwhile. One look proves little, so
-  # the first is never believed: attempt 1 fails on purpose, always, and the retry looks again
-  # a second later. (It is also here to show a retry.)
+  # The counts are invalid if cargo rewrites the file during the run, so check it twice. Attempt 1
+  # always fails on purpose, and the retry checks again a second later. This also demonstrates a
+  # retry.
   - id: unchanged
-    name: The lockfile stays as it is
+    name: Check that the lockfile is unchanged
     needs: lockfile
     env: {SHA256: "${{ tasks.lockfile.outputs.sha256 }}"}
     retry: {limit: 1, delay: 1s}
     run: |
       echo "$SHA256  $LOCKFILE" | sha256sum --check
-      [ "$QUORATE_ATTEMPT" -gt 1 ] || { echo "so far; look again, to be sure" >&2; exit 75; }
+      [ "$QUORATE_ATTEMPT" -gt 1 ] || { echo "unchanged so far; retrying to check again" >&2; exit 75; }
 
   - id: packages
     name: Number the packages
@@ -126,12 +126,12 @@ tasks:
       { echo "table<<END"; cat duplicates; echo END; } >> "$QUORATE_OUTPUT"
 
   - id: edges
-    name: Who depends on whom
+    name: List the dependency edges
     needs: packages
     env: {PACKAGES: "${{ tasks.packages.outputs.table }}"}
     run: |
-      # The lockfile names a dependency as briefly as it can: `name`, `name version` or
-      # `name version (source)`. Here it becomes two numbers: who, and on whom.
+      # The lockfile names a dependency as `name`, `name version` or `name version (source)`.
+      # Convert each to two package numbers: the dependant and the dependency.
       awk -F'"' '
         NR == FNR      { split($0, p, " "); number[p[2], p[3]] = p[1]; only[p[2]] = p[1]; next }
         /^\[/          { inside = $0 == "[[package]]" }
@@ -220,7 +220,7 @@ tasks:
       { echo "table<<END"; cat transitive; echo END; } >> "$QUORATE_OUTPUT"
 
   - id: report
-    name: Join the findings into Markdown
+    name: Write the Markdown report
     needs: [packages, sources, duplicates, edges, depth, direct, ends, transitive]
     env:
       PACKAGES: ${{ tasks.packages.outputs.table }}
@@ -258,7 +258,7 @@ tasks:
       } | tee report.md
       { echo "markdown<<END"; cat report.md; echo END; } >> "$QUORATE_OUTPUT"
 
-  # From here on nothing is believed: the same numbers once more, in other ways.
+  # The remaining tasks compute the same numbers by other methods to verify the report.
   - id: recount
     name: Count again, without awk
     needs: lockfile
@@ -279,8 +279,8 @@ tasks:
       PACKAGES: ${{ tasks.packages.outputs.table }}
       EDGES: ${{ tasks.edges.outputs.table }}
     run: |
-      # Take away all packages that need no other, again and again: the longest chain is as
-      # long as there are rounds.
+      # Repeatedly remove all packages without dependencies. The number of rounds is the length of
+      # the longest chain.
       echo "$PACKAGES" | cut -d' ' -f1 | sort > left
       echo "$EDGES" | sort -k2,2 > edges
       rounds=0
@@ -315,7 +315,7 @@ tasks:
       echo "all=$(($(wc -l < seen) - 1))" | tee -a "$QUORATE_OUTPUT"
 
   - id: verify
-    name: Does the report say the same
+    name: Verify the report
     needs: [report, recount, layers, reach, unchanged]
     env:
       REPORT: ${{ tasks.report.outputs.markdown }}
@@ -326,8 +326,8 @@ tasks:
       DEPTH: ${{ tasks.layers.outputs.depth }}
       REACH: ${{ tasks.reach.outputs.all }}
     run: |
-      says() { # what, the number in the report, the number found again
-        [ "$2" = "$3" ] || { echo "$1: '$2' in the report, '$3' found again" >&2; exit 1; }
+      says() { # label, reported value, recomputed value
+        [ "$2" = "$3" ] || { echo "$1: '$2' in the report, '$3' recomputed" >&2; exit 1; }
         echo "$1: $2, twice"
       }
       cell() { echo "$REPORT" | sed -n "s/^| $1 | \([0-9]*\) |\$/\1/p"; }
@@ -346,7 +346,7 @@ tasks:
       says "dependants of the first crate" "$reached" "$REACH"
 
   - id: publish
-    name: Keep the report with the run
+    name: Save the report as an artifact
     needs: [report, verify]
     env: {REPORT: "${{ tasks.report.outputs.markdown }}"}
     artifacts: [report.md]

@@ -1,11 +1,10 @@
-# Time: a run is about a day, and says what it means by it.
+# Derives dates from the logical date of a run.
 #
 #     quorate run examples/dates.quorate.yaml --logical-time 2028-02-29 -p region=us
 #
-# It shows typed parameters, defaults that are computed, dates in a zone of one's own, and a
-# value that is quoted for the shell.
+# Shows typed parameters, computed defaults, a workflow time zone and shell quoting.
 name: dates
-description: The partitions of a day, its week and its month.
+description: Computes the day, week and month partitions of a date.
 timezone: Europe/Paris
 
 params:
@@ -35,7 +34,7 @@ tasks:
 
   - id: report
     needs: partitions
-    # `env` is the better way; where a value must stand in the script, quote it.
+    # Prefer `env`. If a value must appear in the script, quote it with `shell_quote`.
     run: |
       echo ${{ params.title | shell_quote }} for ${{ params.region | shell_quote }}
 

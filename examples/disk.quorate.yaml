@@ -1,12 +1,12 @@
-# Cleaning up only where it is needed, on a worker that has the disk, and not all at once.
+# Cleans up only if disk usage is high, on a worker selected by label, after a short delay.
 #
 #     quorate server --dev --label disk=ssd
 #     quorate submit examples/disk.quorate.yaml --wait
 name: disk
-description: Frees space where it runs short.
+description: Frees disk space when usage is high.
 
 params:
-  percent: {type: int, default: 0, min: 0, max: 100, description: More in use than this is too much.}
+  percent: {type: int, default: 0, min: 0, max: 100, description: Disk usage that triggers the cleanup.}
   folder: {type: string, default: /tmp/quorate-example-cache}
 
 defaults:
@@ -20,7 +20,7 @@ tasks:
   - id: clean
     needs: look
     when: tasks.look.outputs.used >= params.percent
-    delay: 100ms # time for others to close their files
+    delay: 100ms # lets other processes close their files
     env: {FOLDER: "${{ params.folder }}"}
     run: |
       mkdir -p "$FOLDER"

@@ -1,15 +1,15 @@
-# Extract, transform, load: a day of orders becomes revenue by country.
+# Extract, transform, load: computes revenue by country from one day of orders.
 #
 #     quorate run examples/etl.quorate.yaml -p minimum=20
 #
-# It shows parameters, environment, outputs that are passed on, a retry and an artifact.
+# Shows parameters, environment variables, outputs passed between tasks, retries and an artifact.
 name: etl
 description: Revenue by country, from a day of orders.
 labels: {team: sales}
 
 params:
   day: 2026-11-23
-  minimum: {type: float, default: 10, description: Smaller orders are left out.}
+  minimum: {type: float, default: 10, description: Minimum order amount to include.}
 
 env:
   DAY: ${{ params.day }}
@@ -20,7 +20,7 @@ defaults:
   timeout: 1m
 
 tasks:
-  # Two sources, at the same time. Yours would be a database and an HTTP call.
+  # Two sources that run in parallel. In practice, these would be a database and an HTTP call.
   - id: orders
     run: |
       cat > orders.csv <<EOF
@@ -33,8 +33,8 @@ tasks:
       1007,fr,12.00
       EOF
       echo "orders of $DAY: $(wc -l < orders.csv)"
-      # What the file $QUORATE_OUTPUT says is known to every later task: `name=value`, or
-      # as here many lines. Up to 64 KiB; larger results are artifacts.
+      # Downstream tasks can read the outputs written to $QUORATE_OUTPUT, as `name=value` or, as
+      # here, multi-line values. The limit is 64 KiB; use artifacts for more.
       { echo "csv<<END"; cat orders.csv; echo END; } >> "$QUORATE_OUTPUT"
 
   - id: countries
@@ -49,7 +49,7 @@ tasks:
 
   - id: transform
     needs: orders
-    env: # through the environment, never pasted into the script: data must not become code
+    env: # pass data in the environment, not in the script, to prevent injection
       ORDERS: ${{ tasks.orders.outputs.csv }}
       MINIMUM: ${{ params.minimum }}
     run: |
@@ -61,7 +61,7 @@ tasks:
       { echo "revenue<<END"; cat revenue; echo END; } >> "$QUORATE_OUTPUT"
 
   - id: check
-    name: Nothing was lost on the way
+    name: Check that the totals match
     needs: [orders, transform]
     env:
       ORDERS: ${{ tasks.orders.outputs.csv }}

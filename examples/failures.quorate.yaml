@@ -1,6 +1,5 @@
-# A failure that is provided for does not fail the run: a switch asks how `fetch` ended, and
-# takes the mirror if it failed. `ping` may fail without any consequence, and `old_way` is left
-# out, as if it had succeeded.
+# A handled failure does not fail the run. A switch checks the state of `fetch` and uses the mirror
+# if it failed. A failure of `ping` is ignored. `old_way` is disabled and counts as succeeded.
 name: failures
 params:
   exit_code: {type: int, default: 7}

@@ -1,6 +1,6 @@
-# What comes at moments of a run, whatever its tasks are: a note when it begins, another when it
-# has failed, and cleaning up in any case. A hook that fails is shown, and changes nothing.
-# A hook can be another workflow, too: `failure: {workflow: tell-somebody}`.
+# Hooks run when a run starts, when it fails, and at its end whatever the result. A failed hook is
+# reported but does not change the run's result. A hook can also run a sub-workflow: `failure:
+# {workflow: notify-team}`.
 name: hooks
 params:
   exit_code: {type: int, default: 0}

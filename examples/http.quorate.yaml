@@ -1,16 +1,16 @@
-# Ask a service for yesterday's rates, use them, and have it work them into a report.
+# Fetches exchange rates from an HTTP service, then has the service build a report from them.
 #
 #   quorate submit examples/http.quorate.yaml --param service=https://rates.example.com --wait
 name: rates
-description: Exchange rates of a day, and a report of them.
+description: Fetches one day's exchange rates and requests a report.
 
 params:
   service: {type: string, default: "http://127.0.0.1:8080"}
   day: {type: string, default: "2026-11-23"}
 
 tasks:
-  # What the response says is evaluated once there is one: it decides whether the task has
-  # succeeded, and what others know of it.
+  # `expect` and `outputs` are evaluated against the response. They decide whether the task succeeds
+  # and which values downstream tasks receive.
   - id: rates
     http:
       url: "${{ params.service }}/rates"
@@ -21,7 +21,7 @@ tasks:
     outputs:
       eur: "${{ response.json.eur }}"
       pairs: "${{ response.json.pairs | length }}"
-    # 75 is what a failure that may pass exits with, as a service that is not there.
+    # Temporary failures, such as an unreachable service, have exit code 75.
     retry: {limit: 3, delay: 1s, backoff: 2}
 
   - id: check
@@ -29,8 +29,8 @@ tasks:
     env: {EUR: "${{ tasks.rates.outputs.eur }}"}
     run: echo "one dollar is $EUR euros"
 
-  # Work that goes on in the service after the request. Its URL is known beforehand, so should
-  # the worker be lost, the next attempt finds the report under way, and waits for it.
+  # An asynchronous job. Its URL is known in advance, so if the worker is lost, the next attempt
+  # finds the running job and waits for it.
   - id: report
     needs: check
     http:

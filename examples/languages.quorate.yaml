@@ -1,8 +1,8 @@
-# Any program that takes a script: by its name, or with arguments of its own.
+# Runs scripts in any interpreter, given by name or as a command with arguments.
 #
 #     quorate run examples/languages.quorate.yaml
 name: languages
-description: One number, from one language to the next.
+description: Passes a number between scripts in different languages.
 
 tasks:
   - id: strict
@@ -25,7 +25,7 @@ tasks:
     needs: tables
     shell: [sed, -n, -f]
     env: {LAST: "${{ tasks.tables.outputs.last }}"}
-    # With nothing on stdin there is nothing to edit; this only has to be a script that is right.
+    # Standard input is empty, so sed edits nothing. The script only has to be valid.
     run: s/a/b/p
 
 outputs: {last: "${{ tasks.tables.outputs.last }}"}

@@ -1,16 +1,16 @@
-# A task for each item of a list that another one finds, two at a time.
+# Runs a task for each item of a list that an upstream task outputs, two items at a time.
 #
 #     quorate submit examples/map.quorate.yaml --wait
 #     quorate logs @last 'report[1]'
 #
-# What they put out is a list again.
+# The outputs of the items are collected in a list.
 name: map
 description: A report for each region that has orders.
 
 tasks:
   - id: find
     run: |
-      # Yours would ask a database, or list a bucket. A list is written as JSON.
+      # In practice, query a database or list a bucket. Write the list as JSON.
       echo 'regions=["de", "fr", "us"]' >> "$QUORATE_OUTPUT"
 
   - id: report
@@ -19,7 +19,7 @@ tasks:
     env:
       REGION: ${{ region }}
       NUMBER: ${{ index }}
-    retry: 2 # of each by itself
+    retry: 2 # each item is retried separately
     run: |
       echo "report on $REGION"
       echo "rows=$(( (NUMBER + 1) * 10 ))" >> "$QUORATE_OUTPUT"

@@ -1,9 +1,9 @@
-# Three ways to the same file: the first that has it is enough, and what comes next does not wait
-# for the others.
+# Tries three mirrors in parallel. The downstream task starts after the first success and does not
+# wait for the other mirrors.
 #
 #     quorate run examples/mirrors.quorate.yaml
 name: mirrors
-description: Takes a file from whichever mirror has it.
+description: Fetches a file from the first mirror that has it.
 
 tasks:
   - id: near

@@ -1,14 +1,13 @@
-# One partition a day, written so that it does not matter how often: the whole of it is put in
-# place at once, and what was there is gone.
+# Writes one partition per day, idempotently. Each run replaces the whole partition atomically.
 #
 #     for day in 2026-11-21 2026-11-22; do
 #       quorate submit examples/partitions.quorate.yaml --logical-time $day -p lake=/srv/lake
 #     done
 name: partitions
-description: Loads a day into a lake of files.
+description: Loads one day's partition into a data lake.
 
 params:
-  lake: {type: string, description: The folder of all partitions.}
+  lake: {type: string, description: Root directory of the partitions.}
   day: {type: date, default: "${{ run.logical_time | date }}"}
 
 env:
@@ -18,7 +17,7 @@ tasks:
   - id: load
     run: |
       mkdir -p "$PARTITION"
-      # The token makes the name one that no other attempt has.
+      # The fencing token makes the file name unique to this attempt.
       new="$PARTITION/.orders.$QUORATE_FENCING_TOKEN"
       printf '%s\n' 1001,fr,19.90 1004,us,64.50 > "$new"
       mv "$new" "$PARTITION/orders.csv"

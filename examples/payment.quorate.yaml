@@ -1,5 +1,5 @@
-# Something that must not be done twice. Should its worker be lost in the middle, nobody knows
-# whether the money has left: the task waits for a person, who looks and says so.
+# A task that must not run twice. If its worker is lost mid-task, it is unknown whether the payment
+# was made, so the task is held until a person checks and records the result.
 #
 #     quorate submit examples/payment.quorate.yaml --wait
 #     quorate decide RUN pay succeeded
@@ -13,14 +13,14 @@ params:
 tasks:
   - id: check
     env: {AMOUNT: "${{ params.amount }}"}
-    run: echo "$AMOUNT euros are there"
+    run: echo "$AMOUNT euros are available"
 
   - id: pay
     needs: check
     on_lost: hold
     env: {INVOICE: "${{ params.invoice }}", AMOUNT: "${{ params.amount }}"}
     run: |
-      # A bank that is given the same key again answers what it answered before.
+      # If the bank receives the same idempotency key again, it returns its earlier response.
       echo "POST /payments, Idempotency-Key: $QUORATE_IDEMPOTENCY_KEY, $INVOICE: $AMOUNT"
       echo "receipt=R-$QUORATE_FENCING_TOKEN" >> "$QUORATE_OUTPUT"
 

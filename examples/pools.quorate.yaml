@@ -1,8 +1,8 @@
-# Reports share a database that stands two of them at a time, whichever workflow they are of. Make the
-# pool first: quorate pool set reports 2
+# Limits the load on a shared database to two reports at a time, across all workflows. Create the
+# pool first with `quorate pool set reports 2`.
 #
-# The total is wanted soonest, so it comes first when a slot is free. `quorate pool get reports` tells
-# who has the slots, `quorate ls tasks @last` what the others wait for.
+# `total` has the highest priority, so it gets the first free slot. `quorate pool get reports` shows
+# which tasks hold slots, and `quorate ls tasks @last` shows what the others wait for.
 name: pools
 defaults: {pool: reports}
 tasks:
@@ -14,7 +14,7 @@ tasks:
     priority: 10
     run: sleep 0.3; echo "the total is known"
   - id: archive
-    pool: {name: reports, slots: 2}    # nothing else may read meanwhile
+    pool: {name: reports, slots: 2}    # takes all slots, so it runs alone
     priority: -10
     resources: {cpu: 500m, memory: 64Mi}
     run: echo "archived"

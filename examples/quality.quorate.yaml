@@ -1,18 +1,18 @@
-# A gate for data: what does not look right is set aside, and a file with too much of that goes no
-# further.
+# A data quality gate. Invalid rows are set aside, and a file with too many of them is not
+# published.
 #
 #     quorate run examples/quality.quorate.yaml -p bad_max=0
 name: quality
-description: Checks a day of orders before anybody relies on it.
+description: Validates a day of orders before publishing it.
 
 params:
-  bad_max: {type: int, default: 2, min: 0, description: Rows that may be wrong.}
+  bad_max: {type: int, default: 2, min: 0, description: Maximum number of invalid rows.}
 
 tasks:
   - id: check
     artifacts: [rejected.csv]
     run: |
-      # Yours would come from a file or a database.
+      # In practice, the rows come from a file or a database.
       printf '%s\n' 1001,fr,19.90 1002,,5.00 1003,fr,-1 1004,us,64.50 1005,de,33.10 > orders.csv
       awk -F, '$2 == "" || $3 <= 0' orders.csv > rejected.csv
       awk -F, '$2 != "" && $3 > 0' orders.csv > good.csv

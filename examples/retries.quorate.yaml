@@ -1,18 +1,18 @@
-# A source that is not always there. What may pass is tried again, each time after a longer wait;
-# what will not get better by waiting ends the task at once.
+# Retries an unreliable source. Temporary failures are retried with exponential backoff, and other
+# failures fail the task immediately.
 #
 #     quorate run examples/retries.quorate.yaml -p fails=2
 name: retries
-description: Fetches from a source that is down at times.
+description: Fetches from an unreliable source.
 
 params:
-  fails: {type: int, default: 2, min: 0, description: How often the source is down first.}
-  code: {type: int, default: 75, description: What it fails with.}
+  fails: {type: int, default: 2, min: 0, description: Number of attempts that fail.}
+  code: {type: int, default: 75, description: Exit code of a failed attempt.}
 
 tasks:
   - id: fetch
     env: {FAILS: "${{ params.fails }}", CODE: "${{ params.code }}"}
-    # 75 is what programs say that want to be tried again (EX_TEMPFAIL). 50 ms, 100 ms, 200 ms ...
+    # Exit code 75 (EX_TEMPFAIL) means a temporary failure. Delays: 50 ms, 100 ms, 200 ms ...
     retry: {limit: 4, delay: 50ms, backoff: 2, max_delay: 1s, jitter: 0.2, on: [exit:75, timeout]}
     timeout: 10s
     run: |

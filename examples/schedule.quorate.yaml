@@ -1,5 +1,5 @@
 name: daily-sales
-description: Every night the day before, and its totals on Mondays.
+description: Sums the previous day every night, and the previous week on Mondays.
 timezone: Europe/Paris
 schedule:
   - cron: 30 2 * * *

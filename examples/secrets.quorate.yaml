@@ -1,24 +1,24 @@
-# Use a secret: only this task is told it, and in its log stands *** wherever it would be seen.
+# Uses a secret. Only the task that lists it receives it, and the log shows *** in its place.
 #
 #   API_TOKEN=correct-horse quorate run examples/secrets.quorate.yaml
 #
-# With a server, set it once. The value is asked for, or comes from standard input:
+# With a server, set the secret once. The value is read from a prompt or from standard input:
 #
 #   quorate secret set API_TOKEN
 #   quorate submit examples/secrets.quorate.yaml --wait
 name: secrets
-description: Signs a message with a token that nobody else is to know.
+description: Signs a message with a secret token.
 
 tasks:
   - id: sign
-    secrets: [API_TOKEN]                  # in its environment, under the same name
+    secrets: [API_TOKEN]                  # sets an environment variable of the same name
     run: |
       echo "signing with $API_TOKEN"
       signature=$(printf '%s' "hello $API_TOKEN" | sha256sum | cut -c 1-16)
       echo "signature=$signature" >> "$QUORATE_OUTPUT"
 
   - id: send
-    needs: sign                           # which is not told the token
+    needs: sign                           # this task does not receive the secret
     env: {SIGNATURE: "${{ tasks.sign.outputs.signature }}"}
     run: echo "hello, signed $SIGNATURE${API_TOKEN-}"
 

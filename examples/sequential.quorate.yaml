@@ -1,10 +1,10 @@
-# One step after another, as in a script, but each with its own retries, log and state.
+# Runs tasks one after another, like a script, but each with its own retries, log and state.
 #
 #     quorate run examples/sequential.quorate.yaml
 #
-# A step that says what it needs is not bound to the order: `notify` begins with the first.
+# A task with explicit `needs` ignores the order: `notify` starts together with the first task.
 name: sequential
-description: Pack a folder, check the package, say how large it is.
+description: Creates an archive, checks it and reports its size.
 order: sequential
 tasks:
   - id: pack

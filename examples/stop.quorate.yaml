@@ -1,14 +1,14 @@
-# Where one failure makes the rest worthless: what runs is killed, what has not begun never will,
-# and the hook tells what it was.
+# Fails fast. After one failure, running tasks are killed, no new tasks start, and a hook reports
+# the cause.
 #
 #     quorate run examples/stop.quorate.yaml
 name: stop
-description: Trains two models, and wants both or none.
+description: Trains two models and stops if either fails.
 on_failure: stop
 
 tasks:
   - id: features
-    run: echo "features are there"
+    run: echo "features are ready"
   - id: small
     needs: features
     run: sleep 0.2; echo "no convergence" >&2; exit 3

@@ -1,13 +1,13 @@
-# One workflow runs another, and goes on with what that puts out.
+# Runs another workflow as a sub-workflow and uses its outputs.
 #
 #     quorate apply -f examples/etl.quorate.yaml
 #     quorate submit examples/sub-workflow.quorate.yaml --wait
 #     quorate describe
 #
-# The other is a run of its own, which is cancelled, paused and resumed with this one. With
-# `for_each` there is one for each item, here for each day.
+# A sub-workflow is a separate run that is cancelled, paused and resumed with its parent. With
+# `for_each`, there is one child run per item, here one per day.
 name: sub-workflow
-description: The revenue of some days, by the workflow etl.
+description: Sums the revenue of several days using the etl workflow.
 
 params:
   days: [2026-11-22, 2026-11-23]
@@ -19,8 +19,8 @@ tasks:
     workflow:
       name: etl
       params: {day: "${{ item }}", minimum: "${{ params.minimum }}"}
-    env: {TZ: Europe/Paris} # for its tasks, unless they or it say otherwise; `runs_on` likewise
-    retry: 1 # each try is a new run
+    env: {TZ: Europe/Paris} # a default for the child's tasks; `runs_on` works the same way
+    retry: 1 # each attempt is a new run
     timeout: 10m
 
   - id: sum

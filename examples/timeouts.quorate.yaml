@@ -1,9 +1,9 @@
-# What takes too long: a slow query is killed and tried once more, then something older is good
-# enough. The run itself may not take more than a minute, and is said to be late after half of that.
+# Timeouts with a fallback. A slow query is killed and retried once, then cached data is used. The
+# run times out after one minute and is reported as late after 30 seconds.
 #
 #     quorate run examples/timeouts.quorate.yaml
 name: timeouts
-description: A report that would rather be old than late.
+description: Falls back to cached data if the query is too slow.
 timeout: 1m
 deadline: 30s
 

@@ -1,4 +1,4 @@
-# Begins with each run of `etl` that succeeds, with a file that arrives, and with a signed request:
+# Starts a run when `etl` succeeds, when a file arrives, or on a signed webhook request:
 #   quorate secret set ORDERS_HOOK
 #   curl -d "$BODY" "$SERVER/v1/workflows/triggers/triggers/main" -H "X-Hub-Signature-256: sha256=$(
 #     printf %s "$BODY" | openssl dgst -sha256 -hmac "$SECRET" -r | cut -d' ' -f1)"

@@ -1,5 +1,5 @@
-# Goes on once another workflow has run for the same day, and files have come in. Waiting for runs
-# and for time takes no worker; for a file one looks now and then.
+# Waits until another workflow has run for the same day and files have arrived. Waiting for runs or
+# for a time uses no worker. A worker polls for files.
 name: wait
 params:
   inbox: {type: string, default: /var/spool/orders}
@@ -11,11 +11,11 @@ tasks:
       file: {path: "${{ params.inbox }}/*.csv", unchanged_for: 1s}
       poll: 1s
       timeout: 1h
-  - id: rates                           # all of it may be joined: the file is looked for after that run
+  - id: rates                           # combined conditions: polls for the file after that run
     wait:
       all: [{workflow: etl, logical_time: same_day}, {file: "${{ params.inbox }}/*.csv"}]
       poll: 1s
-  - id: calm                            # whichever comes first
+  - id: calm                            # whichever happens first
     wait: {any: [1s, "06:00"]}
   - id: load
     needs: [prices, orders, rates, calm]

@@ -1,5 +1,5 @@
-# For Prometheus: `rule_files: [alerts.yml]`. Each says what to do. Thresholds that depend on what
-# you run stand in the first line of an expression.
+# Prometheus alerting rules. Load them with `rule_files: [alerts.yml]`. The `action` annotation says
+# what to do. Thresholds that depend on your workload are on the first line of an expression.
 groups:
   - name: quorate
     rules:
@@ -8,56 +8,56 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "node {{ $labels.instance }} does not answer"
-          action: "start it again; one that is gone for good: quorate cluster remove ID, then join a fresh one"
+          summary: "node {{ $labels.instance }} is down"
+          action: "restart it; if it is permanently lost, run quorate cluster remove ID and join a new node"
       - alert: QuorateNoLeader
         expr: max(quorate_raft_leads) < 1 or absent(quorate_raft_leads)
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "no node leads: nothing starts and nothing is accepted"
-          action: "bring back a majority of the voters; quorate cluster status tells who is missing"
+          summary: "the cluster has no leader: no tasks start and no writes are accepted"
+          action: "restore a majority of the voters; quorate cluster status shows which are missing"
       - alert: QuorateStatesDiffer
         expr: max(quorate_state_different_voters) > 0
         labels: {severity: critical}
         annotations:
-          summary: "voters have made different states of one log"
-          action: "quorate cluster status names them; remove the one that differs and join it anew, empty"
+          summary: "the states of the voters have diverged"
+          action: "quorate cluster status lists them; remove the diverged node and rejoin it with an empty data directory"
       - alert: QuorateDiskLow
         expr: quorate_storage_state > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the disk of {{ $labels.instance }} is low or full"
-          action: "make room; a leader with a low disk refuses new runs"
+          summary: "{{ $labels.instance }} is low on disk space or full"
+          action: "free up disk space; a leader that is low on space rejects new runs"
       - alert: QuorateSlowDisk
         expr: quorate_log_sync_seconds_max > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "a sync of the log takes {{ $value }} s on {{ $labels.instance }}"
-          action: "look at what else writes there: every step of every task waits for this disk"
+          summary: "a log sync takes {{ $value }} s on {{ $labels.instance }}"
+          action: "check for other writers on this disk; every task state change waits for this disk"
       - alert: QuorateApplyLag
         expr: quorate_raft_committed_index - quorate_raft_applied_index > 10000
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is behind with applying the log"
-          action: "look at its processor and its disk"
+          summary: "{{ $labels.instance }} is slow to apply the Raft log"
+          action: "check its CPU and disk load"
       - alert: QuorateOverloaded
         expr: rate(quorate_proposals_overloaded_total[5m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} turns requests away"
-          action: "clients should come less often, or the disk is too slow for them"
+          summary: "{{ $labels.instance }} is overloaded and rejects requests"
+          action: "reduce the request rate or use a faster disk"
       - alert: QuorateChannelFails
         expr: max(quorate_channels_failing) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "a channel does not take what it is told"
-          action: "quorate channel ls tells why; quorate channel test NAME tries it"
+          summary: "delivery to a notification channel is failing"
+          action: "quorate channel ls shows the error; quorate channel test NAME sends a test notification"
       - alert: QuorateTasksWait
         expr: |
           max(quorate_tasks_ready_seconds_max) > 600
@@ -65,47 +65,47 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a task has waited {{ $value }} s for a worker"
-          action: "quorate why RUN/TASK tells why no worker is given it"
+          action: "quorate why RUN/TASK shows why the task is not assigned to a worker"
       - alert: QuorateSchedulesLate
         expr: max(quorate_schedules_late_seconds_max) > 120
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "a schedule is overdue by {{ $value }} s"
-          action: "quorate cluster status tells whether a leader has a quorum; its log says what keeps it"
+          action: "quorate cluster status shows whether there is a leader with a quorum; check the leader's log for the cause"
       - alert: QuorateWorkersMissing
         expr: |
           max(quorate_workers_live - quorate_workers_ineligible) < 1
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "no worker can be given anything"
-          action: "quorate ls workers -o wide tells why; quorate worker eligible NAME ends a drain"
+          summary: "no worker is eligible for tasks"
+          action: "quorate ls workers -o wide shows why; quorate worker eligible NAME ends a drain"
       - alert: QuorateWorkerClock
         expr: max(quorate_workers_quarantined) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "a worker is in quarantine: its clock runs wrong"
-          action: "quorate ls workers -o wide names it; look at its time synchronisation"
+          summary: "a worker is quarantined because of clock drift"
+          action: "quorate ls workers -o wide shows which worker; check its time synchronisation"
       - alert: QuorateWorkerDiskFull
         expr: quorate_worker_disk_full > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the worker on {{ $labels.instance }} begins nothing: its disk is full"
-          action: "make room there"
+          summary: "the worker on {{ $labels.instance }} cannot start tasks: its disk is full"
+          action: "free up disk space on that machine"
       - alert: QuorateResultsWait
         expr: quorate_worker_reports_pending > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "results of {{ $labels.instance }} are not recorded"
-          action: "it does not reach a leader; look at the network between them"
+          summary: "task results from {{ $labels.instance }} have not been recorded"
+          action: "the worker cannot reach a leader; check the network between them"
       - alert: QuorateOutputNotCopied
         expr: quorate_worker_copies_pending > 0 and quorate_raft_members > 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "what tasks wrote on {{ $labels.instance }} is there alone"
-          action: "no other node takes a copy: look at their disks"
+          summary: "task logs and artifacts on {{ $labels.instance }} are not replicated"
+          action: "no other node accepts a copy; check their disk space"

@@ -1,4 +1,5 @@
-# Every node is asked: each knows its own disk and worker, and the leader alone some of the rest.
+# Scrape every node. Each reports its own disk and worker, and some metrics come only from the
+# leader.
 global: {scrape_interval: 15s}
 rule_files: [alerts.yml]
 scrape_configs:

@@ -1,12 +1,12 @@
--- A fence around tables: writers say by which fencing token they write, and none that is older
--- than another before it gets through. The guard is in the database, so that no writer can
--- forget it, and none can be overtaken between its check and its write.
+-- Fencing for tables. Each writer presents its fencing token, and a write with an older token than
+-- an earlier write is rejected. The check runs in the database, so a writer cannot skip it, and no
+-- other writer can get between the check and the write.
 --
 --     psql -f examples/postgres/fence.sql
 --
 -- A writer sets two variables for its session:
---   quorate.fencing_token     $QUORATE_FENCING_TOKEN: rises with every attempt
---   quorate.fencing_resource  what it writes, in words of your own: a table, a day of it, a file
+--   quorate.fencing_token     $QUORATE_FENCING_TOKEN: increases with every attempt
+--   quorate.fencing_resource  your name for what it writes, such as a table, a partition or a file
 
 CREATE SCHEMA quorate;
 
@@ -15,8 +15,8 @@ CREATE TABLE quorate.fences (
     token bigint NOT NULL
 );
 
--- For triggers. Takes the fence of the resource for the rest of the transaction: another
--- writer waits here until this one has committed, or is gone.
+-- The trigger function. Locks the resource's fence for the rest of the transaction, so another
+-- writer blocks here until this one commits or aborts.
 CREATE FUNCTION quorate.guard() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
     mine bigint := nullif(current_setting('quorate.fencing_token', true), '')::bigint;
@@ -37,7 +37,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- The table of the example. A trigger like this one fences any other.
+-- The example table. Add the same trigger to fence any other table.
 CREATE TABLE revenue (
     day date,
     country text,

@@ -1,14 +1,14 @@
-# A day's revenue into a PostgreSQL table that refuses whoever comes too late: see README.md.
+# Loads a day's revenue into a PostgreSQL table that rejects stale writers. See README.md.
 #
 #     psql -f examples/postgres/fence.sql
 #     quorate run examples/postgres/revenue.quorate.yaml -p host=/var/run/postgresql
 #
 name: revenue
-description: Revenue by country into a fenced table.
+description: Loads revenue by country into a fenced table.
 
 params:
   day: 2026-11-23
-  host: {type: string, default: /var/run/postgresql, description: Where PostgreSQL listens.}
+  host: {type: string, default: /var/run/postgresql, description: PostgreSQL host or socket directory.}
   user: postgres
   database: postgres
 
@@ -35,9 +35,9 @@ tasks:
       PGUSER: ${{ params.user }}
       PGDATABASE: ${{ params.database }}
     run: |
-      # The token goes with the session, so the database sees it with every statement.
+      # Set the token on the session, so that the database sees it with every statement.
       export PGOPTIONS="-c quorate.fencing_token=$QUORATE_FENCING_TOKEN -c quorate.fencing_resource=revenue/$DAY"
-      # One transaction: all of the day, or nothing of it.
+      # Replace the whole day in one transaction.
       psql --no-psqlrc --quiet --single-transaction -v ON_ERROR_STOP=1 -v day="$DAY" <<EOF
       DELETE FROM revenue WHERE day = :'day';
       CREATE TEMPORARY TABLE fresh (country text, amount numeric);

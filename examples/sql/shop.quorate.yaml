@@ -1,8 +1,8 @@
-# A day of orders into a database, and the figures out of it: see README.md.
+# Loads a day of orders into a database and queries the totals. See README.md.
 #
 #     quorate run examples/sql/shop.quorate.yaml -p shop=sqlite:/tmp/shop.db
 name: shop
-description: Orders into a database, and revenue out of it.
+description: Loads orders into a database and queries the revenue.
 
 params:
   shop: {type: string, description: The URL of a database.}
@@ -21,7 +21,7 @@ tasks:
         insert into orders values (:day, 'fr', 19.90), (:day, 'us', 64.50), (:day, 'de', 33.10);
       params: {day: "${{ params.day }}"}
 
-  # One row: its columns are the outputs. Where the condition does not hold, the task has failed.
+  # The columns of a single-row result become outputs. The task fails if `expect` is false.
   - id: revenue
     needs: load
     sql:
@@ -30,7 +30,7 @@ tasks:
       params: {day: "${{ params.day }}"}
       expect: response.rows[0].orders > 0
 
-  # Done once, even if the worker is lost between the commit and the report.
+  # Takes effect once, even if the worker is lost after the commit but before it reports.
   - id: book
     needs: revenue
     sql:
