@@ -1,9 +1,9 @@
-//! The keys that secrets are sealed with.
+//! Encryption of secrets.
 //!
-//! A secret has a key of its own, and that is wrapped with one that every node of the cluster is
-//! given. So the log, snapshots and backups have nothing that can be read without it, and to
-//! change it takes a few bytes for each secret. AES-256-GCM, both times; the name of the secret
-//! is authenticated as well, so that none can be put in the place of another.
+//! This is envelope encryption: each secret has its own data key, wrapped with a master key that
+//! every node is given. The log, snapshots and backups are unreadable without the master key, and
+//! rotating it rewrites only a few bytes per secret. Both layers use AES-256-GCM. The secret's name
+//! is authenticated too, so one secret cannot be substituted for another.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -19,91 +19,91 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::secret::Secret;
 
-/// Bytes of a key.
+/// The key length in bytes.
 const KEY_BYTES: usize = 32;
 
-/// What is wrong with the keys of this node, and the way out.
+/// A problem with this node's keys. Each message includes the fix.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyError {
-    /// None was set.
+    /// No key is configured.
     #[error(
-        "the node has no key for secrets: `quorate secret new-key FILE` makes one; start every node \
-         of the cluster with --secret-keys FILE"
+        "this node has no key for secrets; create one with `quorate secret new-key FILE` and \
+         start every node with --secret-keys FILE"
     )]
     None,
-    /// The secrets are sealed with another.
+    /// The secrets are encrypted with a key that this node does not have.
     #[error(
-        "the node lacks the key {id} of the cluster's secrets: start it with the --secret-keys of \
-         the other nodes"
+        "this node does not have key {id}, which encrypts the cluster's secrets; start it with \
+         the same --secret-keys as the other nodes"
     )]
     Unknown {
-        /// Which.
+        /// The missing key.
         id: KeyId,
     },
     /// The file cannot be read.
-    #[error("the keys in {path} cannot be read: {reason}")]
+    #[error("could not read key file {path}: {reason}")]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         reason: io::Error,
     },
     /// The file cannot be written.
-    #[error("a key cannot be written to {path}: {reason}")]
+    #[error("could not write key file {path}: {reason}")]
     Write {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         reason: io::Error,
     },
-    /// Others than its owner can read the file.
-    #[error("{path} can be read by others: say chmod 600 {path}")]
+    /// The file is accessible to users other than its owner.
+    #[error("key file {path} is accessible to other users; run chmod 600 {path}")]
     Exposed {
         /// The file.
         path: PathBuf,
     },
-    /// A node has one of its own, and is given another.
+    /// The configured cluster key differs from the stored one.
     #[error(
-        "this node has the key {own}, and {given} is another: leave out --cluster-key, and it keeps \
-         its own; to change the key of a cluster, stop all its nodes, and copy the new one over \
-         the cluster.key of each"
+        "cluster key {given} differs from this node's stored key {own}; omit --cluster-key to \
+         keep the stored key, or, to change the cluster's key, stop all nodes and replace \
+         cluster.key on each"
     )]
     Another {
-        /// The file with what it has.
+        /// The file with the stored key.
         own: PathBuf,
-        /// The file with what it is given.
+        /// The file with the configured key.
         given: PathBuf,
     },
-    /// A line is no key.
-    #[error("line {line} of the keys for secrets is none: a key is 64 hexadecimal digits")]
+    /// A line is not a valid key.
+    #[error("invalid secret key on line {line}: expected 64 hexadecimal digits")]
     Malformed {
-        /// From 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// A sealed secret was changed, or moved to another name.
-    #[error("the secret {name} cannot be opened: what is stored was changed; set it again")]
+    /// An encrypted secret was modified or moved to another name.
+    #[error("could not decrypt secret {name}: the stored value was modified; set it again")]
     Tampered {
-        /// As it is called.
+        /// The secret's name.
         name: Name,
     },
 }
 
-/// Where the keys are.
+/// The source of the master keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum KeySource {
-    /// There are none.
+    /// No keys are configured.
     #[default]
     None,
-    /// In a file that whoever set up the node made. Read again for a key that is not known, so
-    /// that a new one needs no restart.
+    /// A file provided by the operator. It is read again when a key is unknown, so adding a key
+    /// needs no restart.
     File(PathBuf),
-    /// In a file that the node makes itself when it needs one: for a node to try things out.
+    /// A file that the node creates on first use, in development mode.
     Own(PathBuf),
-    /// In the environment.
+    /// Keys passed in the environment.
     Given(Secret),
 }
 
-/// The keys of this node. The first seals; the others can still open.
+/// This node's master keys. The first one encrypts; the others can still decrypt.
 #[derive(Default)]
 pub(crate) struct Keyring {
     source: KeySource,
@@ -127,17 +127,17 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// If there is something that are no keys, or are not kept from others.
+    /// Fails if the keys are malformed, unreadable or accessible to other users.
     pub(crate) fn new(source: KeySource) -> Result<Self, KeyError> {
         let keys = Mutex::new(source.read()?);
         Ok(Self { source, keys })
     }
 
-    /// The key that new secrets are sealed with, if there are none yet or all are to change.
+    /// Returns the newest key, which is used for a cluster's first secret and for key rotation.
     ///
     /// # Errors
     ///
-    /// If this node has none.
+    /// Fails if this node has no key.
     pub(crate) fn newest(&self) -> Result<KeyId, KeyError> {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         if let KeySource::Own(path) = &self.source
@@ -149,38 +149,38 @@ impl Keyring {
         keys.first().map(|key| key.id).ok_or(KeyError::None)
     }
 
-    /// Says so if this node cannot open the secrets of the cluster.
+    /// Logs an error if this node cannot decrypt the cluster's secrets.
     pub(crate) fn warn_of(&self, id: Option<KeyId>) {
         if let Some(Err(error)) = id.map(|id| self.key(id)) {
-            tracing::error!(%error, "tasks with secrets fail while this node leads");
+            tracing::error!(%error, "tasks that use secrets will fail while this node is the leader");
         }
     }
 
-    /// Whether this node has a key.
+    /// Returns whether this node has the given key.
     pub(crate) fn has(&self, id: KeyId) -> bool {
         self.key(id).is_ok()
     }
 
-    /// Seals a secret with the key of the cluster.
+    /// Encrypts a secret under the master key `id`.
     ///
     /// # Errors
     ///
-    /// If this node does not have it.
+    /// Fails if this node does not have that key.
     pub(crate) fn seal(&self, id: KeyId, name: &Name, value: &Secret) -> Result<Sealed, KeyError> {
         let own: [u8; KEY_BYTES] = random();
         let mut body = value.reveal().as_bytes().to_vec();
-        // Of a key that seals nothing else, any number is new.
+        // A fixed nonce is safe, because the data key is used only once.
         let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
         let sealed = key(&own).seal_in_place_append_tag(nonce, about(name), &mut body);
-        sealed.expect("a secret is short");
+        sealed.expect("a secret is within the AES-GCM size limit");
         Ok(Sealed { key: id, wrapped: self.key(id)?.wrap(name, own), body })
     }
 
-    /// Opens a secret.
+    /// Decrypts a secret.
     ///
     /// # Errors
     ///
-    /// If this node does not have the key, or the secret is not what was sealed.
+    /// Fails if this node does not have the key, or the secret was tampered with.
     pub(crate) fn open(&self, name: &Name, sealed: &Sealed) -> Result<Secret, KeyError> {
         let own = self.key(sealed.key)?.unwrapped(name, &sealed.wrapped)?;
         let (nonce, mut body) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), sealed.body.clone());
@@ -189,11 +189,11 @@ impl Keyring {
         opened.map(Secret::new).ok_or_else(|| KeyError::Tampered { name: name.clone() })
     }
 
-    /// Wraps the own key of a secret with another.
+    /// Rewraps a secret's data key under the master key `id`.
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open).
+    /// Same as [`open`](Self::open).
     pub(crate) fn rewrap(
         &self,
         id: KeyId,
@@ -204,7 +204,7 @@ impl Keyring {
         Ok(self.key(id)?.wrap(name, own))
     }
 
-    /// A key, looked for once more where the keys are if it is not known.
+    /// Returns a key. Reloads the key source if the key is unknown.
     fn key(&self, id: KeyId) -> Result<Key, KeyError> {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         let find = |keys: &[Key]| keys.iter().find(|key| key.id == id).cloned();
@@ -222,7 +222,7 @@ impl Key {
         let (nonce, mut sealed): ([u8; NONCE_LEN], _) = (random(), own.to_vec());
         let by = Nonce::assume_unique_for_key(nonce);
         let done = self.key.seal_in_place_append_tag(by, about(name), &mut sealed);
-        done.expect("a key is short");
+        done.expect("a key is within the AES-GCM size limit");
         [&nonce[..], &sealed].concat()
     }
 
@@ -255,11 +255,11 @@ impl KeySource {
     }
 }
 
-/// What is in a file with keys.
+/// Reads a key file.
 ///
 /// # Errors
 ///
-/// If it cannot be read, or others than its owner can read it.
+/// Fails if the file cannot be read or is accessible to other users.
 pub(crate) fn read_keys(path: &Path) -> Result<String, KeyError> {
     let failed = |reason| KeyError::Read { path: path.to_owned(), reason };
     let mode = fs::metadata(path).map_err(failed)?.mode();
@@ -269,28 +269,28 @@ pub(crate) fn read_keys(path: &Path) -> Result<String, KeyError> {
     fs::read_to_string(path).map_err(failed)
 }
 
-/// Puts a new key in front of those in a file, which is made if it is not there.
+/// Prepends a new key to a key file, creating the file if needed.
 ///
 /// # Errors
 ///
-/// If it cannot be written, or others can read it.
+/// Fails if the file cannot be written or is accessible to other users.
 pub(crate) fn add_key(path: &Path) -> Result<KeyId, KeyError> {
     let before = if path.exists() { read_keys(path)? } else { String::new() };
     let key = new_key();
     write_keys(path, &format!("{}\n{before}", key.reveal()))?;
-    Ok(id(&bytes(key.reveal()).expect("it was written as it is read")))
+    Ok(id(&bytes(key.reveal()).expect("a generated key is valid hex")))
 }
 
-/// Replaces what is in a file with keys, as a whole or not at all. Only its owner can read it.
+/// Atomically replaces a key file with one that only its owner can read.
 ///
 /// # Errors
 ///
-/// If it cannot be written.
+/// Fails if the file cannot be written.
 pub(crate) fn write_keys(path: &Path, text: &str) -> Result<(), KeyError> {
     let mut whole = path.as_os_str().to_owned();
     whole.push(".new");
     let write = || {
-        // Of somebody who was interrupted here.
+        // Remove any leftover from an interrupted write.
         drop(fs::remove_file(&whole));
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&whole)?;
         file.write_all(text.as_bytes())?;
@@ -300,7 +300,7 @@ pub(crate) fn write_keys(path: &Path, text: &str) -> Result<(), KeyError> {
     write().map_err(|reason| KeyError::Write { path: path.to_owned(), reason })
 }
 
-/// A key that nobody had before, as it is written.
+/// Generates a random key, encoded as hex.
 fn new_key() -> Secret {
     let key: [u8; KEY_BYTES] = random();
     Secret::new(key.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
@@ -317,7 +317,7 @@ fn bytes(text: &str) -> Option<[u8; KEY_BYTES]> {
     Some(key)
 }
 
-/// Names a key without telling anything of it.
+/// Derives a key's id, which reveals nothing about the key.
 fn id(key: &[u8]) -> KeyId {
     let mut id = [0; 8];
     id.copy_from_slice(&digest(&SHA256, key).as_ref()[..8]);
@@ -325,7 +325,7 @@ fn id(key: &[u8]) -> KeyId {
 }
 
 fn key(bytes: &[u8; KEY_BYTES]) -> LessSafeKey {
-    let key = UnboundKey::new(&AES_256_GCM, bytes).expect("it has the length of a key");
+    let key = UnboundKey::new(&AES_256_GCM, bytes).expect("the key has the AES-256 length");
     LessSafeKey::new(key)
 }
 
@@ -335,8 +335,8 @@ fn about(name: &Name) -> Aad<&[u8]> {
 
 fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    // Without it nothing here is safe, nor is TLS.
-    SystemRandom::new().fill(&mut bytes).expect("the system has random numbers");
+    // Without a random source, neither secrets nor TLS are safe.
+    SystemRandom::new().fill(&mut bytes).expect("the system's random source works");
     bytes
 }
 
@@ -368,7 +368,7 @@ mod tests {
         let nobody = Keyring::new(KeySource::None).unwrap();
         assert!(matches!(nobody.open(&name("A"), &sealed), Err(KeyError::None)));
 
-        // The new key in front, the old one behind it: a change of keys.
+        // Key rotation: the new key comes first and the old one second.
         let both = given(&format!("{},{}", other.reveal(), one.reveal()));
         let newest = both.newest().unwrap();
         let wrapped = both.rewrap(newest, &name("A"), &sealed).unwrap();
@@ -382,7 +382,7 @@ mod tests {
         let path = dir.path().join("keys");
         let own = Keyring::new(KeySource::Own(path.clone())).unwrap();
         let id = own.newest().unwrap();
-        assert_eq!(own.newest().unwrap(), id, "it is made once");
+        assert_eq!(own.newest().unwrap(), id, "the key is generated only once");
         let ring = Keyring::new(KeySource::File(path.clone())).unwrap();
         assert!(ring.has(id));
         let added = add_key(&path).unwrap();

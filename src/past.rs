@@ -1,4 +1,4 @@
-//! A cluster as it was: a backend that shows one state, and changes nothing.
+//! A read-only backend that serves the cluster state at a past log index.
 
 use std::collections::BTreeMap;
 
@@ -17,19 +17,19 @@ use tokio::sync::broadcast;
 
 use crate::backend::{courses, deeds, finished_runs};
 
-/// What is said to whoever wants something of it that only the present has.
-const OVER: &str = "this is the past: it can be looked at, and not be changed";
+/// The error for any operation that needs the live cluster.
+const OVER: &str = "this operation is not available on a read-only view of past state";
 
-/// A state, and the runs that had ended by then.
+/// A past state, with the runs that had finished by then.
 #[derive(Debug)]
 pub(crate) struct Past {
     then: Unpacked,
-    /// Nothing happens any more.
+    /// No events are ever sent.
     events: broadcast::Sender<(LogIndex, Event)>,
 }
 
 impl Past {
-    /// Shows what a backup was taken apart into.
+    /// Creates a backend from an unpacked backup.
     pub(crate) fn new(then: Unpacked) -> Self {
         Self { then, events: broadcast::Sender::new(1) }
     }
@@ -108,7 +108,9 @@ impl Backend for Past {
     }
 
     async fn read(&self, _: Read) -> Result<Chunk, ReadError> {
-        Err(ReadError::NotFound("what tasks wrote is not kept by entry: quorate logs".to_owned()))
+        Err(ReadError::NotFound(
+            "task logs are not part of past state; use `quorate logs`".to_owned(),
+        ))
     }
 
     fn seal(&self, _: &Name, _: &str) -> Result<Sealed, KeyError> {

@@ -1,27 +1,27 @@
-//! Ranges of what attempts wrote: from a byte on, or the last lines. Nobody reads a whole file.
+//! Range reads of logs and artifacts, by offset or by last lines. No read loads a whole file.
 
 use std::fs::File;
 use std::io;
 
 use quorate_api::backend::{Chunk, READ_BYTES_MAX, ReadFrom};
 
-/// How much is read at once while looking for the last lines.
+/// The block size for scanning backwards for the last lines.
 const TAIL_STEP_BYTES: u64 = 64 * 1024;
 
-/// Bytes that can be read from any place.
+/// A byte source with random access.
 pub(crate) trait Source {
-    /// How many there are.
+    /// Returns the size in bytes.
     ///
     /// # Errors
     ///
-    /// If that cannot be found out.
+    /// Fails if the size cannot be determined.
     fn size(&self) -> io::Result<u64>;
 
     /// Fills `buffer` with the bytes at `offset`.
     ///
     /// # Errors
     ///
-    /// If there are fewer, or they cannot be read.
+    /// Fails if too few bytes remain or the read fails.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 }
 
@@ -35,7 +35,7 @@ impl Source for File {
     }
 }
 
-/// What is read of a file without a byte.
+/// Returns the chunk of an empty file.
 pub(crate) fn empty(complete: bool) -> Chunk {
     Chunk { offset: 0, bytes: Vec::new(), size: 0, complete }
 }
@@ -44,7 +44,7 @@ pub(crate) fn empty(complete: bool) -> Chunk {
 ///
 /// # Errors
 ///
-/// If the source cannot be read.
+/// Fails if the source cannot be read.
 pub(crate) fn read(
     source: &impl Source,
     from: ReadFrom,
@@ -62,7 +62,7 @@ pub(crate) fn read(
     Ok(Chunk { offset, bytes, size, complete })
 }
 
-/// Where the last `lines` lines begin.
+/// Returns the offset of the last `lines` lines.
 fn last_lines(source: &impl Source, size: u64, lines: u64) -> io::Result<u64> {
     let mut newlines = 0;
     let mut end = size;
@@ -71,7 +71,7 @@ fn last_lines(source: &impl Source, size: u64, lines: u64) -> io::Result<u64> {
         let mut block = vec![0; usize::try_from(end - begin).unwrap_or(0)];
         source.read_exact_at(&mut block, begin)?;
         for (at, _) in block.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
-            // The newline at the very end closes the last line.
+            // The final newline ends the last line, so it takes one more newline than `lines`.
             newlines += 1;
             if newlines == lines.saturating_add(1) {
                 return Ok(begin + at as u64 + 1);

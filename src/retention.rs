@@ -1,7 +1,7 @@
-//! Removing what old attempts wrote, and the copies of it.
+//! Retention of attempt logs and artifacts, and of their replicas.
 //!
-//! Neither a worker nor a node with copies asks when a run has ended. They go by the run's
-//! directory: nothing of it runs here, and nothing was added for a while.
+//! Workers and nodes do not ask the cluster when a run finished. They use the run's directory: it
+//! can be removed if nothing of the run is active here and nothing was added for a while.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,27 +13,27 @@ use std::time::{Duration, SystemTime};
 use quorate_model::RunId;
 use quorate_raft::{Usage, machine};
 
-/// How often old files are looked for: rarely, as that walks over all of them.
+/// The interval between sweeps. It is long because a sweep walks all files.
 const INTERVAL: Duration = Duration::from_secs(15 * 60);
 
-/// What part of a disk the files of all runs may take once twice as much is all that is free: a
-/// node begins nothing new when a tenth is left.
+/// When less than two tenths of the disk is free, run files are limited to one tenth. This acts
+/// before a node stops accepting new work, at one tenth free.
 const DISK_PART: u64 = 10;
 
-/// How much is kept. What is beyond any of it goes, the oldest run first.
+/// Retention limits. When any limit is exceeded, the oldest runs are removed first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Retention {
-    /// How long after something was last added to a run.
+    /// The maximum time since a run's files last changed.
     pub(crate) age_max: Duration,
-    /// The files of all runs.
+    /// The maximum total size of all runs' files.
     pub(crate) bytes_max: u64,
-    /// Also of runs that take next to no room: each has a directory.
+    /// The maximum number of runs. Even an empty run costs a directory.
     pub(crate) runs_max: usize,
 }
 
 impl Default for Retention {
-    /// As long as the cluster keeps runs unless it is told otherwise, 70 days; 10 GiB; and as many
-    /// runs as a file system lists within a second or so.
+    /// 70 days, the cluster's default run retention; 10 GiB; and as many runs as a file system can
+    /// list in about a second.
     fn default() -> Self {
         let age_max = Duration::from_secs(70 * 24 * 3600);
         Self { age_max, bytes_max: 10 << 30, runs_max: 200_000 }
@@ -41,7 +41,7 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// Less, on a disk that is getting full.
+    /// Lowers the size limit if the disk is nearly full.
     fn on(self, disk: Usage) -> Self {
         let part = disk.bytes_total / DISK_PART;
         if disk.bytes_free < 2 * part {
@@ -52,16 +52,16 @@ impl Retention {
     }
 }
 
-/// A directory with a directory for each run.
+/// A directory with one subdirectory per run.
 pub(crate) trait Kept: Send + Sync + 'static {
-    /// Where it is.
+    /// Returns the directory's path.
     fn folder(&self) -> &Path;
 
-    /// Whether more may be added to a run, so that it stays.
+    /// Returns whether a run may still get new files and so must be kept.
     fn is_in_use(&self, run: RunId) -> bool;
 }
 
-/// Removes old files now and then, for as long as `kept` is in use.
+/// Periodically removes old files until `kept` is dropped.
 pub(crate) async fn keep_tidy(kept: Weak<impl Kept>, retention: Retention) {
     let mut ticks = tokio::time::interval(INTERVAL);
     loop {
@@ -72,12 +72,12 @@ pub(crate) async fn keep_tidy(kept: Weak<impl Kept>, retention: Retention) {
             sweep(&*kept, retention, SystemTime::now())
         });
         if let Ok(Err(error)) = swept.await {
-            tracing::warn!(%error, "old output cannot be looked for");
+            tracing::warn!(%error, "could not clean up old task logs and artifacts");
         }
     }
 }
 
-/// The directory of a run, ordered by when something was last added.
+/// A run's directory, ordered by its last change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Measured {
     changed: SystemTime,
@@ -101,11 +101,11 @@ fn sweep(kept: &impl Kept, retention: Retention, now: SystemTime) -> io::Result<
         if age <= age_max && bytes <= bytes_max && left <= runs_max {
             break;
         }
-        // To measure all of them has taken a while.
+        // Check again, because measuring all runs takes a while.
         if kept.is_in_use(run.id) {
             continue;
         }
-        tracing::info!(path = %run.path.display(), ?age, bytes = run.bytes, "removing old output");
+        tracing::info!(path = %run.path.display(), ?age, bytes = run.bytes, "removing old task logs and artifacts");
         fs::remove_dir_all(&run.path)?;
         bytes -= run.bytes;
         left -= 1;
@@ -120,7 +120,7 @@ fn measure(id: RunId, path: PathBuf) -> io::Result<Measured> {
     Ok(Measured { changed, id, path, bytes })
 }
 
-/// Adds up the sizes of all files below, and finds when the youngest was changed.
+/// Adds the sizes of all files under `directory` to `bytes`. Returns the latest modification time.
 fn walk(directory: &Path, bytes: &mut u64) -> io::Result<SystemTime> {
     let mut changed = SystemTime::UNIX_EPOCH;
     for entry in fs::read_dir(directory)?.flatten() {
@@ -163,7 +163,7 @@ mod tests {
         RunId(Uuid::from_u128(number))
     }
 
-    /// Runs 1, 2, 3 with 100 bytes each; changed an hour after one another, 3 last.
+    /// Creates runs 1, 2 and 3 with 100 bytes each, modified an hour apart in that order.
     fn fixture() -> (Runs, SystemTime) {
         let runs = Runs { dir: tempfile::tempdir().unwrap(), in_use: None };
         let now = SystemTime::now();
@@ -208,7 +208,7 @@ mod tests {
         };
         assert_eq!(kept(1_000, 200), [1, 2, 3]);
         assert_eq!(kept(1_000, 199), [3]);
-        assert_eq!(kept(0, 0), [1, 2, 3], "some file systems tell no size");
+        assert_eq!(kept(0, 0), [1, 2, 3], "some file systems report no size");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Secrets on their way from the leader to the process that is to know them.
+//! Decrypted secrets in transit from the leader to the process that needs them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,17 +7,17 @@ use quorate_model::{Name, SecretPlace, SecretSlot};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A value that nobody is to see: it says nothing of itself when it is printed.
+/// A secret value. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Secret(String);
 
 impl Secret {
-    /// Keeps a text from being printed.
+    /// Wraps a string so that it cannot be printed by accident.
     pub(crate) fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text, for whoever must have it.
+    /// Returns the plain value.
     pub(crate) fn reveal(&self) -> &str {
         &self.0
     }
@@ -29,32 +29,32 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The secrets of one attempt, and where each belongs in what it is told.
+/// The secrets of one attempt, and their positions in its parameters and environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Secrets {
     /// The values, by name.
     pub(crate) values: BTreeMap<Name, Secret>,
-    /// In the order of each text.
+    /// The insertion points, in ascending order within each string.
     pub(crate) slots: Vec<SecretSlot>,
 }
 
 impl Secrets {
-    /// Whether one belongs in the params.
+    /// Returns whether any secret belongs in the parameters.
     pub(crate) fn are_in_params(&self) -> bool {
         self.slots.iter().any(|slot| matches!(slot.place, SecretPlace::Params(_)))
     }
 
-    /// Puts the values where they belong.
+    /// Inserts the secret values into the parameters and the environment.
     ///
     /// # Errors
     ///
-    /// If a place or a value is not there.
+    /// Fails if an insertion point or a value is missing.
     pub(crate) fn fill(
         &self,
         params: &mut Value,
         env: &mut BTreeMap<String, String>,
     ) -> Result<(), String> {
-        // From the end: what is put in moves what comes after it.
+        // Work backwards, because an insertion shifts the later offsets.
         for SecretSlot { secret, place, at } in self.slots.iter().rev() {
             let text = match place {
                 SecretPlace::Env(name) => env.get_mut(name),
@@ -66,7 +66,11 @@ impl Secrets {
             let (at, value) = (*at as usize, self.values.get(secret));
             match (text.filter(|text| text.is_char_boundary(at)), value) {
                 (Some(text), Some(value)) => text.insert_str(at, value.reveal()),
-                (None, _) | (_, None) => return Err(format!("the secret {secret} has no place")),
+                (None, _) | (_, None) => {
+                    return Err(format!(
+                        "could not insert secret {secret}: its value or position is missing"
+                    ));
+                }
             }
         }
         Ok(())

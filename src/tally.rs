@@ -1,7 +1,7 @@
-//! What became of work, counted.
+//! Metrics of finished runs and their tasks.
 //!
-//! Each run is counted when it leaves the live state, some seconds after its end: its record is
-//! whole then, and is looked at once. Every node counts the same.
+//! A run is counted once, when it moves to the history a few seconds after it finishes and its
+//! record is complete. Every node counts the same runs.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use quorate_raft::{Node, machine};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
-/// How a thing ended.
+/// Counters labelled by final state.
 type Ends = Family<[(&'static str, &'static str); 1], Counter>;
 
 const RUN_ENDS: [RunEnd; 4] =
@@ -31,19 +31,19 @@ const TASK_ENDS: [TaskEnd; 8] = [
     TaskEnd::Lost,
 ];
 
-/// Counts since this process began. Clones count together.
+/// Counters since this process started. Clones share the same counters.
 #[derive(Clone, Debug)]
 pub(crate) struct Tally {
     runs: Ends,
     tasks: Ends,
     waits: Histogram,
     lateness: Histogram,
-    /// What ended before is replayed from the log, and was counted by whoever ran then.
+    /// Runs that finished before this time are log replay; the previous process counted them.
     begun: UnixMs,
 }
 
 impl Tally {
-    /// Begins to count what ends on a node, until that is gone.
+    /// Starts counting a node's finished runs, until the node stops.
     pub(crate) fn begin(node: &Node) -> Self {
         let tally = Self::new(UnixMs(millis(machine::wall_clock().as_millis())));
         tokio::spawn(tally.clone().count(node.retired()));
@@ -54,7 +54,7 @@ impl Tally {
         // From a millisecond to 17 minutes.
         let seconds = || Histogram::new(exponential_buckets(0.001, 4.0, 11));
         let (runs, tasks) = (Ends::default(), Ends::default());
-        // So that all are there from the beginning.
+        // Create every label up front, so that each series is exported from the start.
         RUN_ENDS.iter().for_each(|&end| drop(runs.get_or_create(&[("end", word_of_run(end))])));
         TASK_ENDS.iter().for_each(|&end| drop(tasks.get_or_create(&[("end", word_of_task(end))])));
         Self { runs, tasks, waits: seconds(), lateness: seconds(), begun }
@@ -64,7 +64,9 @@ impl Tally {
         loop {
             match retired.recv().await {
                 Ok(runs) => runs.iter().for_each(|retired| self.note(&retired.run)),
-                Err(RecvError::Lagged(missed)) => tracing::debug!(missed, "runs were not counted"),
+                Err(RecvError::Lagged(missed)) => {
+                    tracing::debug!(missed, "run metrics fell behind and skipped some runs")
+                }
                 Err(RecvError::Closed) => return,
             }
         }
@@ -80,7 +82,7 @@ impl Tally {
             if let Some(end) = task.end() {
                 self.tasks.get_or_create(&[("end", word_of_task(end))]).inc();
             }
-            // When it became ready for its last attempt, and when a worker was given that.
+            // The queue wait of the last attempt, from ready to assigned.
             if let (Some(ready), Some(last)) = (task.ready, task.attempts.last())
                 && last.assigned_at >= ready.at
             {
@@ -89,13 +91,17 @@ impl Tally {
         }
     }
 
-    /// Shows the counts among other metrics.
+    /// Adds these metrics to a registry.
     pub(crate) fn register(&self, registry: &mut Registry) {
-        registry.register("runs_ended", "Runs that ended, by how", self.runs.clone());
-        registry.register("tasks_ended", "Tasks of them, by how they ended", self.tasks.clone());
-        let help = "How long tasks of them were ready before a worker was given them";
+        registry.register("runs_ended", "Finished runs, by final state", self.runs.clone());
+        registry.register(
+            "tasks_ended",
+            "Tasks of finished runs, by final state",
+            self.tasks.clone(),
+        );
+        let help = "Time from ready to assigned to a worker, for tasks of finished runs";
         registry.register("task_wait_seconds", help, self.waits.clone());
-        let help = "How long after its instant a run of a schedule began, jitter included";
+        let help = "Delay from the scheduled time to the start of a run, including jitter";
         registry.register("schedule_lateness_seconds", help, self.lateness.clone());
     }
 }

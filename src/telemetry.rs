@@ -1,4 +1,4 @@
-//! What can be seen from outside: the process's own log, and metrics.
+//! Logging and Prometheus metrics.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,19 +15,19 @@ use crate::leader::Sessions;
 use crate::tally::Tally;
 use crate::worker::{Probe, WorkerStatus};
 
-/// Has events written to standard error: those that `QUORATE_LOG` asks for (`info` unless
-/// set; `quorate_raft=debug,info` and the like), one line each.
+/// Initializes logging to standard error, one line per event. `QUORATE_LOG` sets the filter, such
+/// as `quorate_raft=debug,info`; without it, `default_level` applies.
 pub(crate) fn init(default_level: &str) {
     let filter = EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| EnvFilter::new(format!("{default_level},openraft=error,sled=error")));
     let ansi = AutoStream::choice(&std::io::stderr()) != ColorChoice::Never;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(ansi);
-    // A second call, as by tests in one process, leaves the first in force.
+    // Only the first call takes effect. Tests in one process call this repeatedly.
     drop(subscriber.with_writer(std::io::stderr).try_init());
 }
 
-/// Has a client's requests written to standard error: once each is over, or, from 2 on, when it
-/// begins as well. Where a node runs in this process its own log is in force.
+/// Logs the client's requests to standard error: on completion at verbosity 1, and also at the
+/// start from verbosity 2. A node that runs in this process uses its own logging setup.
 pub(crate) fn tell_requests(verbosity: u8) {
     let level = match verbosity {
         0 => return,
@@ -40,7 +40,7 @@ pub(crate) fn tell_requests(verbosity: u8) {
     drop(subscriber.with_writer(std::io::stderr).try_init());
 }
 
-/// Every metric of a node, in the OpenMetrics text format.
+/// Renders all metrics of a node in the OpenMetrics text format.
 #[must_use]
 pub(crate) fn metrics(
     node: &Node,
@@ -56,20 +56,20 @@ pub(crate) fn metrics(
     registry.register_collector(Box::new(Syncs(node.status().storage.syncs)));
     registry.register_collector(Box::new(Readings(readings)));
     let mut text = String::new();
-    // Writing to a string fails only where a metric encodes itself wrongly.
+    // Writing to a string fails only if a metric's encoder has a bug.
     match prometheus_client::encoding::text::encode(&mut text, &registry) {
         Ok(()) => text,
         Err(error) => format!("# {error}\n# EOF\n"),
     }
 }
 
-/// A metric and its value just now.
+/// A metric and its current value.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     name: &'static str,
     help: &'static str,
     kind: MetricType,
-    /// Tells apart the values of one metric, which stand side by side.
+    /// Distinguishes the series of one metric. Readings with the same name must be adjacent.
     label: Option<(&'static str, &'static str)>,
     value: f64,
 }
@@ -83,7 +83,7 @@ impl Collector for Readings {
             let [Reading { name, help, kind, label: first, value }, ..] = family else { continue };
             let mut metric = encoder.encode_descriptor(name, help, None, *kind)?;
             if first.is_none() {
-                // Without a label no braces either.
+                // Avoid empty braces on a metric without labels.
                 Sample { kind: *kind, value: *value }.encode(metric)?;
                 continue;
             }
@@ -119,7 +119,7 @@ impl EncodeMetric for Sample {
     }
 }
 
-/// How long syncs of the log take.
+/// The histogram of Raft log fsync durations.
 #[derive(Debug)]
 struct Syncs(SyncTimes);
 
@@ -128,7 +128,7 @@ impl Collector for Syncs {
         let Self(SyncTimes { counts, total, .. }) = self;
         let bounds = SYNC_BOUNDS.iter().map(Duration::as_secs_f64).chain([f64::MAX]);
         let buckets: Vec<(f64, u64)> = bounds.zip(counts.iter().copied()).collect();
-        let (name, help) = ("log_sync_seconds", "How long syncs of the log took");
+        let (name, help) = ("log_sync_seconds", "Duration of Raft log fsyncs");
         encoder
             .encode_descriptor(name, help, None, MetricType::Histogram)?
             .encode_histogram::<NoLabelSet>(
@@ -144,51 +144,91 @@ fn read(node: &Node, sessions: &Sessions) -> Vec<Reading> {
     let mut readings = read_log(node.status());
     readings.extend(read_work(node.with_state(count)));
     let left = sessions.lease_left().unwrap_or_default().as_secs_f64();
-    let shortest = "What is left of the shortest lease that this node gives; 0 if it gives none";
+    let shortest = "Shortest remaining worker lease granted by this node; 0 if there is none";
     readings.extend([
-        gauge("workers_connected", "Workers connected here", length(sessions.connected().len())),
+        gauge(
+            "workers_connected",
+            "Workers connected to this node",
+            length(sessions.connected().len()),
+        ),
         gauge("leases_seconds_min", shortest, left),
     ]);
     readings.extend(node.bytes_stored().into_iter().map(|(part, bytes)| Reading {
         label: Some(("part", part)),
-        ..gauge("storage_bytes", "What the node keeps on its disk", number(bytes))
+        ..gauge("storage_bytes", "Disk space used by this node", number(bytes))
     }));
     readings
 }
 
 fn read_log(status: Status) -> Vec<Reading> {
     vec![
-        gauge("raft_term", "Term of this node", number(status.term)),
-        gauge("raft_leads", "1 if this node leads", f64::from(u8::from(status.leads))),
-        gauge("raft_quorate", "1 if a quorum answers", f64::from(u8::from(status.quorate))),
-        gauge("raft_last_index", "Last entry in the log", number(status.last_index)),
-        gauge("raft_committed_index", "Last committed entry", number(status.committed_index)),
-        gauge("raft_applied_index", "Last applied entry", number(status.applied_index)),
-        gauge("raft_snapshot_index", "Last entry in a snapshot", number(status.snapshot_index)),
+        gauge("raft_term", "Current Raft term of this node", number(status.term)),
+        gauge("raft_leads", "1 if this node is the leader", f64::from(u8::from(status.leads))),
+        gauge("raft_quorate", "1 if a quorum is reachable", f64::from(u8::from(status.quorate))),
+        gauge("raft_last_index", "Index of the last log entry", number(status.last_index)),
+        gauge(
+            "raft_committed_index",
+            "Index of the last committed entry",
+            number(status.committed_index),
+        ),
+        gauge(
+            "raft_applied_index",
+            "Index of the last applied entry",
+            number(status.applied_index),
+        ),
+        gauge("raft_snapshot_index", "Index of the latest snapshot", number(status.snapshot_index)),
         gauge(
             "state_equal_index",
-            "Last entry after which a quorum had this state",
+            "Last log index at which a quorum confirmed this node's state hash",
             number(status.agreement.index),
         ),
         gauge(
             "state_different_voters",
-            "Voters with another state after the same entry",
+            "Voters whose state hash differs at the same log index",
             length(status.agreement.difference.map_or(0, |found| found.nodes.len())),
         ),
-        gauge("raft_members", "Nodes of the cluster", length(status.members.len())),
-        gauge("raft_purged_index", "Last entry cut off the log", number(status.purged_index)),
-        gauge("proposals_queued", "Requests that wait", number(status.proposals.queued)),
-        counter("proposals_accepted", "Requests queued", status.proposals.accepted),
-        counter("proposals_overloaded", "Requests refused", status.proposals.overloaded),
-        counter("proposals_committed", "Requests answered", status.proposals.committed),
-        counter("proposals_unknown", "Requests of unknown outcome", status.proposals.unknown),
-        counter("proposals_entries", "Entries proposed", status.proposals.entries),
-        gauge("disk_bytes", "Size of the disk", number(status.storage.usage.bytes_total)),
-        gauge("disk_free_bytes", "Left of the disk", number(status.storage.usage.bytes_free)),
-        gauge("storage_state", "0 ok, 1 low, 2 full, 3 failed", level(status.storage.state)),
+        gauge("raft_members", "Nodes in the cluster", length(status.members.len())),
+        gauge("raft_purged_index", "Index of the last purged entry", number(status.purged_index)),
+        gauge(
+            "proposals_queued",
+            "Write requests waiting in the queue",
+            number(status.proposals.queued),
+        ),
+        counter(
+            "proposals_accepted",
+            "Write requests accepted into the queue",
+            status.proposals.accepted,
+        ),
+        counter(
+            "proposals_overloaded",
+            "Write requests rejected because of overload",
+            status.proposals.overloaded,
+        ),
+        counter("proposals_committed", "Write requests committed", status.proposals.committed),
+        counter(
+            "proposals_unknown",
+            "Write requests with an unknown outcome",
+            status.proposals.unknown,
+        ),
+        counter("proposals_entries", "Log entries proposed", status.proposals.entries),
+        gauge(
+            "disk_bytes",
+            "Total size of the data disk",
+            number(status.storage.usage.bytes_total),
+        ),
+        gauge(
+            "disk_free_bytes",
+            "Free space on the data disk",
+            number(status.storage.usage.bytes_free),
+        ),
+        gauge(
+            "storage_state",
+            "Storage state: 0 ok, 1 low, 2 full, 3 failed",
+            level(status.storage.state),
+        ),
         gauge(
             "log_sync_seconds_max",
-            "Longest sync of the log in the last minute or two",
+            "Longest Raft log fsync in the last one to two minutes",
             status.storage.syncs.longest.as_secs_f64(),
         ),
     ]
@@ -196,29 +236,33 @@ fn read_log(status: Status) -> Vec<Reading> {
 
 fn read_work(counted: Counted) -> Vec<Reading> {
     let mut readings = vec![
-        gauge("runs_live", "Runs in memory", length(counted.runs)),
-        gauge("runs_open", "Runs that have not ended", length(counted.open)),
-        gauge("tasks_ready", "Tasks that wait for a worker", length(counted.ready)),
-        gauge("tasks_ready_seconds_max", "How long the first of them has waited", counted.wait),
+        gauge("runs_live", "Runs held in memory", length(counted.runs)),
+        gauge("runs_open", "Runs that have not finished", length(counted.open)),
+        gauge("tasks_ready", "Tasks waiting for a worker", length(counted.ready)),
+        gauge("tasks_ready_seconds_max", "Longest current wait for a worker", counted.wait),
         gauge("tasks_running", "Tasks assigned to a worker", length(counted.running)),
-        gauge(
-            "schedules_late_seconds_max",
-            "How long the schedule is overdue that is longest",
-            counted.overdue,
-        ),
+        gauge("schedules_late_seconds_max", "Delay of the most overdue schedule", counted.overdue),
         gauge("workers_live", "Workers that hold a lease", length(counted.workers)),
-        gauge("workers_ineligible", "Of those, given nothing more", length(counted.ineligible)),
-        gauge("workers_quarantined", "Of those, for their clock", length(counted.quarantined)),
-        gauge("slots_total", "Slots of live workers", length(counted.slots)),
-        counter("alerts_sent", "Messages that channels have taken", counted.alerts_sent),
-        counter("alerts_failed", "Tries to tell a channel that failed", counted.alerts_failed),
-        gauge("alerts_pending", "Alerts that are yet to be told", number(counted.alerts_pending)),
-        gauge("channels_failing", "Channels whose last try failed", length(counted.failing)),
+        gauge(
+            "workers_ineligible",
+            "Live workers that receive no new tasks",
+            length(counted.ineligible),
+        ),
+        gauge(
+            "workers_quarantined",
+            "Live workers quarantined for clock drift",
+            length(counted.quarantined),
+        ),
+        gauge("slots_total", "Total slots of live workers", length(counted.slots)),
+        counter("alerts_sent", "Alert messages delivered", counted.alerts_sent),
+        counter("alerts_failed", "Failed alert delivery attempts", counted.alerts_failed),
+        gauge("alerts_pending", "Alerts waiting for delivery", number(counted.alerts_pending)),
+        gauge("channels_failing", "Channels whose last delivery failed", length(counted.failing)),
     ];
     let contained = Containment::ALL.iter().zip(counted.contained);
     readings.extend(contained.map(|(containment, workers)| Reading {
         label: Some(("containment", containment.text())),
-        ..gauge("worker_containment", "Live workers, by how they hold tasks", length(workers))
+        ..gauge("worker_containment", "Live workers, by containment mode", length(workers))
     }));
     readings
 }
@@ -235,19 +279,23 @@ fn read_worker(status: WorkerStatus) -> Vec<Reading> {
     } = status;
     let left = lease_left.unwrap_or_default().as_secs_f64();
     vec![
-        gauge("worker_lease_seconds", "What is left of the lease of this worker", left),
+        gauge("worker_lease_seconds", "Remaining lease of this worker", left),
         gauge("worker_slots", "Slots of this worker", f64::from(slots)),
-        gauge("worker_running", "Attempts that run on this worker", length(running)),
-        counter("worker_started", "Attempts that this worker started", started_total),
+        gauge("worker_running", "Attempts running on this worker", length(running)),
+        counter("worker_started", "Attempts started by this worker", started_total),
         gauge(
             "worker_disk_full",
-            "1 if it begins nothing for want of room",
+            "1 if this worker starts no tasks because its disk is full",
             f64::from(is_disk_full),
         ),
-        gauge("worker_reports_pending", "Results not yet recorded", length(reports_pending)),
+        gauge(
+            "worker_reports_pending",
+            "Attempt results not yet recorded",
+            length(reports_pending),
+        ),
         gauge(
             "worker_copies_pending",
-            "Attempts whose output no other node has yet",
+            "Attempts whose logs and artifacts are not yet copied to another node",
             length(copies_pending),
         ),
     ]
@@ -275,9 +323,9 @@ struct Counted {
     runs: usize,
     open: usize,
     ready: usize,
-    /// How long the task has been ready that has waited longest, in seconds.
+    /// The longest current wait of a ready task, in seconds.
     wait: f64,
-    /// How long the schedule is overdue that is longest, in seconds.
+    /// The delay of the most overdue schedule, in seconds.
     overdue: f64,
     running: usize,
     workers: usize,
@@ -287,7 +335,7 @@ struct Counted {
     alerts_sent: u64,
     alerts_failed: u64,
     alerts_pending: u64,
-    /// Channels whose last try failed.
+    /// Channels whose last delivery failed.
     failing: usize,
     /// Workers, in the order of [`Containment::ALL`].
     contained: [usize; 3],
@@ -317,19 +365,19 @@ fn count(state: &State) -> Counted {
     }
 }
 
-/// How long the task has waited for a worker that has waited longest.
+/// Returns the longest current wait of a task for a worker.
 pub(crate) fn longest_wait(state: &State) -> Duration {
     state.ready_since().map(since).unwrap_or_default()
 }
 
-/// How long the schedule is overdue that is longest.
+/// Returns the delay of the most overdue schedule.
 pub(crate) fn overdue(state: &State) -> Duration {
-    // One that was just put is due since ever, as nobody has looked yet when it comes.
+    // A new schedule is due at time 0 until its first scheduled time is computed.
     let due = state.next_schedule().filter(|&due| due > UnixMs(0));
     due.map(since).unwrap_or_default()
 }
 
-/// By this node's clock, against that of the leader of then. Nothing if it has yet to come.
+/// Returns the time since a leader's timestamp, on this node's clock. Zero if it is in the future.
 fn since(instant: UnixMs) -> Duration {
     let instant = UNIX_EPOCH + Duration::from_millis(instant.0);
     instant.elapsed().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The tokens that a node makes by itself: the first of a cluster, and its own.
+//! The tokens that a node creates itself: the cluster's first admin token and the node's own token.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -15,32 +15,32 @@ use quorate_raft::Node;
 use crate::config::Config;
 use crate::secret::Secret;
 
-/// Where a node keeps its own token, in its folder: for whoever has lost all others, and can read
-/// that. It is another after each start.
+/// The file in the data directory that holds the node's own token. It restores access for an
+/// operator who has lost all other tokens. The token changes on every start.
 const OWN: &str = "admin.token";
 
-/// What the first token of a cluster goes by.
+/// The name of a cluster's first token.
 const FIRST: &str = "admin";
 
-/// How long the first entry of a new cluster may take: its node elects itself.
+/// Timeout of a new cluster's first proposal, which includes the node electing itself.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// The tokens of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Tokens {
-    /// `None` where nobody is asked for one.
+    /// `None` if authentication is disabled.
     own: Option<Secret>,
     is_loopback: bool,
-    /// Of the cluster, if it has just begun.
+    /// The cluster's first token, if this start created the cluster.
     pub(crate) first: Option<Secret>,
 }
 
 impl Tokens {
-    /// Makes those that this start needs.
+    /// Creates the tokens that this start needs.
     ///
     /// # Errors
     ///
-    /// If one cannot be stored.
+    /// Fails if a token cannot be stored.
     pub(crate) async fn make(
         config: &Config,
         address: SocketAddr,
@@ -60,7 +60,7 @@ impl Tokens {
         }
         let first = token::mint();
         let create = Command::CreateToken(CreateToken {
-            name: FIRST.parse().expect("this is a name"),
+            name: FIRST.parse().expect("the first token's name is valid"),
             digest: TokenDigest::of(&first),
             role: Role::Admin,
             workflows: Vec::new(),
@@ -72,7 +72,7 @@ impl Tokens {
         Ok(Self { own, is_loopback, first: Some(Secret::new(first)) })
     }
 
-    /// Whom the node lets in.
+    /// Returns the node's authentication mode.
     pub(crate) fn gate(&self) -> Gate {
         match &self.own {
             Some(own) => Gate::Tokens(TokenDigest::of(own.reveal())),
@@ -82,7 +82,7 @@ impl Tokens {
     }
 }
 
-/// Writes a token where only the owner of the folder can read it.
+/// Writes a token to a file that only its owner can read.
 fn write(path: &Path, token: &str) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -1,10 +1,9 @@
-//! What a node watches of itself, and has told: that it hears no quorum, that its disk is filling
-//! up, and that either is over; and that its clock was set. The one that leads watches the others,
-//! too: whether each voter answers, and comes to the same state.
+//! The health monitor. Each node raises alerts about itself: quorum lost or restored, disk low or
+//! recovered, and clock jumps. The leader also checks that each voter responds and that its state
+//! has not diverged.
 //!
-//! A node that is cut off can put nothing into the log. So it tells the channels by itself, by its
-//! own copy of what they are: under a key that is the same on every node, as the others may be cut
-//! off, too.
+//! A partitioned node cannot write to the log, so it notifies channels directly, using its local
+//! copy of their settings. Other nodes may be partitioned too, so all use the same idempotency key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,21 +23,20 @@ use tracing::warn;
 
 use crate::courier::{Courier, Destination, Parcel};
 
-/// Between two looks.
+/// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How many times as long as an election may take a node hears no quorum, or a leader nothing of
-/// another node, before it says so: 9 s, unless set otherwise. Restarts and a few elections in a row
-/// are no news.
+/// How many election timeouts may pass without a quorum, or without contact to a voter, before an
+/// alert is raised: 9 s by default. Restarts and a few elections in a row should not alert.
 const ELECTIONS_MISSED: u32 = 30;
 
-/// Between two tries at a channel that did not take it.
+/// The retry delay after a failed direct delivery.
 const AGAIN_AFTER: Duration = Duration::from_secs(30);
 
-/// How long a proposal may take before the node tells by itself.
+/// How long a proposal may take before the node delivers the alert directly.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Watches until it is told to stop.
+/// Monitors the node until `stop` is cancelled.
 pub(crate) async fn keep(
     node: Node,
     courier: Arc<Courier>,
@@ -46,8 +44,8 @@ pub(crate) async fn keep(
     stop: CancellationToken,
 ) {
     let mut vigil = Vigil::new(Instant::now(), ELECTIONS_MISSED * election_timeout);
-    // None holds up another, nor the next look. They end with this; and of one trouble only the last
-    // word counts.
+    // Each alert is sent in its own task, so it blocks neither other alerts nor the next check. The
+    // tasks end with this function, and a newer alert about a problem aborts the older one.
     let (mut telling, mut last) = (JoinSet::new(), BTreeMap::<_, AbortHandle>::new());
     loop {
         tokio::select! {
@@ -61,7 +59,7 @@ pub(crate) async fn keep(
         if let Some(found) = found.or_else(|| vigil.of_clock(node.clock_leap())) {
             let Finding { kind, other, detail } = &found;
             let about = other.unwrap_or_else(|| node.id());
-            warn!(kind = kind.text(), node = about, %detail, "found out about a node");
+            warn!(kind = kind.text(), node = about, %detail, "node health changed");
             let trouble = (kind.ended().unwrap_or(*kind), about);
             let tell = telling.spawn(tell(node.clone(), Arc::clone(&courier), status.term, found));
             if let Some(before) = last.insert(trouble, tell) {
@@ -71,11 +69,11 @@ pub(crate) async fn keep(
     }
 }
 
-/// Something that a node has found out.
+/// A detected change in health.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Finding {
     kind: AlertKind,
-    /// About which other node; `None`: about itself.
+    /// The affected node, or `None` for this node.
     other: Option<u64>,
     detail: String,
 }
@@ -86,16 +84,16 @@ impl Finding {
     }
 }
 
-/// What was found so far, so that nothing is told twice.
+/// The monitor's state, which prevents duplicate alerts.
 #[derive(Clone, Copy, Debug)]
 struct Vigil {
     patience: Duration,
-    /// When a quorum was last heard.
+    /// When a quorum was last reachable.
     heard: Instant,
     told_of_quorum: bool,
     told_of_disk: bool,
     told_of_clock: bool,
-    /// Since when it leads.
+    /// When this node became the leader.
     leads_since: Option<Instant>,
     told_of_difference: bool,
 }
@@ -113,7 +111,7 @@ impl Vigil {
         }
     }
 
-    /// What is new. `lost` are the nodes that are known to be missed.
+    /// Returns a new finding, if any. `lost` holds the nodes already reported as unreachable.
     fn look(&mut self, now: Instant, status: &Status, lost: &BTreeSet<u64>) -> Option<Finding> {
         let of_itself = self.of_quorum(now, status).or_else(|| self.of_disk(status));
         of_itself.or_else(|| self.of_others(now, status, lost))
@@ -124,7 +122,7 @@ impl Vigil {
         if status.quorate {
             self.heard = now;
             if std::mem::take(&mut self.told_of_quorum) {
-                let detail = format!("after {} s", silence.as_secs());
+                let detail = format!("the outage lasted {} s", silence.as_secs());
                 return Some(Finding::new(AlertKind::QuorumBack, detail));
             }
         }
@@ -132,7 +130,7 @@ impl Vigil {
             self.told_of_quorum = true;
             let voters = status.members.iter().filter(|member| member.voter).count();
             let detail = format!(
-                "for {} s; {} of {voters} voters must answer",
+                "no quorum for {} s; {} of {voters} voters must be reachable",
                 silence.as_secs(),
                 voters / 2 + 1
             );
@@ -147,11 +145,11 @@ impl Vigil {
         self.told_of_disk = is_low;
         let kind = if is_low { AlertKind::Disk } else { AlertKind::DiskFreed };
         let free = status.storage.usage.bytes_free / (1024 * 1024);
-        let detail = format!("{free} MiB are free; the state is {}", status.storage.state.as_str());
+        let detail = format!("{free} MiB free; storage state is {}", status.storage.state.as_str());
         is_news.then(|| Finding::new(kind, detail))
     }
 
-    /// People know which time it is.
+    /// Reports a clock jump once, because only an operator can tell which time is correct.
     fn of_clock(&mut self, leap: Option<Leap>) -> Option<Finding> {
         let was_told = std::mem::replace(&mut self.told_of_clock, leap.is_some());
         let (by, way) = match leap.filter(|_| !was_told)? {
@@ -160,12 +158,12 @@ impl Vigil {
         };
         let (by, wait) = (Span(by), Span::from(BELIEVED_AFTER));
         let detail = format!(
-            "it is {by} {way}; nothing goes by that for {wait}, nor as long as most nodes differ"
+            "clock is {by} {way}; the jump is ignored for {wait}, and while most voters disagree"
         );
         Some(Finding::new(AlertKind::Clock, detail))
     }
 
-    /// What a leader finds out about the others.
+    /// Runs the leader's checks of the other nodes.
     fn of_others(
         &mut self,
         now: Instant,
@@ -182,27 +180,29 @@ impl Vigil {
         let was_told = std::mem::replace(&mut self.told_of_difference, difference.is_some());
         if let Some(found) = difference.filter(|_| !was_told) {
             let nodes: Vec<String> = found.nodes.iter().map(u64::to_string).collect();
-            let detail = format!("node {} after entry @{}", nodes.join(", "), found.index);
+            let detail = format!("node {} diverged at entry @{}", nodes.join(", "), found.index);
             return Some(Finding::new(AlertKind::StatesDiffer, detail));
         }
         let is_gone = |node: &&u64| status.members.iter().all(|member| member.id != **node);
         if let Some(&gone) = lost.iter().find(is_gone) {
-            let detail = "it was removed from the cluster".to_owned();
+            let detail = "the node was removed from the cluster".to_owned();
             return Some(Finding { kind: AlertKind::NodeBack, other: Some(gone), detail });
         }
         let voters = status.members.iter().filter(|member| member.voter);
         let mut news = voters.filter_map(|member| {
-            // It need not answer itself; but another that led may have missed it.
+            // The leader is always in contact with itself, but a previous leader may have reported
+            // it as lost.
             let is_itself = member.id == status.node;
             let last_contact = if is_itself { Some(Duration::ZERO) } else { member.last_contact };
             let silence = last_contact.unwrap_or(leads_for);
             let (kind, detail) = if !lost.contains(&member.id) {
-                let detail = format!("{}, for {} s", member.address, silence.as_secs());
+                let detail =
+                    format!("no response from {} for {} s", member.address, silence.as_secs());
                 (silence >= self.patience).then_some((AlertKind::NodeLost, detail))
             } else {
-                // One that has not answered to this leader yet may be missed still.
+                // A lost node stays lost until it has responded to this leader.
                 let is_heard = last_contact.is_some_and(|silence| silence < self.patience);
-                is_heard.then(|| (AlertKind::NodeBack, "it answers again".to_owned()))
+                is_heard.then(|| (AlertKind::NodeBack, "the node is responding again".to_owned()))
             }?;
             Some(Finding { kind, other: Some(member.id), detail })
         });
@@ -210,7 +210,7 @@ impl Vigil {
     }
 }
 
-/// Has the cluster tell it; or, for as long as that cannot be, tells it from here.
+/// Raises an alert through the log, or delivers it directly while that is impossible.
 async fn tell(node: Node, courier: Arc<Courier>, term: u64, found: Finding) {
     let Finding { kind, other, detail } = found;
     let about = other.unwrap_or_else(|| node.id());
@@ -218,7 +218,7 @@ async fn tell(node: Node, courier: Arc<Courier>, term: u64, found: Finding) {
     let key = format!("alert-{}-{}-{at}", kind.text(), node.id());
     let key = Some(IdempotencyKey { key, request_hash: 0 });
     let notice = Notice { kind, at, about: Subject::Node(about), detail };
-    // Whoever leads next begins a new term: all who miss a quorum now have the same.
+    // A new leader starts a new term, so all nodes without a quorum now share this key.
     let parcel_key = courier.key(format_args!("{}-{term}", kind.text()));
     let parcel = Parcel { key: &parcel_key, notices: std::slice::from_ref(&notice), count: 1 };
     let mut left = None;
@@ -227,13 +227,13 @@ async fn tell(node: Node, courier: Arc<Courier>, term: u64, found: Finding) {
             let raise = RaiseAlert { kind, node: about, detail: notice.detail.clone() };
             let command = Command::RaiseAlert(raise);
             let request = Request { key: key.clone(), asker: None, command };
-            // That there was no quorum is told with its end.
+            // The quorum is back, and the recovery alert will report the outage.
             if kind == AlertKind::NoQuorum || node.propose(request, DEADLINE).await.is_ok() {
                 return;
             }
         }
         if other.is_some() {
-            // Whoever leads finds it out again.
+            // The next leader will detect it again.
             return;
         }
         let to = left.get_or_insert_with(|| asking(&node, kind));
@@ -247,7 +247,7 @@ async fn tell(node: Node, courier: Arc<Courier>, term: u64, found: Finding) {
     }
 }
 
-/// The channels that ask for something, as far as this node knows.
+/// Returns the channels subscribed to an alert kind, according to this node's local state.
 fn asking(node: &Node, kind: AlertKind) -> Vec<Destination> {
     node.with_state(|state| {
         let channels = state.settings(SettingKind::Channel);
@@ -306,7 +306,7 @@ mod tests {
         let deadline = Instant::now() + Duration::from_secs(30);
         let mut leads_since = None;
         while leads_since.is_none_or(|since: Instant| since.elapsed() < 5 * patience) {
-            assert!(Instant::now() < deadline, "it does not lead");
+            assert!(Instant::now() < deadline, "the node did not become the leader");
             tokio::time::sleep(patience / 10).await;
             let status = node.status();
             if status.leads && status.quorate {
@@ -316,7 +316,7 @@ mod tests {
                 assert_eq!(found.filter(|found| found.other.is_some()), None);
             }
         }
-        // Another that led before may have missed it.
+        // A previous leader may have reported this node as lost.
         let lost = BTreeSet::from([node.id()]);
         let found = vigil.look(Instant::now(), &node.status(), &lost);
         assert_eq!(found.map(|found| found.kind), Some(AlertKind::NodeBack));

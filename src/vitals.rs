@@ -1,6 +1,6 @@
-//! How this node did lately: a few numbers for every ten seconds, in memory alone.
+//! Recent health samples of this node: one per ten seconds, kept only in memory.
 //!
-//! For the pictures of the console. Whoever keeps numbers for longer takes the metrics.
+//! They feed the console's charts. Use the Prometheus metrics for longer retention.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,21 +14,21 @@ use tokio_util::sync::CancellationToken;
 use crate::leader::Sessions;
 use crate::telemetry::{longest_wait, overdue};
 
-/// Between two looks. What passes in less is in no picture.
+/// The sampling interval. Shorter events may not appear in the charts.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What one of the numbers is about.
+/// The period that one stored sample covers.
 const WHILE: DurationMs = DurationMs(10_000);
 
-/// How many are kept: half a day, so that the night is there in the morning. Takes 300 KB.
+/// How many samples are kept: 12 hours, so that last night is visible in the morning. About 300 KB.
 const KEPT_MAX: usize = 4_320;
 
-/// The last half day of a node, the oldest first. Clones are the same.
+/// A node's samples of the last 12 hours, oldest first. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Vitals(Arc<Mutex<VecDeque<Vital>>>);
 
 impl Vitals {
-    /// Looks at a node until it is told to stop.
+    /// Samples a node until `stop` is cancelled.
     pub(crate) async fn watch(self, node: Node, sessions: Arc<Sessions>, stop: CancellationToken) {
         loop {
             self.add(look(&node, &sessions));

@@ -1,4 +1,4 @@
-//! What attempts wrote, wherever it is: with the worker that ran them, or as a copy on a node.
+//! Reads attempt logs and artifacts from the worker that produced them, or from a copy on a node.
 
 use std::time::Duration;
 
@@ -12,23 +12,23 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::NodeBackend;
 use crate::copies::{self, Neighbour, Question};
 
-/// What asking the leader for bytes may take longer than the read itself.
+/// Extra time allowed for a read through the leader, on top of the read's own wait.
 const READ_MARGIN: Duration = Duration::from_secs(7);
 
-/// How long a node may take to look for a copy on its disk.
+/// Timeout for a node to look up a copy on its disk.
 const COPY_MAX: Duration = Duration::from_secs(5);
 
-/// Who ran an attempt.
+/// The worker that ran an attempt.
 #[derive(Clone, Copy, Debug)]
 struct Origin {
     worker: WorkerId,
-    /// Before that, there is no copy.
+    /// Copies exist only for attempts that have ended.
     has_ended: bool,
 }
 
 impl NodeBackend {
-    /// Reads what an attempt wrote: from its worker, and where that is gone or has forgotten it,
-    /// from a copy.
+    /// Reads an attempt's log or artifact from its worker. Falls back to a copy if the worker is
+    /// gone or has deleted the file.
     pub(super) async fn find(&self, read: Read) -> Result<Chunk, ReadError> {
         let Origin { worker, has_ended } = self.origin(&read)?;
         match self.ask_worker(worker, read.clone()).await {
@@ -50,10 +50,10 @@ impl NodeBackend {
                 task.and_then(|task| who(task, read))
             }
         };
-        found.ok_or_else(|| ReadError::NotFound("there is no such attempt".to_owned()))
+        found.ok_or_else(|| ReadError::NotFound("attempt not found".to_owned()))
     }
 
-    /// Has the leader ask, who has the sessions.
+    /// Reads from a worker through the leader, which holds the worker sessions.
     async fn ask_worker(&self, worker: WorkerId, read: Read) -> Result<Chunk, ReadError> {
         let leadership = self.node.leadership().borrow().clone();
         if leadership.leads {
@@ -64,11 +64,11 @@ impl NodeBackend {
         };
         let patience = Duration::from_millis(read.wait.0) + READ_MARGIN;
         let answer = self.ask(&leader, &Question::Original { worker, read }, patience).await;
-        let reason = |error| format!("the leader does not answer: {error}");
+        let reason = |error| format!("the leader did not respond: {error}");
         answer.unwrap_or_else(|error| Err(ReadError::Unavailable(reason(error))))
     }
 
-    /// Looks here, then asks all other nodes at once: one that is off holds up nobody.
+    /// Checks this node, then queries all others in parallel so that a down node causes no delay.
     async fn find_copy(&self, read: Read) -> Option<Chunk> {
         let own = self.copies.read(read.clone()).await;
         if own.is_some() {
@@ -87,14 +87,15 @@ impl NodeBackend {
         None
     }
 
-    /// What to say of what has no copy. Only a worker that is still there is worth another try.
+    /// Returns the error for a file that has no copy. It is retryable only if the worker is still
+    /// live.
     fn lost(&self, worker: WorkerId, missing: ReadError) -> ReadError {
         let is_live =
             |state: &State| state.workers().get(&worker).is_some_and(|worker| worker.is_live());
         if matches!(missing, ReadError::NotFound(_)) || self.node.with_state(is_live) {
             return missing;
         }
-        let reason = "which has it, is gone, and no node that answers has a copy";
+        let reason = "which had the file, is gone, and no reachable node has a copy";
         ReadError::NotFound(format!("worker {worker}, {reason}"))
     }
 
@@ -113,11 +114,11 @@ impl NodeBackend {
         members.map(|member| Neighbour { node: member.id, address: member.address }).collect()
     }
 
-    /// Serves a connection of somebody who asks for bytes, or brings copies.
+    /// Serves a connection that reads files or uploads copies.
     ///
     /// # Errors
     ///
-    /// If the connection breaks.
+    /// Fails if the connection breaks.
     pub(crate) async fn serve_files<S>(&self, connection: Connection<S>) -> Result<(), FrameError>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -126,7 +127,7 @@ impl NodeBackend {
         let mut incoming = None;
         while let Some(question) = reader.next().await? {
             match question {
-                // Not sent on: one hop, or two nodes could send it to each other in circles.
+                // Never forward this again: two nodes could otherwise forward it in a loop.
                 Question::Original { worker, read } => {
                     writer.send(&self.sessions.read(worker, read).await).await?;
                 }
@@ -145,7 +146,7 @@ impl NodeBackend {
     }
 }
 
-/// The worker that had the attempt.
+/// Returns the worker that ran the requested attempt.
 fn who(task: &Task, read: &Read) -> Option<Origin> {
     let in_flight = task.flight().filter(|flight| flight.attempt == read.attempt);
     let ended = || task.attempts.iter().find(|one: &&AttemptRecord| one.attempt == read.attempt);

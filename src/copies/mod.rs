@@ -1,11 +1,11 @@
-//! Copies of what attempts left, on another node than the worker that ran them.
+//! Replicas of attempt logs and artifacts, stored on a node other than the worker's.
 //!
 //! ```text
 //! copies/<run>/<task index>-<attempt>   a [pack] of the log and the artifacts
-//!              nothing                  attempts that left neither: index and number, u32 LE
+//!              nothing                  attempts with neither: task index and attempt, u32 LE
 //! ```
-//! A worker pushes them when attempts have ended; nobody asks how a run is doing. They are not
-//! synced to the disk, as the originals are not: a copy that a power cut damaged counts as none.
+//! A worker pushes a copy when an attempt ends, regardless of the run's state. Like the originals,
+//! copies are not fsynced. A copy damaged by a power failure is treated as missing.
 
 pub(crate) mod pack;
 
@@ -27,71 +27,70 @@ use crate::range;
 use crate::retention::Kept;
 use pack::{Pack, Piece};
 
-/// How long a connection may take: a node that is off must not hold up those who ask others.
+/// The connect timeout. It is short so that a down node does not delay trying others.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// The file with the attempts of a run that left nothing.
+/// The file that lists a run's attempts with no log and no artifacts.
 const NOTHING: &str = "nothing";
 
-/// What is asked over [`Service::Files`]: one answer each,
-/// of the type that is said here.
+/// A request of [`Service::Files`]. Each gets one response, of the type named on its variant.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// Bytes from the worker that has them; for the leader. `Result<Chunk, ReadError>`.
+    /// Asks the leader to read from the worker that has the file. `Result<Chunk, ReadError>`.
     Original {
-        /// Who ran the attempt.
+        /// The worker that ran the attempt.
         worker: WorkerId,
-        /// What of it.
+        /// The file and range to read.
         read: Read,
     },
-    /// Bytes of a copy on this very node. `Option<Chunk>`.
+    /// Reads from a copy on the receiving node. `Option<Chunk>`.
     Copy(Read),
-    /// Which nodes there are, so that a worker finds one for a copy. `Vec<Neighbour>`.
+    /// Lists the nodes, so that a worker can pick one for a copy. `Vec<Neighbour>`.
     Neighbours,
-    /// Take the next piece of a copy. `Result<(), String>`.
+    /// Stores the next piece of a copy. `Result<(), String>`.
     Keep {
-        /// Of which task.
+        /// The task.
         task: TaskId,
-        /// Of which attempt.
+        /// The attempt.
         attempt: Attempt,
-        /// After those that came before on this connection.
+        /// The piece, which follows the earlier ones on this connection.
         piece: Piece,
     },
-    /// Know that these attempts of a run left nothing. `Result<(), String>`.
+    /// Records that these attempts produced no log and no artifacts. `Result<(), String>`.
     KeepNothing {
-        /// Of which run.
+        /// The run.
         run: RunId,
-        /// Index of the task, and attempt.
+        /// Pairs of task index and attempt.
         attempts: Vec<(u32, Attempt)>,
     },
 }
 
-/// A node that may keep copies.
+/// A node that can store copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Neighbour {
-    /// Its id.
+    /// The node id.
     pub(crate) node: u64,
-    /// Where it listens.
+    /// The node's address.
     pub(crate) address: String,
 }
 
-/// A connection to a node that is asked.
+/// A connection to a node's file service.
 pub(crate) type Line = Connection<Box<dyn machine::Stream>>;
 
-/// Connects to a node, to ask it.
+/// Connects to a node's file service.
 ///
 /// # Errors
 ///
-/// If it cannot be reached in time, or refuses us.
+/// Fails if the connection times out or is refused.
 pub(crate) async fn connect(address: &str, own: Credentials) -> Result<Line, FrameError> {
     codec::connect(address, own, Service::Files, CONNECT_MAX).await
 }
 
-/// Asks a question and waits for the answer, no longer than `patience`.
+/// Sends a request and waits up to `patience` for the response.
 ///
 /// # Errors
 ///
-/// If there is no answer in time. Then the connection is of no further use.
+/// Fails if no response arrives in time. The connection must then be discarded.
 pub(crate) async fn ask<T: DeserializeOwned>(
     connection: &mut Line,
     question: &Question,
@@ -104,7 +103,7 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     tokio::time::timeout(patience, exchange).await.map_err(|_| FrameError::Late(patience))?
 }
 
-/// The copies that this node keeps.
+/// The copies stored on this node.
 #[derive(Debug)]
 pub(crate) struct Copies {
     folder: PathBuf,
@@ -115,13 +114,13 @@ impl Kept for Copies {
         &self.folder
     }
 
-    /// A copy that comes in makes its run the youngest.
+    /// No check is needed: an incoming copy makes its run the most recently changed.
     fn is_in_use(&self, _run: RunId) -> bool {
         false
     }
 }
 
-/// A copy of which more is to come. What there is goes with it.
+/// A partly received copy. Dropping it deletes the partial file.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     task: TaskId,
@@ -130,11 +129,11 @@ pub(crate) struct Incoming {
 }
 
 impl Copies {
-    /// Those in `folder`, which is made if need be.
+    /// Opens the store in `folder`, creating the directory if needed.
     ///
     /// # Errors
     ///
-    /// If it cannot be made.
+    /// Fails if the directory cannot be created.
     pub(crate) fn open(folder: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&folder)?;
         Ok(Self { folder })
@@ -148,11 +147,11 @@ impl Copies {
         self.run(task.run).join(format!("{}-{}", task.index, attempt.0))
     }
 
-    /// Takes a piece of a copy; `incoming` is what the connection has brought of it before.
+    /// Stores a piece of a copy. `incoming` holds what this connection has sent so far.
     ///
     /// # Errors
     ///
-    /// Why it is not taken, for people. Then the copy has to begin anew, here or elsewhere.
+    /// Returns a human-readable reason. The sender must then restart the copy, here or elsewhere.
     pub(crate) async fn keep(
         self: &Arc<Self>,
         incoming: &mut Option<Incoming>,
@@ -167,7 +166,7 @@ impl Copies {
         Ok(())
     }
 
-    /// The copy, if more of it is to come.
+    /// Appends a piece. Returns the partial copy if more pieces are expected.
     fn append(
         &self,
         begun: Option<Incoming>,
@@ -193,23 +192,23 @@ impl Copies {
             incoming.file.persist(self.pack(task, attempt))?;
             Ok(None)
         };
-        append().map_err(|error| format!("the copy cannot be written: {error}"))
+        append().map_err(|error| format!("could not write the copy: {error}"))
     }
 
-    /// Copies are the first thing that a disk does without.
+    /// Refuses copies as soon as disk space is low, since they are the least important data.
     fn has_room(&self) -> Result<(), String> {
         let usage = Usage::of(&self.folder).map_err(|error| error.to_string())?;
         match usage.room(Room::Ample) {
             Room::Ample => Ok(()),
-            Room::Low | Room::Full => Err("the disk of this node is low".to_owned()),
+            Room::Low | Room::Full => Err("this node is low on disk space".to_owned()),
         }
     }
 
-    /// Notes attempts that left nothing.
+    /// Records attempts that produced no log and no artifacts.
     ///
     /// # Errors
     ///
-    /// Why not, for people.
+    /// Returns a human-readable reason.
     pub(crate) async fn keep_nothing(
         self: &Arc<Self>,
         run: RunId,
@@ -229,12 +228,12 @@ impl Copies {
         noted.map_err(|error| error.to_string())
     }
 
-    /// Reads a range of a copy; `None` if there is none here.
+    /// Reads a range of a copy. Returns `None` if this node has no readable copy.
     pub(crate) async fn read(self: &Arc<Self>, read: Read) -> Option<Chunk> {
         let copies = Arc::clone(self);
         let found = machine::blocking(move || {
             copies.find(&read).unwrap_or_else(|error| {
-                tracing::warn!(task = %read.task, %error, "a copy cannot be read");
+                tracing::warn!(task = %read.task, %error, "could not read the copy of a task's log or artifact");
                 None
             })
         });
@@ -253,7 +252,7 @@ impl Copies {
         let pack = Pack::open(file)?;
         match pack.find(read.artifact.as_deref()) {
             Some(found) => range::read(&found, read.from, read.bytes_max, true).map(Some),
-            // It left artifacts, and printed nothing.
+            // The attempt produced artifacts but no log.
             None => Ok(read.artifact.is_none().then(|| range::empty(true))),
         }
     }
@@ -301,7 +300,7 @@ mod tests {
         (dir, copies)
     }
 
-    /// The one piece of a pack with a log or an artifact.
+    /// Builds a single-piece pack with a log or an artifact.
     fn piece(dir: &Path, path: Option<&str>, text: &str) -> Piece {
         let file = dir.join("file");
         fs::write(&file, text).unwrap();
@@ -328,7 +327,11 @@ mod tests {
             assert_eq!(found(silent, None).await.as_deref(), Some(""), "{silent}");
         }
         assert_eq!(found(task(3), Some("a.csv")).await, None);
-        assert_eq!(found(task(4), None).await, None, "another attempt left nothing");
+        assert_eq!(
+            found(task(4), None).await,
+            None,
+            "only attempt 2 of this task was recorded as empty"
+        );
     }
 
     #[tokio::test]
@@ -341,7 +344,7 @@ mod tests {
         let (mut incoming, attempt) = (None, Attempt(1));
         copies.keep(&mut incoming, task(1), attempt, first.clone()).await.unwrap();
         assert_eq!(copies.read(read(task(1), None)).await, None);
-        // What comes without its beginning is refused, and leaves nothing behind.
+        // A piece without the start of its pack is rejected and leaves no file behind.
         let refusal = copies.keep(&mut None, task(1), attempt, rest.clone()).await.unwrap_err();
         assert!(refusal.contains("damaged"), "{refusal}");
         copies.keep(&mut incoming, task(1), attempt, rest).await.unwrap();

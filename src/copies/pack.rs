@@ -1,4 +1,5 @@
-//! A pack: what one attempt left, in one file, compressed in blocks that are read alone.
+//! The pack format: one attempt's log and artifacts in one file, in independently compressed
+//! blocks.
 //!
 //! ```text
 //! pack   = block* index footer
@@ -6,7 +7,7 @@
 //! index  = the files in order, each with its size and the lengths of its blocks: bincode
 //! footer = length of the index: u32 LE | crc32c(index): u32 LE | "QUOPACK1"
 //! ```
-//! So a range costs the index and the blocks that it lies in, however large the file is.
+//! A range read loads only the index and the blocks that it covers, regardless of the file size.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -18,10 +19,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::range::Source;
 
-/// What is compressed at once: the window of LZ4, so that larger blocks would gain little.
+/// The uncompressed block size. It equals the LZ4 window, so larger blocks would gain little.
 const BLOCK_BYTES: usize = 64 * 1024;
 
-/// How far a piece is filled before it is sent: some blocks, and a frame of moderate size.
+/// The target size of a piece: several blocks, but still a moderately sized frame.
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// The last bytes of every pack.
@@ -29,30 +30,30 @@ const MAGIC: [u8; 8] = *b"QUOPACK1";
 
 const FOOTER_BYTES: usize = 8 + MAGIC.len();
 
-/// The largest index: a thousand artifacts with paths as long as can be, and 2 GiB of blocks.
+/// The maximum index size: enough for 1,000 artifacts with the longest paths and 2 GiB of blocks.
 const INDEX_BYTES_MAX: usize = 8 << 20;
 
 /// A file in a pack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
-    /// Of an artifact; the log has none.
+    /// The artifact's path, or `None` for the log.
     path: Option<String>,
     size: u64,
     /// The length of each block, its checksum included.
     blocks: Vec<u32>,
 }
 
-/// Some bytes of a pack on their way.
+/// A chunk of a pack in transit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Piece {
     pub(crate) bytes: Bytes,
     pub(crate) is_last: bool,
 }
 
-/// Makes a pack piece by piece: no more of it is in memory.
+/// Builds a pack piece by piece, holding only one piece in memory.
 #[derive(Debug)]
 pub(crate) struct Packer {
-    /// Those to come, the next one last.
+    /// The remaining files, in reverse order.
     files: Vec<(Option<String>, PathBuf)>,
     open: fn(&Path) -> io::Result<File>,
     file: Option<File>,
@@ -60,8 +61,8 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
-    /// Packs these: the log under `None`, artifacts by their path. `open` opens them, as only
-    /// the worker knows what a task may have put in their place.
+    /// Creates a packer. The log has the key `None`, and artifacts have their paths. The caller
+    /// supplies `open`, because a task may have replaced a file and only the worker can check that.
     pub(crate) fn new(
         mut files: Vec<(Option<String>, PathBuf)>,
         open: fn(&Path) -> io::Result<File>,
@@ -70,11 +71,11 @@ impl Packer {
         Self { files, open, file: None, index: Vec::new() }
     }
 
-    /// The next bytes. Not to be called after the last.
+    /// Returns the next piece. Must not be called after the last piece.
     ///
     /// # Errors
     ///
-    /// If a file cannot be read.
+    /// Fails if a file cannot be read.
     pub(crate) fn next(&mut self) -> io::Result<Piece> {
         let mut bytes = Vec::new();
         while bytes.len() < PIECE_BYTES {
@@ -132,7 +133,7 @@ fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the copy is damaged")
 }
 
-/// A pack that is whole, to be read.
+/// A complete pack, open for reading.
 #[derive(Debug)]
 pub(crate) struct Pack {
     file: File,
@@ -140,11 +141,11 @@ pub(crate) struct Pack {
 }
 
 impl Pack {
-    /// Reads the index.
+    /// Opens a pack and reads its index.
     ///
     /// # Errors
     ///
-    /// If it is no pack, or not all of one.
+    /// Fails if the file is not a pack or is truncated.
     pub(crate) fn open(file: File) -> io::Result<Self> {
         let bytes = file.metadata()?.len();
         let footer_at = bytes.checked_sub(FOOTER_BYTES as u64).ok_or_else(damaged)?;
@@ -171,7 +172,7 @@ impl Pack {
         Ok(Self { file, index })
     }
 
-    /// The log, or an artifact by its path.
+    /// Finds an artifact by its path, or the log for `None`.
     pub(crate) fn find(&self, path: Option<&str>) -> Option<Packed<'_>> {
         let at = self.index.iter().position(|entry| is_same(entry.path.as_deref(), path))?;
         let begin = self.index[..at].iter().map(Entry::packed_bytes).sum();
@@ -179,7 +180,7 @@ impl Pack {
     }
 }
 
-/// Whether two paths, as people write them, lead to the same file.
+/// Returns whether two paths are equal, ignoring `.` components.
 fn is_same(one: Option<&str>, other: Option<&str>) -> bool {
     let named = |path: &str| -> Vec<PathBuf> {
         let components = Path::new(path).components().filter(|part| *part != Component::CurDir);
@@ -193,7 +194,7 @@ impl Entry {
         self.blocks.iter().map(|&bytes| u64::from(bytes)).sum()
     }
 
-    /// Whether it has the blocks that its size takes, and none is larger than one can be.
+    /// Returns whether the block count matches the size and every block length is in range.
     fn is_sound(&self) -> bool {
         let block_bytes_max = 4 + block::get_maximum_output_size(BLOCK_BYTES);
         self.blocks.len() as u64 == self.size.div_ceil(BLOCK_BYTES as u64)
@@ -206,12 +207,12 @@ impl Entry {
 pub(crate) struct Packed<'a> {
     file: &'a File,
     entry: &'a Entry,
-    /// Where its first block is.
+    /// The offset of its first block.
     begin: u64,
 }
 
 impl Packed<'_> {
-    /// Reads the block at `at`, which is that with this number.
+    /// Reads and decompresses block `number`, which starts at offset `at`.
     fn text(&self, number: usize, at: u64) -> io::Result<Vec<u8>> {
         let mut packed = vec![0; self.entry.blocks[number] as usize];
         self.file.read_exact_at(&mut packed, at)?;
@@ -261,7 +262,7 @@ mod tests {
     use super::*;
     use crate::range;
 
-    /// Packs files of these texts.
+    /// Builds a pack from files with these contents.
     fn packed(files: &[(Option<&str>, &[u8])]) -> Vec<u8> {
         let dir = tempfile::tempdir().unwrap();
         let written = files.iter().enumerate().map(|(number, (path, text))| {
@@ -327,10 +328,10 @@ mod tests {
         assert_eq!(chunk.bytes.iter().filter(|byte| **byte == b'\n').count(), 2);
     }
 
-    /// The same block so often that it makes a gigabyte, without packing one.
+    /// Builds a one-gigabyte pack by repeating a block, which avoids compressing a gigabyte.
     fn gigabyte() -> Pack {
         let block = packed(&[(None, &lines(4_000)[..BLOCK_BYTES])]);
-        let [entry] = &open(&block).unwrap().index[..] else { panic!("it is one file") };
+        let [entry] = &open(&block).unwrap().index[..] else { panic!("expected exactly one file") };
         let (bytes, count) = (entry.blocks[0], (1 << 30) / BLOCK_BYTES);
         let size = 1 << 30;
         let entry = Entry { path: None, size, blocks: vec![bytes; count] };
@@ -357,7 +358,7 @@ mod tests {
         });
         let quickest = quickest.min().unwrap();
         assert!(quickest < std::time::Duration::from_millis(50), "{quickest:?}");
-        // In memory are the index and some blocks.
+        // Only the index and a few blocks are held in memory.
         assert!(index[0].blocks.len() * size_of::<u32>() < 1 << 20);
     }
 
@@ -372,7 +373,7 @@ mod tests {
                 let mut bytes = vec![0; text.len()];
                 pack.find(None).ok_or_else(damaged)?.read_exact_at(&mut bytes, 0).map(|()| bytes)
             });
-            // LZ4 can say the same in two ways.
+            // Different LZ4 bytes can decode to the same data, so a flipped bit may be harmless.
             assert!(read.is_err() || read.is_ok_and(|bytes| bytes == text), "byte {at}");
             assert!(open(&sound[..at]).is_err(), "{at} bytes");
         }

@@ -1,5 +1,5 @@
-//! How long the servers by which people are told are believed: one whose certificate has ended
-//! takes no alerts, not even about that.
+//! Checks the certificate expiry of notification servers. Once a certificate has expired, no alert
+//! can be delivered there, including an alert about the expiry.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use super::{Courier, Destination, TIMEOUT};
 use crate::http::{Trust, Way, address};
 
 impl Courier {
-    /// When the server of a channel is believed no longer, if that is before an instant. Nothing of
-    /// one that has no certificate.
+    /// Returns when the certificate of a channel's server expires, if that is before `before`.
+    /// Returns `None` for a channel without TLS.
     ///
     /// # Errors
     ///
-    /// Why it could not be looked at, for people; without secrets.
+    /// Returns a human-readable reason, with secrets masked.
     pub(crate) async fn lapse(
         &self,
         to: &Destination,
@@ -24,7 +24,7 @@ impl Courier {
     ) -> Result<Option<UnixMs>, String> {
         let (options, masks) = self.open(to)?;
         let looked = tokio::time::timeout(TIMEOUT, self.look(to, &options, before)).await;
-        let looked = looked.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}")));
+        let looked = looked.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")));
         looked.map_err(|reason| masks.text(&reason))
     }
 

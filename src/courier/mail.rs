@@ -1,4 +1,4 @@
-//! Mail, by SMTP.
+//! Email delivery over SMTP.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,14 +15,14 @@ use tokio::net::TcpStream;
 use super::TIMEOUT;
 use crate::http::{Network, look_up};
 
-/// How a connection is kept from others.
+/// The TLS mode of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Guard {
-    /// From the first byte.
+    /// TLS from the first byte.
     Tls,
-    /// Once both have greeted.
+    /// An upgrade to TLS after the greeting.
     StartTls,
-    /// It is not.
+    /// No encryption.
     None,
 }
 
@@ -32,11 +32,13 @@ impl Guard {
             None | Some("starttls") => Ok(Self::StartTls),
             Some("tls") => Ok(Self::Tls),
             Some("none") => Ok(Self::None),
-            Some(other) => Err(format!("tls is starttls, tls or none, not {other:?}")),
+            Some(other) => {
+                Err(format!("invalid tls option {other:?}; expected starttls, tls or none"))
+            }
         }
     }
 
-    /// Where such servers listen.
+    /// Returns the standard port for this mode.
     fn port(self) -> u16 {
         match self {
             Self::Tls => 465,
@@ -46,7 +48,7 @@ impl Guard {
     }
 }
 
-/// Where mail is taken.
+/// An SMTP server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Server<'a> {
     pub(super) host: &'a str,
@@ -55,33 +57,35 @@ pub(super) struct Server<'a> {
 }
 
 impl<'a> Server<'a> {
-    /// The one that the options of a channel name.
+    /// Parses the server from a channel's options.
     ///
     /// # Errors
     ///
-    /// If they name none.
+    /// Fails if the TLS mode or the port is invalid.
     pub(super) fn of(options: &'a BTreeMap<String, String>) -> Result<Self, String> {
         let guard = Guard::named(options.get("tls"))?;
         let server = options.get("server").map_or("", String::as_str);
         let (host, port) = match server.rsplit_once(':') {
-            Some((host, port)) => (host, port.parse().map_err(|_| format!("{server}: no port"))?),
+            Some((host, port)) => {
+                (host, port.parse().map_err(|_| format!("invalid port in {server}"))?)
+            }
             None => (server, guard.port()),
         };
         Ok(Self { host, port, guard })
     }
 }
 
-/// Greets a server that is to go on in TLS, up to where it does.
+/// Performs the STARTTLS exchange, up to the TLS handshake.
 ///
 /// # Errors
 ///
-/// If it does not want to.
+/// Fails if the server refuses it.
 pub(super) async fn ask_for_tls(stream: &mut TcpStream) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     for said in ["", "EHLO quorate\r\n", "STARTTLS\r\n"] {
         stream.write_all(said.as_bytes()).await?;
         let mut line = String::new();
-        // Behind the number of every line but the last is a dash.
+        // In a multi-line reply, every line but the last has a dash after the status code.
         while line.as_bytes().get(3) != Some(&b' ') {
             line.clear();
             if stream.read_line(&mut line).await? == 0 {
@@ -95,11 +99,11 @@ pub(super) async fn ask_for_tls(stream: &mut TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends a letter as a mail.
+/// Sends an alert as an email.
 ///
 /// # Errors
 ///
-/// If the server does not take it.
+/// Fails if the server does not accept it.
 pub(super) async fn send(
     allowed: &[Network],
     options: &BTreeMap<String, String>,
@@ -109,14 +113,15 @@ pub(super) async fn send(
     let Server { host, port, guard } = Server::of(options)?;
     let mail = compose(option("from"), option("to"), letter)?;
     let addresses = look_up(allowed, host, port).await.map_err(|e| e.message().to_owned())?;
-    let first = addresses.first().ok_or_else(|| format!("{host} has no address"))?;
+    let first = addresses.first().ok_or_else(|| format!("no address found for {host}"))?;
     let parameters = || TlsParameters::new(host.to_owned()).map_err(|error| error.to_string());
     let tls = match guard {
         Guard::Tls => Tls::Wrapper(parameters()?),
         Guard::StartTls => Tls::Required(parameters()?),
         Guard::None => Tls::None,
     };
-    // To the very address that was looked at; the certificate is that of the name.
+    // Connect to the address that passed the egress check. The certificate is still verified
+    // against the host name.
     let line = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(first.ip().to_string());
     let mut line = line.port(port).timeout(Some(TIMEOUT)).tls(tls);
     if let Some(user) = options.get("user") {
@@ -129,11 +134,11 @@ pub(super) async fn send(
 fn compose(from: &str, to: &str, letter: &Letter) -> Result<Message, String> {
     let address = |text: &str| {
         let read = text.trim().parse::<Mailbox>();
-        read.map_err(|error| format!("{text:?} is no address for mail: {error}"))
+        read.map_err(|error| format!("invalid email address {text:?}: {error}"))
     };
     let mut mail = Message::builder()
         .from(address(from)?)
-        // The same however often it comes, so that whoever gets it twice sees it once.
+        // The id is stable across retries, so that recipients can drop duplicates.
         .message_id(Some(format!("<{}@quorate>", letter.key())))
         .subject(format!("[quorate] {}", letter.title()))
         .header(ContentType::TEXT_PLAIN);
@@ -151,7 +156,8 @@ mod tests {
     use super::*;
     use crate::http::LOOPBACK;
 
-    /// A mail server that takes one mail, or refuses whom it is for. Answers all that it was told.
+    /// A mock SMTP server that accepts one message or rejects its recipients. Returns all it
+    /// received.
     async fn take(listener: TcpListener, is_open: bool) -> String {
         let (stream, _) = listener.accept().await.unwrap();
         let (reader, mut writer) = stream.into_split();
@@ -202,7 +208,7 @@ mod tests {
             assert!(heard.contains(line), "{line}: {heard}");
         }
         let (head, _) = heard.split_once("\n\n").unwrap();
-        assert!(!head.contains("\nBcc"), "what is said of an alert adds no header: {heard}");
+        assert!(!head.contains("\nBcc"), "alert text must not inject a header: {heard}");
         let (sent, _) = mail(false).await;
         assert!(sent.unwrap_err().contains("nobody of that name"));
     }

@@ -1,7 +1,7 @@
-//! Tells channels what has happened: by a request, a mail, a program, or a line in the log.
+//! Delivers alerts to notification channels: by HTTP request, email, script or log line.
 //!
-//! For the leader, who tells what stands in the log, and for a node that cannot get anything there.
-//! Whoever gives a letter out again gives it the same key, so that its receiver can tell.
+//! The leader uses this for alerts in the Raft log, and any node uses it when it cannot write to
+//! the log. A resent message keeps its idempotency key, so that the receiver can drop duplicates.
 
 mod certificate;
 mod mail;
@@ -27,32 +27,32 @@ use crate::keyring::Keyring;
 use crate::secret::Secret;
 use crate::worker::Masks;
 
-/// How long a channel may take to take a message. A mail server that looks up who writes is slow.
+/// The delivery timeout. It allows for mail servers that do slow sender lookups.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Letters on their way to one receiver, where their order does not count.
+/// Concurrent messages to one receiver, for channel kinds where order does not matter.
 const AT_ONCE: usize = 10;
 
-/// Lets a receiver tell a repeat of a message.
+/// Lets a receiver detect a duplicate message.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// Characters shown of a response that is no success.
+/// How many characters of an error response to include in the error.
 const SHOWN_CHARS_MAX: usize = 200;
 
-/// Tells channels what has happened, on behalf of one node.
+/// Delivers alerts on behalf of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Courier {
     keyring: Arc<Keyring>,
-    /// Where it may reach besides where it always may.
+    /// Networks allowed in addition to the default egress policy.
     allowed: Vec<Network>,
-    /// The folder with the programs that channels may name.
+    /// The directory of programs that `script` channels may run.
     scripts: Option<PathBuf>,
     cluster: String,
-    /// Where links lead, unless a channel says otherwise.
+    /// The base URL for links, unless a channel overrides it.
     console: String,
 }
 
-/// A channel, with the secrets that it takes.
+/// A channel, with the secrets that it references.
 #[derive(Clone, Debug)]
 pub(crate) struct Destination {
     name: Name,
@@ -61,7 +61,7 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// The channel of this name, as it is now.
+    /// Looks up the current settings of a channel.
     pub(crate) fn find(state: &State, name: &Name) -> Option<Self> {
         let channel = state.channel(name.as_str())?.clone();
         let named = secrets_of(&channel.options).into_iter();
@@ -72,19 +72,19 @@ impl Destination {
     }
 }
 
-/// Some notices that go out together.
+/// A batch of notifications that are delivered together.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Parcel<'a> {
-    /// The same however often they go.
+    /// The idempotency key, which is the same for every retry.
     pub(crate) key: &'a str,
-    /// The first of them.
+    /// The first notifications of the batch.
     pub(crate) notices: &'a [Notice],
-    /// How many there are.
+    /// The total number of notifications in the batch.
     pub(crate) count: u64,
 }
 
 impl Courier {
-    /// Tells on behalf of a node of `cluster` whose console is at `console`.
+    /// Creates a courier for a node of `cluster` whose console URL is `console`.
     pub(crate) fn new(
         keyring: Arc<Keyring>,
         allowed: Vec<Network>,
@@ -95,30 +95,31 @@ impl Courier {
         Self { keyring, allowed, scripts, cluster, console }
     }
 
-    /// What a letter of this cluster goes by.
+    /// Returns a message's idempotency key, prefixed with the cluster id.
     pub(crate) fn key(&self, letter: impl std::fmt::Display) -> String {
         format!("{}-{letter}", self.cluster)
     }
 
-    /// Has a channel take a parcel.
+    /// Delivers a batch to a channel.
     ///
     /// # Errors
     ///
-    /// Why it did not, for people; without secrets.
+    /// Returns a human-readable reason, with secrets masked.
     pub(crate) async fn deliver(&self, to: &Destination, parcel: Parcel<'_>) -> Result<(), String> {
         let (options, masks) = self.open(to)?;
         let console = options.get("console").unwrap_or(&self.console);
         let Parcel { key, notices, count } = parcel;
         let kind = Kind::named(to.channel.kind.as_str())?;
         let letters = kind.letters(key, &self.cluster, console, notices, count);
-        // All of them, also where one is refused: those that were taken are taken once.
+        // Send all messages even if one is rejected. On a retry, the accepted ones are
+        // deduplicated.
         let at_once = if kind.is_by_group { AT_ONCE } else { 1 };
         let mut told = Ok(());
         for some in letters.chunks(at_once) {
             let tell = some.iter().map(|letter| self.tell(kind, to, &options, letter));
             let Ok(answers) = tokio::time::timeout(TIMEOUT, join_all(tell)).await else {
-                // Nor would the others be.
-                told = Err(format!("not taken within {TIMEOUT:?}"));
+                // The remaining messages would time out too.
+                told = Err(format!("delivery timed out after {TIMEOUT:?}"));
                 break;
             };
             let taken = answers.into_iter().collect();
@@ -126,12 +127,12 @@ impl Courier {
         }
         told.map_err(|reason| {
             let reason = masks.text(&reason);
-            warn!(channel = %to.name, %reason, "an alert was not taken");
+            warn!(channel = %to.name, %reason, "alert delivery failed");
             reason
         })
     }
 
-    /// The options of a channel with its secrets in place, and what hides those.
+    /// Returns a channel's options with secrets filled in, and the masks that hide those secrets.
     fn open(&self, to: &Destination) -> Result<(BTreeMap<String, String>, Masks), String> {
         let (mut options, mut secrets) = (BTreeMap::new(), Vec::new());
         for (name, text) in &to.channel.options {
@@ -153,7 +154,9 @@ impl Courier {
 
     fn secret(&self, to: &Destination, name: &str) -> Result<Secret, String> {
         let Some((name, sealed)) = to.secrets.get_key_value(name) else {
-            return Err(format!("there is no secret {name}; `quorate secret set {name}` sets it"));
+            return Err(format!(
+                "secret {name} not found; set it with `quorate secret set {name}`"
+            ));
         };
         self.keyring.open(name, sealed).map_err(|error| error.to_string())
     }
@@ -173,7 +176,7 @@ impl Courier {
                     options.insert(SIGNATURE.to_owned(), signature);
                 }
                 let telling = kind.telling(&options, letter).transpose()?;
-                self.ask(telling.ok_or("it takes no request")?, letter.key()).await
+                self.ask(telling.ok_or("this channel kind does not use HTTP")?, letter.key()).await
             }
             By::Mail => mail::send(&self.allowed, options, letter).await,
             By::Script => script::run(self.scripts.as_deref(), options, letter).await,
@@ -193,15 +196,15 @@ impl Courier {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.extend(HeaderValue::from_str(key).ok().map(|key| (IDEMPOTENCY_KEY, key)));
         for (name, value) in more {
-            // Not the value: it may be secret.
-            let bad = || format!("the header {name:?} or its value is none");
+            // Leave the value out of the error, because it may be a secret.
+            let bad = || format!("invalid name or value of header {name:?}");
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| bad())?;
             headers.insert(name, HeaderValue::from_str(&value).map_err(|_| bad())?);
         }
         let question = Question { method: Method::POST, url, headers, body: body.into() };
         let trust = Trust::default();
-        // A redirect would have most servers asked for something, and told nothing.
-        // Whoever asks for this gives up before.
+        // Do not follow redirects: most would turn the POST into a GET and drop the alert. The
+        // timeout here is longer than the caller's, so that the caller's fires first.
         let timeout = 2 * TIMEOUT;
         let way = Way { allowed: &self.allowed, trust: &trust, redirects_max: 0, timeout };
         let response = way.ask(question).await.map_err(|failure| failure.message().to_owned())?;
@@ -209,19 +212,25 @@ impl Courier {
     }
 }
 
-/// Whether a response says that the message was taken.
+/// Checks that a response confirms delivery.
 fn judge(response: &Response, taken: Option<&str>) -> Result<(), String> {
     let status: StatusCode = response.status;
     let text = response.text();
     let shown: String = text.trim().chars().take(SHOWN_CHARS_MAX).collect();
     if status.is_redirection() {
-        return Err(format!("the status is {status}: set the channel to where that leads"));
+        return Err(format!(
+            "server returned {status}; set the channel's URL to the redirect target"
+        ));
     }
     if !status.is_success() {
-        return Err(format!("the status is {status}: {shown}"));
+        return Err(format!("server returned {status}: {shown}"));
     }
     let holds = |condition: &str| evaluate_condition(condition, &response.known()) == Ok(true);
-    if taken.is_none_or(holds) { Ok(()) } else { Err(format!("not taken: {shown}")) }
+    if taken.is_none_or(holds) {
+        Ok(())
+    } else {
+        Err(format!("server rejected the message: {shown}"))
+    }
 }
 
 #[cfg(test)]
@@ -253,7 +262,7 @@ mod tests {
         courier.deliver(&to, Parcel { key: "k", notices: &notices, count: 1 }).await
     }
 
-    /// Time stands still but for those who wait: so this takes none.
+    /// The clock is paused and advances automatically, so the test takes no real time.
     #[tokio::test(start_paused = true)]
     async fn who_takes_a_message_and_never_says_so_is_left() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -299,6 +308,6 @@ mod tests {
         let courier = Courier { keyring, ..Courier::default() };
         let parcel = Parcel { key: "k", notices: &[], count: 0 };
         let reason = courier.deliver(&to, parcel).await.unwrap_err();
-        assert!(reason.contains("no address") && !reason.contains("secret"), "{reason}");
+        assert!(reason.contains("invalid email address") && !reason.contains("secret"), "{reason}");
     }
 }

@@ -1,4 +1,5 @@
-//! Signatures, as robots of chats ask for them: who knows the secret may write, and for an hour.
+//! Request signatures for chat bot webhooks. A signature proves knowledge of the secret and is
+//! valid for an hour.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use quorate_api::encoding::to_base64;
 use ring::hmac;
 use url::form_urlencoded;
 
-/// What a robot wants to see besides, of a message that is sent so long after 1970.
+/// Returns the signature fields for a message sent at `at`, the time since the Unix epoch.
 pub(super) fn sign(seal: Seal, secret: &str, at: Duration) -> String {
     let tag = |key: &str, message: &str| {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes());
@@ -34,7 +35,7 @@ pub(super) fn sign(seal: Seal, secret: &str, at: Duration) -> String {
 mod tests {
     use super::*;
 
-    /// As Python's `hmac` has it, by what the two say in their documentation.
+    /// The expected values come from Python's `hmac`, following each service's documentation.
     #[test]
     fn signs_as_the_robots_do() {
         let at = Duration::from_millis(1_577_262_236_757);

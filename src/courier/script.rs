@@ -1,5 +1,5 @@
-//! Programs that are told what has happened: on the node that leads, and only those that whoever
-//! set it up has put into one folder.
+//! Alert delivery by script. Scripts run on the leader, and only from the one directory that the
+//! operator configured.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
@@ -9,23 +9,23 @@ use quorate_api::channel::Letter;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// Where programs look for others. Nothing else of the environment of a node is for them: there
-/// may be keys in it.
+/// The only environment variable that scripts get. The node's own environment may contain keys.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Runs a program with a letter on its standard input, as JSON.
+/// Runs a program with the alert as JSON on its standard input.
 ///
 /// # Errors
 ///
-/// If there is no such program, or it fails.
+/// Fails if the program does not exist or exits with an error.
 pub(super) async fn run(
     folder: Option<&Path>,
     options: &BTreeMap<String, String>,
     letter: &Letter,
 ) -> Result<(), String> {
     let name = options.get("program").map_or("", String::as_str);
-    let folder = folder
-        .ok_or("the node that leads runs no scripts: start every node with --alert-scripts DIR")?;
+    let folder = folder.ok_or(
+        "alert scripts are disabled on the leader; start every node with --alert-scripts DIR",
+    )?;
     let mut parts = Path::new(name).components();
     let is_plain = matches!((parts.next(), parts.next()), (Some(Component::Normal(_)), None));
     if !is_plain {
@@ -34,11 +34,11 @@ pub(super) async fn run(
     let failed = |error: std::io::Error| format!("{name}: {error}");
     let mut command = Command::new(folder.join(name));
     command.env_clear().env("PATH", PATH).current_dir(folder).kill_on_drop(true);
-    // What it says on stderr is in the log of the node.
+    // The script's stderr goes to the node's log.
     command.stdin(Stdio::piped()).stdout(Stdio::null());
     let mut child = command.spawn().map_err(failed)?;
     if let Some(mut stdin) = child.stdin.take() {
-        // One that does not read it may still do what it is for.
+        // Ignore write errors: a script may do its job without reading its input.
         drop(stdin.write_all(letter.value().to_string().as_bytes()).await);
     }
     let status = child.wait().await.map_err(failed)?;

@@ -1,4 +1,4 @@
-//! One request and its response, over as many redirects as are allowed.
+//! Sends one HTTP request and follows redirects up to a limit.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,8 +26,8 @@ use super::reach::{self, Network};
 use super::tls::Trust;
 use crate::failure::Failure;
 
-/// The longest response. It is held in memory, and what is larger is no answer but a file: for
-/// that, there is a task of kind `run` with an artifact.
+/// The maximum response size, since the body is held in memory. Larger downloads belong in a `run`
+/// task with an artifact.
 const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A request.
@@ -49,7 +49,7 @@ pub(crate) struct Response {
 }
 
 impl Response {
-    /// What expressions know: `response`.
+    /// Returns the expression context that defines `response`.
     pub(crate) fn known(&self) -> Context {
         let text = self.text();
         let mut response = json!({
@@ -57,7 +57,7 @@ impl Response {
             "headers": self.headers,
             "url": self.url.as_str(),
         });
-        // What is no JSON has no field `json`: a reference to it is then a mistake that is told.
+        // A body that is not JSON has no `json` field, so that referring to it is an error.
         if let Ok(body) = serde_json::from_str::<Value>(&text) {
             response["json"] = body;
         }
@@ -67,41 +67,41 @@ impl Response {
         known
     }
 
-    /// Where it came from, without what was asked there, and its size in bytes. For logs.
+    /// Returns the URL without its query, and the body size in bytes, for logging.
     pub(crate) fn source(&self) -> (&str, usize) {
         (&self.url[..Position::AfterPath], self.body.len())
     }
 
-    /// The body, as far as it is text.
+    /// Returns the body as text, with invalid UTF-8 replaced.
     pub(crate) fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 }
 
-/// How requests go out.
+/// Options for outgoing requests.
 pub(crate) struct Way<'a> {
-    /// What may be reached besides what always may.
+    /// Networks allowed in addition to the default egress policy.
     pub(crate) allowed: &'a [Network],
-    /// Who is believed.
+    /// The TLS settings.
     pub(crate) trust: &'a Trust,
-    /// Redirects that are followed.
+    /// The maximum number of redirects to follow.
     pub(crate) redirects_max: u32,
-    /// How long all of it may take.
+    /// The timeout for the whole request, including redirects.
     pub(crate) timeout: Duration,
 }
 
 impl Way<'_> {
-    /// Asks, and follows redirects.
+    /// Sends a request and follows redirects.
     ///
     /// # Errors
     ///
-    /// If there is no response, or it leads where no request may go.
+    /// Fails if there is no response, or if the target or a redirect is not allowed.
     pub(crate) async fn ask(&self, question: Question) -> Result<Response, Failure> {
         let shown = question.url.clone();
         let asked = tokio::time::timeout(self.timeout, self.follow(question)).await;
         asked.unwrap_or_else(|_| {
             let timeout = self.timeout;
-            Err(Failure::passing(format!("{} did not answer in {timeout:?}", origin(&shown))))
+            Err(Failure::passing(format!("{} did not respond within {timeout:?}", origin(&shown))))
         })
     }
 
@@ -113,7 +113,7 @@ impl Way<'_> {
                 Some(_) | None => return Ok(response),
             };
             let to = question.url.join(to).map_err(|error| {
-                Failure::lasting(format!("a redirect leads nowhere: {to:?}: {error}"))
+                Failure::lasting(format!("invalid redirect location {to:?}: {error}"))
             })?;
             redirect(&mut question, response.status, to)?;
         }
@@ -130,14 +130,14 @@ impl Way<'_> {
         converse(stream, question).await
     }
 
-    /// Goes on in TLS, with a server that is believed.
+    /// Performs the TLS handshake and verifies the server.
     async fn secure(
         &self,
         url: &Url,
         stream: TcpStream,
     ) -> Result<(TlsStream<TcpStream>, ServerName<'static>), Failure> {
         let failed = |error: &dyn std::fmt::Display| {
-            Failure::passing(format!("{} speaks no TLS that is believed: {error}", origin(url)))
+            Failure::passing(format!("TLS handshake with {} failed: {error}", origin(url)))
         };
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(host).map_err(|error| failed(&error))?;
@@ -146,11 +146,11 @@ impl Way<'_> {
         Ok((secured.map_err(|error| failed(&error))?, name))
     }
 
-    /// When the server at the other end is believed no longer, if that is before an instant.
+    /// Returns when the server's certificate expires, if that is before `before`.
     ///
     /// # Errors
     ///
-    /// If it is not believed now.
+    /// Fails if the certificate is not trusted now.
     pub(crate) async fn lapse(
         &self,
         url: &Url,
@@ -164,11 +164,11 @@ impl Way<'_> {
         Ok(lapse.map(|at| UnixMs(at.as_secs().saturating_mul(1_000))))
     }
 
-    /// Connects to an address that may be reached: the very one that was looked at.
+    /// Connects to an allowed address. It uses the checked address and does not resolve again.
     ///
     /// # Errors
     ///
-    /// If there is none, or nobody answers there.
+    /// Fails if no address is allowed or none accepts the connection.
     pub(crate) async fn connect(&self, url: &Url) -> Result<TcpStream, Failure> {
         let port = url.port_or_known_default().unwrap_or(80);
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
@@ -179,66 +179,70 @@ impl Way<'_> {
                 Err(error) => last = Some(error),
             }
         }
-        let why = last.map_or_else(|| "it has no address".to_owned(), |error| error.to_string());
-        Err(Failure::passing(format!("{} cannot be reached: {why}", origin(url))))
+        let why = last.map_or_else(|| "no address found".to_owned(), |error| error.to_string());
+        Err(Failure::passing(format!("could not connect to {}: {why}", origin(url))))
     }
 }
 
-/// The addresses of a host that may be reached.
+/// Resolves a host and returns the addresses that the egress policy allows.
 ///
 /// # Errors
 ///
-/// If it is not known, or all of it is where nothing may reach that others ask for.
+/// Fails if the host does not resolve or all its addresses are blocked.
 pub(crate) async fn look_up(
     allowed: &[Network],
     host: &str,
     port: u16,
 ) -> Result<Vec<SocketAddr>, Failure> {
     let found = tokio::net::lookup_host((host, port)).await;
-    let unknown = |error| Failure::passing(format!("{host} is not known: {error}"));
+    let unknown = |error| Failure::passing(format!("could not resolve {host}: {error}"));
     let (reachable, denied): (Vec<SocketAddr>, Vec<SocketAddr>) =
         found.map_err(unknown)?.partition(|address| reach::admits(allowed, address.ip()));
     match denied.first() {
         Some(address) if reachable.is_empty() => Err(Failure::lasting(format!(
-            "{host} is at {address}, where tasks and alerts may not reach; if they are to, start \
-             the node with --http-allow {address}",
+            "{host} resolves to {address}, which is blocked for tasks and alerts; to allow it, \
+             start the node with --http-allow {address}",
             address = address.ip()
         ))),
         Some(_) | None => Ok(reachable),
     }
 }
 
-/// A URL that a request may go to.
+/// Parses and validates a request URL.
 ///
 /// # Errors
 ///
-/// If it is none.
+/// Fails if the URL is invalid, is not HTTP or HTTPS, or contains credentials.
 pub(crate) fn address(text: &str) -> Result<Url, Failure> {
     let url = Url::parse(text)
-        .map_err(|error| Failure::lasting(format!("`url` is no address: {error}")))?;
+        .map_err(|error| Failure::lasting(format!("`url` is not a valid URL: {error}")))?;
     if !matches!(url.scheme(), "http" | "https") {
-        let message = format!("`url` begins with http:// or https://, not {}:", url.scheme());
+        let message = format!("`url` must start with http:// or https://, not {}:", url.scheme());
         return Err(Failure::lasting(message));
     }
     if !url.username().is_empty() || url.password().is_some() {
-        let message = "`url` has a user or a password in it; say it in a header, from a secret";
+        let message =
+            "`url` must not contain a user or password; send them in a header, using a secret";
         return Err(Failure::lasting(message));
     }
     Ok(url)
 }
 
-/// Where a URL leads, without what may be secret in it.
+/// Returns a URL's origin, omitting the parts that may contain secrets.
 fn origin(url: &Url) -> String {
     url.origin().ascii_serialization()
 }
 
-/// Makes of a question the one that a redirect asks for.
+/// Rewrites a request to follow a redirect.
 fn redirect(question: &mut Question, status: StatusCode, to: Url) -> Result<(), Failure> {
     if !matches!(to.scheme(), "http" | "https") {
-        return Err(Failure::lasting(format!("a redirect leads to {}:", to.scheme())));
+        return Err(Failure::lasting(format!(
+            "refused a redirect to unsupported scheme {}:",
+            to.scheme()
+        )));
     }
     if question.url.scheme() == "https" && to.scheme() == "http" {
-        let message = format!("a redirect leads from TLS to {} without", origin(&to));
+        let message = format!("refused a redirect from HTTPS to unencrypted {}", origin(&to));
         return Err(Failure::lasting(message));
     }
     let keeps_body =
@@ -249,9 +253,10 @@ fn redirect(question: &mut Question, status: StatusCode, to: Url) -> Result<(), 
         question.headers.remove(header::CONTENT_TYPE);
     }
     if question.url.origin() != to.origin() {
-        // What was meant for one host, as a password in a header, is not for another.
+        // Never send one origin's headers or body to another: they may contain credentials.
         if !question.body.is_empty() {
-            let message = format!("a redirect would send the body to {}", origin(&to));
+            let message =
+                format!("refused a redirect that would send the request body to {}", origin(&to));
             return Err(Failure::lasting(message));
         }
         let accept = question.headers.remove(header::ACCEPT);
@@ -267,8 +272,9 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let url = &question.url;
-    let failed =
-        |error: hyper::Error| Failure::passing(format!("{} broke off: {error}", origin(url)));
+    let failed = |error: hyper::Error| {
+        Failure::passing(format!("connection to {} failed: {error}", origin(url)))
+    };
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(failed)?;
     let connection = tokio::spawn(connection);
@@ -295,7 +301,7 @@ fn request(question: &Question) -> http::Result<Request<Full<Bytes>>> {
     Ok(request)
 }
 
-/// Headers as text; of those that come twice, both.
+/// Converts headers to strings. Values of a repeated header are joined with commas.
 fn texts(headers: &HeaderMap) -> BTreeMap<String, String> {
     let mut texts: BTreeMap<String, String> = BTreeMap::new();
     for (name, value) in headers {
@@ -312,13 +318,14 @@ fn texts(headers: &HeaderMap) -> BTreeMap<String, String> {
 async fn read(mut body: Incoming, url: &Url) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame
-            .map_err(|error| Failure::passing(format!("{} broke off: {error}", origin(url))))?;
+        let frame = frame.map_err(|error| {
+            Failure::passing(format!("connection to {} failed: {error}", origin(url)))
+        })?;
         bytes.extend_from_slice(frame.data_ref().map_or(&[], |read| read));
         if bytes.len() > RESPONSE_BYTES_MAX {
             return Err(Failure::lasting(format!(
-                "the response takes more than {} MiB; fetch it in a task of kind run, and keep it \
-                 as an artifact",
+                "the response is larger than {} MiB; download it in a task of kind `run` and save \
+                 it as an artifact",
                 RESPONSE_BYTES_MAX / 1024 / 1024
             )));
         }

@@ -1,7 +1,6 @@
-//! Requests to servers of others: what tasks ask, and where alerts go.
+//! The outgoing HTTP client, used by `http` tasks and by alert delivery.
 //!
-//! Whoever may have a request sent must not reach by it what only this machine should: see
-//! [`reach`].
+//! Users must not be able to reach services meant only for this machine through it. See [`reach`].
 
 mod exchange;
 mod reach;

@@ -1,8 +1,8 @@
-//! Which addresses a request may go to.
+//! The egress policy, which protects against server-side request forgery (SSRF).
 //!
-//! Whoever writes a workflow, or fills in its params, must not be able to make a worker talk to
-//! what listens for the worker's machine alone, or to the service that hands out its
-//! credentials. Judged is the address that is connected to, after names were looked up.
+//! A user who writes a workflow or sets its parameters must not be able to make a worker contact
+//! services local to its machine, or the cloud metadata service that issues its credentials. The
+//! check applies to the IP address being connected to, after DNS resolution.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -10,16 +10,16 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Services of clouds that hand out credentials and are not link-local.
+/// Cloud metadata services outside the link-local range.
 const METADATA: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
 ];
 
-/// For a question that is not about a port.
+/// An arbitrary port, for a route lookup in which the port does not matter.
 const ANY_PORT: u16 = 9;
 
-/// The addresses that share their first bits: `10.0.0.0/8`. One alone is `10.1.2.3`.
+/// A CIDR network such as `10.0.0.0/8`, or a single address such as `10.1.2.3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Network {
@@ -27,7 +27,7 @@ pub(crate) struct Network {
     bits: u8,
 }
 
-/// The addresses of this machine itself.
+/// The loopback networks.
 pub(crate) const LOOPBACK: [Network; 2] = [
     Network { address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), bits: 8 },
     Network { address: IpAddr::V6(Ipv6Addr::LOCALHOST), bits: 128 },
@@ -53,7 +53,11 @@ impl FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text:?} is no address such as 10.1.2.3, and no network: 10.0.0.0/8");
+        let bad = || {
+            format!(
+                "expected an IP address such as 10.1.2.3 or a network such as 10.0.0.0/8, got {text:?}"
+            )
+        };
         let (address, bits) = match text.split_once('/') {
             Some((address, bits)) => (address, Some(bits)),
             None => (text, None),
@@ -85,22 +89,22 @@ impl fmt::Display for Network {
     }
 }
 
-/// Whether a request may go to an address: if a network that was allowed contains it, or else
-/// if it is that of another machine, and not of a service for machines.
+/// Returns whether a request may go to an address: either it is in an allowed network, or it
+/// belongs to another machine and is not a metadata service or another special address.
 pub(super) fn admits(allowed: &[Network], address: IpAddr) -> bool {
     let address = plain(address);
     allowed.iter().any(|network| network.contains(address))
         || !(is_denied(address) || is_own(address))
 }
 
-/// Whether an address, whatever network it is of, is one of this machine.
+/// Returns whether an address belongs to this machine, on any interface.
 fn is_own(address: IpAddr) -> bool {
     let any = match address {
         IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     };
-    // Nothing is sent: the system says from which address it would be, and to itself a machine
-    // speaks from the very one that it speaks to.
+    // No packet is sent. Connecting only selects a source address, and for a local destination the
+    // source equals the destination.
     let from = UdpSocket::bind((any, 0)).and_then(|socket| {
         socket.connect((address, ANY_PORT))?;
         socket.local_addr()
@@ -108,11 +112,11 @@ fn is_own(address: IpAddr) -> bool {
     from.is_ok_and(|from| from.ip() == address)
 }
 
-/// The address that is meant by one that another is wrapped in.
+/// Unwraps an IPv4 address embedded in an IPv6 address.
 fn plain(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(wrapped) => match wrapped.segments() {
-            // What a gateway to IPv4 (RFC 6052) makes of 64:ff9b::a.b.c.d.
+            // NAT64 (RFC 6052) translates 64:ff9b::a.b.c.d to a.b.c.d.
             [0x64, 0xff9b, 0, 0, 0, 0, high, low] => {
                 IpAddr::V4(Ipv4Addr::from_bits(u32::from(high) << 16 | u32::from(low)))
             }
@@ -127,7 +131,7 @@ fn is_denied(address: IpAddr) -> bool {
         return true;
     }
     match address {
-        // All of 0.0.0.0/8: Linux takes 0.0.0.0 for this machine.
+        // Block all of 0.0.0.0/8, because Linux routes 0.0.0.0 to this machine.
         IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast() || v4.octets()[0] == 0,
         IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.is_unspecified(),
     }
@@ -174,7 +178,7 @@ mod tests {
 
     #[test]
     fn denies_this_machine_by_its_address_in_a_network() {
-        // From where it would speak to another. Without a network there is none but loopback.
+        // Find this machine's outbound address. Without a network, only loopback exists.
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         let own = match socket.connect(("192.0.2.1", ANY_PORT)) {
             Ok(()) => socket.local_addr().unwrap().ip().to_string(),

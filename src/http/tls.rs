@@ -1,4 +1,4 @@
-//! TLS towards a server: whom to believe.
+//! TLS client configuration and certificate verification.
 
 use std::sync::Arc;
 
@@ -16,18 +16,17 @@ use tokio_rustls::rustls::{
 
 use crate::failure::Failure;
 
-/// `tls`, as the params have it.
+/// The `tls` parameter of a task.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Trust {
-    /// A file of certificates to believe in place of the system's, on the worker.
+    /// A file on the worker with CA certificates to trust instead of the system's.
     #[serde(default)]
     ca: Option<String>,
-    /// Whether the certificate of the server is looked at.
+    /// Whether to verify the server's certificate.
     #[serde(default = "yes")]
     verify: bool,
-    /// Files on the worker: the certificate that is shown to a server that asks for one, with
-    /// those that it hangs on, and its key.
+    /// Files on the worker for mutual TLS: the client certificate with its chain, and its key.
     #[serde(default)]
     cert: Option<String>,
     #[serde(default)]
@@ -45,13 +44,13 @@ impl Default for Trust {
 }
 
 impl Trust {
-    /// For connections to servers that are believed.
+    /// Builds the TLS client configuration.
     ///
     /// # Errors
     ///
-    /// If there are no certificates to believe.
+    /// Fails if there are no trusted CA certificates, or a certificate or key file is unusable.
     pub(super) fn config(&self) -> Result<ClientConfig, Failure> {
-        let failed = |error: Error| Failure::lasting(format!("TLS cannot be set up: {error}"));
+        let failed = |error: Error| Failure::lasting(format!("could not set up TLS: {error}"));
         let provider = Arc::new(crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
@@ -65,7 +64,7 @@ impl Trust {
             return Ok(builder.with_no_client_auth());
         };
         let unusable = |file: &str, error: &dyn std::fmt::Display| {
-            Failure::lasting(format!("{file} cannot be used: {error}"))
+            Failure::lasting(format!("could not load {file}: {error}"))
         };
         let chain = CertificateDer::pem_file_iter(cert).and_then(Iterator::collect);
         let chain = chain.map_err(|error| unusable(cert, &error))?;
@@ -73,12 +72,11 @@ impl Trust {
         builder.with_client_auth_cert(chain, secret).map_err(|error| unusable(key, &error))
     }
 
-    /// When a server is believed no longer that has shown some certificates, if that is before an
-    /// instant.
+    /// Returns when a server's certificate chain expires, if that is before `before`.
     ///
     /// # Errors
     ///
-    /// If there are no certificates to believe.
+    /// Fails if there are no trusted CA certificates.
     pub(super) fn lapse(
         &self,
         shown: &[CertificateDer<'_>],
@@ -102,20 +100,19 @@ impl Trust {
     ) -> Result<Arc<WebPkiServerVerifier>, Failure> {
         let roots = Arc::new(self.roots()?);
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-        verifier.map_err(|error| {
-            Failure::lasting(format!("no certificate authority is known here: {error}"))
-        })
+        verifier
+            .map_err(|error| Failure::lasting(format!("no trusted CA certificates found: {error}")))
     }
 
     fn roots(&self) -> Result<RootCertStore, Failure> {
         let mut roots = RootCertStore::empty();
         let Some(ca) = &self.ca else {
-            // The system has odd ones at times; those that can be used are enough.
+            // Some system stores contain invalid certificates, so skip those.
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             return Ok(roots);
         };
         let failed = |error: &dyn std::fmt::Display| {
-            Failure::lasting(format!("the certificates in {ca} cannot be used: {error}"))
+            Failure::lasting(format!("could not load CA certificates from {ca}: {error}"))
         };
         let found = CertificateDer::pem_file_iter(ca).map_err(|error| failed(&error))?;
         for certificate in found {
@@ -126,7 +123,7 @@ impl Trust {
     }
 }
 
-/// Believes whoever answers, but not that a signature is right which is wrong.
+/// Accepts any server certificate, but still verifies handshake signatures.
 #[derive(Debug)]
 struct Anyone(Arc<CryptoProvider>);
 
