@@ -1,4 +1,4 @@
-//! What is changed about what is there, and runs that are deleted.
+//! Updating runs and workflows, and deleting runs.
 
 use std::collections::BTreeMap;
 
@@ -17,24 +17,25 @@ use crate::request::{BY_BYTES_MAX, REASON_BYTES_MAX, Write, at_most, bad_header}
 use crate::view::{Accepted, WorkflowAccepted};
 use crate::wish::Words;
 
-/// What is to be different about a run.
+/// Changes to a run's note, labels or priority.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct RunChange {
-    /// What is to be known of it, for those who look later.
+    /// Note to add to the run.
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     note: String,
-    /// Labels with their new values; null takes one off. The others stay.
+    /// Labels to set. A null value removes the label. Other labels are unchanged.
     labels: BTreeMap<Name, Option<String>>,
-    /// The greater, the sooner its ready tasks have their turn. Not of a run that has ended.
+    /// New priority. Tasks of runs with a higher priority are dispatched first. The priority of a
+    /// finished run cannot be changed.
     priority: Option<i32>,
-    /// Who wants it, as they call themselves.
+    /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     by: String,
 }
 
 impl RunChange {
-    /// Checks that the run can be so.
+    /// Validates the change against the run.
     fn of(self, found: &Retired) -> Result<AmendRun, Failure> {
         let Self { note, labels, priority, by } = self;
         let mut all = found.run.labels.clone();
@@ -51,8 +52,7 @@ impl RunChange {
     }
 }
 
-/// `PATCH /v1/runs/{run}`: `{"note": "known", "labels": {"team": "data"}, "priority": 5}`, also of one
-/// that is long over.
+/// `PATCH /v1/runs/{run}`: update the note, labels or priority of a run.
 pub(super) async fn run(At(run): At<RunId>, write: Write) -> Answered {
     let change: RunChange = write.read()?;
     write.call.edge.backend.catch_up().await?;
@@ -62,8 +62,8 @@ pub(super) async fn run(At(run): At<RunId>, write: Write) -> Answered {
     Ok(done.on(Json(Accepted { id: run })))
 }
 
-/// `DELETE /v1/runs/{run}`: forgets one that has ended, and those that its tasks waited for. What
-/// its tasks wrote cannot be asked for any more, and goes with time.
+/// `DELETE /v1/runs/{run}`: delete a finished run. This also deletes the child runs that it waited
+/// for. Logs and artifacts become unavailable at once and are removed from disk later.
 pub(super) async fn delete_run(At(run): At<RunId>, write: Write) -> Answered {
     write.call.query(&[])?;
     write.call.edge.backend.catch_up().await?;
@@ -74,18 +74,22 @@ pub(super) async fn delete_run(At(run): At<RunId>, write: Write) -> Answered {
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// What is to be different about a workflow, besides what it says.
+/// Changes to a workflow's status. The definition is not affected.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) struct WorkflowChange {
-    /// Whether its runs start nothing more, those to come included.
+    /// Whether the workflow is paused. While it is paused, its current and future runs start no
+    /// tasks.
     paused: bool,
 }
 
-/// `PATCH /v1/workflows/{name}`: `{"paused": true}`, which is what `pause` and `resume` do.
+/// `PATCH /v1/workflows/{name}`: pause or resume a workflow.
 pub(super) async fn workflow(At(name): At<Name>, write: Write) -> Answered {
     write.call.query(&[])?;
     if Precondition::of(&write.call)? != Precondition::None {
-        return Err(bad_header(&header::IF_MATCH, "leave it out: this is of no version"));
+        return Err(bad_header(
+            &header::IF_MATCH,
+            "not supported here, because pausing does not depend on a version",
+        ));
     }
     let (WorkflowChange { paused }, Words { by, reason }) = write.fields()?;
     let workflow = name.clone();

@@ -1,4 +1,4 @@
-//! The answer of a person to a task that asks.
+//! Approving and rejecting approval tasks.
 
 use quorate_expression::Context;
 use quorate_model::command::DecideTask;
@@ -18,35 +18,34 @@ use crate::view::Accepted;
 
 type Place = At<(RunId, String)>;
 
-/// What somebody says to a task that asks.
+/// A response to an approval request.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Reply {
-    /// As they call themselves.
+    /// Name of the person who responds. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     by: String,
-    /// In their words.
+    /// Comment on the decision.
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     comment: String,
 }
 
-/// What is filled in with an approval.
+/// The form values of an approval.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Form {
-    /// By name; what the task puts out.
+    /// Input values by name. They become the outputs of the task.
     inputs: Map<String, Value>,
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/approve`: the run goes on. `inputs` are what the task
-/// puts out.
+/// `POST /v1/runs/{run}/tasks/{task}/approve`: approve a task.
 pub(super) async fn approve(place: Place, write: Write) -> Answered {
     write.call.query(&[])?;
     let (reply, Form { inputs }) = write.fields()?;
     answer(place, &write, reply, Some(inputs)).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/reject`: the task has failed.
+/// `POST /v1/runs/{run}/tasks/{task}/reject`: reject an approval and fail its task.
 pub(super) async fn reject(place: Place, write: Write) -> Answered {
     answer(place, &write, write.read()?, None).await
 }
@@ -58,12 +57,12 @@ async fn answer(
     inputs: Option<Map<String, Value>>,
 ) -> Answered {
     let edge = &write.call.edge;
-    // A name is looked up here, so this node must know of the run.
+    // The task name is resolved locally, so this node must be up to date.
     edge.backend.catch_up().await?;
     let verdict = if inputs.is_some() { Verdict::Succeeded } else { Verdict::Failed };
     let command = task::look_up(edge, id, &name).and_then(|(task, said)| {
         let Action::Approval(approval) = said.action else {
-            let detail = format!("task {name} of run {id} asks nobody: it is no approval");
+            let detail = format!("task {name} of run {id} is not an approval task");
             return Err(Failure::new(Code::Conflict, detail).of_run(id));
         };
         is_asked(&approval, &write.call.caller)?;
@@ -75,8 +74,8 @@ async fn answer(
     Ok(done.on(axum::Json(Accepted { id })))
 }
 
-/// Refuses the word of somebody who is not asked. Admins may answer: they could give themselves any
-/// token; and so may everybody where none is needed.
+/// Rejects a caller who is not an approver. Admins may always respond, since they could create any
+/// token. When authentication is off, every caller is an admin.
 pub(super) fn is_asked(approval: &Approval, caller: &Caller) -> Result<(), Failure> {
     let (who, approvers) = (&caller.asker.who, &approval.approvers);
     let is_he = |one: &String| match one.strip_prefix("group:") {
@@ -86,18 +85,20 @@ pub(super) fn is_asked(approval: &Approval, caller: &Caller) -> Result<(), Failu
     if approvers.is_empty() || caller.role == Role::Admin || approvers.iter().any(is_he) {
         return Ok(());
     }
-    let detail =
-        format!("this asks {}, and not {who}; an admin may answer, too", approvers.join(", "));
+    let detail = format!(
+        "only {} or an admin may respond to this approval, not {who}",
+        approvers.join(", ")
+    );
     Err(Failure::new(Code::Forbidden, detail))
 }
 
-/// What was filled in, with the defaults, each of its type.
+/// Validates the inputs, converts them to their types and applies the defaults.
 fn form(approval: Approval, given: Map<String, Value>) -> Result<Json, Failure> {
     let form = Definition { params: approval.inputs, ..Definition::default() };
     let given = read(&form, given);
     let filled = given.and_then(|given| spec::resolve_params(&form, &given, Context::default()));
     filled.map_err(|mut found| {
-        // The flag of `quorate approve` is another than that of runs.
+        // `quorate approve` takes inputs with `-i`, while runs take parameters with `-p`.
         for help in found.iter_mut().filter_map(|found| found.help.as_mut()) {
             *help = help.replacen("-p ", "-i ", 1);
         }
@@ -105,7 +106,7 @@ fn form(approval: Approval, given: Map<String, Value>) -> Result<Json, Failure> 
     })
 }
 
-/// Values as they were typed: text is read as what the parameter of its name takes.
+/// Converts string values to the declared types of their parameters.
 pub(super) fn read(
     form: &Definition,
     given: Map<String, Value>,

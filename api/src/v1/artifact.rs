@@ -1,4 +1,4 @@
-//! Files that the tasks of a run have left.
+//! Artifacts: files that the tasks of a run produced.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +18,10 @@ use crate::request::Call;
 use crate::view::ArtifactView;
 use crate::wait::READ;
 
-/// Files whose size is asked for at once. All may lie on one worker, who answers others as well.
+/// Maximum concurrent size lookups. They may all go to one worker, which also has other work.
 const SIZES_MAX: usize = 32;
 
-/// `GET /v1/runs/{run}/artifacts`: by task and in the order of the workflow.
+/// `GET /v1/runs/{run}/artifacts`: list the artifacts of a run in task order.
 pub(super) async fn list(At(id): At<RunId>, call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
@@ -42,7 +42,7 @@ pub(super) async fn list(At(id): At<RunId>, call: Call) -> Answered {
     Ok(found(index, &Page { total, ..page }))
 }
 
-/// `GET /v1/runs/{run}/artifacts/{*path}`: a file; `?task=` where several left one of the name.
+/// `GET /v1/runs/{run}/artifacts/{*path}`: download an artifact.
 pub(super) async fn get(At((id, path)): At<(RunId, String)>, call: Call) -> Answered {
     let query = call.query(&["task", "stale"])?;
     let task = query.one("task")?;
@@ -53,39 +53,42 @@ pub(super) async fn get(At((id, path)): At<(RunId, String)>, call: Call) -> Answ
     files.retain(|file| file.path == path && task.is_none_or(|task| name(file) == task));
     match &files[..] {
         [file] => send(&call, file.source(&run), media(&path)).await,
-        [] => Err(Failure::new(Code::NoSuchFile, format!("run {id} has left no file {path}"))),
+        [] => Err(Failure::new(Code::NoSuchFile, format!("run {id} has no artifact {path}"))),
         several => {
             let tasks: Vec<&str> = several.iter().map(name).collect();
-            let detail = format!("say which with ?task=: {} left a {path}", tasks.join(", "));
+            let detail =
+                format!("tasks {} each produced {path}; choose one with ?task=", tasks.join(", "));
             Err(Failure::new(Code::AmbiguousFile, detail).of_run(id))
         }
     }
 }
 
-/// A file that a task has left.
+/// An artifact of a task.
 #[derive(Clone, Debug)]
 struct Left {
     position: usize,
     attempt: Attempt,
     path: String,
-    /// Whether the task succeeded, for which all must be there. A failed one leaves what it got to.
+    /// Whether the task succeeded, which guarantees that the file exists. A failed task may have
+    /// produced only some of its artifacts.
     is_certain: bool,
 }
 
-/// The files, or those that may lie at one path.
+/// Lists all artifacts, or only those that may match `path`.
 async fn left(run: &Retired, edge: &Edge, path: Option<&str>) -> Vec<Left> {
     let may_be = |file: &Left| file.is_pattern() || path.is_none_or(|path| file.path == path);
     let said = said(run).into_iter().filter(may_be).map(|file| file.found(run, edge));
-    // One after the other, each that is missing would be looked for on all nodes in turn.
+    // Look up concurrently, because each missing file is searched for on every node in turn.
     let found = stream::iter(said.collect::<Vec<_>>()).buffered(SIZES_MAX);
     let mut files: Vec<Left> = found.collect::<Vec<_>>().await.concat();
-    // One that two patterns match is one file.
+    // A file that matches two patterns is listed once.
     let mut seen = BTreeSet::new();
     files.retain(|file| seen.insert((file.position, file.path.clone())));
     files
 }
 
-/// As the workflow says. A task that succeeded by the word of a person has left nothing.
+/// Lists the artifacts that the workflow declares. A task that was manually marked as succeeded has
+/// none.
 fn said(run: &Retired) -> Vec<Left> {
     let tasks = run.run.tasks.iter().zip(&run.definition.tasks).enumerate();
     let ended = tasks.filter_map(|(position, (task, said))| {
@@ -113,8 +116,8 @@ impl Left {
         self.path.contains(['*', '?'])
     }
 
-    /// What there is of it. What matched a pattern is on a list that lies under its name; of a
-    /// worker that is away, nobody knows.
+    /// Resolves a declared artifact to existing files. The matches of a pattern are in a list
+    /// stored under the pattern's name. They are unknown while the worker is unreachable.
     async fn found(self, run: &Retired, edge: &Edge) -> Vec<Self> {
         let source = self.source(run);
         if !self.is_pattern() {
@@ -138,7 +141,7 @@ impl Left {
     }
 }
 
-/// What a file likely is. Nothing that a browser would execute.
+/// Guesses the media type from the extension. Never returns a type that a browser would execute.
 fn media(path: &str) -> HeaderValue {
     let ending = path.rsplit_once('.').map(|(_, ending)| ending);
     HeaderValue::from_static(match ending {

@@ -1,4 +1,4 @@
-//! The audit trail: what people did, newest first.
+//! The audit trail of user actions.
 
 use std::sync::Arc;
 
@@ -14,13 +14,13 @@ use crate::time::Time;
 use crate::view::DeedView;
 use crate::wait::READ;
 
-/// Deeds read at once.
+/// Audit records per read.
 const READ_AT_ONCE: usize = 500;
 
-/// Reads for one page. After them the page ends early, and goes on with the next.
+/// Maximum reads per page. At this limit the page ends early, and the next page continues the scan.
 const READS_MAX: usize = 20;
 
-/// `GET /v1/audit`: what people did, newest first.
+/// `GET /v1/audit`: list audit records, newest first.
 pub(super) async fn list(call: Call) -> Answered {
     #[rustfmt::skip]
     let query = call.query(&[
@@ -38,7 +38,8 @@ pub(super) async fn list(call: Call) -> Answered {
         Ok::<_, Failure>((page(&edge, &filter, before, limit)?, total))
     };
     let read = tokio::task::spawn_blocking(read).await;
-    let broken = |error| Failure::new(Code::Internal, format!("reading deeds broke: {error}"));
+    let broken =
+        |error| Failure::new(Code::Internal, format!("cannot read the audit records: {error}"));
     let ((deeds, end), total) = read.map_err(broken)??;
     let views = deeds.into_iter().map(DeedView::from).collect();
     let end = end.map(u64::to_be_bytes);
@@ -46,7 +47,7 @@ pub(super) async fn list(call: Call) -> Answered {
     Ok(found(index, &Page { total, ..page }))
 }
 
-/// Which deeds are asked for: all filters must hold, of each one value.
+/// A record must match every filter. Within one filter, any value matches.
 #[derive(Clone, Debug)]
 struct Filter {
     who: Vec<String>,
@@ -86,13 +87,13 @@ impl Filter {
     }
 }
 
-/// The entry of the last deed.
+/// Returns the log index of the newest audit record.
 fn newest(edge: &Edge) -> Result<LogIndex, Failure> {
     let deeds = edge.backend.deeds(None, 1)?;
     Ok(deeds.first().map_or(LogIndex(0), |deed| deed.mark.index))
 }
 
-/// How many there are.
+/// Counts the matching records.
 fn count(edge: &Edge, filter: &Filter) -> Result<u64, Failure> {
     let (mut count, mut before) = (0, None);
     loop {
@@ -105,7 +106,7 @@ fn count(edge: &Edge, filter: &Filter) -> Result<u64, Failure> {
     }
 }
 
-/// A page, and the number that the next one comes before.
+/// Returns a page, and the record number below which the next page starts.
 fn page(
     edge: &Edge,
     filter: &Filter,

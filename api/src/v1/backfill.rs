@@ -1,4 +1,4 @@
-//! Backfills: runs for instants that are long past.
+//! Backfills: runs for past scheduled times.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ use crate::view::{BackfillAccepted, BackfillView, InstantView, zone_of};
 use crate::wait::READ;
 use crate::wish::{BackfillWish, Order, Words};
 
-/// `GET /v1/backfills`: the newest first, those that are over included while they are remembered.
+/// `GET /v1/backfills`: list backfills, newest first. Finished backfills are included while they
+/// are retained.
 pub(super) async fn list(call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
@@ -49,7 +50,7 @@ pub(super) async fn list(call: Call) -> Answered {
     Ok(found(index, &Page { total, ..query.page(views, end.as_ref().map(|end| &end[..])) }))
 }
 
-/// `GET /v1/backfills/{backfill}`: how far it has come.
+/// `GET /v1/backfills/{backfill}`: get a backfill and its progress.
 pub(super) async fn get(At(id): At<u64>, call: Call) -> Answered {
     let (query, id) = (call.query(&READ)?, BackfillId(id));
     let look = || Ok((call.edge.feed.changed(Topic::Schedules), find(&call.edge, id)?));
@@ -59,10 +60,10 @@ pub(super) async fn get(At(id): At<u64>, call: Call) -> Answered {
 
 fn find(edge: &Edge, id: BackfillId) -> Result<Arc<Backfill>, Failure> {
     let found = edge.look(|state| state.backfills().get(&id).map(Arc::clone));
-    found.ok_or_else(|| Failure::new(Code::NoSuchBackfill, format!("no backfill {id}")))
+    found.ok_or_else(|| Failure::new(Code::NoSuchBackfill, format!("backfill {id} not found")))
 }
 
-/// `POST /v1/backfills`: a run for each instant; with `?dry_run=true` only the instants.
+/// `POST /v1/backfills`: start a backfill.
 pub(super) async fn create(write: Write) -> Answered {
     let query = write.call.query(&["dry_run"])?;
     let is_dry = query.flag("dry_run")?;
@@ -78,7 +79,7 @@ pub(super) async fn create(write: Write) -> Answered {
     Ok(done.on((StatusCode::CREATED, Json(BackfillAccepted { id: backfill }))))
 }
 
-/// The instants that a backfill is for; each with its schedule, if there are several.
+/// Lists a backfill's scheduled times. Each names its schedule if there are several schedules.
 fn told(edge: &Edge, start: &StartBackfill) -> Vec<InstantView> {
     let portions = std::iter::once(&start.first).chain(&start.dependents);
     let told = portions.flat_map(|portion| {
@@ -92,12 +93,15 @@ fn told(edge: &Edge, start: &StartBackfill) -> Vec<InstantView> {
     told.collect()
 }
 
-/// What is asked for, checked against the workflow as it is.
+/// Validates the request against the current workflow and builds the command.
 fn plan(edge: &Edge, wish: BackfillWish) -> Result<StartBackfill, Failure> {
     let earlier = wish.failed_of.map(|id| find(edge, id)).transpose()?;
     let schedule: ScheduleId = match &earlier {
         Some(earlier) => earlier.schedule.clone(),
-        None => wish.schedule.clone().ok_or_else(|| invalid("schedule", "it is missing"))?,
+        None => wish
+            .schedule
+            .clone()
+            .ok_or_else(|| invalid("schedule", "is required unless failed_of is set"))?,
     };
     let found = edge.look(|state| DueSchedule::find(state, &schedule));
     let missing = || edge.look(|state| has_no_schedule(state, &schedule));
@@ -112,7 +116,10 @@ fn plan(edge: &Edge, wish: BackfillWish) -> Result<StartBackfill, Failure> {
         instants.extend(earlier.failed.iter().filter_map(at));
     } else if !wish.instants.is_empty() {
         if wish.instants.len() > BACKFILL_INSTANTS_MAX {
-            return Err(invalid("instants", format!("{BACKFILL_INSTANTS_MAX} is the most")));
+            return Err(invalid(
+                "instants",
+                format!("at most {BACKFILL_INSTANTS_MAX} scheduled times are allowed"),
+            ));
         }
         instants = named(&wish.instants, &ticks, &zone)?;
     } else {
@@ -123,7 +130,7 @@ fn plan(edge: &Edge, wish: BackfillWish) -> Result<StartBackfill, Failure> {
         instants.reverse();
     }
     let Some(first) = instants.first().copied() else {
-        let detail = format!("{schedule} has no instant to run for there");
+        let detail = format!("{schedule} has no scheduled times in this range");
         return Err(Failure::new(Code::NoSuchInstant, detail));
     };
     let params = earlier.as_ref().map_or(&said.params, |earlier| &earlier.params);
@@ -145,14 +152,14 @@ fn plan(edge: &Edge, wish: BackfillWish) -> Result<StartBackfill, Failure> {
     Ok(StartBackfill { first, dependents, parallel: wish.parallel.unwrap_or(1), word })
 }
 
-/// What the runs are given: what the schedule gives them, and over it what is asked for.
+/// Overrides the schedule's parameters with the requested ones.
 fn given(
     given: Map<String, Value>,
     found: &DueSchedule,
     mut params: Value,
 ) -> Result<Value, Failure> {
     for (name, value) in given {
-        // As typed on a command line, a text stands for what the parameter is.
+        // Strings are converted to the parameter's type, as on the command line.
         let value = match value.as_str() {
             Some(text) => spec::coerce(&found.definition, &name, text)
                 .map_err(|found| refused(vec![found]))?,
@@ -163,7 +170,7 @@ fn given(
     Ok(params)
 }
 
-/// What would have run by itself in these spans, which are in order, and depends on a workflow.
+/// Lists the scheduled times that the dependents of a workflow have in `spans`, which are sorted.
 fn dependents(
     edge: &Edge,
     of: &Name,
@@ -198,7 +205,7 @@ fn dependents(
     Ok(portions)
 }
 
-/// Whether the first run could start: what is wrong with the parameters is better said now.
+/// Checks that the first run could start, so that invalid parameters are reported now.
 fn check(
     edge: &Edge,
     found: &DueSchedule,
@@ -220,7 +227,7 @@ fn check(
     checked.map(drop).map_err(refused)
 }
 
-/// The instants that are named; where it is a day, those of that day.
+/// Parses explicit scheduled times. A date expands to all scheduled times on that day.
 fn named(texts: &[String], ticks: &Ticks<'_>, zone: &Zone) -> Result<Vec<PastInstant>, Failure> {
     let mut named = Vec::new();
     for text in texts {
@@ -232,7 +239,10 @@ fn named(texts: &[String], ticks: &Ticks<'_>, zone: &Zone) -> Result<Vec<PastIns
         }
         let of_day = Span { from, to }.instants(ticks)?;
         if of_day.is_empty() {
-            return Err(invalid("instants", format!("it does not come on {text}")));
+            return Err(invalid(
+                "instants",
+                format!("the schedule has no scheduled times on {text}"),
+            ));
         }
         named.extend(of_day.iter().map(|one| one.at));
         at_most(named.len())?;
@@ -240,7 +250,7 @@ fn named(texts: &[String], ticks: &Ticks<'_>, zone: &Zone) -> Result<Vec<PastIns
     named.sort_unstable();
     named.dedup();
     if let Some(coming) = named.last().filter(|at| **at > now()) {
-        let why = format!("{} has yet to come; a backfill is for the past", Time(*coming));
+        let why = format!("{} is in the future; a backfill covers only past times", Time(*coming));
         return Err(invalid("instants", why));
     }
     Ok(named.into_iter().map(|at| past(ticks, at)).collect())
@@ -251,11 +261,11 @@ fn past(ticks: &Ticks<'_>, at: UnixMs) -> PastInstant {
 }
 
 fn point(name: &str, text: &str, found: Option<u64>) -> Result<UnixMs, Failure> {
-    let wanted = "write 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
-    found.map(UnixMs).ok_or_else(|| invalid(name, format!("{text:?} is no time; {wanted}")))
+    let wanted = "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
+    found.map(UnixMs).ok_or_else(|| invalid(name, format!("invalid time {text:?}; {wanted}")))
 }
 
-/// A stretch of time that is past, both ends included.
+/// An inclusive time range in the past.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     from: UnixMs,
@@ -264,19 +274,22 @@ struct Span {
 
 impl Span {
     fn read(wish: &BackfillWish, zone: &Zone) -> Result<Self, Failure> {
-        let from = wish.from.as_ref().ok_or_else(|| invalid("from", "it is missing"))?;
+        let from = wish
+            .from
+            .as_ref()
+            .ok_or_else(|| invalid("from", "is required unless instants or failed_of is set"))?;
         let from = point("from", from, zone.unix_ms(from))?;
         let to = wish.to.as_ref().map(|to| point("to", to, zone.end_unix_ms(to))).transpose()?;
         Ok(Self { from, to: to.map_or_else(now, |to| to.min(now())) })
     }
 
-    /// From an instant of a schedule to its next.
+    /// Returns the range from one scheduled time up to the next.
     fn until_next(from: UnixMs, ticks: &Ticks<'_>) -> Self {
         let next = ticks.next_kept(from).map(|next| UnixMs(next.0.saturating_sub(1)));
         Self { from, to: next.map_or_else(now, |to| to.min(now())) }
     }
 
-    /// When a schedule came in it, but for what its calendar leaves out.
+    /// Lists the scheduled times in this range, except those that the calendar excludes.
     fn instants(self, ticks: &Ticks<'_>) -> Result<Vec<PastInstant>, Failure> {
         let next = |at: &UnixMs| ticks.next_kept(*at).filter(|at| *at <= self.to);
         let instants = std::iter::successors(next(&UnixMs(self.from.0.saturating_sub(1))), next);
@@ -287,26 +300,29 @@ impl Span {
     }
 }
 
-/// Refuses more instants than one backfill may have.
+/// Enforces the limit on scheduled times per backfill.
 fn at_most(instants: usize) -> Result<(), Failure> {
     if instants > BACKFILL_INSTANTS_MAX {
-        let why = format!("more than {BACKFILL_INSTANTS_MAX} instants are meant; split them");
+        let why = format!(
+            "the selection has more than {BACKFILL_INSTANTS_MAX} scheduled times; split it into \
+             several backfills"
+        );
         return Err(invalid("to", why));
     }
     Ok(())
 }
 
-/// `POST /v1/backfills/{backfill}/pause`: it starts nothing more; what runs goes on.
+/// `POST /v1/backfills/{backfill}/pause`: pause a backfill. Its active runs continue.
 pub(super) async fn pause(backfill: At<u64>, write: Write) -> Answered {
     steer(backfill, write, BackfillStatus::Paused).await
 }
 
-/// `POST /v1/backfills/{backfill}/resume`: has it go on.
+/// `POST /v1/backfills/{backfill}/resume`: resume a backfill.
 pub(super) async fn resume(backfill: At<u64>, write: Write) -> Answered {
     steer(backfill, write, BackfillStatus::Going).await
 }
 
-/// `POST /v1/backfills/{backfill}/cancel`: it starts nothing more, and its runs are cancelled.
+/// `POST /v1/backfills/{backfill}/cancel`: cancel a backfill and its active runs.
 pub(super) async fn cancel(backfill: At<u64>, write: Write) -> Answered {
     steer(backfill, write, BackfillStatus::Cancelled).await
 }

@@ -1,4 +1,4 @@
-//! Channels: how people and programs are told what has happened.
+//! Notification channels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -24,20 +24,20 @@ use crate::view::{ChannelTested, ChannelView};
 use crate::wait::READ;
 use crate::wish::Words;
 
-/// From one message to the next unless the channel says otherwise: a minute is soon enough for
-/// whoever was told a minute ago that something is wrong.
+/// Default minimum interval between messages. A recipient who was alerted a minute ago can wait
+/// that long for the next alert.
 const EVERY_DEFAULT: DurationMs = DurationMs(60_000);
 
-/// From one message to the next at the most.
+/// Upper limit for the interval between messages.
 const EVERY_MAX: DurationMs = DurationMs(24 * 3_600_000);
 
-/// `GET /v1/channels`: by name.
+/// `GET /v1/channels`: list notification channels.
 pub(super) async fn list(call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let after = position.and_then(|name| String::from_utf8(name).ok());
     let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    // What they have yet to tell comes with runs.
+    // The number of pending alerts changes with runs, so watch every topic.
     let index = call.refresh_list(query, Topic::All).await?;
     let page = call.edge.look(|state| {
         let channels = state.settings(SettingKind::Channel);
@@ -55,7 +55,7 @@ pub(super) async fn list(call: Call) -> Answered {
     Ok(found(index, &page))
 }
 
-/// `GET /v1/channels/{name}`: how it is doing.
+/// `GET /v1/channels/{name}`: get a notification channel and its delivery status.
 pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
     let look = || {
         let changed = call.edge.feed.changed(Topic::All);
@@ -72,27 +72,27 @@ fn view(state: &State, name: &Name) -> Option<ChannelView> {
 }
 
 fn no_such(name: &Name) -> Failure {
-    let detail = format!("no channel {name}; `quorate channel set {name} KIND` makes one");
+    let detail =
+        format!("channel {name} not found; create it with `quorate channel set {name} KIND`");
     Failure::new(Code::NoSuchSetting, detail)
 }
 
-/// What a channel is to be.
+/// A request to create or update a notification channel.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct ChannelWish {
-    /// As `slack` or `email`.
+    /// Channel kind, such as `slack` or `email`.
     kind: String,
-    /// What a channel of that kind is given.
+    /// Options for this kind of channel, such as `url`.
     #[serde(default)]
     options: BTreeMap<String, String>,
-    /// What it is told of the cluster, and of workflows without `alerts`; all trouble if nothing is
-    /// said.
+    /// Events to send, for the cluster and for workflows without `alerts`. Default: all events that
+    /// report a problem.
     when: Option<BTreeSet<AlertKind>>,
-    /// From one message to the next at least: `1m` if nothing is said, and 24 hours at most.
+    /// Minimum interval between messages, up to `24h`. Default: `1m`.
     every: Option<String>,
 }
 
-/// `PUT /v1/channels/{name}`: `{"kind": "slack", "options": {"url": "…"}}`, and perhaps `when` and
-/// `every`. Without `when` it is told of all trouble.
+/// `PUT /v1/channels/{name}`: create or update a notification channel.
 pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
     let ChannelWish { kind, options, when, every } = write.read()?;
     let kind = Kind::named(&kind).map_err(|reason| invalid("kind", reason))?;
@@ -103,7 +103,7 @@ pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
         Some(text) => {
             let span: Span = text.parse().map_err(|error| invalid("every", error))?;
             if span.0 > EVERY_MAX {
-                return Err(invalid("every", format!("{} is the most", Span(EVERY_MAX))));
+                return Err(invalid("every", format!("must be at most {}", Span(EVERY_MAX))));
             }
             span.0
         }
@@ -114,7 +114,8 @@ pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
         missing.map(str::to_owned)
     });
     if let Some(secret) = missing {
-        let why = format!("there is no secret {secret}; `quorate secret set {secret}` sets it");
+        let why =
+            format!("secret {secret} not found; create it with `quorate secret set {secret}`");
         return Err(invalid("options", why));
     }
     let (when, notices_max) = (when.unwrap_or_else(trouble), kind.notices_max);
@@ -123,8 +124,7 @@ pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
     setting::put(&write, name, Ok(SettingValue::Channel(channel))).await
 }
 
-/// `POST /v1/channels/{name}/test`: has the node that is asked tell something on it, and says how
-/// that went.
+/// `POST /v1/channels/{name}/test`: send a test notification from this node.
 pub(super) async fn test(At(name): At<Name>, write: Write) -> Answered {
     let Words { .. } = write.read()?;
     write.call.edge.backend.catch_up().await?;

@@ -1,5 +1,5 @@
-//! What a person decides of a task: of one that is held, as nobody knows how its last attempt
-//! ended, and of one that is to end otherwise than it would by itself.
+//! Manual actions on tasks: resolving a held task, whose last attempt has an unknown outcome, or
+//! overriding the result of a task.
 
 use quorate_model::command::DecideTask;
 use quorate_model::workflow::Action;
@@ -17,50 +17,50 @@ use crate::view::Accepted;
 
 type Place = At<(RunId, String)>;
 
-/// Who decides of a task, and why.
+/// A manual action on a task.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Ruling {
-    /// As they call themselves.
+    /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     by: String,
-    /// In their words.
+    /// Comment on the action.
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     comment: String,
-    /// Refuses it unless the task is held.
+    /// Reject the request unless the task is held for a manual decision.
     only_held: bool,
 }
 
-/// What a task is to have put out.
+/// Outputs for a task that is marked as succeeded.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Product {
-    /// By name, for the tasks that come after it.
+    /// Output values by name, for use by downstream tasks.
     outputs: Option<Map<String, Value>>,
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/retry`: has it tried again, or at once if it waits for that;
-/// also if it has failed, and the run goes on.
+/// `POST /v1/runs/{run}/tasks/{task}/retry`: retry a task in an active run. If the task is waiting
+/// for an automatic retry, it is retried immediately.
 pub(super) async fn retry(place: Place, write: Write) -> Answered {
     decide::<Nothing>(place, write, Verdict::Retry).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/mark-success`: it did its work.
+/// `POST /v1/runs/{run}/tasks/{task}/mark-success`: mark a task as succeeded.
 pub(super) async fn mark_success(place: Place, write: Write) -> Answered {
     decide::<Product>(place, write, Verdict::Succeeded).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/mark-failed`: it did not.
+/// `POST /v1/runs/{run}/tasks/{task}/mark-failed`: mark a task as failed.
 pub(super) async fn mark_failed(place: Place, write: Write) -> Answered {
     decide::<Nothing>(place, write, Verdict::Failed).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/skip`: it is not to do its work.
+/// `POST /v1/runs/{run}/tasks/{task}/skip`: skip a task.
 pub(super) async fn skip(place: Place, write: Write) -> Answered {
     decide::<Nothing>(place, write, Verdict::Skipped).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/kill`: it is not to go on.
+/// `POST /v1/runs/{run}/tasks/{task}/kill`: kill a task.
 pub(super) async fn kill(place: Place, write: Write) -> Answered {
     decide::<Nothing>(place, write, Verdict::Killed).await
 }
@@ -81,10 +81,10 @@ async fn decide<T: DeserializeOwned + Into<Product>>(
     let Product { outputs } = product.into();
     let outputs = outputs.map(|outputs| Json::new(&Value::Object(outputs)));
     let edge = &write.call.edge;
-    // A name is looked up here, so this node must know of the run.
+    // The task name is resolved locally, so this node must be up to date.
     edge.backend.catch_up().await?;
     let task = task::look_up(edge, id, &name).and_then(|(task, said)| {
-        // It goes on by the word of whoever is asked, whichever way that is given.
+        // These actions also resolve an approval, so they require an approver.
         if let Action::Approval(approval) = &said.action
             && matches!(verdict, Verdict::Succeeded | Verdict::Skipped | Verdict::Failed)
         {
@@ -97,7 +97,7 @@ async fn decide<T: DeserializeOwned + Into<Product>>(
     let committed = write.commit(command).await;
     let done = committed.map_err(|failure| {
         let failure = run::of_finished(edge, id, failure);
-        // The log knows it by its position only.
+        // Rejections identify the task by position. Show its name instead.
         let name = |task: TaskId| failure.detail.replace(&task.to_string(), &name);
         let detail = task.map_or_else(|missing| missing.detail, name);
         Failure { detail, ..failure }

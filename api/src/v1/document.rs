@@ -1,4 +1,4 @@
-//! Workflow files as they come in a body.
+//! Parsing of workflow files in request bodies.
 
 use quorate_model::workflow::Definition;
 use quorate_model::{Name, Settings};
@@ -9,10 +9,10 @@ use crate::spec::{self, Diagnostic, Parsed, Severity};
 use crate::time::now;
 use crate::view::{Validity, forecast};
 
-/// Instants told of each schedule: enough to see what a pattern means.
+/// Upcoming times shown per schedule: enough to check what a pattern means.
 const FORECAST: usize = 3;
 
-/// A workflow file that holds.
+/// A valid workflow file.
 #[derive(Clone, Debug)]
 pub(super) struct Document {
     pub(super) name: Name,
@@ -20,26 +20,26 @@ pub(super) struct Document {
     pub(super) warnings: Vec<Fault>,
 }
 
-/// A workflow file, or everything that is to be said of it, warnings included.
+/// A valid workflow file, or all of its errors and warnings.
 pub(super) type Read = Result<Document, Vec<Diagnostic>>;
 
 impl Document {
-    /// The body as a workflow file.
+    /// Parses the body as a workflow file, and fails if it is invalid.
     pub(super) async fn of(write: &Write, default_name: Option<String>) -> Result<Self, Failure> {
         Self::parse(write, default_name).await?.map_err(refused)
     }
 
-    /// The body as a workflow file, or what is wrong with it.
+    /// Parses the body as a workflow file, and returns the diagnostics if it is invalid.
     pub(super) async fn parse(
         write: &Write,
         default_name: Option<String>,
     ) -> Result<Read, Failure> {
-        // YAML contains JSON, so one reader takes both; the type must still be one of them.
+        // YAML is a superset of JSON, so one parser reads both. The content type is still checked.
         write.format()?;
         Self::read(write.text()?.to_owned(), default_name).await
     }
 
-    /// A text as a workflow file. A large one takes a while, so other requests go on meanwhile.
+    /// Parses a workflow file on a blocking thread, because a large file takes a while.
     pub(super) async fn read(text: String, default_name: Option<String>) -> Result<Read, Failure> {
         let read = move || {
             let Parsed { name, definition, warnings } =
@@ -48,11 +48,13 @@ impl Document {
             Ok(Self { name, definition, warnings })
         };
         let read = tokio::task::spawn_blocking(read).await;
-        read.map_err(|error| Failure::new(Code::Internal, format!("reading it broke: {error}")))
+        read.map_err(|error| {
+            Failure::new(Code::Internal, format!("cannot parse the workflow file: {error}"))
+        })
     }
 }
 
-/// Refuses a document for what is wrong with it.
+/// Converts diagnostics to an API error.
 pub(super) fn refused(found: Vec<Diagnostic>) -> Failure {
     let is_error = |found: &&Diagnostic| found.severity == Severity::Error;
     let is_syntax = found.iter().any(|found| found.code == spec::Code::Syntax);
@@ -67,7 +69,7 @@ pub(super) fn refused(found: Vec<Diagnostic>) -> Failure {
     Failure::new(code, detail).with_errors(found.into_iter().map(Fault::from).collect())
 }
 
-/// What there is to say of a document.
+/// Builds the validation result for a workflow file.
 pub(super) fn validity(read: Read, calendars: &Settings) -> Validity {
     match read {
         Ok(Document { name, definition, warnings }) => Validity {

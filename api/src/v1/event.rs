@@ -1,8 +1,8 @@
-//! The stream of changes: as server-sent events, or a JSON object a line.
+//! The change stream, as server-sent events or newline-delimited JSON.
 //!
-//! An event's id is the index of its entry. Whoever comes back with it gets that entry again
-//! and what followed: a change may be told twice, and none is passed over. When the ring no
-//! longer has what followed, the stream says `reset`, and goes on from now.
+//! An event's ID is the index of its log entry. A client that reconnects with that ID receives that
+//! entry again and all later ones, so delivery is at least once. If the ring buffer no longer has
+//! those events, the stream sends `reset` and continues from the present.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,29 +25,29 @@ use crate::feed::{Cursor, Overrun, Topic};
 use crate::request::{Call, Query, bad_header, bad_query};
 use crate::view::{ChangeView, RunView, TaskView, WorkerView};
 
-/// How often a stream shows that it is alive: proxies close what is silent for a minute.
+/// Keep-alive interval. Proxies close connections that are idle for a minute.
 const PING_EVERY: Duration = Duration::from_secs(15);
 
-/// How often streams look who leads, which is not in the log.
+/// Polling interval for leader changes, which are not in the log.
 const LEADER_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a browser waits before it comes back.
+/// How long a browser waits before it reconnects.
 const COME_BACK_AFTER_MS: u32 = 2_000;
 
-/// Topics of one stream.
+/// Maximum topics per stream.
 const TOPICS_MAX: usize = 100;
 
 /// The last event that a client has seen.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// `GET /v1/events`: a stream of what changes.
+/// `GET /v1/events`: stream change events.
 pub(super) async fn stream(call: Call) -> Answered {
     let query = call.query(&["topics", "index"])?;
     let topics = Topics::of(query)?;
     let is_ndjson = call.accepts("application/x-ndjson");
     let permit = call.edge.open_stream()?;
     let edge = Arc::clone(&call.edge);
-    // Before the cursor, so that no change falls in between.
+    // Subscribe before taking the cursor, so that no change is missed.
     let changes = edge.feed.watch(Topic::All);
     let applied = edge.applied();
     let known = known(&call, query, applied)?;
@@ -69,26 +69,26 @@ pub(super) async fn stream(call: Call) -> Answered {
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(media)),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
-        // With this index nothing is missed, should the stream break at once.
+        // Lets the client resume without a gap if the stream breaks before its first event.
         (INDEX, HeaderValue::from(applied.0)),
-        // For proxies that would hold back what is meant to arrive at once.
+        // Turns off buffering in proxies.
         (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")),
     ];
     Ok((headers, body).into_response())
 }
 
-/// The last entry that the client knows all of; `applied` if it does not say.
+/// Returns the last entry whose events the client has all seen. Defaults to `applied`.
 fn known(call: &Call, query: Query<'_>, applied: LogIndex) -> Result<LogIndex, Failure> {
     let seen = call.header(&LAST_EVENT_ID)?.map(str::trim).filter(|id| !id.is_empty());
     if let Some(seen) = seen {
-        let seen: u64 = seen.parse().map_err(|_| bad_header(&LAST_EVENT_ID, "it is a number"))?;
-        // That entry once more: its other events may not have been seen.
+        let seen: u64 = seen.parse().map_err(|_| bad_header(&LAST_EVENT_ID, "must be a number"))?;
+        // Send that entry again, because the client may have missed its other events.
         return Ok(LogIndex(seen.saturating_sub(1)));
     }
     Ok(query.parsed("index")?.map_or(applied, LogIndex))
 }
 
-/// What a stream is about; everything if nothing is named.
+/// The topics of a stream. Empty means all.
 #[derive(Clone, Debug, Default)]
 struct Topics {
     runs: BTreeSet<RunId>,
@@ -110,11 +110,13 @@ impl Topics {
                 }
                 None if topic == "cluster" => topics.cluster = true,
                 None if topic.is_empty() => {}
-                None | Some(_) => return Err(bad(&"say run:ID, workflow:NAME or cluster")),
+                None | Some(_) => {
+                    return Err(bad(&"each topic must be run:ID, workflow:NAME or cluster"));
+                }
             }
         }
         if topics.runs.len() + topics.workflows.len() > TOPICS_MAX {
-            return Err(bad_query("topics", format!("{TOPICS_MAX} is the most")));
+            return Err(bad_query("topics", format!("at most {TOPICS_MAX} topics are allowed")));
         }
         Ok(topics)
     }
@@ -127,7 +129,7 @@ impl Topics {
         self.cluster || self.is_everything()
     }
 
-    /// Whether the run may be among them, as far as its id tells.
+    /// Whether the run may match, judging only by its ID.
     fn may_have(&self, run: RunId) -> bool {
         self.is_everything() || !self.workflows.is_empty() || self.runs.contains(&run)
     }
@@ -144,16 +146,16 @@ impl Topics {
     }
 }
 
-/// A stream on its way to a client.
+/// The state of one open stream.
 struct Streaming {
     edge: Arc<Edge>,
     topics: Topics,
     is_ndjson: bool,
     cursor: Result<Cursor, Overrun>,
-    /// Nothing is told of this entry and those before: the ring may get them yet.
+    /// Events up to this index are not sent, even if they reach the ring later.
     known: LogIndex,
     changes: watch::Receiver<()>,
-    /// Who was last said to lead; `None` if nothing was said yet.
+    /// The last leader sent to the client. `None` before the first leader event.
     leader: Option<Option<u64>>,
     ping_at: Instant,
     is_new: bool,
@@ -183,7 +185,7 @@ impl Streaming {
         }
     }
 
-    /// Waits until there may be something to tell.
+    /// Waits until there may be something to send.
     async fn wait(&mut self) {
         let mut until = self.ping_at;
         if self.topics.has_cluster() {
@@ -194,7 +196,7 @@ impl Streaming {
         }
     }
 
-    /// Takes what there is to tell, a few at a time.
+    /// Takes the next batch of changes.
     fn take(&mut self) -> Vec<ChangeView> {
         let mut told: Vec<ChangeView> = self.new_leader().into_iter().collect();
         loop {
@@ -205,7 +207,7 @@ impl Streaming {
                     told.extend(self.tell(events));
                 }
                 Err(Overrun) => {
-                    // The end first: what comes in between is told as well.
+                    // Take the cursor before the index, so that changes in between are also sent.
                     self.cursor = Ok(self.edge.feed.end());
                     let LogIndex(index) = self.edge.applied();
                     told.push(ChangeView::Reset { index });
@@ -227,13 +229,13 @@ impl Streaming {
         is_new.then_some(ChangeView::Leader { leader: cluster.leader, term: cluster.term })
     }
 
-    /// What a client hears of some events.
+    /// Converts events to the changes that this client receives.
     fn tell(&self, events: Vec<(LogIndex, Event)>) -> Vec<ChangeView> {
-        // Several changes to one thing look alike by now: the last one tells them all.
+        // A change carries the object's current state, so only its last event needs to be sent.
         let last: BTreeMap<Event, LogIndex> = events.iter().map(|&(i, e)| (e, i)).collect();
         let mut events: Vec<_> = events;
         events.retain(|&(index, event)| {
-            // But of workflows only the entry tells which.
+            // Workflow events are all kept, because only the log index identifies the workflow.
             let is_last = last.get(&event) == Some(&index) || event == Event::Workflows;
             index > self.known && is_last && self.may_concern(event)
         });
@@ -282,7 +284,7 @@ impl Streaming {
                 vec![ChangeView::Worker { index, id, worker: worker.map(Box::new) }]
             }
             Event::Schedules => vec![ChangeView::Schedules { index }],
-            // Not which: there are things that not everybody may know of.
+            // The setting is not named, because some callers may not be allowed to see it.
             Event::Settings => vec![ChangeView::Settings { index }],
         }
     }
@@ -299,11 +301,11 @@ impl Streaming {
     }
 }
 
-/// What the state has on some events.
+/// The objects that a batch of events refers to, read from the state.
 #[derive(Debug, Default)]
 struct Found {
     runs: BTreeMap<RunId, Retired>,
-    /// Which workflows an entry put.
+    /// The workflows that each entry created or updated.
     workflows: BTreeMap<LogIndex, Vec<Name>>,
     workers: BTreeMap<WorkerId, WorkerView>,
 }
@@ -329,7 +331,7 @@ impl Found {
         }
     }
 
-    /// Finds out which workflows the entries put, in one go over all of them.
+    /// Finds the workflows that each entry wrote, in one pass over all workflows.
     fn name_workflows(&mut self, state: &State) {
         for (name, workflow) in state.workflows() {
             if let Some(put) = self.workflows.get_mut(&workflow.latest().1.created_index) {

@@ -1,4 +1,4 @@
-//! Files that an attempt wrote, from whichever worker has them.
+//! Serves an attempt's log and artifacts from whichever worker has them.
 
 use std::io;
 
@@ -21,12 +21,12 @@ use crate::request::Call;
 pub(super) struct Source {
     pub(super) task: TaskId,
     pub(super) attempt: Attempt,
-    /// An artifact by its path, or the log.
+    /// The artifact's path, or `None` for the log.
     pub(super) artifact: Option<String>,
 }
 
 impl Source {
-    /// Reads some bytes, waiting for them if none are there and more may come.
+    /// Reads a chunk. Waits up to `wait` if there is no data yet and the file may still grow.
     pub(super) async fn read(
         &self,
         edge: &Edge,
@@ -38,14 +38,14 @@ impl Source {
         edge.backend.read(Read { task, attempt, artifact, from, bytes_max, wait }).await
     }
 
-    /// How large it is now, and whether it stays so.
+    /// Returns the current size of the file.
     pub(super) async fn size(&self, edge: &Edge) -> Result<u64, ReadError> {
         let chunk = self.read(edge, ReadFrom::Offset(0), 0, DurationMs(0)).await?;
         Ok(chunk.size)
     }
 }
 
-/// Answers with a file as it is, or with the range that the request asks for.
+/// Responds with the whole file or the requested range.
 pub(super) async fn send(call: &Call, source: Source, media: HeaderValue) -> Answered {
     let size = source.size(&call.edge).await?;
     let range = call.header(&header::RANGE)?.and_then(|range| Range::parse(range, size));
@@ -53,7 +53,7 @@ pub(super) async fn send(call: &Call, source: Source, media: HeaderValue) -> Ans
         None => (StatusCode::OK, Range { from: 0, to: size }),
         Some(Some(range)) => (StatusCode::PARTIAL_CONTENT, range),
         Some(None) => {
-            let detail = format!("the file has {size} bytes");
+            let detail = format!("the requested range is outside the file, which has {size} bytes");
             return Err(Failure::new(Code::BadRange, detail));
         }
     };
@@ -66,7 +66,7 @@ pub(super) async fn send(call: &Call, source: Source, media: HeaderValue) -> Ans
         .header(header::CONTENT_TYPE, media)
         .header(header::CONTENT_LENGTH, range.to - range.from)
         .header(header::ACCEPT_RANGES, "bytes")
-        // What a task wrote is not ours: no browser shall take it for a page of this site.
+        // Task output is untrusted. Browsers must not treat it as a page of this site.
         .header(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
         .header(header::CONTENT_SECURITY_POLICY, "sandbox");
     let response = if status == StatusCode::PARTIAL_CONTENT {
@@ -75,11 +75,12 @@ pub(super) async fn send(call: &Call, source: Source, media: HeaderValue) -> Ans
     } else {
         response
     };
-    let broken = |error| Failure::new(Code::Internal, format!("an answer broke: {error}"));
+    let broken =
+        |error| Failure::new(Code::Internal, format!("cannot build the response: {error}"));
     response.body(body).map_err(broken)
 }
 
-/// Bytes of a file; `to` is exclusive.
+/// A byte range. `to` is exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Range {
     from: u64,
@@ -87,8 +88,8 @@ struct Range {
 }
 
 impl Range {
-    /// Reads `bytes=0-99`, `bytes=100-` or `bytes=-100`. `None` for what is passed over, as
-    /// several ranges; `Some(None)` for what lies outside of the file.
+    /// Parses `bytes=0-99`, `bytes=100-` or `bytes=-100`. Returns `None` for a header to ignore,
+    /// such as one with several ranges, and `Some(None)` for a range outside the file.
     fn parse(text: &str, size: u64) -> Option<Option<Self>> {
         let (from, to) = text.strip_prefix("bytes=")?.trim().split_once('-')?;
         let range = match (from.parse::<u64>(), to.parse::<u64>()) {
@@ -123,7 +124,7 @@ impl Sending {
         let mut bytes = read.map_err(io::Error::other)?.bytes;
         bytes.truncate(bytes_max as usize);
         if bytes.is_empty() {
-            return Err(io::Error::other("the file has become shorter"));
+            return Err(io::Error::other("the file was truncated while it was being read"));
         }
         self.at += bytes.len() as u64;
         Ok(Some((bytes.into(), self)))
@@ -135,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_the_ranges_that_are_in_use() {
+    fn parses_common_range_headers() {
         let range = |text| Range::parse(text, 100);
         assert_eq!(range("bytes=0-9"), Some(Some(Range { from: 0, to: 10 })));
         assert_eq!(range("bytes=90-"), Some(Some(Range { from: 90, to: 100 })));

@@ -1,4 +1,4 @@
-//! Runs, newest first: those that are live and those that left for the history, as one list.
+//! Lists runs, newest first, merging the live state with the history.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -20,22 +20,23 @@ use crate::time::Time;
 use crate::view::{RunState, RunView};
 use crate::wait::READ;
 
-/// Live runs looked at in one go: what holds up apply for well under a millisecond.
+/// Live runs scanned per lock acquisition. This blocks apply for well under a millisecond.
 const LIVE_SCANNED_MAX: usize = 1_000;
 
-/// Finished runs read at once when the history cannot filter them all by itself.
+/// Finished runs per read when the history cannot apply all filters itself.
 const FINISHED_READ: usize = 500;
 
-/// Reads of the history for one page. After them the page ends early, and goes on with the next.
+/// Maximum history reads per page. At this limit the page ends early, and the next page continues
+/// the scan.
 const FINISHED_READS_MAX: usize = 20;
 
-/// Reads of the history to count what is in a list: where there is more, nobody says how much.
+/// Maximum history reads for a count. Beyond this limit, `total` is omitted.
 const COUNT_READS_MAX: usize = 200;
 
-/// What starts runs.
+/// Valid values of the `trigger` filter.
 const TRIGGERS: [&str; 6] = ["manual", "retry", "schedule", "backfill", "task", "event"];
 
-/// The shortest piece of an id that is looked for.
+/// Minimum length of a partial run ID.
 const ID_PIECE_MIN: usize = 4;
 
 const FILTERS: [&str; 19] = [
@@ -60,13 +61,13 @@ const FILTERS: [&str; 19] = [
     READ[2],
 ];
 
-/// `GET /v1/runs`: newest first, those that are long over included.
+/// `GET /v1/runs`: list runs, newest first.
 pub(super) async fn all(call: Call) -> Answered {
     let query = call.query(&FILTERS)?;
     list(&call, query, None).await
 }
 
-/// `GET /v1/workflows/{name}/runs`: its runs, newest first.
+/// `GET /v1/workflows/{name}/runs`: list the runs of a workflow, newest first.
 pub(super) async fn of_workflow(At(name): At<Name>, call: Call) -> Answered {
     let query = call.query(&FILTERS[1..])?;
     list(&call, query, Some(name)).await
@@ -86,7 +87,7 @@ async fn list(call: &Call, query: Query<'_>, workflow: Option<Name>) -> Answered
         Ok::<_, Failure>((listing.page_of(before)?, total))
     };
     let read = tokio::task::spawn_blocking(read).await;
-    let broken = |error| Failure::new(Code::Internal, format!("listing runs broke: {error}"));
+    let broken = |error| Failure::new(Code::Internal, format!("cannot list runs: {error}"));
     let ((runs, end), total) = read.map_err(broken)??;
     let view = if query.flag("tasks")? { RunView::with_tasks } else { RunView::brief };
     let views = runs.iter().map(view).collect();
@@ -95,7 +96,7 @@ async fn list(call: &Call, query: Query<'_>, workflow: Option<Name>) -> Answered
     Ok(found(index, &Page { total, ..page }))
 }
 
-/// The newest runs whose id begins or ends with these digits; none if it cannot be part of one.
+/// Returns the newest runs whose ID starts or ends with `piece`, or none if `piece` is invalid.
 pub(super) async fn by_id(edge: &Arc<Edge>, piece: &str, limit: usize) -> Vec<Retired> {
     if let Ok(id) = Uuid::try_parse(piece) {
         return edge.run(RunId(id)).ok().flatten().into_iter().collect();
@@ -108,7 +109,7 @@ pub(super) async fn by_id(edge: &Arc<Edge>, piece: &str, limit: usize) -> Vec<Re
     read.ok().and_then(Result::ok).map(|(runs, _)| runs).unwrap_or_default()
 }
 
-/// Where a run stands in the list: when it was created, then its id. Never changes.
+/// A run's sort key: creation time, then ID. It never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place(UnixMs, RunId);
 
@@ -131,62 +132,63 @@ impl Place {
     }
 }
 
-/// Wanted labels; several values of one: any of them.
+/// A label filter. A label matches any of its listed values.
 pub(super) type Labels = BTreeMap<Name, Vec<String>>;
 
-/// What a query says of labels.
+/// Parses the `label` parameters.
 pub(super) fn labels(query: Query<'_>) -> Result<Labels, Failure> {
     let mut labels = Labels::new();
     for label in query.all("label") {
-        let (name, value) =
-            label.split_once('=').ok_or_else(|| bad_query("label", "write NAME=VALUE"))?;
+        let (name, value) = label
+            .split_once('=')
+            .ok_or_else(|| bad_query("label", "must have the form NAME=VALUE"))?;
         labels.entry(parse("label", name)?).or_default().push(value.to_owned());
     }
     Ok(labels)
 }
 
-/// Whether something has all the labels that are wanted.
+/// Whether `labels` matches every label of the filter.
 pub(super) fn have(labels: &BTreeMap<Name, String>, wanted: &Labels) -> bool {
     wanted.iter().all(|(name, values)| labels.get(name).is_some_and(|value| values.contains(value)))
 }
 
-/// Which runs are asked for: all filters must hold, of each one value.
+/// A run must match every filter. Within one filter, any value matches.
 #[derive(Clone, Debug, Default)]
 struct Filter {
     workflows: Vec<Name>,
     states: Vec<RunState>,
-    /// What started them, as [`TRIGGERS`] has it.
+    /// Values from [`TRIGGERS`].
     triggers: Vec<String>,
     labels: Labels,
     created_after: Option<Time>,
     created_before: Option<Time>,
-    /// Hexadecimal digits that the id begins or ends with.
+    /// Prefix or suffix of the ID, in hexadecimal digits.
     id: Option<String>,
-    /// Only those with a task that waits for a person.
+    /// Only runs with a task that waits for approval or a manual decision.
     asking: bool,
-    /// Does this one again.
+    /// Only reruns of this run.
     retry_of: Option<RunId>,
-    /// Begun by tasks of this run.
+    /// Only runs started by tasks of this run.
     parent: Option<RunId>,
-    /// Also those that tasks of other runs wait for.
+    /// Include child runs that a task of another run waits for.
     children: bool,
 }
 
 impl Filter {
     fn of(query: Query<'_>, workflow: Option<Name>) -> Result<Self, Failure> {
         if query.one("order_by")?.is_some_and(|order| order != "-created_at") {
-            return Err(bad_query("order_by", "-created_at is the one order there is"));
+            return Err(bad_query("order_by", "only -created_at is supported"));
         }
         let mut workflows: Vec<Name> = query.each("workflow")?;
         workflows.extend(workflow);
         let triggers: Vec<String> = query.all("trigger").map(str::to_owned).collect();
         if !triggers.iter().all(|one| TRIGGERS.contains(&one.as_str())) {
-            return Err(bad_query("trigger", format!("say one of {}", TRIGGERS.join(", "))));
+            return Err(bad_query("trigger", format!("must be one of {}", TRIGGERS.join(", "))));
         }
         let id = query.one("id")?.map(digits).transpose()?;
         let parent = query.parsed("parent")?;
         let asking = query.flag("asking")?;
-        // Who names a run means it, whatever it is for; and a question is one wherever it is asked.
+        // A lookup by ID or parent, or for pending approvals, must also find child runs.
         let named = id.is_some() || parent.is_some();
         let children = named || asking || query.flag("children")?;
         Ok(Self {
@@ -204,7 +206,7 @@ impl Filter {
         })
     }
 
-    /// Who does a run again came after it, and executes the same workflow: no other is looked at.
+    /// Narrows a `retry_of` scan: a rerun is newer than the original and has the same workflow.
     fn narrow(&mut self, edge: &Edge) -> Result<(), Failure> {
         let Some(earlier) = self.retry_of else { return Ok(()) };
         let Some(earlier) = edge.run(earlier)? else { return Ok(()) };
@@ -235,7 +237,7 @@ impl Filter {
             && (!self.asking || run.tasks.iter().any(asks))
     }
 
-    /// Whether the history can leave out all that does not match.
+    /// Whether the history can apply all of the filters itself.
     fn is_known_to_history(&self) -> bool {
         self.labels.is_empty()
             && self.triggers.is_empty()
@@ -243,7 +245,7 @@ impl Filter {
             && self.retry_of.is_none()
     }
 
-    /// Whether no run that has ended can match.
+    /// Whether no finished run can match.
     fn is_for_live_only(&self) -> bool {
         let is_open = !self.states.is_empty() && !self.states.iter().any(|s| s.is_final());
         self.asking || is_open
@@ -263,12 +265,12 @@ fn digits(text: &str) -> Result<String, Failure> {
     if fits && digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         Ok(digits)
     } else {
-        let why = format!("give {ID_PIECE_MIN} to 32 hexadecimal digits of the id");
+        let why = format!("must be {ID_PIECE_MIN} to 32 hexadecimal digits of a run ID");
         Err(bad_query("id", why))
     }
 }
 
-/// The list, as far as one page needs it.
+/// The query for one page of runs.
 #[derive(Clone, Copy)]
 struct Listing<'a> {
     edge: &'a Edge,
@@ -277,7 +279,7 @@ struct Listing<'a> {
 }
 
 impl Listing<'_> {
-    /// The runs before a place, newest first, and where the page ends if more follow.
+    /// Returns the runs older than `before`, newest first, and the page's end if more follow.
     fn page_of(self, before: Option<Place>) -> Result<(Vec<Retired>, Option<Place>), Failure> {
         match self.filter.parent {
             Some(parent) => self.children(parent, before),
@@ -285,7 +287,7 @@ impl Listing<'_> {
         }
     }
 
-    /// Those among them that tasks of one run began: it knows them all.
+    /// Lists the matching child runs of `parent`, whose tasks record all of them.
     fn children(
         self,
         parent: RunId,
@@ -298,7 +300,7 @@ impl Listing<'_> {
         places.sort_unstable_by(|one, other| other.cmp(one));
         let mut page = Vec::new();
         for Place(_, id) in places {
-            // One that was on its own may be forgotten by now.
+            // A child that the parent did not wait for may have been deleted already.
             let found = self.edge.run(id)?.filter(|found| self.filter.matches(id, &found.run));
             page.extend(found);
             if page.len() > self.limit {
@@ -311,7 +313,7 @@ impl Listing<'_> {
     }
 
     fn page(self, before: Option<Place>) -> Result<(Vec<Retired>, Option<Place>), Failure> {
-        // The live ones first: a run that leaves meanwhile is in both rather than in neither.
+        // Read live runs first. A run archived in between then appears in both, not in neither.
         let mut runs = self.live(before);
         let stopped =
             if self.filter.is_for_live_only() { None } else { self.finished(before, &mut runs)? };
@@ -325,7 +327,7 @@ impl Listing<'_> {
         Ok((page, end))
     }
 
-    /// Collects live runs: one more than fit on the page.
+    /// Collects matching live runs, up to one more than the page size.
     fn live(self, before: Option<Place>) -> BTreeMap<Place, Retired> {
         let mut runs = BTreeMap::new();
         let mut from = Bound::Unbounded;
@@ -338,7 +340,7 @@ impl Listing<'_> {
         }
     }
 
-    /// Looks at some live runs; returns the last one looked at if more follow.
+    /// Scans a batch of live runs. Returns the last ID scanned if more may follow.
     fn scan(
         self,
         state: &State,
@@ -362,8 +364,8 @@ impl Listing<'_> {
         last
     }
 
-    /// Adds finished runs until there are more than fit on the page. Returns how far it came
-    /// if it gave up before that.
+    /// Adds finished runs until the page overflows. Returns the position reached if it hits the
+    /// read limit first.
     fn finished(
         self,
         before: Option<Place>,
@@ -383,13 +385,14 @@ impl Listing<'_> {
         Ok(before)
     }
 
-    /// Before which no finished run matters.
+    /// Returns the position from which to scan the history backwards.
     fn newest(self, before: Option<Place>) -> Option<Place> {
         let newest = self.filter.created_before.map(|Time(at)| Place(at, RunId::default()));
         before.into_iter().chain(newest).min()
     }
 
-    /// Reads some of the history: what matches, and how far that came unless it is the end.
+    /// Reads a batch from the history. Returns the matches, and the position reached unless the
+    /// scan is complete.
     fn read(self, before: Option<Place>) -> Result<(Vec<Retired>, Option<Place>), Failure> {
         let query = self.finished_query(before);
         let mut batch = self.edge.backend.finished_runs(&query)?;
@@ -402,7 +405,7 @@ impl Listing<'_> {
         Ok((batch, last))
     }
 
-    /// How many there are, on all pages; `None` if they are too many to be counted.
+    /// Counts the matching runs on all pages. Returns `None` if there are too many to count.
     fn count(self) -> Result<Option<u64>, Failure> {
         let all = Self { limit: usize::MAX - 1, ..self };
         if let Some(parent) = self.filter.parent {

@@ -1,4 +1,4 @@
-//! The log of an attempt: all of it, the last lines, from a place on, or as it is written.
+//! Reads an attempt's log: in full, the last lines, from an offset, or live.
 
 use std::io;
 use std::sync::Arc;
@@ -24,21 +24,19 @@ use crate::request::{Call, Query, bad_query};
 use crate::time::{Span, Time, now};
 use crate::view::LogStream;
 
-/// Bytes of one look for where an instant begins: some lines, whatever they are.
+/// Bytes read per step of the binary search for a timestamp: enough for several lines.
 const LOOK_BYTES: u32 = 16 * 1024;
 
-/// Lines of which a tail may consist.
+/// Maximum value of `tail`.
 const TAIL_MAX: u64 = 100_000;
 
-/// How long a log that is followed may be out of reach: an election and a new session of the
-/// worker, several times over.
+/// How long a followed log may be unreachable. This covers several elections and worker reconnects.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
 
-/// How long to wait before asking again for what is out of reach.
+/// Retry delay while the log is unreachable.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// `GET /v1/runs/{run}/tasks/{task}/attempts/{attempt}/log`: from whichever node has it, as text,
-/// lines of JSON or a stream.
+/// `GET /v1/runs/{run}/tasks/{task}/attempts/{attempt}/log`: get or stream the log of an attempt.
 pub(super) async fn get(
     At((run, task, which)): At<(RunId, String, Which)>,
     call: Call,
@@ -78,17 +76,17 @@ pub(super) async fn get(
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(form.media())),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
-        // Ranges are of the bytes that `format=raw` sends.
+        // Only `format=raw` supports byte ranges.
         (header::ACCEPT_RANGES, HeaderValue::from_static("none")),
         (LOG_OFFSET, HeaderValue::from(offset)),
-        // Terminal colours and all: no browser shall take it for anything but text.
+        // The log is untrusted. Browsers must treat it as plain text.
         (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
     ];
     Ok((headers, body).into_response())
 }
 
-/// Where to begin for the lines of an instant and later: found by halves, for a log may be large,
-/// and its lines are in order. Some that are earlier may follow.
+/// Binary-searches the log for an offset from which to read the lines written since `since`. A few
+/// earlier lines may follow that offset.
 async fn begin_of(edge: &Edge, source: &Source, since: UnixMs) -> Result<u64, ReadError> {
     let (mut from, mut to) = (0, source.size(edge).await?);
     while to.saturating_sub(from) > u64::from(LOOK_BYTES) {
@@ -103,7 +101,7 @@ async fn begin_of(edge: &Edge, source: &Source, since: UnixMs) -> Result<u64, Re
     Ok(from)
 }
 
-/// Which part of the log is asked for.
+/// The requested part of the log.
 #[derive(Clone, Copy, Debug)]
 struct Wanted {
     from: ReadFrom,
@@ -118,42 +116,47 @@ impl Wanted {
         let from = match (tail, offset) {
             (None, offset) => ReadFrom::Offset(offset.unwrap_or(0)),
             (Some(tail), None) if tail <= TAIL_MAX => ReadFrom::Tail(tail),
-            (Some(_), None) => return Err(bad_query("tail", format!("{TAIL_MAX} is the most"))),
-            (Some(_), Some(_)) => return Err(bad_query("tail", "give it or offset, not both")),
+            (Some(_), None) => {
+                return Err(bad_query("tail", format!("must be at most {TAIL_MAX}")));
+            }
+            (Some(_), Some(_)) => return Err(bad_query("tail", "cannot be combined with offset")),
         };
         let stream = match query.one("stream")? {
             None => None,
             Some("stdout") => Some(LogStream::Stdout),
             Some("stderr") => Some(LogStream::Stderr),
-            Some(_) => return Err(bad_query("stream", "say stdout or stderr")),
+            Some(_) => return Err(bad_query("stream", "must be stdout or stderr")),
         };
         let since = query.one("since")?.map(instant).transpose()?;
         Ok(Self { from, since, follow: query.flag("follow")?, stream })
     }
 }
 
-/// An instant, or how long ago it was.
+/// Parses a timestamp, or a duration before now.
 fn instant(text: &str) -> Result<UnixMs, Failure> {
     match (text.parse(), text.parse()) {
         (Ok(Span(ago)), _) => Ok(UnixMs(now().0.saturating_sub(ago.0))),
         (_, Ok(Time(at))) => Ok(at),
-        (Err(_), Err(_)) => Err(bad_query("since", "say 5m, or 2026-11-20T09:30:00Z")),
+        (Err(_), Err(_)) => Err(bad_query(
+            "since",
+            "must be a duration such as 5m or a timestamp such as 2026-11-20T09:30:00Z",
+        )),
     }
 }
 
-/// How lines are told.
+/// The output format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// As the task wrote them.
+    /// Plain text, as the task wrote it.
     Text,
-    /// A JSON object a line.
+    /// One JSON object per line.
     Ndjson,
-    /// An event a line; its id is where the next begins.
+    /// One server-sent event per line. Its ID is the offset of the next line.
     Sse,
 }
 
 impl Form {
-    /// What the request wants; `None` for the file as the worker keeps it.
+    /// Returns the requested format, or `None` for the raw file.
     fn of(call: &Call, query: Query<'_>) -> Result<Option<Self>, Failure> {
         match query.one("format")? {
             None if call.accepts("application/x-ndjson") => Ok(Some(Self::Ndjson)),
@@ -162,7 +165,7 @@ impl Form {
             Some("ndjson") => Ok(Some(Self::Ndjson)),
             Some("sse") => Ok(Some(Self::Sse)),
             Some("raw") => Ok(None),
-            Some(_) => Err(bad_query("format", "say text, ndjson, sse or raw")),
+            Some(_) => Err(bad_query("format", "must be text, ndjson, sse or raw")),
         }
     }
 
@@ -190,7 +193,7 @@ impl Form {
         }
     }
 
-    /// What shows that the stream is alive where there is nothing to tell.
+    /// Returns the keep-alive bytes for an idle stream.
     fn ping(self) -> &'static [u8] {
         match self {
             Self::Text => b"",
@@ -200,28 +203,28 @@ impl Form {
     }
 }
 
-/// A log on its way to a client.
+/// The state of one open log stream.
 struct Reading {
     edge: Arc<Edge>,
     source: Source,
     form: Form,
-    /// Until a line is not before it.
+    /// Earlier lines are skipped. Cleared at the first line that is not earlier.
     since: Option<UnixMs>,
     stream: Option<LogStream>,
     lines: Lines,
     /// Where to read next.
     next: u64,
-    /// Where to stop; `None` to go on until the attempt has ended.
+    /// End offset, or `None` to follow until the attempt ends.
     until: Option<u64>,
-    /// What was read and not yet told.
+    /// A chunk that has been read but not yet sent.
     read: Option<Chunk>,
-    /// When its worker last answered.
+    /// When the worker last responded.
     reached: Instant,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Reading {
-    /// The next bytes to send, and what is left to do.
+    /// Returns the next bytes to send and the remaining state.
     async fn next(reading: Option<Self>) -> io::Result<Option<(Bytes, Option<Self>)>> {
         let Some(mut reading) = reading else { return Ok(None) };
         loop {
@@ -264,7 +267,7 @@ impl Reading {
         }
     }
 
-    /// Turns what was read into what is sent, and tells whether that was all.
+    /// Formats a chunk, and returns whether it was the last one.
     fn tell(&mut self, chunk: Chunk) -> (Bytes, bool) {
         let Chunk { offset, bytes, size, complete } = chunk;
         self.next = offset + bytes.len() as u64;

@@ -1,4 +1,4 @@
-//! Every route on one screen, and the handlers, a noun each.
+//! The route table. Each submodule holds the handlers for one resource.
 
 mod amend;
 mod approval;
@@ -48,28 +48,28 @@ use crate::gate::guard;
 use crate::view::{Calendar, Channel, Environment, Secret, Variable};
 pub(crate) use schema::OPENAPI;
 
-/// For load balancers and editors: they tell nothing of the cluster. Or what is asked proves by
-/// itself who asks.
+/// No token required. These routes reveal nothing about the cluster (probes and schemas), or
+/// authenticate the request themselves (webhooks).
 const ANYONE: Option<Role> = None;
 const VIEWER: Option<Role> = Some(Role::Viewer);
 const OPERATOR: Option<Role> = Some(Role::Operator);
 const AUTHOR: Option<Role> = Some(Role::Author);
 const ADMIN: Option<Role> = Some(Role::Admin);
 
-/// A route, for the description of the API and for tests.
+/// Route metadata, for the OpenAPI document and for tests.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
-    /// As the router has it: `/v1/runs/{run}`.
+    /// Path template, such as `/v1/runs/{run}`.
     pub path: &'static str,
-    /// In small letters.
+    /// HTTP method, in lower case.
     pub method: &'static str,
-    /// The least role that may; `None` for everybody.
+    /// Minimum role, or `None` for a public route.
     pub role: Option<Role>,
-    /// The function of a module of `v1` that answers.
+    /// Path of the handler function, relative to `v1`.
     pub handler: &'static str,
-    /// The types that its body is read into.
+    /// The types that the request body is parsed into.
     pub body: &'static [&'static str],
-    /// How it answers where nothing goes wrong: a status, and a type as JSON or another form.
+    /// Success responses: a status, and the name of a JSON type or of another format.
     pub answers: &'static [(u16, &'static str)],
 }
 
@@ -78,7 +78,7 @@ macro_rules! routes {
         $method:ident $role:ident $($handler:ident)::+ $(::<$of:ident>)? $(($($body:ident),+))?
         => $($status:literal $($form:ty)?)|+
     ),+;)+) => {
-        /// Every route there is.
+        /// All routes.
         pub const ROUTES: &[Route] = &[$($(Route {
             path: $path,
             method: stringify!($method),
@@ -99,7 +99,7 @@ macro_rules! routes {
     };
 }
 
-// Path: a method, the least role that may, what answers (what is read of the body) => how.
+// Path: method, minimum role, handler(body types) => success responses.
 routes! {
     "/v1/workflows":
         get VIEWER workflow::list => 200 Page<WorkflowSummary>,
@@ -229,9 +229,12 @@ routes! {
 }
 
 async fn no_such_route(uri: Uri) -> Failure {
-    Failure::new(Code::NoSuchRoute, format!("nothing at {}", uri.path()))
+    Failure::new(Code::NoSuchRoute, format!("no route matches {}", uri.path()))
 }
 
 async fn method_not_allowed(method: Method, uri: Uri) -> Failure {
-    Failure::new(Code::MethodNotAllowed, format!("{} does not take {method}", uri.path()))
+    Failure::new(
+        Code::MethodNotAllowed,
+        format!("{} does not support the {method} method", uri.path()),
+    )
 }

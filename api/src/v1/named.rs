@@ -1,4 +1,4 @@
-//! What workflows name, and the cluster may not have: a slip of the pen, or yet to be made.
+//! Checks that the channels, calendars and pools that a workflow refers to exist.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +9,14 @@ use crate::edge::Edge;
 use crate::error::Failure;
 use crate::spec::{self, Code, Diagnostic, Severity};
 
-/// Something that a workflow names.
+/// A reference from a workflow to a cluster resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Named<'a> {
-    /// Somebody to be told.
+    /// A notification channel.
     Channel(&'a Name),
-    /// Days on which a schedule comes.
+    /// A calendar used by a schedule.
     Calendar(&'a Name),
-    /// Slots that tasks share.
+    /// A pool used by a task.
     Pool(&'a Name),
 }
 
@@ -35,31 +35,31 @@ impl Named<'_> {
             Self::Calendar(name) => ("calendar", name, "--include MON-FRI"),
             Self::Pool(name) => ("pool", name, "SLOTS"),
         };
-        let way_out = format!("make it: quorate {kind} set {name} {options}");
-        let message = format!("there is no {kind} {name}; {way_out}");
+        let way_out = format!("create it with `quorate {kind} set {name} {options}`");
+        let message = format!("{kind} {name} not found; {way_out}");
         Diagnostic::new(Severity::Error, Code::UnknownName, message)
     }
 }
 
-/// Whom it tells.
+/// Returns the channels used by the workflow's alerts.
 pub(super) fn channels(definition: &Definition) -> BTreeSet<Named<'_>> {
     let rules = definition.alerts.iter().flatten();
     rules.flat_map(|rule| &rule.to).map(Named::Channel).collect()
 }
 
-/// By which days it comes.
+/// Returns the calendars used by the workflow's schedules.
 pub(super) fn calendars(definition: &Definition) -> BTreeSet<Named<'_>> {
     let named = definition.schedules.iter().filter_map(|said| said.calendar.as_ref());
     named.map(Named::Calendar).collect()
 }
 
-/// What its tasks share with others.
+/// Returns the pools used by the workflow's tasks.
 pub(super) fn pools(definition: &Definition) -> BTreeSet<Named<'_>> {
     let shares = definition.tasks.iter().filter_map(|task| task.demand.pool.as_ref());
     shares.map(|share| Named::Pool(&share.name)).collect()
 }
 
-/// A finding for each that is not there.
+/// Returns a diagnostic for each missing resource.
 pub(super) async fn missing(
     edge: &Edge,
     named: &BTreeSet<Named<'_>>,
@@ -71,18 +71,19 @@ pub(super) async fn missing(
     if edge.look(missing).is_empty() {
         return Ok(Vec::new());
     }
-    // It may be there, and not have come here yet.
+    // The resource may exist but not be applied on this node yet.
     edge.backend.catch_up().await?;
     Ok(edge.look(missing))
 }
 
-/// What can be written before a worker can do it is refused when it is to run, not when its turn
-/// comes.
+/// Reports task kinds that the parser accepts but no worker supports, so that the run is rejected
+/// at submission and does not fail later.
 pub(super) fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = Diagnostic> {
     spec::ahead_of_workers(definition).map(|task| {
         let (id, kind) = (&task.id, task.action.kind());
-        let way_out = "say `disabled: true` to leave it out";
-        let message = format!("no worker runs `{kind}` yet, which task {id} is: {way_out}");
+        let way_out = "set `disabled: true` to skip it";
+        let message =
+            format!("task {id} has kind `{kind}`, which workers do not support yet; {way_out}");
         Diagnostic::new(Severity::Error, Code::NotSupportedYet, message)
     })
 }

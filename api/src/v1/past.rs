@@ -1,4 +1,4 @@
-//! What the cluster was: backups, and the log.
+//! Backups and Raft log reads.
 
 use axum::Json;
 use axum::body::Body;
@@ -13,9 +13,8 @@ use crate::page::Page;
 use crate::request::Call;
 use crate::view::EntryView;
 
-/// `GET /v1/cluster/snapshot`: a backup of everything, or of what there was after the entry
-/// `?at=`. It breaks off if it cannot be completed; whoever takes it sees by its end whether it is
-/// whole.
+/// `GET /v1/cluster/snapshot`: download a backup. If the backup cannot be completed, the download
+/// is aborted. The end of the file shows whether it is complete.
 pub(super) async fn snapshot(call: Call) -> Answered {
     let at: Option<u64> = call.query(&["at"])?.parsed("at")?;
     let permit = call.edge.open_stream()?;
@@ -31,8 +30,8 @@ pub(super) async fn snapshot(call: Call) -> Answered {
     Ok((headers, Body::from_stream(pieces)).into_response())
 }
 
-/// `GET /v1/cluster/log`: entries from `?from=` on, or the last. There is no next page: the entry
-/// behind the last is asked for, and none is there until it is.
+/// `GET /v1/cluster/log`: list Raft log entries. There is no page token. To continue, set `from` to
+/// the last index plus one.
 pub(super) async fn log(call: Call) -> Answered {
     let query = call.query(&["from", "limit"])?;
     let from: Option<u64> = query.parsed("from")?;

@@ -1,4 +1,4 @@
-//! Pausing runs and workflows, and having them go on.
+//! Pausing and resuming runs and workflows.
 
 use axum::Json;
 use quorate_model::command::{PauseRun, PauseWorkflow, ResumeRun, ResumeWorkflow};
@@ -11,13 +11,13 @@ use crate::request::Write;
 use crate::view::{Accepted, WorkflowAccepted};
 use crate::wish::Words;
 
-/// `POST /v1/runs/{run}/pause`: nothing more of it starts; what runs goes on.
+/// `POST /v1/runs/{run}/pause`: pause a run. Running tasks finish, and no new tasks start.
 pub(super) async fn run(At(run): At<RunId>, write: Write) -> Answered {
     let Words { by, reason } = write.read()?;
     change_run(&write, run, Command::PauseRun(PauseRun { run, by, reason })).await
 }
 
-/// `POST /v1/runs/{run}/resume`: has it go on.
+/// `POST /v1/runs/{run}/resume`: resume a run.
 pub(super) async fn resume_run(At(run): At<RunId>, write: Write) -> Answered {
     let Words { by, reason } = write.read()?;
     change_run(&write, run, Command::ResumeRun(ResumeRun { run, by, reason })).await
@@ -29,7 +29,8 @@ async fn change_run(write: &Write, run: RunId, command: Command) -> Answered {
     Ok(done.on(Json(Accepted { id: run })))
 }
 
-/// `POST /v1/workflows/{name}/pause`: its runs start nothing more, those to come included.
+/// `POST /v1/workflows/{name}/pause`: pause a workflow. Its current and future runs start no new
+/// tasks.
 pub(super) async fn workflow(At(name): At<Name>, write: Write) -> Answered {
     let Words { by, reason } = write.read()?;
     let command = PauseWorkflow { workflow: name.clone(), by, reason };
@@ -37,7 +38,7 @@ pub(super) async fn workflow(At(name): At<Name>, write: Write) -> Answered {
     Ok(done.on(Json(WorkflowAccepted { name })))
 }
 
-/// `POST /v1/workflows/{name}/resume`: takes a pause of the workflow back.
+/// `POST /v1/workflows/{name}/resume`: resume a workflow.
 pub(super) async fn resume_workflow(At(name): At<Name>, write: Write) -> Answered {
     let Nothing {} = write.read()?;
     let command = ResumeWorkflow { workflow: name.clone() };

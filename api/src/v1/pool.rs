@@ -18,13 +18,13 @@ use crate::request::{Call, Write};
 use crate::view::{PoolAccepted, PoolView};
 use crate::wait::READ;
 
-/// `GET /v1/pools`: by name.
+/// `GET /v1/pools`: list pools.
 pub(super) async fn list(call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let after = position.and_then(|name| String::from_utf8(name).ok());
     let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    // How much of them is taken changes with every task.
+    // Slot usage changes with every task, so watch every topic.
     let index = call.refresh_list(query, Topic::All).await?;
     let page = call.edge.look(|state| {
         let mut rest = state.pools().range::<str, _>((after, Bound::Unbounded));
@@ -39,7 +39,7 @@ pub(super) async fn list(call: Call) -> Answered {
     Ok(found(index, &page))
 }
 
-/// `GET /v1/pools/{name}`: with the tasks that run on it.
+/// `GET /v1/pools/{name}`: get a pool and the tasks that use it.
 pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
     let look = || {
         let changed = call.edge.feed.changed(Topic::All);
@@ -57,14 +57,14 @@ pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
     Ok((tag, found(index, &view)).into_response())
 }
 
-/// How large a pool is to be.
+/// The size of a pool.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) struct Slots {
-    /// How many tasks run on it at once, where each takes one.
+    /// Number of slots. By default, each running task uses one.
     slots: u32,
 }
 
-/// `PUT /v1/pools/{name}`: makes it, or changes how many slots it has.
+/// `PUT /v1/pools/{name}`: create or resize a pool.
 pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
     let Slots { slots } = write.read()?;
     let expected = match Precondition::of(&write.call)? {
@@ -84,7 +84,7 @@ pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
     Ok(done.on((tag, Json(PoolAccepted { name, slots }))))
 }
 
-/// `DELETE /v1/pools/{name}`: if nothing runs on it.
+/// `DELETE /v1/pools/{name}`: delete an unused pool.
 pub(super) async fn delete(At(name): At<Name>, write: Write) -> Answered {
     write.call.query(&[])?;
     let expected = match Precondition::of_what_is_there(&write.call)? {
@@ -102,5 +102,5 @@ fn view(state: &State, name: &Name) -> Result<PoolView, Failure> {
 
 fn find<'a>(state: &'a State, name: &Name) -> Result<&'a Pool, Failure> {
     let pool = state.pools().get(name);
-    pool.ok_or_else(|| Failure::new(Code::NoSuchPool, format!("no pool {name}")))
+    pool.ok_or_else(|| Failure::new(Code::NoSuchPool, format!("pool {name} not found")))
 }

@@ -1,4 +1,4 @@
-//! `If-Match` and `If-None-Match` on what has versions.
+//! Optimistic concurrency control with `If-Match` and `If-None-Match`.
 
 use axum::http::{HeaderValue, header};
 use quorate_model::{LogIndex, VersionTag};
@@ -6,17 +6,17 @@ use quorate_model::{LogIndex, VersionTag};
 use crate::error::Failure;
 use crate::request::{Call, bad_header};
 
-/// What a write makes itself depend on.
+/// The condition of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Precondition {
-    /// Nothing.
+    /// The write is unconditional.
     None,
-    /// `If-None-Match: *`: there is no such thing.
+    /// `If-None-Match: *`: the resource must not exist.
     Absent,
-    /// `If-Match: *`: there is one.
+    /// `If-Match: *`: the resource must exist.
     Present,
-    /// `If-Match: "v3-57"`: its newest version is this one. `"v3"` will do for people, and is the
-    /// third also of what was made anew.
+    /// `If-Match: "v3-57"`: this must be the latest version. The short form `"v3"` is accepted, but
+    /// it also matches version 3 of a resource that was deleted and created again.
     Version(VersionTag),
 }
 
@@ -29,26 +29,29 @@ impl Precondition {
             (None, Some("*")) => Ok(Self::Absent),
             (Some("*"), None) => Ok(Self::Present),
             (Some(tag), None) => {
-                let bad = || bad_header(&header::IF_MATCH, "give one ETag, as \"v3-57\", or *");
+                let bad =
+                    || bad_header(&header::IF_MATCH, "must be one ETag, such as \"v3-57\", or *");
                 parse(tag).map(Self::Version).ok_or_else(bad)
             }
-            (None, Some(_)) => Err(bad_header(&header::IF_NONE_MATCH, "give * or nothing")),
+            (None, Some(_)) => Err(bad_header(&header::IF_NONE_MATCH, "must be * or omitted")),
             (Some(_), Some(_)) => {
-                Err(bad_header(&header::IF_MATCH, "give it or If-None-Match, not both"))
+                Err(bad_header(&header::IF_MATCH, "cannot be combined with If-None-Match"))
             }
         }
     }
 
-    /// Of a write to what must be there.
+    /// Parses the precondition of a write to an existing resource.
     pub(super) fn of_what_is_there(call: &Call) -> Result<Self, Failure> {
         match Self::of(call)? {
-            Self::Absent => Err(bad_header(&header::IF_NONE_MATCH, "use If-Match here")),
+            Self::Absent => {
+                Err(bad_header(&header::IF_NONE_MATCH, "not supported here; use If-Match"))
+            }
             found @ (Self::None | Self::Present | Self::Version(_)) => Ok(found),
         }
     }
 }
 
-/// Reads the tag of a version, whatever it looked like then.
+/// Parses the version from an `ETag`, ignoring the suffix added by `etag_as_of`.
 fn parse(tag: &str) -> Option<VersionTag> {
     let mut numbers = tag.strip_prefix("\"v")?.strip_suffix('"')?.split('-');
     let version = numbers.next()?.parse().ok()?;
@@ -56,12 +59,13 @@ fn parse(tag: &str) -> Option<VersionTag> {
     Some(VersionTag { version, index })
 }
 
-/// Names a version as it was after an entry, where what is shown of it changes without a new one.
+/// Returns an `ETag` that includes a log index, for a view that can change without a new version.
 pub(super) fn etag_as_of(tag: VersionTag, entry: u64) -> HeaderValue {
-    HeaderValue::from_str(&format!("\"{tag}-{entry}\"")).expect("numbers are fit for a header")
+    HeaderValue::from_str(&format!("\"{tag}-{entry}\""))
+        .expect("a version tag is a valid header value")
 }
 
-/// Names a version to those who come back with it.
+/// Returns the `ETag` of a version.
 pub(super) fn etag(tag: VersionTag) -> HeaderValue {
-    HeaderValue::from_str(&format!("\"{tag}\"")).expect("numbers are fit for a header")
+    HeaderValue::from_str(&format!("\"{tag}\"")).expect("a version tag is a valid header value")
 }

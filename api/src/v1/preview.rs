@@ -1,4 +1,4 @@
-//! What a run would be, without there being one.
+//! Dry runs: previews a run without creating it.
 
 use axum::Json;
 use axum::response::IntoResponse as _;
@@ -12,7 +12,7 @@ use crate::error::{Failure, Fault};
 use crate::time::now;
 use crate::view::{Preview, RunView, TaskView};
 
-/// Tells how a run would begin: the same command, applied to a state of its own.
+/// Previews a run by applying the real command to a scratch state.
 pub(super) fn preview(edge: &Edge, start: StartRun, warnings: Vec<Fault>) -> Answered {
     let run = start.run;
     let source = edge.look(|state| by_itself(state, start.source));
@@ -28,7 +28,7 @@ pub(super) fn preview(edge: &Edge, start: StartRun, warnings: Vec<Fault>) -> Ans
     Ok(Json(Preview { run: RunView::full(&found), tasks, warnings }).into_response())
 }
 
-/// A source that means the same to a state that knows no workflows.
+/// Embeds the definition in the source, because the scratch state has no workflows.
 fn by_itself(state: &State, source: WorkflowSource) -> WorkflowSource {
     match source {
         WorkflowSource::Stored { name, version } => {

@@ -1,4 +1,4 @@
-//! Whether the node is there, and how it does: for load balancers, monitors and people.
+//! Version, health and metrics endpoints.
 
 use axum::Json;
 use axum::http::{HeaderValue, header};
@@ -9,11 +9,11 @@ use crate::error::{Code, Failure};
 use crate::request::Call;
 use crate::view::VersionView;
 
-/// How far apply may be behind what is committed on a node that is ready: some tenths of a
-/// second of work.
+/// Maximum number of committed but unapplied entries on a ready node: a fraction of a second of
+/// work.
 const LAG_MAX: u64 = 1_000;
 
-/// `GET /v1/version`: what answers.
+/// `GET /v1/version`: get the server version.
 pub(super) async fn version(call: Call) -> Answered {
     call.query(&[])?;
     let view = VersionView {
@@ -24,28 +24,28 @@ pub(super) async fn version(call: Call) -> Answered {
     Ok(Json(view).into_response())
 }
 
-/// `GET /healthz`: the process is alive. Says nothing of the cluster: to restart a node that
-/// has lost its peers helps nobody.
+/// `GET /healthz`: check that the server process is alive. Cluster health is ignored, because
+/// restarting a node that has lost its peers does not help.
 pub(super) async fn health() -> &'static str {
     "ok\n"
 }
 
-/// `GET /readyz`: requests may be sent here.
+/// `GET /readyz`: check that the node is ready to serve requests.
 pub(super) async fn ready(call: Call) -> Answered {
     call.query(&[])?;
     let cluster = call.edge.backend.cluster();
     let not_ready = |detail: String| Err(Failure::new(Code::NotReady, detail));
     if cluster.leader.is_none() || !cluster.quorate {
-        return not_ready("this node knows no leader that has a quorum".to_owned());
+        return not_ready("this node has no leader with a quorum".to_owned());
     }
     let lag = cluster.committed_index.saturating_sub(cluster.applied_index);
     if lag > LAG_MAX {
-        return not_ready(format!("this node is {lag} entries behind"));
+        return not_ready(format!("this node is {lag} log entries behind"));
     }
     Ok("ok\n".into_response())
 }
 
-/// `GET /metrics`: in the OpenMetrics text format.
+/// `GET /metrics`: get metrics in the OpenMetrics text format.
 pub(super) async fn metrics(call: Call) -> Answered {
     call.query(&[])?;
     let media = "application/openmetrics-text; version=1.0.0; charset=utf-8";

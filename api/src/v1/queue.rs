@@ -1,4 +1,4 @@
-//! The queue: tasks whose turn has come, and what each waits for.
+//! The queue of ready tasks, and what each is waiting for.
 
 use quorate_model::Place;
 
@@ -10,14 +10,14 @@ use crate::request::Call;
 use crate::view::QueuedView;
 use crate::wait::READ;
 
-/// `GET /v1/queue`: those whose turn comes first in front.
+/// `GET /v1/queue`: list queued tasks in dispatch order.
 pub(super) async fn list(call: Call) -> Answered {
     let query =
         call.query(&["stuck", "limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let only_stuck = query.flag("stuck")?;
     let after: Option<Place> = position.and_then(|place| serde_json::from_slice(&place).ok());
-    // Workers that come and go count as well.
+    // Worker changes also affect the result, so watch every topic.
     let index = call.refresh_list(query, Topic::All).await?;
     let page = call.edge.look(|state| {
         let view = |place: &Place| QueuedView::of(state, place.task);
@@ -30,7 +30,8 @@ pub(super) async fn list(call: Call) -> Answered {
         let mut rest = all.iter().skip_while(|place| Some(**place) <= after);
         let places: Vec<&Place> = rest.by_ref().take(limit).collect();
         let last = places.last().filter(|_| rest.next().is_some());
-        let end = last.map(|last| serde_json::to_vec(last).expect("a place is all numbers"));
+        let end =
+            last.map(|last| serde_json::to_vec(last).expect("a queue key contains only numbers"));
         let items = places.into_iter().filter_map(view).collect();
         let total = query.total(|| all.len())?;
         Ok::<_, Failure>(Page { total, ..query.page(items, end.as_deref()) })

@@ -1,4 +1,4 @@
-//! Doing runs again that are over.
+//! Reruns of finished runs.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ use crate::error::{Code, Failure, Fault};
 use crate::request::Write;
 use crate::wish::Words;
 
-/// `POST /v1/runs/{run}/retry`: a new run that does again what failed, or what is asked for. The
-/// earlier one stays as it ended.
+/// `POST /v1/runs/{run}/retry`: rerun a finished run. This creates a new run and leaves the
+/// original unchanged.
 pub(super) async fn retry(At(id): At<RunId>, write: Write) -> Answered {
     write.call.query(&[])?;
     let (wish, words): (RetryWish, _) = write.fields()?;
@@ -34,41 +34,41 @@ pub(super) async fn retry(At(id): At<RunId>, write: Write) -> Answered {
     start::begin(&write, start, is_dry, workflow, warnings).await
 }
 
-/// What is to be done again, and how.
+/// A request to rerun a finished run.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct RetryWish {
-    /// What failed, if nothing is said; only one of this, `from` and `only`.
+    /// Which tasks to rerun. Set at most one of `scope`, `from` and `only`. Default: `failed`.
     scope: Option<Part>,
-    /// This task and all that come after it.
+    /// Rerun this task and all tasks downstream of it.
     from: Option<String>,
-    /// This task alone.
+    /// Rerun only this task.
     only: Option<String>,
-    /// Parameters that are to be others than before.
+    /// Parameters to override.
     params: Map<String, Value>,
-    /// Only tells what the run would be.
+    /// Preview the run without starting it.
     dry_run: bool,
 }
 
-/// How much of a run is to be done again.
+/// Which tasks of a run to rerun.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Part {
-    /// What failed, and all that comes after it.
+    /// Failed tasks and all tasks downstream of them.
     Failed,
-    /// All of it.
+    /// All tasks.
     All,
 }
 
 impl RetryWish {
-    /// The tasks that are meant.
+    /// Resolves the selected tasks.
     fn scope(&self, definition: &Definition) -> Result<Scope, Failure> {
         match (&self.scope, &self.from, &self.only) {
             (None | Some(Part::Failed), None, None) => Ok(Scope::Failed),
             (Some(Part::All), None, None) => Ok(Scope::All),
             (None, Some(from), None) => start::position(definition, "from", from).map(Scope::From),
             (None, None, Some(only)) => start::position(definition, "only", only).map(Scope::Only),
-            _ => Err(invalid("scope", "say one of scope, from and only")),
+            _ => Err(invalid("scope", "set only one of scope, from and only")),
         }
     }
 
@@ -76,16 +76,17 @@ impl RetryWish {
         let Retired { id, run: past, definition } = earlier;
         let scope = self.scope(definition)?;
         if !past.has_ended() {
-            let detail = format!("run {id} has not ended; have its tasks tried again one by one");
+            let detail = format!("run {id} has not finished; retry its tasks individually");
             return Err(Failure::new(Code::RunGoesOn, detail).of_run(*id));
         }
         if let Some(parent) = past.parent.as_ref().filter(|parent| parent.items.is_some()) {
             let (task, of) = (&parent.name, parent.task.run);
-            let detail = format!("run {id} does task {task} of run {of}; do that one again");
+            let detail =
+                format!("run {id} belongs to task {task} of run {of}; retry that run instead");
             return Err(Failure::new(Code::Conflict, detail).of_run(of));
         }
         let start = plan::repeat(RunId(Uuid::now_v7()), earlier, scope).ok_or_else(|| {
-            let detail = format!("nothing of run {id} failed; scope all does all of it again");
+            let detail = format!("run {id} has no failed tasks; use scope all to rerun every task");
             Failure::new(Code::NothingFailed, detail).of_run(*id)
         })?;
         let (Words { by, reason }, since) = (words, past.data_since());
@@ -94,18 +95,18 @@ impl RetryWish {
         if self.params.is_empty() {
             return Ok(start);
         }
-        // Items that were done with another one are done again.
+        // The parameters changed, so items that ran with the old values are rerun.
         let mut start = start;
         start.head_start.ended.retain(|task| task.end != TaskEnd::Cancelled);
-        // Those of then, but for these.
+        // Start from the original parameters and apply the overrides.
         let mut all = start.params.value().as_object().cloned().unwrap_or_default();
         all.extend(read(definition, self.params).map_err(refused)?);
         start::with_params(edge, start, definition, &all).map_err(refused)
     }
 }
 
-/// The variables that a run was given, and those that it could look up of the runs around it: it is
-/// done again without them.
+/// Returns a run's variables, including those inherited from its parent runs, because the rerun has
+/// no parent.
 fn vars_of(edge: &Edge, past: &Run) -> BTreeMap<Name, Json> {
     let parent = past.parent.as_ref().filter(|parent| parent.is_awaited);
     let around = parent.and_then(|parent| run::find(edge, parent.task.run).ok());
@@ -114,7 +115,7 @@ fn vars_of(edge: &Edge, past: &Run) -> BTreeMap<Name, Json> {
     vars
 }
 
-/// Warns of tasks that are not done again though they were done with another parameter.
+/// Warns about reused tasks that refer to a parameter whose value changed.
 fn outdated(earlier: &Retired, start: &StartRun) -> Vec<Fault> {
     let Retired { run: past, definition, .. } = earlier;
     let (then, now) = (past.params.value(), start.params.value());
@@ -125,14 +126,14 @@ fn outdated(earlier: &Retired, start: &StartRun) -> Vec<Fault> {
     let warn = |said: &TaskDefinition| {
         let param = changed.iter().find(|name| mentions(said, name))?;
         let id = &said.id;
-        let message = format!("{id} was done with another {param}, and is not done again");
-        let help = Some(format!("to do it again, too, retry from {id}"));
+        let message = format!("task {id} ran with a different value of {param} and is not rerun");
+        let help = Some(format!("to rerun it too, retry from {id}"));
         Some(Fault { severity: "warning".to_owned(), message, help, ..Fault::default() })
     };
     if changed.is_empty() { Vec::new() } else { done.filter_map(warn).collect() }
 }
 
-/// Whether anything that a task is told refers to a parameter.
+/// Whether a task's definition refers to a parameter.
 fn mentions(said: &TaskDefinition, param: &str) -> bool {
     let text = serde_json::to_string(said).unwrap_or_default();
     let word = format!("params.{param}");

@@ -1,4 +1,4 @@
-//! A run: how it stands, what happened in it, and its end.
+//! Reading, waiting for and cancelling a run.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -18,30 +18,31 @@ use crate::view::{Accepted, RunView, Transition, TransitionView};
 use crate::wait::{READ, until};
 use crate::wish::Words;
 
-/// A run that must be there.
+/// Returns a run, or a not-found error.
 pub(super) fn find(edge: &Edge, id: RunId) -> Result<Retired, Failure> {
     edge.run(id)?.ok_or_else(|| Failure::no_such_run(id))
 }
 
-/// A run that must be there, and the entry that last changed it.
+/// Returns a run with the index of its last change, or a not-found error.
 pub(super) fn look(edge: &Edge, id: RunId) -> Result<(LogIndex, Retired), Failure> {
     find(edge, id).map(|found| (found.run.changed.index, found))
 }
 
-/// `GET /v1/runs/{run}`: all there is to say of it, but for its tasks.
+/// `GET /v1/runs/{run}`: get a run.
 pub(super) async fn get(At(id): At<RunId>, call: Call) -> Answered {
     let query = call.query(&READ)?;
     let (index, run) = call.read(query, Topic::Run(id), || look(&call.edge, id)).await?;
     Ok(found(index, &full(&call.edge, &run)))
 }
 
-/// All there is to say of a run, and of those that it waits for.
+/// Builds the detailed view of a run, including the runs that it waits for.
 fn full(edge: &Edge, run: &Retired) -> RunView {
     let view = RunView::full(run);
     edge.look(|state| view.within(run, state))
 }
 
-/// `GET /v1/runs/{run}/wait`: the run once it has ended, or as it is when the time is up.
+/// `GET /v1/runs/{run}/wait`: wait for a run to finish. On timeout, the run is returned in its
+/// current state.
 pub(super) async fn wait(At(id): At<RunId>, call: Call) -> Answered {
     let query = call.query(&["timeout", "stale"])?;
     let timeout = query.span("timeout", WAIT_DEFAULT, WAIT_MAX)?;
@@ -52,15 +53,15 @@ pub(super) async fn wait(At(id): At<RunId>, call: Call) -> Answered {
     Ok(found(index, &full(edge, &run)))
 }
 
-/// How a run is to stop.
+/// Options for cancelling a run.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Haste {
-    /// Kills what runs at once, and gives it no time to end by itself. Also of a run that is
-    /// stopping.
+    /// Kill running tasks immediately, with no grace period. This also works on a run that is
+    /// already stopping.
     force: bool,
-    /// How much time what runs gets to end by itself, such as `30s`, where that is not what its
-    /// worker gives. Tasks that are stopping never get more than they had.
+    /// Time that running tasks get to exit, such as `30s`. Default: the worker's grace period. The
+    /// grace period of a task that is already stopping is never extended.
     grace: Option<String>,
 }
 
@@ -69,13 +70,17 @@ impl Haste {
         let Some(text) = self.grace else { return Ok(self.force.then_some(DurationMs(0))) };
         let Span(grace) = text.parse().map_err(|error: SpanError| invalid("grace", error))?;
         if self.force && grace != DurationMs(0) {
-            return Err(invalid("grace", "`force` gives no time at all: say one of them"));
+            return Err(invalid(
+                "grace",
+                "cannot be combined with `force`, which allows no grace period",
+            ));
         }
         Ok(Some(grace))
     }
 }
 
-/// `POST /v1/runs/{run}/cancel`: has it stop; it is cancelled once all of it is gone.
+/// `POST /v1/runs/{run}/cancel`: cancel a run. Its state becomes `cancelled` after all of its tasks
+/// have stopped.
 pub(super) async fn cancel(At(run): At<RunId>, write: Write) -> Answered {
     write.call.query(&[])?;
     let (Words { by, reason }, haste): (_, Haste) = write.fields()?;
@@ -85,18 +90,19 @@ pub(super) async fn cancel(At(run): At<RunId>, write: Write) -> Answered {
     Ok(done.on((StatusCode::ACCEPTED, Json(Accepted { id: run }))))
 }
 
-/// The log no longer knows a run that left the live state; it is not unknown for all that.
+/// Turns "run not found" into "run has finished" if the run is in the history. The state machine
+/// knows only live runs.
 pub(super) fn of_finished(edge: &Edge, run: RunId, failure: Failure) -> Failure {
     let is_finished =
         failure.code == Code::NoSuchRun && matches!(edge.backend.finished_run(run), Ok(Some(_)));
     if !is_finished {
         return failure;
     }
-    let detail = format!("run {run} has ended already");
+    let detail = format!("run {run} has already finished");
     Failure { code: Code::RunEnded, detail, ..failure }
 }
 
-/// `GET /v1/runs/{run}/events`: what happened, in the order of the log.
+/// `GET /v1/runs/{run}/events`: list the events of a run, oldest first.
 pub(super) async fn events(At(id): At<RunId>, call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
@@ -114,8 +120,8 @@ pub(super) async fn events(At(id): At<RunId>, call: Call) -> Answered {
     Ok(found(index, &Page { total, ..query.page(all, end.as_deref()) }))
 }
 
-/// Says who led when each was written. Between two entries of one term nobody else did: so of most
-/// runs only the first and the last are looked up, however much happened.
+/// Fills in the leader of each transition by bisection. All entries between two entries of the same
+/// term have the same leader, so most runs need only two lookups.
 async fn name_leaders(edge: &Edge, transitions: &mut [TransitionView]) {
     let mut open = vec![transitions];
     while let Some(some) = open.pop() {
@@ -136,7 +142,7 @@ async fn name_leaders(edge: &Edge, transitions: &mut [TransitionView]) {
     }
 }
 
-/// The term of an entry, and who led in it; `None` if this node does not keep it.
+/// Returns the term and leader of an entry, or `None` if this node no longer has the entry.
 async fn led(edge: &Edge, index: u64) -> Option<(u64, u64)> {
     let entries = edge.backend.entries(Some(LogIndex(index)), 1).await.ok()?;
     entries.first().map(|entry| (entry.term, entry.leader))
@@ -144,7 +150,7 @@ async fn led(edge: &Edge, index: u64) -> Option<(u64, u64)> {
 
 type Place = (u64, Transition, u32, u32);
 
-/// Every transition, in order, to number them.
+/// Assigns each transition its number in page tokens.
 const TRANSITIONS: [Transition; 16] = [
     Transition::RunCreated,
     Transition::AttemptAssigned,

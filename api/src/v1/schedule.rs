@@ -1,4 +1,4 @@
-//! Schedules: when they come, and what became of it.
+//! Schedules: their upcoming times, history and backlog.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -26,14 +26,14 @@ use crate::view::{
 use crate::wait::READ;
 use crate::wish::Words;
 
-/// Instants that are told at once, and unless the request says otherwise.
+/// Maximum and default number of scheduled times per response.
 const INSTANTS_MAX: usize = 1_000;
 const INSTANTS_DEFAULT: usize = 10;
 
-/// A schedule in a list, behind when it comes if the list is in that order.
+/// A schedule's sort key. The time is set only when sorting by next scheduled time.
 type Place = (UnixMs, ScheduleId);
 
-/// `GET /v1/schedules`: by workflow, then by name; or those that come again, the soonest first.
+/// `GET /v1/schedules`: list schedules.
 pub(super) async fn list(call: Call) -> Answered {
     let known = ["workflow", "order_by", "limit", "page_token", "count"];
     let query = call.query(&[&known[..], &READ].concat())?;
@@ -41,7 +41,7 @@ pub(super) async fn list(call: Call) -> Answered {
     let is_by_time = match query.one("order_by")? {
         None | Some("name") => false,
         Some("next") => true,
-        Some(_) => return Err(bad_query("order_by", "there are name and next")),
+        Some(_) => return Err(bad_query("order_by", "must be name or next")),
     };
     let only: BTreeSet<&str> = query.all("workflow").collect();
     let is_asked_for = |name: &Name| only.is_empty() || only.contains(name.as_str());
@@ -75,14 +75,14 @@ pub(super) async fn list(call: Call) -> Answered {
     Ok(found(index, &Page { total, ..page }))
 }
 
-/// The last place of a page, as its token has it.
+/// Decodes the position in a page token.
 fn place(position: &[u8]) -> Option<Place> {
     let (due, id) = std::str::from_utf8(position).ok()?.split_once(' ')?;
     Some((UnixMs(due.parse().ok()?), id.parse().ok()?))
 }
 
-/// The `count` schedules behind `after` that start something next. One whose calendar leaves out
-/// what is due first comes later than others that are due after it.
+/// Returns the `count` schedules after `after` that start a run soonest. If a calendar excludes a
+/// schedule's next due time, the schedule sorts by its first time that is not excluded.
 fn by_time(
     state: &State,
     after: Option<&Place>,
@@ -116,7 +116,7 @@ fn by_time(
     found.into_iter().collect()
 }
 
-/// The schedules behind `after` whose workflows are asked for.
+/// Returns the schedules of the selected workflows that sort after `after` by name.
 fn by_name<'a>(
     state: &'a State,
     after: Option<&'a ScheduleId>,
@@ -132,7 +132,7 @@ fn by_name<'a>(
     ids.filter(move |id| after.is_none_or(|after| id > after)).map(|id| (UnixMs(0), id))
 }
 
-/// A schedule, and what keeps it from going on.
+/// Returns a schedule with its own pause or that of its workflow.
 fn look(state: &State, id: &ScheduleId) -> Option<(DueSchedule, Option<PauseView>)> {
     let found = DueSchedule::find(state, id)?;
     let of_workflow = state.workflows().get(&id.workflow)?.pause.as_ref();
@@ -142,10 +142,10 @@ fn look(state: &State, id: &ScheduleId) -> Option<(DueSchedule, Option<PauseView
 }
 
 pub(super) fn no_such_schedule(id: &ScheduleId) -> Failure {
-    Failure::new(Code::NoSuchSchedule, format!("no schedule {id}"))
+    Failure::new(Code::NoSuchSchedule, format!("schedule {id} not found"))
 }
 
-/// For whoever names a workflow, and means its instants.
+/// Returns the error for a missing schedule, with a hint if the workflow has no schedules at all.
 pub(super) fn has_no_schedule(state: &State, id: &ScheduleId) -> Failure {
     let found = state.workflows().get(&id.workflow);
     if found.is_none_or(|found| !found.schedules.is_empty()) {
@@ -153,13 +153,13 @@ pub(super) fn has_no_schedule(state: &State, id: &ScheduleId) -> Failure {
     }
     let name = &id.workflow;
     let detail = format!(
-        "workflow {name} has no schedule, so it has no instants: give it one, or start a run about \
-         each: quorate submit {name} --logical-time 2026-11-20"
+        "workflow {name} has no schedule; add one, or start a run for each logical date with \
+         `quorate submit {name} --logical-time 2026-11-20`"
     );
     Failure::new(Code::NoSuchSchedule, detail)
 }
 
-/// The schedule that a path names, as fresh as asked, and when any of them changed last.
+/// Reads the schedule named in the path, with the index of the last change to any schedule.
 async fn one(
     call: &Call,
     id: &ScheduleId,
@@ -173,7 +173,7 @@ async fn one(
     call.read(call.query(&[known, &READ].concat())?, Topic::Schedules, look).await
 }
 
-/// `GET /v1/schedules/{schedule}`: when it comes, and what it has done.
+/// `GET /v1/schedules/{schedule}`: get a schedule.
 pub(super) async fn get(At(id): At<ScheduleId>, call: Call) -> Answered {
     let (index, (schedule, pause)) = one(&call, &id, &[]).await?;
     let is_paused = pause.is_some();
@@ -182,13 +182,14 @@ pub(super) async fn get(At(id): At<ScheduleId>, call: Call) -> Answered {
     Ok(found(index, &view))
 }
 
-/// `GET /v1/schedules/{schedule}/next`: the instants to come, whether or not it is paused.
+/// `GET /v1/schedules/{schedule}/next`: list upcoming scheduled times. They are listed even if the
+/// schedule is paused.
 pub(super) async fn next(At(id): At<ScheduleId>, call: Call) -> Answered {
     let (index, (schedule, _)) = one(&call, &id, &["count", "from"]).await?;
     let query = call.query(&[&["count", "from"], &READ[..]].concat())?;
     let count = query.parsed("count")?.unwrap_or(INSTANTS_DEFAULT);
     if !(1..=INSTANTS_MAX).contains(&count) {
-        return Err(bad_query("count", format!("say 1 to {INSTANTS_MAX}")));
+        return Err(bad_query("count", format!("must be between 1 and {INSTANTS_MAX}")));
     }
     let from = query.time("from")?.map_or_else(now, |Time(from)| from);
     let said = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
@@ -197,7 +198,8 @@ pub(super) async fn next(At(id): At<ScheduleId>, call: Call) -> Answered {
     Ok(found(index, &Page::whole(coming)))
 }
 
-/// `GET /v1/schedules/{schedule}/history`: what became of its instants, the latest first.
+/// `GET /v1/schedules/{schedule}/history`: list past scheduled times and their outcomes, newest
+/// first.
 pub(super) async fn history(At(id): At<ScheduleId>, call: Call) -> Answered {
     let (index, (schedule, _)) = one(&call, &id, &[]).await?;
     let said = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
@@ -205,26 +207,25 @@ pub(super) async fn history(At(id): At<ScheduleId>, call: Call) -> Answered {
     Ok(found(index, &Page::whole(ticks.collect())))
 }
 
-/// `GET /v1/schedules/{schedule}/backlog`: what becomes of the instants that came since it was
-/// paused, if it goes on now. With `since`, what would become of those that came if nobody had led
-/// the cluster from then on.
+/// `GET /v1/schedules/{schedule}/backlog`: preview the catch-up of a schedule. This shows what
+/// resuming now would do with each scheduled time since the pause.
 pub(super) async fn backlog(At(id): At<ScheduleId>, call: Call) -> Answered {
     let (index, (schedule, _)) = one(&call, &id, &["since"]).await?;
     let since =
         call.query(&[&["since"], &READ[..]].concat())?.time("since")?.map(|Time(since)| since);
-    // The clock of this node may be behind that of the leader.
+    // This node's clock may be behind the leader's.
     let now = call.edge.look(State::now).max(now());
     Ok(found(index, &Page::whole(made_up_for(&schedule, since, now))))
 }
 
-/// `GET /v1/schedules/{schedule}/instants/{instant}`: what became of one.
+/// `GET /v1/schedules/{schedule}/instants/{instant}`: get the outcome of a scheduled time.
 pub(super) async fn instant(At((id, text)): At<(ScheduleId, String)>, call: Call) -> Answered {
     let (index, (schedule, pause)) = one(&call, &id, &[]).await?;
     let said = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
     let zone = said.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     let at = zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
-        let wanted = "write 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
-        Failure::new(Code::BadPath, format!("{text:?} is no point in time; {wanted}"))
+        let wanted = "use a format like 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
+        Failure::new(Code::BadPath, format!("invalid time {text:?}; {wanted}"))
     })?;
     let backfills = call.edge.look(|state| BackfilledView::all(state, &id, at));
     let view = match became(&call.edge, &schedule, said, pause.is_some(), at) {
@@ -234,7 +235,7 @@ pub(super) async fn instant(At((id, text)): At<(ScheduleId, String)>, call: Call
     Ok(found(index, &TickView { backfills, ..view }))
 }
 
-/// What a schedule made of an instant.
+/// Returns the outcome of one scheduled time.
 fn became(
     edge: &Edge,
     schedule: &DueSchedule,
@@ -250,7 +251,8 @@ fn became(
     if let Some(tick) = found.filter(is_of) {
         return Ok(TickView::of(tick, said));
     }
-    // Its id tells the run of an instant that is remembered no longer.
+    // Run IDs are derived from the scheduled time, so the run can be found after its record is
+    // gone.
     for version in (1..=schedule.version).rev() {
         let run = id.run(version, at);
         if edge.run(run)?.is_some() {
@@ -265,17 +267,21 @@ fn became(
     }
     let detail = if comes {
         format!(
-            "nothing is remembered of {}: {id} did not come then yet, or has had too many since",
+            "no record of {}: schedule {id} was not active yet, or the record is no longer \
+             retained",
             Time(at)
         )
     } else {
-        format!("{id} does not come at {}; quorate schedule next {id} tells when", Time(at))
+        format!(
+            "schedule {id} has no scheduled time at {}; list its times with `quorate schedule \
+             next {id}`",
+            Time(at)
+        )
     };
     Err(Failure::new(Code::NoSuchInstant, detail))
 }
 
-/// Whether some version has a schedule come at an instant: that which decided it need not be the
-/// newest.
+/// Whether `at` is a scheduled time in any version. An older version may have processed it.
 fn came(state: &State, schedule: &DueSchedule, at: UnixMs) -> bool {
     let workflow = state.workflows().get(&schedule.id.workflow);
     let mut versions = workflow.into_iter().flat_map(|found| found.versions.values());
@@ -286,7 +292,7 @@ fn came(state: &State, schedule: &DueSchedule, at: UnixMs) -> bool {
     })
 }
 
-/// `POST /v1/schedules/{schedule}/pause`: nothing is decided of it until it is resumed.
+/// `POST /v1/schedules/{schedule}/pause`: pause a schedule.
 pub(super) async fn pause(At(schedule): At<ScheduleId>, write: Write) -> Answered {
     let Words { by, reason } = write.read()?;
     let command = PauseSchedule { schedule: schedule.clone(), by, reason };
@@ -294,7 +300,8 @@ pub(super) async fn pause(At(schedule): At<ScheduleId>, write: Write) -> Answere
     Ok(done.on(Json(ScheduleAccepted { id: schedule })))
 }
 
-/// `POST /v1/schedules/{schedule}/resume`: has it go on, and catch up as its workflow says.
+/// `POST /v1/schedules/{schedule}/resume`: resume a schedule. Its catch-up policy applies to the
+/// scheduled times that passed during the pause.
 pub(super) async fn resume(At(schedule): At<ScheduleId>, write: Write) -> Answered {
     let Nothing {} = write.read()?;
     let command = ResumeSchedule { schedule: schedule.clone() };

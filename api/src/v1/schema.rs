@@ -1,4 +1,4 @@
-//! What editors and other programs ask for to know what can be written and asked.
+//! Serves the workflow JSON Schema and the OpenAPI document.
 
 use axum::http::{HeaderValue, header};
 use axum::response::IntoResponse;
@@ -7,15 +7,15 @@ use crate::answer::Answered;
 use crate::request::Call;
 use crate::spec::JSON_SCHEMA;
 
-/// The description of the API, OpenAPI 3.1. A test writes it, off the routes and their types.
+/// The OpenAPI 3.1 document. A test generates it from the routes and their types.
 pub(crate) const OPENAPI: &str = include_str!("../../openapi.json");
 
-/// `GET /v1/schema/workflow.json`: the JSON Schema of a workflow file, as this node reads it.
+/// `GET /v1/schema/workflow.json`: get the JSON Schema for workflow files.
 pub(super) async fn workflow(call: Call) -> Answered {
     tell(&call, "application/schema+json", JSON_SCHEMA)
 }
 
-/// `GET /v1/openapi.json`: the description of the API, OpenAPI 3.1; `/docs` shows it.
+/// `GET /v1/openapi.json`: get the OpenAPI 3.1 document.
 pub(super) async fn api(call: Call) -> Answered {
     tell(&call, "application/json", OPENAPI)
 }
@@ -24,9 +24,9 @@ fn tell(call: &Call, media: &'static str, text: &'static str) -> Answered {
     call.query(&[])?;
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(media)),
-        // Programs ask at each start; another release may know more.
+        // Tools fetch this at every start, but it can change with an upgrade.
         (header::CACHE_CONTROL, HeaderValue::from_static("max-age=3600")),
-        // Programs in a browser may read it: it is the same for all, and no secret.
+        // The content is public, so any origin may read it.
         (header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*")),
     ];
     Ok((headers, text).into_response())

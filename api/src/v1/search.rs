@@ -1,4 +1,4 @@
-//! Finding things by a piece of what they are called.
+//! Search by partial name or run ID.
 
 use quorate_model::{SettingKind, State, WorkerId};
 
@@ -10,7 +10,7 @@ use crate::request::{Call, bad_query};
 use crate::view::{Find, HitView, RunState};
 use crate::wait::READ;
 
-/// What is set by name, and where the API has it.
+/// Each kind of setting, with its search kind and API path.
 const SETTINGS: [(SettingKind, Find, &str); 5] = [
     (SettingKind::Variable, Find::Variable, "variables"),
     (SettingKind::Environment, Find::Environment, "environments"),
@@ -19,12 +19,12 @@ const SETTINGS: [(SettingKind, Find, &str); 5] = [
     (SettingKind::Channel, Find::Channel, "channels"),
 ];
 
-/// `GET /v1/search`: what has `q` in its name, or a run by a piece of its id; the best first.
+/// `GET /v1/search`: search resources by name or run ID, best match first.
 pub(super) async fn find(call: Call) -> Answered {
     let query = call.query(&["q", "limit", READ[0], READ[1], READ[2]])?;
     let wanted = query.one("q")?.unwrap_or_default().trim().to_lowercase();
     if wanted.is_empty() {
-        return Err(bad_query("q", "say a piece of what is looked for"));
+        return Err(bad_query("q", "a search term is required"));
     }
     let limit = query.limit()?;
     let index = call.refresh_list(query, Topic::All).await?;
@@ -39,7 +39,7 @@ pub(super) async fn find(call: Call) -> Answered {
     Ok(found(index, &Page::whole(hits)))
 }
 
-/// How far a name is from what was said: it is that, begins with it, or has it somewhere.
+/// Ranks a match: 0 for exact, 1 for a prefix, 2 for any other substring.
 fn distance(name: &str, wanted: &str) -> u8 {
     let name = name.to_lowercase();
     if name == wanted { 0 } else { 2 - u8::from(name.starts_with(wanted)) }
@@ -50,7 +50,7 @@ fn hit(kind: Find, id: &impl ToString, about: String, folder: &str) -> HitView {
     HitView { kind, path: format!("/v1/{folder}/{id}"), id, about }
 }
 
-/// Everything with a name that has `wanted` in it.
+/// Finds all resources whose name contains `wanted`.
 fn named(state: &State, wanted: &str) -> Vec<HitView> {
     let suits = |text: &str| text.to_lowercase().contains(wanted);
     let mut hits = Vec::new();

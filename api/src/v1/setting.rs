@@ -1,4 +1,4 @@
-//! Variables, environments, secrets and calendars: what is set by name, for all workflows.
+//! Cluster-wide settings: variables, environments, secrets and calendars.
 
 use std::ops::Bound;
 use std::str;
@@ -22,13 +22,14 @@ use crate::spec::{check_identifier, check_variable};
 use crate::view::{Calendar, Content, Environment, Put, SettingView, Variable};
 use crate::wait::READ;
 
-/// Bytes of a secret. With less, logs would be full of masks that hide nothing.
+/// Minimum length of a secret. Masking shorter values would clutter logs and hide nothing.
 const SECRET_BYTES_MIN: usize = 4;
 
-/// Bytes of a secret: half of what the environment of a task may take.
+/// Maximum length of a secret: half of the size limit for a task's environment.
 const SECRET_BYTES_MAX: usize = 32 * 1024;
 
-/// `GET /v1/variables`, `/v1/environments`, `/v1/secrets`, `/v1/calendars`: by name.
+/// `GET /v1/variables`, `/v1/environments`, `/v1/secrets`, `/v1/calendars`: list the settings of
+/// this kind.
 pub(super) async fn list<T: Content>(call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
@@ -50,7 +51,7 @@ pub(super) async fn list<T: Content>(call: Call) -> Answered {
 }
 
 /// `GET /v1/variables/{name}`, `/v1/environments/{name}`, `/v1/secrets/{name}`,
-/// `/v1/calendars/{name}`: what it is set to, but for the value of a secret.
+/// `/v1/calendars/{name}`: get a setting. The value of a secret is never returned.
 pub(super) async fn get<T: Content>(At(name): At<Name>, call: Call) -> Answered {
     let look = || {
         let settings = call.edge.look(|state| state.settings(T::KIND));
@@ -66,32 +67,33 @@ pub(super) async fn get<T: Content>(At(name): At<Name>, call: Call) -> Answered 
     Ok((tag, found(index, &view)).into_response())
 }
 
-/// `PUT /v1/variables/{name}`: `{"value": ...}`, of any type.
+/// `PUT /v1/variables/{name}`: set a variable.
 pub(super) async fn put_variable(At(name): At<Name>, write: Write) -> Answered {
     check_identifier(name.as_str()).map_err(|reason| Failure::new(Code::Validation, reason))?;
     let Variable { value } = write.read()?;
     put(&write, name, Ok(SettingValue::Variable(Json::new(&value)))).await
 }
 
-/// `PUT /v1/environments/{name}`: `{"env": {"NAME": "VALUE"}}`, all that it has.
+/// `PUT /v1/environments/{name}`: create or replace an environment.
 pub(super) async fn put_environment(At(name): At<Name>, write: Write) -> Answered {
     let Environment { env } = write.read()?;
     for (name, text) in &env {
         check_variable(name).map_err(|reason| invalid("env", reason))?;
         quorate_expression::references(text)
-            .map_err(|error| invalid("env", format!("{name} is not a template: {error}")))?;
+            .map_err(|error| invalid("env", format!("{name} is not a valid template: {error}")))?;
     }
     put(&write, name, Ok(SettingValue::Environment(env))).await
 }
 
-/// The value of a secret, on its way in.
+/// The plaintext value of a secret.
 #[derive(Deserialize)]
 pub(super) struct Plain {
-    /// 4 bytes to 32 KiB.
+    /// Value of the secret, from 4 bytes to 32 KiB.
     value: String,
 }
 
-/// `PUT /v1/secrets/{name}`: `{"value": "..."}`. It is sealed here, before anybody else has it.
+/// `PUT /v1/secrets/{name}`: set a secret. The receiving node encrypts the value before it is
+/// replicated.
 pub(super) async fn put_secret(At(name): At<Name>, write: Write) -> Answered {
     check_variable(name.as_str()).map_err(|reason| Failure::new(Code::Validation, reason))?;
     let write = write.of_secret()?;
@@ -99,8 +101,8 @@ pub(super) async fn put_secret(At(name): At<Name>, write: Write) -> Answered {
     if !(SECRET_BYTES_MIN..=SECRET_BYTES_MAX).contains(&value.len()) {
         let bytes = value.len();
         let why = format!(
-            "it takes {bytes} bytes; {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} may be: a shorter one \
-             could not be hidden in logs"
+            "a secret must be {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes, but this one has \
+             {bytes}; shorter values cannot be masked in logs"
         );
         return Err(invalid("value", why));
     }
@@ -109,8 +111,7 @@ pub(super) async fn put_secret(At(name): At<Name>, write: Write) -> Answered {
     put(&write, name, sealed.map(SettingValue::Secret).map_err(Failure::from)).await
 }
 
-/// `PUT /v1/calendars/{name}`: `{"include": ["MON-FRI"], "exclude": ["12-25"], "shift": "next"}`,
-/// all that it says.
+/// `PUT /v1/calendars/{name}`: create or replace a calendar.
 pub(super) async fn put_calendar(At(name): At<Name>, write: Write) -> Answered {
     let Calendar { include, exclude, shift } = write.read()?;
     for (field, days) in [("include", &include), ("exclude", &exclude)] {
@@ -121,7 +122,7 @@ pub(super) async fn put_calendar(At(name): At<Name>, write: Write) -> Answered {
     put(&write, name, Ok(SettingValue::Calendar(calendar))).await
 }
 
-/// Sets something by name, as the headers allow.
+/// Stores a setting, subject to the request's precondition headers.
 pub(super) async fn put(
     write: &Write,
     name: Name,
@@ -137,7 +138,9 @@ pub(super) async fn put(
             write.call.edge.backend.catch_up().await?;
             let settings = write.call.edge.look(|state| state.settings(kind));
             let found = settings.get(&name).map(|found| Some(found.tag()));
-            found.ok_or_else(|| Failure::new(Code::NoSuchSetting, format!("no {kind} {name}")))
+            found.ok_or_else(|| {
+                Failure::new(Code::NoSuchSetting, format!("{kind} {name} not found"))
+            })
         }
     };
     let command = expected.and_then(|expected| {
@@ -153,7 +156,7 @@ pub(super) async fn put(
 }
 
 /// `DELETE /v1/variables/{name}`, `/v1/environments/{name}`, `/v1/secrets/{name}`,
-/// `/v1/calendars/{name}`, `/v1/channels/{name}`: for good.
+/// `/v1/calendars/{name}`, `/v1/channels/{name}`: delete a setting permanently.
 pub(super) async fn delete<T: Content>(At(name): At<Name>, write: Write) -> Answered {
     write.call.query(&[])?;
     let expected = match Precondition::of_what_is_there(&write.call)? {
@@ -166,5 +169,5 @@ pub(super) async fn delete<T: Content>(At(name): At<Name>, write: Write) -> Answ
 }
 
 fn no_such<T: Content>(name: &Name) -> Failure {
-    Failure::new(Code::NoSuchSetting, format!("no {} {name}", T::KIND))
+    Failure::new(Code::NoSuchSetting, format!("{} {name} not found", T::KIND))
 }

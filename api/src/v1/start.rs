@@ -31,21 +31,21 @@ use crate::spec::{self, Diagnostic};
 use crate::time::now;
 use crate::view::Started;
 
-/// Labels that a run may be given.
+/// Maximum labels per run.
 const LABELS_MAX: usize = 64;
 
-/// The longest value of a label, in bytes.
+/// Maximum length of a label value, in bytes.
 const LABEL_BYTES_MAX: usize = 256;
 
-/// What an inline workflow is called if neither it nor the request says so.
+/// Name of an inline workflow if neither the file nor the request sets one.
 const INLINE_NAME: &str = "inline";
 
-/// `POST /v1/workflows/{name}/runs`: of a workflow that was put before.
+/// `POST /v1/workflows/{name}/runs`: start a run of a stored workflow.
 pub(super) async fn stored(At(name): At<Name>, write: Write) -> Answered {
     write.call.query(&[])?;
     let (wish, OfVersion { version }): (RunWish, _) = write.fields()?;
     wish.check()?;
-    // To name a workflow means the one that is there now, wherever this node is in the log.
+    // The name must resolve to the current version, even if this node is behind.
     write.call.edge.backend.catch_up().await?;
     let is_dry = wish.dry_run;
     let start = match find(&write, &name, version) {
@@ -74,7 +74,7 @@ pub(super) fn find(
     })
 }
 
-/// `POST /v1/schedules/{schedule}/trigger`: a run as the schedule starts them, about now.
+/// `POST /v1/schedules/{schedule}/trigger`: start a run now with the parameters of a schedule.
 pub(super) async fn of_schedule(At(id): At<ScheduleId>, write: Write) -> Answered {
     let mut wish: RunWish = write.read()?;
     wish.check()?;
@@ -100,7 +100,7 @@ pub(super) async fn of_schedule(At(id): At<ScheduleId>, write: Write) -> Answere
     begin(&write, start, is_dry, name, Vec::new()).await
 }
 
-/// `POST /v1/runs`: of a workflow that comes along, and is put first.
+/// `POST /v1/runs`: store an inline workflow and start a run of it.
 pub(super) async fn inline(write: Write) -> Answered {
     let query = write.call.query(&["name"])?;
     let name = query.one("name")?.map(str::to_owned);
@@ -112,8 +112,8 @@ pub(super) async fn inline(write: Write) -> Answered {
             let tree = inline.workflow;
             if let Some(stored) = tree.as_str().and_then(|text| text.parse::<Name>().ok()) {
                 let detail = format!(
-                    "`workflow` is a workflow file; for the stored one that is called {stored}, \
-                     POST /v1/workflows/{stored}/runs"
+                    "`workflow` must contain a workflow file, not a name; to run the stored \
+                     workflow {stored}, use POST /v1/workflows/{stored}/runs"
                 );
                 return Err(Failure::new(Code::Validation, detail));
             }
@@ -135,69 +135,75 @@ fn or_inline(name: Option<String>) -> String {
     name.unwrap_or_else(|| INLINE_NAME.to_owned())
 }
 
-/// What a request says of the run, besides what it executes.
+/// Options for starting a run.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct RunWish {
-    /// Parameters of the workflow.
+    /// Values for the workflow's parameters.
     params: Map<String, Value>,
-    /// Variables that are to be others than for all.
+    /// Variables to override for this run.
     vars: BTreeMap<Name, Value>,
-    /// For filters, besides those of the workflow.
+    /// Labels to add to those of the workflow.
     labels: BTreeMap<Name, String>,
-    /// The greater, the sooner its ready tasks have their turn; that of the workflow if nothing is
-    /// said.
+    /// Priority. Tasks of runs with a higher priority are dispatched first. Default: the workflow's
+    /// priority.
     priority: Option<i32>,
-    /// What is to be known of it, for those who look later.
+    /// Note to add to the run.
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     note: String,
-    /// Who says so, as they call themselves.
+    /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     by: String,
-    /// The point in time that it is about, read in the zone of the workflow: `2026-11-20`,
-    /// `2026-11-20T09:30` or `2026-11-20T09:30:00Z`; now if nothing is said.
+    /// Logical date of the run, such as `2026-11-20`, `2026-11-20T09:30` or `2026-11-20T09:30:00Z`.
+    /// A value without an offset is in the workflow's time zone. Default: now.
     logical_time: Option<String>,
-    /// Its id, a UUID, which no run has yet.
+    /// ID for the new run. It must be an unused UUID. By default, one is generated.
     run_id: Option<RunId>,
-    /// The task to begin with. What does not come after it is left out.
+    /// Run only this task and the tasks downstream of it.
     from: Option<String>,
-    /// The task to go as far as. What it does not need is left out.
+    /// Run only this task and the tasks upstream of it.
     until: Option<String>,
-    /// Only tells what the run would be.
+    /// Preview the run without starting it.
     dry_run: bool,
 }
 
-/// Which version of a workflow is meant.
+/// The workflow version to run.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) struct OfVersion {
-    /// From 1; the newest if nothing is said.
+    /// Version number, starting at 1. Default: the latest version.
     version: Option<u32>,
 }
 
-/// A workflow that comes along.
+/// A workflow sent with the request.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Inline {
-    /// A workflow file: its text, or as JSON.
+    /// The workflow file, as a string or as a JSON object.
     workflow: Value,
-    /// What it is called if it does not say.
+    /// Workflow name to use if the file does not set one.
     name: Option<String>,
 }
 
-/// Refuses labels that a run cannot have.
+/// Checks the number and length of a run's labels.
 pub(super) fn check_labels(labels: &BTreeMap<Name, String>) -> Result<(), Failure> {
     if labels.len() > LABELS_MAX {
-        return Err(invalid("labels", format!("{LABELS_MAX} is the most")));
+        return Err(invalid("labels", format!("at most {LABELS_MAX} labels are allowed")));
     }
     if labels.values().any(|value| value.len() > LABEL_BYTES_MAX) {
-        return Err(invalid("labels", format!("a value has at most {LABEL_BYTES_MAX} bytes")));
+        return Err(invalid(
+            "labels",
+            format!("a label value must be at most {LABEL_BYTES_MAX} bytes"),
+        ));
     }
     Ok(())
 }
 
-/// Refuses a priority that a run cannot have.
+/// Checks that a priority is in range.
 pub(super) fn check_priority(priority: Option<i32>) -> Result<(), Failure> {
     if priority.is_some_and(|one| !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&one)) {
-        return Err(invalid("priority", format!("say -{PRIORITY_MAX} to {PRIORITY_MAX}")));
+        return Err(invalid(
+            "priority",
+            format!("must be between -{PRIORITY_MAX} and {PRIORITY_MAX}"),
+        ));
     }
     Ok(())
 }
@@ -208,7 +214,7 @@ impl RunWish {
         check_priority(self.priority)
     }
 
-    /// Checks the wish against the workflow and what there is.
+    /// Validates the request against the workflow and the cluster, and builds the command.
     async fn start(
         self,
         write: &Write,
@@ -226,10 +232,10 @@ impl RunWish {
         found.extend(named::ahead_of_workers(definition));
         let head_start = part(definition, self.from.as_deref(), self.until.as_deref())?;
         if let Some(run) = self.run_id {
-            // The log knows the live runs; only the edge looks into the history.
+            // The state machine checks only live runs, so the history must be checked here.
             edge.backend.catch_up().await?;
             if edge.run(run)?.is_some() {
-                let detail = format!("run {run} exists already");
+                let detail = format!("run {run} already exists");
                 return Err(Failure::new(Code::RunExists, detail).of_run(run));
             }
         }
@@ -240,8 +246,9 @@ impl RunWish {
         let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
         let logical_time = match logical_time {
             Some(text) => zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
-                let wanted = "write 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
-                invalid("logical_time", format!("{text:?} is no point in time; {wanted}"))
+                let wanted =
+                    "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
+                invalid("logical_time", format!("invalid time {text:?}; {wanted}"))
             })?,
             None => now(),
         };
@@ -258,8 +265,8 @@ impl RunWish {
     }
 }
 
-/// A run with what it is given and the defaults, and with what follows from them; or all that is
-/// wrong with it.
+/// Resolves a run's parameters, with their defaults, and its concurrency key. Returns all
+/// diagnostics on failure.
 pub(super) fn with_params(
     edge: &Edge,
     start: StartRun,
@@ -280,7 +287,7 @@ pub(super) fn with_params(
     Ok(StartRun { params, concurrency_key, ..start })
 }
 
-/// What a run leaves out that does a part of a workflow only.
+/// Computes the tasks that a partial run skips.
 fn part(
     definition: &Definition,
     from: Option<&str>,
@@ -290,24 +297,27 @@ fn part(
     let (first, last) = (find("from", from)?, find("until", until)?);
     plan::part(definition, first, last).ok_or_else(|| {
         let (from, until) = (from.unwrap_or_default(), until.unwrap_or_default());
-        invalid("until", format!("{until} does not come after {from}, so nothing is left to do"))
+        invalid("until", format!("task {until} is not downstream of {from}, so no task would run"))
     })
 }
 
-/// The position of a task that a run may begin or end with.
+/// Returns the position of a task that a run may start or end at.
 pub(super) fn position(definition: &Definition, field: &str, id: &str) -> Result<u32, Failure> {
     let found = definition.position(id);
     match found.and_then(|at| Some((u32::try_from(at).ok()?, definition.tasks.get(at)?))) {
         Some((at, said)) if said.hook.is_none() => Ok(at),
-        Some(_) => Err(invalid(field, format!("{id} is a hook; those come with every run"))),
+        Some(_) => Err(invalid(
+            field,
+            format!("{id} is a hook and cannot be selected; hooks are part of every run"),
+        )),
         None => {
             let known: Vec<&str> = definition.tasks.iter().map(|said| said.id.as_str()).collect();
-            Err(invalid(field, format!("there is no task {id:?}{}", nearest(id, &known))))
+            Err(invalid(field, format!("unknown task {id:?}{}", nearest(id, &known))))
         }
     }
 }
 
-/// Has a run begin, or tells how it would.
+/// Starts a run, or previews it if `is_dry` is set.
 pub(super) async fn begin(
     write: &Write,
     start: Result<StartRun, Failure>,
@@ -323,7 +333,7 @@ pub(super) async fn begin(
         return Err(done.unexpected());
     };
     let location = HeaderValue::from_str(&format!("/v1/runs/{run}"));
-    let location = location.expect("an id is fit for a header");
+    let location = location.expect("a run ID is a valid header value");
     let view = Started { id: run, workflow, version, warnings };
     let headers = [(header::LOCATION, location)];
     Ok(done.on((StatusCode::CREATED, headers, Body(&view))))

@@ -17,7 +17,7 @@ use crate::request::Call;
 use crate::view::{AttemptView, TaskState, TaskView};
 use crate::wait::READ;
 
-/// `GET /v1/runs/{run}/tasks`: in the order of the workflow.
+/// `GET /v1/runs/{run}/tasks`: list the tasks of a run in workflow order.
 pub(super) async fn list(At(id): At<RunId>, call: Call) -> Answered {
     let own = ["asking", "state", "limit", "page_token", "count"];
     let query = call.query(&[&own, &READ[..]].concat())?;
@@ -44,12 +44,13 @@ pub(super) async fn list(At(id): At<RunId>, call: Call) -> Answered {
     Ok(found(index, &Page { total, ..page }))
 }
 
-/// Whether a task goes on only once a person has answered.
+/// Whether a task is waiting for approval or a manual decision.
 pub(super) fn asks(task: &Task) -> bool {
     matches!(task.status, TaskStatus::Asking { .. } | TaskStatus::Held)
 }
 
-/// `GET /v1/runs/{run}/tasks/{task}`: by its id, or `load[3]` for that of an item.
+/// `GET /v1/runs/{run}/tasks/{task}`: get a task. Use a name like `load[3]` for one item of a
+/// `for_each` task.
 pub(super) async fn get(At((id, task)): At<(RunId, String)>, call: Call) -> Answered {
     let query = call.query(&READ)?;
     let topic = topic(&call.edge, id, &task);
@@ -59,7 +60,7 @@ pub(super) async fn get(At((id, task)): At<(RunId, String)>, call: Call) -> Answ
     Ok(found(index, &call.edge.look(|state| view.within(state, id))))
 }
 
-/// `GET /v1/runs/{run}/tasks/{task}/attempts/{attempt}`: by its number, or `latest`.
+/// `GET /v1/runs/{run}/tasks/{task}/attempts/{attempt}`: get an attempt by number, or `latest`.
 pub(super) async fn attempt(
     At((id, task, which)): At<(RunId, String, Which)>,
     call: Call,
@@ -75,7 +76,7 @@ pub(super) async fn attempt(
     Ok(found(index, &view))
 }
 
-/// Which attempt a path names: by its number, or `latest`.
+/// An attempt number, or `latest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) enum Which {
@@ -100,7 +101,8 @@ impl FromStr for Which {
         if text == "latest" {
             return Ok(Self::Latest);
         }
-        let number = text.parse().map_err(|_| format!("{text:?} is no attempt; say 1 or latest"));
+        let number =
+            text.parse().map_err(|_| format!("invalid attempt {text:?}; use a number or latest"));
         number.map(Self::Number)
     }
 }
@@ -121,7 +123,7 @@ impl fmt::Display for Which {
     }
 }
 
-/// An attempt that was begun.
+/// Resolves an attempt that has started.
 pub(super) fn find_attempt(
     edge: &Edge,
     run: RunId,
@@ -132,8 +134,10 @@ pub(super) fn find_attempt(
     let attempt = which.of(&found.run.tasks[position]);
     let attempt = attempt.ok_or_else(|| match found.run.tasks[position].done_by() {
         Some(origin) => {
-            let detail =
-                format!("task {task} was done by run {}: its attempts are there", origin.run);
+            let detail = format!(
+                "task {task} was reused from run {}; see that run for its attempts",
+                origin.run
+            );
             Failure::new(Code::NoSuchAttempt, detail).of_run(origin.run)
         }
         None => no_such_attempt(task, which),
@@ -141,7 +145,7 @@ pub(super) fn find_attempt(
     Ok((TaskId::new(found.id, position), Attempt(attempt)))
 }
 
-/// A task that must be there, and what its workflow says of it.
+/// Returns a task's ID and definition, or a not-found error.
 pub(super) fn look_up(
     edge: &Edge,
     run: RunId,
@@ -151,8 +155,8 @@ pub(super) fn look_up(
     Ok((TaskId::new(found.id, position), found.definition.tasks[position].clone()))
 }
 
-/// A task by its id, or by that of one which is done for each item, and the number of the item:
-/// `load[3]`. Then the run is that which does it. The position is within the tasks of the run.
+/// Finds a task by ID, or an item of a `for_each` task such as `load[3]`. For an item, returns the
+/// child run that executes it. The position indexes the tasks of the returned run.
 fn look(edge: &Edge, run: RunId, task: &str) -> Result<(LogIndex, (Retired, usize)), Failure> {
     let (index, found) = run::look(edge, run)?;
     if let Some(position) = position(&found, task) {
@@ -170,7 +174,7 @@ fn look(edge: &Edge, run: RunId, task: &str) -> Result<(LogIndex, (Retired, usiz
     Ok((index, (found, at)))
 }
 
-/// What tells of changes to a task: the run that it is of, as far as that is known here.
+/// Returns the topic to watch for a task: the run that executes it, as far as this node knows.
 fn topic(edge: &Edge, run: RunId, task: &str) -> Topic {
     Topic::Run(look(edge, run, task).map_or(run, |(_, (found, _))| found.id))
 }
@@ -179,7 +183,7 @@ fn position(found: &Retired, task: &str) -> Option<usize> {
     found.definition.position(task).filter(|&position| position < found.run.tasks.len())
 }
 
-/// A task and the number of an item: `load[3]`, or `load.3`, as it is called within its run.
+/// Parses a task and item number from `load[3]`, or from `load.3`, its name in the child run.
 fn item(text: &str) -> Option<(&str, usize)> {
     let (task, number) = match text.strip_suffix(']') {
         Some(text) => text.rsplit_once('[')?,
@@ -194,8 +198,8 @@ fn no_such_task(run: RunId, task: &str) -> Failure {
 
 fn no_such_attempt(task: &str, which: Which) -> Failure {
     let detail = match which {
-        Which::Latest => format!("task {task} has not been started yet"),
-        Which::Number(number) => format!("task {task} has no attempt {number} on record"),
+        Which::Latest => format!("task {task} has not started yet"),
+        Which::Number(number) => format!("attempt {number} of task {task} not found"),
     };
     Failure::new(Code::NoSuchAttempt, detail)
 }

@@ -1,4 +1,4 @@
-//! Tokens, and whom one is of.
+//! API tokens and the caller's identity.
 
 use std::ops::Bound;
 
@@ -20,7 +20,7 @@ use crate::view::{CallerView, NewToken, TokenView};
 use crate::wait::READ;
 use crate::wish::TokenWish;
 
-/// `GET /v1/tokens`: by name.
+/// `GET /v1/tokens`: list tokens.
 pub(super) async fn list(call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
@@ -40,7 +40,7 @@ pub(super) async fn list(call: Call) -> Answered {
     Ok(found(index, &page))
 }
 
-/// `POST /v1/tokens`: `{"name": "ci", "role": "author"}`. Only this answer ever has its text.
+/// `POST /v1/tokens`: create a token. Its value is returned only in this response.
 pub(super) async fn create(write: Write) -> Answered {
     let TokenWish { name, role, workflows, expires_in } = write.read()?;
     let lifetime = expires_in.map(|text| lifetime(&text)).transpose()?;
@@ -51,8 +51,8 @@ pub(super) async fn create(write: Write) -> Answered {
     let done = write.commit(Ok(Command::CreateToken(create))).await?;
     if done.replayed {
         let detail = format!(
-            "the token {name} was made when this was first asked, and its text got lost with the \
-             answer: revoke it, and make another"
+            "token {name} was created by an earlier request with this idempotency key, and its \
+             value cannot be shown again; revoke it and create a new one"
         );
         return Err(Failure::new(Code::TokenExists, detail));
     }
@@ -63,19 +63,19 @@ pub(super) async fn create(write: Write) -> Answered {
 fn lifetime(text: &str) -> Result<DurationMs, Failure> {
     let Span(lifetime) = text.parse().map_err(|error: SpanError| invalid("expires_in", error))?;
     if lifetime.0 == 0 {
-        return Err(invalid("expires_in", "it would be good for nothing"));
+        return Err(invalid("expires_in", "must be greater than zero"));
     }
     Ok(lifetime)
 }
 
-/// `DELETE /v1/tokens/{name}`: it is good for nothing from now on.
+/// `DELETE /v1/tokens/{name}`: revoke a token.
 pub(super) async fn revoke(At(name): At<Name>, write: Write) -> Answered {
     write.call.query(&[])?;
     let done = write.commit(Ok(Command::RevokeToken(RevokeToken { name }))).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// `GET /v1/auth/me`: whom the cluster takes the caller for.
+/// `GET /v1/auth/me`: get the identity and role of the caller.
 pub(super) async fn me(call: Call) -> Answered {
     call.query(&[])?;
     Ok(Json(CallerView::of(&call.caller)).into_response())

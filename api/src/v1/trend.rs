@@ -1,4 +1,4 @@
-//! How the runs of a workflow went, over time.
+//! Run statistics of a workflow over time.
 
 use std::sync::Arc;
 
@@ -11,10 +11,11 @@ use crate::error::{Code, Failure};
 use crate::request::Call;
 use crate::view::TrendView;
 
-/// How far back it goes: a year, and the day before.
+/// The period covered: one year and one day.
 const SINCE: DurationMs = DurationMs(366 * 24 * 3_600_000);
 
-/// `GET /v1/workflows/{name}/trend`: of the last year, as far as runs are remembered.
+/// `GET /v1/workflows/{name}/trend`: get run statistics for the last year. Only runs still in the
+/// history are counted.
 pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
     let query = call.query(&["stale"])?;
     call.refresh(query).await?;
@@ -25,15 +26,16 @@ pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
     let (timezone, mut courses) = seen.ok_or_else(|| no_such_workflow(&name))?;
     let (edge, of) = (Arc::clone(&call.edge), name.clone());
     let read = tokio::task::spawn_blocking(move || edge.backend.courses(&of, since)).await;
-    let broken = |error| Failure::new(Code::Internal, format!("reading runs broke: {error}"));
-    // One that left the live state meanwhile is in both.
+    let broken =
+        |error| Failure::new(Code::Internal, format!("cannot read the run history: {error}"));
+    // A run archived in the meantime appears in both lists.
     courses.extend(read.map_err(broken)??);
     courses.sort_unstable_by_key(|course| course.run);
     courses.dedup_by_key(|course| course.run);
     Ok(found(index, &TrendView::of(name, &timezone, courses)))
 }
 
-/// Where the days of a workflow begin, and how those of its runs went that ended just now.
+/// Returns the workflow's time zone, and summaries of its finished runs that are not yet archived.
 fn look(state: &State, name: &Name, since: UnixMs) -> Option<(String, Vec<Course>)> {
     let (_, latest) = state.workflows().get(name)?.latest();
     let timezone = state.definition(latest.definition).timezone.clone();

@@ -1,4 +1,4 @@
-//! Requests that say that something happened: inbound webhooks.
+//! Inbound webhook triggers.
 
 use std::sync::Arc;
 
@@ -21,29 +21,29 @@ use crate::request::{Write, bad_header};
 use crate::spec::{Event, run_of_event};
 use crate::time::now;
 
-/// How far the clock of a sender may be off, and how long a request may be on its way, in
-/// seconds: what the specification of these headers recommends.
+/// Maximum difference between a request's timestamp and this node's clock, in seconds, as
+/// recommended by the Standard Webhooks specification.
 const OFF_SECONDS_MAX: u64 = 300;
 
-/// Signed as Standard Webhooks has it: what names the event, when it was sent, and the body.
+/// Standard Webhooks headers. The signature covers the event ID, the timestamp and the body.
 const ID: HeaderName = HeaderName::from_static("webhook-id");
 const TIMESTAMP: HeaderName = HeaderName::from_static("webhook-timestamp");
 const SIGNATURE: HeaderName = HeaderName::from_static("webhook-signature");
 
-/// Signed as GitHub and Gitea have it: the body alone.
+/// GitHub and Gitea header. The signature covers only the body.
 const HUB_SIGNATURE: HeaderName = HeaderName::from_static("x-hub-signature-256");
 
-/// What a request says of an event, and the proof that its sender knows the secret.
+/// A webhook's signed content and signatures.
 struct Signed {
-    /// What names the event. A part of what is signed.
+    /// The event ID. It is covered by the signature.
     id: String,
     message: Vec<u8>,
-    /// HMAC-SHA256 of the message; one of these.
+    /// Candidate HMAC-SHA256 signatures of `message`. One must match.
     tags: Vec<Vec<u8>>,
 }
 
-/// `POST /v1/workflows/{name}/triggers/{trigger}`: starts a run, once for each event. The body is
-/// what `event.body` comes to.
+/// `POST /v1/workflows/{name}/triggers/{trigger}`: trigger a run with a signed webhook. Each event
+/// starts at most one run. The request body is available as `event.body`.
 pub(super) async fn fire(At((name, trigger)): At<(Name, Name)>, write: Write) -> Answered {
     write.call.query(&[])?;
     let edge = Arc::clone(&write.call.edge);
@@ -54,7 +54,7 @@ pub(super) async fn fire(At((name, trigger)): At<(Name, Name)>, write: Write) ->
         EventSource::Runs { .. } | EventSource::File { .. } => None,
     });
     let (Some(found), Some(secret)) = (found, secret) else {
-        let detail = format!("workflow {name} has no trigger {trigger} for requests");
+        let detail = format!("workflow {name} has no webhook trigger {trigger}");
         return Err(Failure::new(Code::NoSuchTrigger, detail));
     };
     let Signed { id, message, tags } = signed(&write)?;
@@ -63,7 +63,7 @@ pub(super) async fn fire(At((name, trigger)): At<(Name, Name)>, write: Write) ->
         is_signed |= edge.backend.signs(&secret, &message, tag)?;
     }
     if !is_signed {
-        let detail = format!("it is not signed with the secret {secret}");
+        let detail = format!("the signature does not match secret {secret}");
         return Err(Failure::new(Code::BadSignature, detail));
     }
     let body = serde_json::from_slice(&write.body)
@@ -75,7 +75,7 @@ pub(super) async fn fire(At((name, trigger)): At<(Name, Name)>, write: Write) ->
     let start = run_of_event(&found, RunId(Uuid::now_v7()), event, &vars).map_err(refused);
     let mut write = write;
     write.key = Some(key);
-    // Whoever knows it is who asks.
+    // The caller is identified by the name of the secret.
     write.call.caller.asker.who = secret.to_string();
     let begun = begin(&write, start, false, name.clone(), Vec::new()).await;
     if let Err(failure) = &begun
@@ -87,22 +87,25 @@ pub(super) async fn fire(At((name, trigger)): At<(Name, Name)>, write: Write) ->
         let is_said = edge.look(|state| state.says_refusal(&name, &trigger, &reason));
         let refuse = RefuseEvent { workflow: name, trigger, reason, is_meant };
         if !is_said {
-            // Who sent it is told in any case.
+            // Best effort: the sender gets the error either way.
             let _ = edge.backend.propose(Command::RefuseEvent(refuse).into()).await;
         }
     }
     begun
 }
 
-/// Reads whichever of the two ways the request is signed in.
+/// Extracts the signature in either supported scheme.
 fn signed(write: &Write) -> Result<Signed, Failure> {
     if let Some(id) = write.call.header(&ID)? {
         let sent = write.call.header(&TIMESTAMP)?.unwrap_or_default();
         let seconds: u64 = sent.parse().map_err(|_| {
-            bad_header(&TIMESTAMP, "say the seconds since 1970 at which it is sent")
+            bad_header(&TIMESTAMP, "must be the sending time in seconds since 1970")
         })?;
         if seconds.abs_diff(now().0 / 1_000) > OFF_SECONDS_MAX {
-            let detail = format!("it was sent more than {OFF_SECONDS_MAX} s ago, or ahead of time");
+            let detail = format!(
+                "the webhook timestamp differs from the server's clock by more than \
+                 {OFF_SECONDS_MAX} s"
+            );
             return Err(Failure::new(Code::BadSignature, detail));
         }
         let said = write.call.header(&SIGNATURE)?.unwrap_or_default();
@@ -111,20 +114,26 @@ fn signed(write: &Write) -> Result<Signed, Failure> {
         return Ok(Signed { id: id.to_owned(), message, tags });
     }
     let Some(said) = write.call.header(&HUB_SIGNATURE)? else {
-        let detail =
-            format!("it is not signed: send {ID}, {TIMESTAMP} and {SIGNATURE}, or {HUB_SIGNATURE}");
+        let detail = format!(
+            "the request is not signed; send the headers {ID}, {TIMESTAMP} and {SIGNATURE}, \
+                 or {HUB_SIGNATURE}"
+        );
         return Err(Failure::new(Code::BadSignature, detail));
     };
     let tag = said.strip_prefix("sha256=").and_then(hex);
-    let tag = tag.ok_or_else(|| bad_header(&HUB_SIGNATURE, "say sha256= and 64 digits"))?;
-    // What is signed in the other way is none of these: who has recorded it cannot send it so.
+    let tag = tag.ok_or_else(|| {
+        bad_header(&HUB_SIGNATURE, "must be sha256= followed by 64 hexadecimal digits")
+    })?;
+    // A Standard Webhooks message is neither JSON nor such a form, so a captured one cannot be
+    // replayed under this scheme.
     let is_meant = write.body.starts_with(b"payload=")
         || serde_json::from_slice::<IgnoredAny>(&write.body).is_ok();
     if !is_meant {
-        let detail = format!("with {HUB_SIGNATURE} the body is JSON, or a form with a payload");
+        let detail =
+            format!("with {HUB_SIGNATURE}, the body must be JSON or a form with a payload field");
         return Err(Failure::new(Code::BadSignature, detail));
     }
-    // Nothing else that it says is signed: whoever sends the same body means the same event.
+    // Only the body is signed, so the same body counts as the same event.
     let id = format!("{:032x}", xxh3_128(&write.body));
     Ok(Signed { id, message: write.body.to_vec(), tags: vec![tag] })
 }

@@ -17,7 +17,7 @@ use crate::view::{WorkerAccepted, WorkerView};
 use crate::wait::READ;
 use crate::wish::Words;
 
-/// `GET /v1/workers`: by id, those that are gone included until they are forgotten.
+/// `GET /v1/workers`: list workers. Workers that are gone stay listed until they are removed.
 pub(super) async fn list(call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
@@ -38,7 +38,8 @@ pub(super) async fn list(call: Call) -> Answered {
     Ok(found(index, &page))
 }
 
-/// `DELETE /v1/workers/{worker}`: forgets one that is gone, and not only after a day.
+/// `DELETE /v1/workers/{worker}`: remove a worker that is gone. Such workers are otherwise removed
+/// after a day.
 pub(super) async fn forget(At(id): At<u64>, write: Write) -> Answered {
     write.call.query(&[])?;
     let command = Command::ForgetWorker(ForgetWorker { worker: WorkerId(id) });
@@ -46,11 +47,11 @@ pub(super) async fn forget(At(id): At<u64>, write: Write) -> Answered {
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// `GET /v1/workers/{worker}`: with the runs that it has tasks of.
+/// `GET /v1/workers/{worker}`: get a worker and the runs that it is executing.
 pub(super) async fn get(At(id): At<u64>, call: Call) -> Answered {
     let query = call.query(&READ)?;
     let id = WorkerId(id);
-    // What it runs changes without it.
+    // The view also changes with the worker's tasks, not only with the worker itself.
     let changed = || call.edge.feed.changed(Topic::Workers);
     let look = || call.edge.look(|state| Ok((changed(), view(state, id)?)));
     let (index, mut view) = call.read(query, Topic::Workers, look).await?;
@@ -58,23 +59,24 @@ pub(super) async fn get(At(id): At<u64>, call: Call) -> Answered {
     Ok(found(index, &view))
 }
 
-/// `POST /v1/workers/{worker}/drain`: has it be given nothing more. What it runs goes on.
+/// `POST /v1/workers/{worker}/drain`: drain a worker. It gets no new tasks, and its running tasks
+/// finish.
 pub(super) async fn drain(worker: At<u64>, write: Write) -> Answered {
     let words = write.read()?;
     set_eligibility(worker, &write, false, words).await
 }
 
-/// `POST /v1/workers/{worker}/eligible`: takes a drain back.
+/// `POST /v1/workers/{worker}/eligible`: make a drained worker eligible for tasks again.
 pub(super) async fn eligible(worker: At<u64>, write: Write) -> Answered {
     let Who { by } = write.read()?;
     set_eligibility(worker, &write, true, Words { by, ..Words::default() }).await
 }
 
-/// Who asks for something that needs no reason.
+/// Who requests an action.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Who {
-    /// As they call themselves.
+    /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     by: String,
 }
@@ -94,6 +96,6 @@ async fn set_eligibility(
 fn view(state: &State, id: WorkerId) -> Result<WorkerView, Failure> {
     let worker = state.workers().get(&id);
     let worker =
-        worker.ok_or_else(|| Failure::new(Code::NoSuchWorker, format!("no worker {id}")))?;
+        worker.ok_or_else(|| Failure::new(Code::NoSuchWorker, format!("worker {id} not found")))?;
     Ok(WorkerView::full(id, worker))
 }

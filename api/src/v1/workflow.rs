@@ -26,10 +26,10 @@ use crate::spec::Parsed;
 use crate::view::{GraphView, Put, Validity, VersionSummary, WorkflowSummary, WorkflowView};
 use crate::wait::READ;
 
-/// Which workflows are asked for.
+/// Filters for listing workflows.
 #[derive(Clone, Debug)]
 struct Filter {
-    /// In the name or the description, in lower case.
+    /// Lower-case substring of the name or description.
     piece: String,
     labels: Labels,
 }
@@ -47,7 +47,7 @@ impl Filter {
     }
 }
 
-/// `GET /v1/workflows`: by name.
+/// `GET /v1/workflows`: list workflows.
 pub(super) async fn list(call: Call) -> Answered {
     let query =
         call.query(&["q", "label", "limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
@@ -89,24 +89,26 @@ fn summary(state: &State, name: &Name, workflow: &Workflow) -> WorkflowSummary {
     WorkflowSummary::of(name, workflow, state.definition(version.definition))
 }
 
-/// `POST /v1/workflows`: a new one, named by the document.
+/// `POST /v1/workflows`: create a workflow.
 pub(super) async fn create(write: Write) -> Answered {
     write.call.query(&[])?;
     let document = Document::of(&write, None).await?;
     commit(&write, document, Ok(Some(VersionTag::default()))).await.map_err(|failure| {
-        // Nobody named a version: what is in the way is the name.
+        // The request named no version, so a mismatch means that the name is taken.
         let exists = failure.code == Code::VersionMismatch;
         if exists { Failure { code: Code::WorkflowExists, ..failure } } else { failure }
     })
 }
 
-/// `PUT /v1/workflows/{name}`: a new version, unless it says the same as the newest.
+/// `PUT /v1/workflows/{name}`: create or update a workflow. A new version is added only if the file
+/// differs from the latest version.
 pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
     write.call.query(&[])?;
     let precondition = Precondition::of(&write.call)?;
     let document = Document::of(&write, Some(name.to_string())).await?;
     if document.name != name {
-        let detail = format!("the document calls itself {}, the path {name}", document.name);
+        let detail =
+            format!("the file names the workflow {}, but the path names {name}", document.name);
         let fault = Fault::at("/name", detail.clone());
         return Err(Failure::new(Code::Validation, detail).with_errors(vec![fault]));
     }
@@ -114,7 +116,7 @@ pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
     commit(&write, document, expected).await
 }
 
-/// The version that there has to be for a new one to be put.
+/// Returns the version that must be the latest for the write to succeed.
 async fn expected(
     precondition: Precondition,
     call: &Call,
@@ -128,7 +130,7 @@ async fn expected(
     }
 }
 
-/// Who is told, and by which calendar it comes, has to be there.
+/// Checks that the workflow's channels and calendars exist.
 async fn check(edge: &Edge, definition: &Definition) -> Result<(), Failure> {
     let mut named = named::channels(definition);
     named.append(&mut named::calendars(definition));
@@ -157,7 +159,7 @@ async fn commit(
     Ok(done.on((status, headers, Json(&view))))
 }
 
-/// `DELETE /v1/workflows/{name}`: with all its versions; its runs go on.
+/// `DELETE /v1/workflows/{name}`: delete a workflow and all its versions. Its active runs continue.
 pub(super) async fn delete(At(name): At<Name>, write: Write) -> Answered {
     write.call.query(&[])?;
     let expected = match Precondition::of_what_is_there(&write.call)? {
@@ -169,8 +171,8 @@ pub(super) async fn delete(At(name): At<Name>, write: Write) -> Answered {
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// `POST /v1/workflows/validate`: what is wrong with a document; a bad one is no bad request. With
-/// `?graph=true` also where its tasks stand, for whoever draws them.
+/// `POST /v1/workflows/validate`: validate a workflow file. An invalid file also returns 200, with
+/// the errors in the body.
 pub(super) async fn validate(write: Write) -> Answered {
     let query = write.call.query(&["name", "graph"])?;
     let name = query.one("name")?.map(str::to_owned);
@@ -188,18 +190,18 @@ pub(super) async fn validate(write: Write) -> Answered {
     Ok(Json(Validity { graph, ..validity(read, &calendars) }).into_response())
 }
 
-/// Where the tasks of a graph stand. Of a large one it takes a while.
+/// Lays out a graph on a blocking thread, because a large graph takes a while.
 async fn place(graph: Graph) -> Result<GraphView, Failure> {
     let placed = tokio::task::spawn_blocking(move || GraphView::of(&graph, &layout(&graph))).await;
-    placed.map_err(|error| Failure::new(Code::Internal, format!("drawing it broke: {error}")))
+    placed.map_err(|error| Failure::new(Code::Internal, format!("cannot draw the graph: {error}")))
 }
 
-/// `GET /v1/workflows/{name}`: the newest version.
+/// `GET /v1/workflows/{name}`: get the latest version of a workflow.
 pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
     one(&call, name, None).await
 }
 
-/// `GET /v1/workflows/{name}/versions/{version}`: one of its versions.
+/// `GET /v1/workflows/{name}/versions/{version}`: get a specific version of a workflow.
 pub(super) async fn version(At((name, version)): At<(Name, u32)>, call: Call) -> Answered {
     one(&call, name, Some(version)).await
 }
@@ -210,9 +212,9 @@ async fn one(call: &Call, name: Name, version: Option<u32>) -> Answered {
         None => call.accepts("application/yaml"),
         Some("yaml") => true,
         Some("json") => false,
-        Some(_) => return Err(bad_query("format", "say yaml or json")),
+        Some(_) => return Err(bad_query("format", "must be yaml or json")),
     };
-    // It changes without a new version, too, as when it is paused.
+    // The view can change without a new version, for example when the workflow is paused.
     let changed = || call.edge.feed.changed(Topic::Workflows);
     let look = || call.edge.look(|state| Ok((changed(), view(state, &name, version)?)));
     let (index, view) = call.read(query, Topic::Workflows, look).await?;
@@ -243,7 +245,8 @@ fn view(state: &State, name: &Name, version: Option<u32>) -> Result<WorkflowView
     Ok(WorkflowView::of(name.clone(), workflow, (number, found), said))
 }
 
-/// `POST /v1/workflows/{name}/versions/{version}/restore`: has it be the newest again.
+/// `POST /v1/workflows/{name}/versions/{version}/restore`: restore an earlier version as the
+/// latest.
 pub(super) async fn restore(At((name, version)): At<(Name, u32)>, write: Write) -> Answered {
     let precondition = Precondition::of_what_is_there(&write.call)?;
     let Nothing {} = write.read()?;
@@ -254,8 +257,7 @@ pub(super) async fn restore(At((name, version)): At<(Name, u32)>, write: Write) 
     commit(&write, Document { name, definition, warnings: Vec::new() }, expected).await
 }
 
-/// `GET /v1/workflows/{name}/graph`: its tasks as a picture, as places for whoever draws one, or in
-/// words for Graphviz or Mermaid.
+/// `GET /v1/workflows/{name}/graph`: get the task graph as SVG, JSON, DOT or Mermaid.
 pub(super) async fn graph(At(name): At<Name>, call: Call) -> Answered {
     let query = call.query(&["format", READ[0]])?;
     let is_json = call.accepts("application/json");
@@ -266,20 +268,21 @@ pub(super) async fn graph(At(name): At<Name>, call: Call) -> Answered {
     let (media, text) = match format {
         "json" => return Ok(Json(place(graph).await?).into_response()),
         "svg" => {
-            // Of a large one it takes a while.
+            // Layout of a large graph takes a while.
             let draw = move || graph.svg(name.as_str(), &layout(&graph));
             let drawn = tokio::task::spawn_blocking(draw).await;
-            let broken = |error| Failure::new(Code::Internal, format!("drawing it broke: {error}"));
+            let broken =
+                |error| Failure::new(Code::Internal, format!("cannot draw the graph: {error}"));
             ("image/svg+xml", drawn.map_err(broken)?)
         }
         "dot" => ("text/plain; charset=utf-8", graph.dot(name.as_str())),
         "mermaid" => ("text/plain; charset=utf-8", graph.mermaid()),
-        _ => return Err(bad_query("format", "say svg, json, dot or mermaid")),
+        _ => return Err(bad_query("format", "must be svg, json, dot or mermaid")),
     };
     Ok(([(header::CONTENT_TYPE, media)], text).into_response())
 }
 
-/// `GET /v1/workflows/{name}/versions`: the newest first.
+/// `GET /v1/workflows/{name}/versions`: list the versions of a workflow, newest first.
 pub(super) async fn versions(At(name): At<Name>, call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
@@ -303,7 +306,7 @@ pub(super) async fn versions(At(name): At<Name>, call: Call) -> Answered {
     Ok(found(index, &page))
 }
 
-/// The newest version of a workflow that must exist.
+/// Returns the tag of a workflow's latest version, or a not-found error.
 async fn present(call: &Call, name: &Name) -> Result<VersionTag, Failure> {
     call.edge.backend.catch_up().await?;
     let latest = |state: &State| state.workflows().get(name).map(Workflow::tag);
@@ -311,9 +314,9 @@ async fn present(call: &Call, name: &Name) -> Result<VersionTag, Failure> {
 }
 
 pub(super) fn no_such_workflow(name: &Name) -> Failure {
-    Failure::new(Code::NoSuchWorkflow, format!("no workflow {name}"))
+    Failure::new(Code::NoSuchWorkflow, format!("workflow {name} not found"))
 }
 
 fn text(value: &str) -> HeaderValue {
-    HeaderValue::from_str(value).expect("names and numbers are fit for a header")
+    HeaderValue::from_str(value).expect("names and numbers are valid in a header")
 }
