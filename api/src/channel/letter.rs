@@ -1,4 +1,4 @@
-//! What is said of alerts: for people, and for programs.
+//! Alert payloads: human-readable text and structured fields.
 
 use quorate_model::{AlertKind, DurationMs, Notice, ScheduleId, Subject};
 use serde_json::{Map, Value, json};
@@ -265,8 +265,8 @@ fn labelled_as(kind: AlertKind, alert: &Value, cluster: &str) -> Value {
     told
 }
 
-/// When an alert is over of which nothing more is heard. Without it Alertmanager takes it to be over
-/// after some minutes, as Prometheus would have repeated it by then.
+/// Returns when an alert expires if no resolution follows. Without this, Alertmanager resolves it
+/// after a few minutes, because it expects Prometheus to repeat active alerts.
 fn forgotten_at(kind: AlertKind, alert: &Value) -> Option<Time> {
     const DAY: DurationMs = DurationMs(24 * 3_600_000);
     let has_end = AlertKind::ALL.iter().any(|other| other.ended() == Some(kind));
@@ -282,36 +282,36 @@ fn sentence(notice: &Notice) -> String {
             return of_schedule(notice, schedule, Time(*first), *count);
         }
         Subject::Trigger { workflow, trigger } => {
-            return format!("{workflow} did not begin with its trigger {trigger}");
+            return format!("trigger {trigger} could not start a run of {workflow}");
         }
         Subject::Worker { worker, name } => format!("worker {name} ({worker})"),
         Subject::Node(node) => format!("node {node}"),
         Subject::Channel(channel) => format!("channel {channel}"),
     };
     let what = match notice.kind {
-        AlertKind::Start => "has begun",
+        AlertKind::Start => "has started",
         AlertKind::Success => "has succeeded",
         AlertKind::Failure => "has failed",
-        AlertKind::Timeout => "took too long and was stopped",
-        AlertKind::Deadline => "is late",
-        AlertKind::Lost => "was lost with its worker; nobody knows how it ended",
-        AlertKind::Missed => "has missed its time",
-        AlertKind::LateStart => "began late",
-        AlertKind::Approval => "asks",
-        AlertKind::WorkerLost => "is not heard any more; what it ran is given to others",
-        AlertKind::NoQuorum => "hears no quorum; nothing begins and nothing can be changed",
-        AlertKind::Disk => "has little room left on its disk",
-        AlertKind::Test => "tries this channel out",
-        AlertKind::Channel => "takes no messages",
-        AlertKind::WorkerBack => "is heard again",
-        AlertKind::QuorumBack => "hears a quorum again",
-        AlertKind::DiskFreed => "has room on its disk again",
-        AlertKind::ChannelBack => "takes messages again",
-        AlertKind::Certificate => "was shown a certificate that ends soon",
-        AlertKind::Clock => "has a clock that was set wrong, or right at last",
-        AlertKind::NodeLost => "does not answer the node that leads",
-        AlertKind::NodeBack => "is missed no longer",
-        AlertKind::StatesDiffer => "leads, and others have another state than it",
+        AlertKind::Timeout => "timed out and was stopped",
+        AlertKind::Deadline => "missed its deadline",
+        AlertKind::Lost => "lost its worker; the outcome is unknown",
+        AlertKind::Missed => "missed its scheduled time",
+        AlertKind::LateStart => "started late",
+        AlertKind::Approval => "needs approval",
+        AlertKind::WorkerLost => "is unreachable; its tasks are being reassigned",
+        AlertKind::NoQuorum => "has no quorum; no runs can start and no changes can be made",
+        AlertKind::Disk => "is low on disk space",
+        AlertKind::Test => "sent a test notification",
+        AlertKind::Channel => "is failing to deliver notifications",
+        AlertKind::WorkerBack => "is reachable again",
+        AlertKind::QuorumBack => "has a quorum again",
+        AlertKind::DiskFreed => "has enough disk space again",
+        AlertKind::ChannelBack => "is delivering notifications again",
+        AlertKind::Certificate => "received a TLS certificate that expires soon",
+        AlertKind::Clock => "has a clock that is wrong or was just corrected",
+        AlertKind::NodeLost => "is not responding to the leader",
+        AlertKind::NodeBack => "is no longer missing",
+        AlertKind::StatesDiffer => "is the leader, and its state differs from that of other nodes",
     };
     format!("{subject} {what}")
 }
@@ -319,11 +319,11 @@ fn sentence(notice: &Notice) -> String {
 fn of_schedule(notice: &Notice, schedule: &ScheduleId, first: Time, count: u64) -> String {
     if notice.kind == AlertKind::LateStart {
         let late = Time(notice.at).since(first);
-        return format!("{schedule} began {late} late for {first}");
+        return format!("{schedule} started {late} late for {first}");
     }
     if count == 1 {
         format!("{schedule} did not run for {first}")
     } else {
-        format!("{schedule} did not run for {count} instants from {first}")
+        format!("{schedule} did not run for {count} scheduled times starting at {first}")
     }
 }

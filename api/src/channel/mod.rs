@@ -181,7 +181,7 @@ impl Kind {
     pub fn named(name: &str) -> Result<Self, String> {
         let found = KINDS.iter().find(|kind| kind.name == name);
         let known: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
-        let unknown = || format!("there is no kind of channel {name:?}{}", nearest(name, &known));
+        let unknown = || format!("unknown channel kind {name:?}{}", nearest(name, &known));
         found.copied().ok_or_else(unknown)
     }
 
@@ -193,14 +193,20 @@ impl Kind {
     pub fn check(&self, options: &BTreeMap<String, String>) -> Result<(), String> {
         let is_http = matches!(self.way, Way::Http(_));
         if let Some(missing) = self.needs.iter().find(|name| !options.contains_key(**name)) {
-            return Err(format!("a channel of kind {} needs {missing}=...", self.name));
+            return Err(format!(
+                "a channel of kind {} requires the option {missing}=...",
+                self.name
+            ));
         }
         let known: Vec<&str> = [self.needs, self.takes, &[CONSOLE]].concat();
         for (name, value) in options {
             let is_header = is_http && name.starts_with(HEADER);
             if !is_header && !known.contains(&name.as_str()) {
                 let near = nearest(name, &known);
-                return Err(format!("a channel of kind {} has no {name:?}{near}", self.name));
+                return Err(format!(
+                    "a channel of kind {} has no option {name:?}{near}",
+                    self.name
+                ));
             }
             if name == BODY {
                 check_body(value)?;
@@ -208,7 +214,9 @@ impl Kind {
                 .iter()
                 .any(|piece| matches!(piece, Piece::Text(text) if is_template(text)))
             {
-                return Err(format!("{name}: only ${{{{ secrets.NAME }}}} can stand in it"));
+                return Err(format!(
+                    "{name}: the only template allowed here is ${{{{ secrets.NAME }}}}"
+                ));
             }
         }
         check_url(options)
@@ -298,15 +306,16 @@ fn check_url(options: &BTreeMap<String, String>) -> Result<(), String> {
     let is_web = read.is_some_and(|read| {
         read.host().is_some() && matches!(read.scheme_str(), Some("http" | "https"))
     });
-    let why = || format!("url: {url:?} is no address, such as https://example.com/hook");
+    let why = || format!("url: invalid URL {url:?}; use a URL like https://example.com/hook");
     if is_web { Ok(()) } else { Err(why()) }
 }
 
 fn check_body(text: &str) -> Result<(), String> {
-    let names = references(text).map_err(|error| format!("{BODY} is not a template: {error}"))?;
+    let names =
+        references(text).map_err(|error| format!("{BODY} is not a valid template: {error}"))?;
     let is_known = |name: &&String| matches!(name.split('.').next(), Some("message" | "channel"));
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
-        return Err(format!("{BODY} looks up {name}; there are message and channel"));
+        return Err(format!("{BODY} refers to {name}, but only message and channel are available"));
     }
     let letter = Letter::new("", "", "", &[], 0);
     let fields: Vec<&str> =
@@ -315,7 +324,7 @@ fn check_body(text: &str) -> Result<(), String> {
     let mut of_message = of_message.filter_map(|name| name.split(['.', '[']).next());
     match of_message.find(|name| !fields.contains(name)) {
         Some(name) => Err(format!(
-            "{BODY} looks up message.{name}, and there is none{}",
+            "{BODY} refers to the unknown field message.{name}{}",
             nearest(name, &fields)
         )),
         None => Ok(()),

@@ -177,7 +177,7 @@ impl fmt::Display for Try {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done(Taken::Whole(bytes)) => write!(f, "{} bytes", bytes.len()),
-            Self::Done(Taken::Head(_)) => f.write_str("begins to answer"),
+            Self::Done(Taken::Head(_)) => f.write_str("response started"),
             Self::Refused(problem) => write!(f, "{} {}", problem.status, problem.code),
             Self::Unheard(reason) | Self::Lost(reason) | Self::Odd(reason) => f.write_str(reason),
         }
@@ -191,7 +191,7 @@ impl Line {
         let urls = urls?;
         let bad = |reason: String| Error::BadAddress { address: addresses.join(","), reason };
         if urls.is_empty() {
-            return Err(bad("give one at least".to_owned()));
+            return Err(bad("at least one address is required".to_owned()));
         }
         let mut headers = HeaderMap::new();
         if let Some(token) = token {
@@ -260,9 +260,9 @@ impl Line {
         loop {
             let now = Instant::now();
             let time = (TRY_MAX + ask.patience).min(deadline.saturating_duration_since(now));
-            tracing::trace!("{} {}{} begins", ask.method, self.addresses[at], ask.target());
+            tracing::trace!("sending {} {}{}", ask.method, self.addresses[at], ask.target());
             let tried = timeout(time, self.try_once(&ask, at, take)).await;
-            let lost = |_| Try::Lost(format!("{} did not answer", self.addresses[at]));
+            let lost = |_| Try::Lost(format!("{} did not respond in time", self.addresses[at]));
             let tried = tried.unwrap_or_else(lost);
             let node = &self.addresses[at];
             tracing::debug!(
@@ -366,7 +366,7 @@ async fn read(mut response: Response) -> Result<Bytes, String> {
     let mut read = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| innermost(&error))? {
         if read.len() + chunk.len() > ANSWER_BYTES_MAX {
-            return Err(format!("the answer has more than {ANSWER_BYTES_MAX} bytes"));
+            return Err(format!("the response exceeds {ANSWER_BYTES_MAX} bytes"));
         }
         read.extend_from_slice(&chunk);
     }
@@ -378,7 +378,7 @@ async fn refused(response: Response) -> Try {
     match read(response).await {
         Ok(body) => match serde_json::from_slice(&body) {
             Ok(problem) => Try::Refused(Box::new(problem)),
-            Err(_) => Try::Odd(format!("status {status} without a problem to go with it")),
+            Err(_) => Try::Odd(format!("HTTP status {status} without a Quorate error body")),
         },
         Err(reason) => Try::Lost(reason),
     }
@@ -397,12 +397,12 @@ fn url(address: &str) -> Result<Url, Error> {
     let bad = |reason: String| Error::BadAddress { address: address.to_owned(), reason };
     let text = match address.split_once("://") {
         Some(("http", _)) => address.to_owned(),
-        Some((scheme, _)) => return Err(bad(format!("{scheme} is not spoken; use http"))),
+        Some((scheme, _)) => return Err(bad(format!("unsupported scheme {scheme}; use http"))),
         None => format!("http://{address}"),
     };
     let url: Url = text.parse().map_err(|error| bad(format!("{error}")))?;
     if url.path() != "/" || url.query().is_some() {
-        return Err(bad("give no path".to_owned()));
+        return Err(bad("an address must not have a path or query".to_owned()));
     }
     Ok(url)
 }

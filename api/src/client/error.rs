@@ -19,19 +19,19 @@ pub enum Error {
         reason: String,
     },
     /// A write broke off, and could not be repeated in time. It may or may not have happened.
-    #[error("whether it happened is not known: {reason}")]
+    #[error("the request may or may not have been applied: {reason}")]
     Unknown {
         /// What became of the last try.
         reason: String,
     },
     /// Something answered that does not speak as Quorate does.
-    #[error("not an answer of Quorate: {reason}")]
+    #[error("unexpected response from the server: {reason}")]
     Unexpected {
         /// What is odd about it.
         reason: String,
     },
     /// An address that cannot be one.
-    #[error("{address:?} is not an address: {reason}")]
+    #[error("invalid address {address:?}: {reason}")]
     BadAddress {
         /// As it was given.
         address: String,
@@ -39,13 +39,13 @@ pub enum Error {
         reason: String,
     },
     /// A token that cannot be one.
-    #[error("the token has characters that none has")]
+    #[error("the token contains invalid characters")]
     BadToken,
     /// No id of a run begins or ends so.
-    #[error("no run {0}")]
+    #[error("run {0} not found")]
     NoSuchRun(String),
     /// Several ids of runs begin or end so.
-    #[error("{text} could be any of {} runs; give more of the id", found.len())]
+    #[error("{text} matches {} runs; give more digits of the run ID", found.len())]
     Ambiguous {
         /// As it was given.
         text: String,

@@ -225,9 +225,9 @@ impl<R: Resume> Over<R> {
             match timeout(SILENCE_MAX, body.next()).await {
                 Ok(Some(Ok(bytes))) => self.push(&bytes)?,
                 Ok(None) if self.resume.ends() => return Ok(None),
-                Ok(None) => self.lose("it ended").await?,
+                Ok(None) => self.lose("the server closed the connection").await?,
                 Ok(Some(Err(error))) => self.lose(&innermost(&error)).await?,
-                Err(_) => self.lose("it fell silent").await?,
+                Err(_) => self.lose("timed out waiting for data").await?,
             }
         }
     }
@@ -247,7 +247,10 @@ impl<R: Resume> Over<R> {
         self.empty += 1;
         if self.empty > EMPTY_MAX {
             let addresses = self.client.addresses().join(", ");
-            return Err(Error::Unreachable { addresses, reason: format!("a stream: {reason}") });
+            return Err(Error::Unreachable {
+                addresses,
+                reason: format!("stream interrupted: {reason}"),
+            });
         }
         if self.empty > 1 {
             tokio::time::sleep(EMPTY_PAUSE).await;
@@ -259,7 +262,7 @@ impl<R: Resume> Over<R> {
         for piece in bytes.split_inclusive(|&byte| byte == b'\n') {
             self.open.extend_from_slice(piece);
             if self.open.len() > LINE_BYTES_MAX {
-                let reason = format!("a line has more than {LINE_BYTES_MAX} bytes");
+                let reason = format!("a line exceeds {LINE_BYTES_MAX} bytes");
                 return Err(Error::Unexpected { reason });
             }
             if !piece.ends_with(b"\n") {

@@ -1,4 +1,4 @@
-//! What one try at a task looks like.
+//! Wire types for task attempts.
 
 use std::fmt;
 
@@ -9,23 +9,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::{Span, Time};
 
-/// How far an attempt has come, or how it ended.
+/// The state of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AttemptState {
-    /// A worker has it.
+    /// The attempt is assigned to a worker.
     Running,
-    /// It did its work.
+    /// The attempt succeeded.
     Succeeded,
-    /// Its process failed, or could not be started.
+    /// The process failed or could not be started.
     Failed,
-    /// The worker stopped it as told.
+    /// The worker stopped the attempt on request.
     Stopped,
-    /// Its worker never began it, and handed it back.
+    /// The worker returned the attempt without starting it.
     Returned,
-    /// Its worker was lost.
+    /// The worker was lost.
     Lost,
-    /// It made way for what is more urgent.
+    /// The attempt was preempted by higher-priority work.
     Preempted,
 }
 
@@ -51,15 +51,15 @@ impl fmt::Display for AttemptState {
     }
 }
 
-/// Why an attempt was told to stop.
+/// Why an attempt was asked to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopCause {
-    /// Its run was cancelled or ran out of time, or a person ended the task.
+    /// The run was cancelled or timed out, or a user ended the task.
     Cancelled,
-    /// It took longer than the task's timeout.
+    /// The attempt exceeded the task's timeout.
     TimedOut,
-    /// It makes way for what is more urgent, and begins again later.
+    /// Higher-priority work preempted the attempt. The task restarts later.
     Preempted,
 }
 
@@ -73,47 +73,47 @@ impl From<StopReason> for StopCause {
     }
 }
 
-/// One try at a task.
+/// One attempt to execute a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptView {
-    /// From 1.
+    /// Attempt number, starting at 1.
     pub attempt: u32,
-    /// How far it has come.
+    /// State of the attempt.
     pub state: AttemptState,
-    /// Why it was told to stop while it runs: `cancelled`, `timed_out` or `preempted`.
+    /// Why the running attempt was asked to stop: `cancelled`, `timed_out` or `preempted`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<StopCause>,
-    /// Who has it or had it.
+    /// ID of the assigned worker.
     pub worker: WorkerId,
-    /// Its fencing token: the entry that assigned it. Rises with every attempt.
+    /// Fencing token: the log index of the assignment. It increases with every attempt.
     pub token: u64,
-    /// When it was assigned.
+    /// When the attempt was assigned.
     pub assigned_at: Time,
-    /// When its end was recorded.
+    /// When the end of the attempt was recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,
-    /// The entry that recorded it.
+    /// Log index at which the end was recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_index: Option<u64>,
-    /// Whether its worker said how it ended only after it had been taken for lost.
+    /// Whether the worker reported the result after the attempt had been declared lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub late: bool,
-    /// With what its process ended.
+    /// Exit code of the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
-    /// By what its process was ended.
+    /// Number of the signal that ended the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// Why it could not be started, or its result not used. For people.
+    /// Human-readable reason why the attempt could not start or its result was not used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// What it used, where the worker could say.
+    /// Resource usage, if the worker reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<UsageView>,
 }
 
 impl AttemptView {
-    /// Those remembered, and the one in flight.
+    /// Returns the retained attempts, followed by the running one.
     pub(crate) fn all(task: &Task) -> Vec<Self> {
         let ended = task.attempts.iter().map(Self::ended);
         ended.chain(task.flight().map(Self::in_flight)).collect()
@@ -168,18 +168,18 @@ impl AttemptView {
     }
 }
 
-/// What an attempt used.
+/// Resource usage of an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageView {
-    /// From start to exit.
+    /// Wall-clock time from start to exit.
     pub wall: String,
-    /// The same in milliseconds.
+    /// `wall` in milliseconds.
     pub wall_ms: u64,
     /// User CPU time in microseconds.
     pub user_us: u64,
     /// System CPU time in microseconds.
     pub system_us: u64,
-    /// Greatest resident set in KiB.
+    /// Peak resident memory in KiB.
     pub memory_kib_max: u64,
 }
 

@@ -1,71 +1,71 @@
-//! What a backfill looks like.
+//! Wire types for backfills.
 
 use quorate_model::{Backfill, BackfillId, BackfillStatus, RunId, ScheduleId, State, UnixMs, Word};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
 
-/// Instants named of those whose run did not succeed.
+/// Maximum length of `failed_instants`.
 const FAILED_MAX: usize = 10;
 
-/// Runs for instants that are past.
+/// A backfill: a set of runs for past scheduled times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfillView {
-    /// Unique.
+    /// Backfill ID.
     pub id: BackfillId,
-    /// Whose instants they are.
+    /// Schedule being backfilled.
     pub schedule: ScheduleId,
-    /// The version of the workflow that its runs execute.
+    /// Workflow version that the runs execute.
     pub version: u32,
     /// `waiting`, `running`, `paused`, `stopping`, `succeeded`, `failed` or `cancelled`.
     pub state: String,
-    /// The one that it depends on, until that is over.
+    /// ID of the backfill that must finish before this one starts. Absent once it has finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<BackfillId>,
-    /// How many instants it is for.
+    /// Number of scheduled times to run.
     pub instants: usize,
-    /// The first that has its run.
+    /// First scheduled time, in execution order.
     pub first: Time,
-    /// The last.
+    /// Last scheduled time, in execution order.
     pub last: Time,
-    /// How many have had their turn.
+    /// Number of scheduled times processed so far.
     pub begun: u32,
-    /// How many runs have not ended.
+    /// Number of active runs.
     pub live: usize,
-    /// How many have succeeded.
+    /// Number of runs that succeeded.
     pub succeeded: usize,
-    /// How many have not, or did not start.
+    /// Number of runs that did not succeed or could not start.
     pub failed: usize,
-    /// The first few of these.
+    /// The first 10 scheduled times whose runs did not succeed or could not start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_instants: Vec<Time>,
-    /// Why the last run that did not start did not.
+    /// The most recent reason why a run could not start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
-    /// How many runs there are at once.
+    /// Maximum number of concurrent runs.
     pub parallel: u32,
-    /// Who asked for it, or for what became of it last.
+    /// Who started the backfill or last changed its state.
     pub by: String,
-    /// In their words.
+    /// Reason given for that action.
     pub reason: String,
-    /// When it was asked for.
+    /// When the backfill was created.
     pub created_at: Time,
 }
 
-/// What a backfill made of one instant.
+/// The status of one scheduled time in a backfill.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfilledView {
-    /// Which.
+    /// Backfill ID.
     pub backfill: BackfillId,
     /// `waiting`, `running`, `succeeded`, `failed` or `cancelled`.
     pub state: String,
-    /// The run that it has for it, once its turn has come.
+    /// ID of the run. Absent until the backfill reaches this scheduled time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunId>,
 }
 
 impl BackfilledView {
-    /// What those that are remembered made of an instant of a schedule, the latest last.
+    /// Returns the status of a scheduled time in each retained backfill, oldest first.
     pub(crate) fn all(state: &State, schedule: &ScheduleId, at: UnixMs) -> Vec<Self> {
         let of_it = state.backfills().iter().filter(|(_, found)| found.schedule == *schedule);
         let made = of_it.filter_map(|(&id, found)| {
@@ -129,9 +129,9 @@ impl BackfillView {
     }
 }
 
-/// The answer to what is done to a backfill, as starting it.
+/// The backfill that was started or changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfillAccepted {
-    /// The backfill.
+    /// Backfill ID.
     pub id: BackfillId,
 }

@@ -1,80 +1,79 @@
-//! What those hear who watch.
+//! Wire types for the change stream.
 
 use quorate_model::{Name, RunId, WorkerId};
 use serde::{Deserialize, Serialize};
 
 use super::{RunView, TaskView, WorkerView};
 
-/// Something changed: an event of the stream, or a line of it.
+/// An event in the change stream.
 ///
-/// Carries how things stand when it is sent, which may be later than `index`: of two changes
-/// at once to the same, both may look like the second.
+/// An event carries the object's state at the time of sending, which may be later than `index`. Two
+/// changes in quick succession may therefore both show the second state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type")]
 pub enum ChangeView {
-    /// A run began, changed or ended.
+    /// A run started, changed or finished.
     #[serde(rename = "run.updated")]
     Run {
-        /// The entry.
+        /// Log index of the change.
         index: u64,
-        /// As in a list.
+        /// The run, with the fields shown in lists.
         run: Box<RunView>,
     },
     /// A task changed.
     #[serde(rename = "task.updated")]
     Task {
-        /// The entry.
+        /// Log index of the change.
         index: u64,
-        /// Whose task it is.
+        /// ID of the task's run.
         run: RunId,
-        /// All of it.
+        /// The task.
         task: Box<TaskView>,
     },
-    /// A workflow was put or deleted.
+    /// A workflow was created, updated or deleted.
     #[serde(rename = "workflow.updated")]
     Workflow {
-        /// The entry.
+        /// Log index of the change.
         index: u64,
-        /// Which; absent if it was deleted, or has changed again.
+        /// Workflow name. Absent if the workflow was deleted or has changed again.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         name: Option<Name>,
     },
-    /// Schedules or backfills went on: which, their lists tell.
+    /// A schedule or backfill changed. List them to see which.
     #[serde(rename = "schedules.updated")]
     Schedules {
-        /// The entry.
+        /// Log index of the change.
         index: u64,
     },
-    /// Something that is set by name for all workflows has changed, or a token. What, the lists tell
-    /// those who may see them.
+    /// A cluster-wide setting or a token changed. List them to see which.
     #[serde(rename = "settings.updated")]
     Settings {
-        /// The entry.
+        /// Log index of the change.
         index: u64,
     },
-    /// A worker came, changed or went.
+    /// A worker registered, changed or left.
     #[serde(rename = "worker.updated")]
     Worker {
-        /// The entry.
+        /// Log index of the change.
         index: u64,
-        /// Which.
+        /// Worker ID.
         id: WorkerId,
-        /// As in a list; absent once it is forgotten.
+        /// The worker, with the fields shown in lists. Absent if it was removed.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         worker: Option<Box<WorkerView>>,
     },
-    /// This node has seen another leader, or none.
+    /// The leader known to this node changed.
     #[serde(rename = "cluster.leader")]
     Leader {
-        /// Who; absent while there is none.
+        /// Node ID of the leader, or null if there is none.
         leader: Option<u64>,
-        /// The term of this node.
+        /// This node's Raft term.
         term: u64,
     },
-    /// Changes were missed: look afresh at what you watch. Those after `index` follow.
+    /// Events were missed, so reload the watched objects. The stream continues after `index`.
     #[serde(rename = "reset")]
     Reset {
-        /// The last entry applied.
+        /// Last applied log index.
         index: u64,
     },
 }
@@ -95,7 +94,7 @@ impl ChangeView {
         }
     }
 
-    /// The entry it stands in; `None` for what is not in the log.
+    /// Returns the log index, or `None` for an event that is not in the log.
     #[must_use]
     pub fn index(&self) -> Option<u64> {
         match *self {

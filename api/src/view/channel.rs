@@ -1,4 +1,4 @@
-//! Channels on the wire, and what was told on them.
+//! Wire types for notification channels and alerts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,18 +9,18 @@ use super::both;
 use super::setting::{Content, SettingView};
 use crate::time::Time;
 
-/// How people or programs are told what has happened.
+/// The configuration of a notification channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Channel {
-    /// As `slack` or `email`.
+    /// Channel kind, such as `slack` or `email`.
     pub kind: Name,
-    /// What a channel of that kind is given. Secrets have a place in it, and no value.
+    /// Options for this kind of channel. Secrets appear as references, never as values.
     pub options: BTreeMap<String, String>,
-    /// What it is told of the cluster, and of workflows without `alerts`.
+    /// Events to send, for the cluster and for workflows without `alerts`.
     pub when: BTreeSet<AlertKind>,
-    /// From one message to the next at least.
+    /// Minimum interval between messages.
     pub every: String,
-    /// The same in milliseconds.
+    /// `every` in milliseconds.
     pub every_ms: u64,
 }
 
@@ -37,25 +37,25 @@ impl Content for Channel {
     }
 }
 
-/// A channel, and how it is doing.
+/// A notification channel and its delivery status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelView {
-    /// What it is.
+    /// The channel's configuration.
     #[serde(flatten)]
     pub channel: SettingView<Channel>,
-    /// Alerts that it has yet to tell.
+    /// Number of alerts not yet delivered.
     pub pending: u64,
-    /// Messages that were taken.
+    /// Number of messages delivered.
     pub sent: u64,
-    /// Tries that failed.
+    /// Number of failed delivery attempts.
     pub failed: u64,
-    /// When the last message was taken.
+    /// When the last message was delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_sent_at: Option<Time>,
-    /// Why the last try failed, if it did. What it had to tell is tried again.
+    /// Error of the last delivery attempt, if it failed. The message is retried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
-    /// When that was.
+    /// When that delivery attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble_at: Option<Time>,
 }
@@ -76,16 +76,16 @@ impl ChannelView {
     }
 }
 
-/// That a channel was to tell of something in a run.
+/// An alert raised for a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertView {
-    /// Of what.
+    /// Event that caused the alert.
     pub event: AlertKind,
-    /// When that was.
+    /// When the event occurred.
     pub at: Time,
-    /// The channel.
+    /// Name of the notification channel.
     pub channel: Name,
-    /// Whether it was not taken there yet.
+    /// Whether the alert is still waiting for delivery.
     pub pending: bool,
 }
 
@@ -98,9 +98,9 @@ impl AlertView {
     }
 }
 
-/// That a channel took a message that tries it out.
+/// Confirms that the test notification was delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelTested {
-    /// Which.
+    /// Name of the notification channel.
     pub channel: Name,
 }

@@ -1,4 +1,4 @@
-//! What ties a run to the task that it carries out.
+//! Links between a child run and its parent task.
 
 use quorate_model::{Child, Name, Parent, RunId};
 use serde::{Deserialize, Serialize};
@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 use super::RunState;
 use crate::time::Time;
 
-/// A try at a task that is a run.
+/// A child run, started as an attempt of a sub-workflow or `for_each` task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildView {
-    /// From 1.
+    /// Attempt number, starting at 1.
     pub attempt: u32,
-    /// The run.
+    /// ID of the child run.
     pub run: RunId,
-    /// When it began.
+    /// When the child run started.
     pub started_at: Time,
-    /// How it ended; absent, too, where the task does not wait for it.
+    /// Final state. Absent while the run is active, or if the task does not wait for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<RunState>,
-    /// When it ended.
+    /// When the child run finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,
 }
@@ -36,16 +36,16 @@ impl ChildView {
     }
 }
 
-/// The task that began a run.
+/// The task that started a child run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParentView {
-    /// The run that the task is of.
+    /// ID of the parent run.
     pub run: RunId,
-    /// The task.
+    /// ID of the parent task.
     pub task: Name,
-    /// Which try at it this is.
+    /// Attempt number of the parent task.
     pub attempt: u32,
-    /// Whether the task waits for the run, and is stopped and paused with it.
+    /// Whether the task waits for the child run. If so, the two are stopped and paused together.
     pub wait: bool,
 }
 

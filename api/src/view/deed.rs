@@ -1,28 +1,28 @@
-//! What a line of the audit trail looks like.
+//! Wire type for audit records.
 
 use quorate_model::{Asker, Deed, Gist, Name};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
 
-/// Something that somebody did.
+/// An audit record of one action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeedView {
-    /// Counts all there ever were.
+    /// Sequence number of the record.
     pub number: u64,
-    /// When.
+    /// When the action was performed.
     pub at: Time,
-    /// The entry.
+    /// Log index of the action.
     pub index: u64,
-    /// The name of their token; empty where nobody was asked for one.
+    /// Name of the caller's token. Empty if authentication was off.
     pub who: String,
-    /// The address that they asked from; empty if it is not known.
+    /// IP address of the caller. Empty if unknown.
     pub from: String,
-    /// What they did, as `cancel`.
+    /// The action, such as `cancel`.
     pub verb: String,
-    /// To what, as `run/ID`.
+    /// Target of the action, such as `run/ID`.
     pub subject: String,
-    /// The workflow that is concerned, if it is one.
+    /// The affected workflow, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workflow: Option<Name>,
 }

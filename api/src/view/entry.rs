@@ -1,4 +1,4 @@
-//! What an entry of the log looks like.
+//! Wire type for Raft log entries.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -6,21 +6,21 @@ use serde_json::Value;
 use crate::backend::Logged;
 use crate::time::Time;
 
-/// An entry of the log. Unlike other views it shows commands as they are inside, which may get
-/// more fields and kinds with any version.
+/// A Raft log entry. Commands are shown in their internal format, which may gain fields and kinds
+/// in any release.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryView {
-    /// Where it stands.
+    /// Log index.
     pub index: u64,
-    /// The term of the leader that wrote it.
+    /// Raft term in which the entry was written.
     pub term: u64,
-    /// The node that led.
+    /// Node ID of the leader that wrote the entry.
     pub leader: u64,
-    /// When it was proposed, by the clock of that leader. Absent where there are no commands: a
-    /// leader began, or the members changed.
+    /// When the entry was proposed, by the leader's clock. Absent for entries without commands,
+    /// which mark a new leader or a membership change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Time>,
-    /// Each a mapping of one key, the kind of the command.
+    /// The commands. Each is an object whose only key is the command's kind.
     pub commands: Vec<Value>,
 }
 
@@ -29,7 +29,7 @@ impl From<Logged> for EntryView {
         let at = entry.as_ref().map(|entry| Time(entry.proposed_at));
         let requests = entry.into_iter().flat_map(|entry| entry.requests);
         let commands = requests.map(|request| {
-            // What JSON has no form for is shown as a program would print it.
+            // A command that JSON cannot represent is shown in its `Debug` format.
             let shown = serde_json::to_value(&request.command);
             shown.unwrap_or_else(|_| Value::String(format!("{:?}", request.command)))
         });

@@ -1,47 +1,47 @@
-//! Where the tasks of a workflow stand, for whoever draws them.
+//! Wire types for the layout of a task graph.
 
 use serde::{Deserialize, Serialize};
 
 use crate::graph::{Graph, Layout};
 
-/// The tasks of a workflow on a plane. Units are those of a screen; `y` goes down.
+/// The layout of a workflow's task graph. Units are pixels, and `y` increases downwards.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GraphView {
-    /// Of the whole.
+    /// Total width.
     pub width: f64,
-    /// Of the whole.
+    /// Total height.
     pub height: f64,
-    /// A box for each task, in the order of the file; without hooks.
+    /// One box per task, in file order. Hooks are excluded.
     pub nodes: Vec<NodeView>,
-    /// What needs what.
+    /// Dependencies between tasks.
     pub edges: Vec<EdgeView>,
 }
 
-/// The box of a task. `x` and `y` are its upper left corner.
+/// The box of a task. `x` and `y` give its upper left corner.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NodeView {
-    /// Its id in the workflow.
+    /// Task ID.
     pub id: String,
-    /// For people.
+    /// Display name of the task.
     pub title: String,
-    /// What it is, as `run`.
+    /// Task kind, such as `run`.
     pub kind: String,
-    /// From the left.
+    /// Distance from the left edge.
     pub x: f64,
-    /// From the top.
+    /// Distance from the top edge.
     pub y: f64,
-    /// To the right.
+    /// Width of the box.
     pub width: f64,
-    /// Downwards.
+    /// Height of the box.
     pub height: f64,
 }
 
-/// One task comes after another.
+/// A dependency between two tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdgeView {
-    /// The id of the task that is needed.
+    /// ID of the upstream task.
     pub from: String,
-    /// The id of the task that needs it.
+    /// ID of the downstream task.
     pub to: String,
 }
 

@@ -1,22 +1,22 @@
-//! What people did to runs and workflows.
+//! Wire types for manual actions on runs and workflows.
 
 use quorate_model::{Act, Intervention, Pause, PauseScope};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
 
-/// Why nothing more starts.
+/// Who paused a run, workflow or schedule, when and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseView {
-    /// What was paused: the `run`, or its `workflow`.
+    /// The object that was paused, such as the `run` or its `workflow`.
     pub scope: PauseScope,
-    /// Who did it, as they called themselves; nobody has to prove it yet.
+    /// Name given by the requester. It is not verified.
     pub by: String,
-    /// In their words.
+    /// Reason for the pause.
     pub reason: String,
-    /// Since when.
+    /// When the pause began.
     pub at: Time,
-    /// The entry.
+    /// Log index of the pause.
     pub index: u64,
 }
 
@@ -27,18 +27,18 @@ impl PauseView {
     }
 }
 
-/// Something that somebody did to a run.
+/// A manual action on a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterventionView {
-    /// What: `pause`, `resume`, `cancel` or `amend`.
+    /// The action: `pause`, `resume`, `cancel` or `amend`.
     pub act: Act,
-    /// Who, as they called themselves; nobody has to prove it yet.
+    /// Name given by the requester. It is not verified.
     pub by: String,
-    /// In their words.
+    /// Reason for the action.
     pub reason: String,
-    /// When.
+    /// When the action was performed.
     pub at: Time,
-    /// The entry.
+    /// Log index of the action.
     pub index: u64,
 }
 

@@ -1,7 +1,8 @@
-//! What things look like on the wire: for handlers, the client and whoever uses it.
+//! Wire types of the API, shared by the handlers and the client. Their doc comments become the
+//! OpenAPI descriptions.
 //!
-//! Fields and words are only ever added: a client passes over those it does not know. Times
-//! are RFC 3339; spans are text with a unit, and a number of milliseconds beside it.
+//! Fields and values are only ever added, and clients ignore those they do not know. Times are RFC
+//! 3339. A duration is a string with a unit, with a second field in milliseconds.
 
 mod attempt;
 mod backfill;
@@ -72,7 +73,7 @@ pub(crate) use trend::of_ten;
 
 use crate::time::Span;
 
-/// A span as text and in milliseconds, as two fields of a view.
+/// Returns a duration as a string and in milliseconds.
 fn both(span: Option<DurationMs>) -> (Option<String>, Option<u64>) {
     (span.map(|span| Span(span).to_string()), span.map(|span| span.0))
 }

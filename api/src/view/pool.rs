@@ -1,39 +1,39 @@
-//! What a pool looks like.
+//! Wire types for pools.
 
 use quorate_model::{Name, Pool, RunId, State};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
 
-/// Slots that tasks of all workflows share.
+/// A pool of slots shared by the tasks of all workflows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolView {
-    /// Unique.
+    /// Pool name.
     pub name: Name,
-    /// How many there are.
+    /// Total number of slots.
     pub slots: u32,
-    /// How many are taken. More than there are, if there were more when tasks began.
+    /// Number of slots in use. It can exceed `slots` if the pool was shrunk while tasks ran.
     pub taken: u32,
-    /// The tasks that have them. Not in lists.
+    /// Tasks that hold slots. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held_by: Vec<HolderView>,
-    /// Counts the sizes that it was given, from 1; the `ETag` has it, too.
+    /// Version of the pool's size, starting at 1. It is part of the `ETag`.
     #[serde(default)]
     pub version: u32,
-    /// When its size was last set.
+    /// When the size was last set.
     pub updated_at: Time,
-    /// The entry that set it.
+    /// Log index at which the size was last set.
     pub index: u64,
 }
 
-/// A task that runs on slots of a pool.
+/// A running task that holds slots of a pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderView {
-    /// Its run.
+    /// Run ID.
     pub run: RunId,
-    /// Its id in the run.
+    /// Task ID.
     pub task: Name,
-    /// How many it has.
+    /// Number of slots held.
     pub slots: u32,
 }
 
@@ -59,11 +59,11 @@ impl PoolView {
     }
 }
 
-/// The answer to setting a pool. The same to every repeat of the request.
+/// The pool that was created or resized. A repeated request gets the same response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolAccepted {
-    /// What it is called.
+    /// Pool name.
     pub name: Name,
-    /// How many slots it has now.
+    /// New number of slots.
     pub slots: u32,
 }

@@ -1,24 +1,24 @@
-//! What waits for a worker.
+//! Wire type for queued tasks.
 
 use quorate_model::{Name, RunId, State, TaskId};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
 
-/// A task whose turn has come, and that no worker has yet.
+/// A task that is ready but not yet assigned to a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueuedView {
-    /// Its run.
+    /// Run ID.
     pub run: RunId,
-    /// Its id in the run.
+    /// Task ID.
     pub task: Name,
-    /// What the run executes.
+    /// Workflow name.
     pub workflow: Name,
-    /// When its turn came.
+    /// When the task became ready.
     pub queued_at: Time,
-    /// What it waits for: a slot, a worker with its labels, a pool.
+    /// What the task is waiting for, such as a free slot, a worker with matching labels, or a pool.
     pub waits_for: String,
-    /// Whether that does not end by itself: somebody has to do something about it.
+    /// Whether the task cannot start without operator action.
     pub stuck: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What a run looks like.
+//! Wire types for runs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,34 +21,34 @@ use super::trigger::EventView;
 use crate::error::Fault;
 use crate::time::Time;
 
-/// Failed tasks named with a run; who wants all lists its tasks.
+/// Maximum length of `failed_tasks`. The task list has all of them.
 const FAILED_TASKS_MAX: usize = 10;
 
-/// Runs named with one that waits for them.
+/// Maximum number of blocking runs named in `waits_for`.
 const AHEAD_MAX: usize = 3;
 
-/// Where a run stands.
+/// The state of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunState {
-    /// As many runs of its workflow go as may: it waits for its turn.
+    /// The run is waiting because its workflow is at its concurrency limit.
     Queued,
-    /// Some tasks have not ended.
+    /// Some tasks have not finished.
     Running,
-    /// Nothing more of it starts until it is resumed; what runs goes on.
+    /// No new tasks start until the run is resumed. Running tasks continue.
     Paused,
     /// No task failed.
     Succeeded,
     /// A task failed.
     Failed,
-    /// It was cancelled.
+    /// The run was cancelled.
     Cancelled,
-    /// It took longer than it may.
+    /// The run exceeded its timeout.
     TimedOut,
 }
 
 impl RunState {
-    /// Every state, in the order of a life.
+    /// All states, in lifecycle order.
     pub const ALL: [Self; 7] = [
         Self::Queued,
         Self::Running,
@@ -73,13 +73,13 @@ impl RunState {
         }
     }
 
-    /// Whether nothing follows.
+    /// Whether the run has finished.
     #[must_use]
     pub fn is_final(self) -> bool {
         self.end().is_some()
     }
 
-    /// The end that it is, if it is one.
+    /// Returns the run's result if this is a final state.
     pub(crate) fn end(self) -> Option<RunEnd> {
         match self {
             Self::Queued | Self::Running | Self::Paused => None,
@@ -122,11 +122,11 @@ impl fmt::Display for RunState {
     }
 }
 
-/// Why a text is no [`RunState`].
+/// Error from parsing a [`RunState`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no run is ever {0:?}; say queued, running, paused, succeeded, failed, cancelled or \
-         timed_out"
+    "invalid run state {0:?}; valid values: queued, running, paused, succeeded, failed, \
+     cancelled, timed_out"
 )]
 pub struct RunStateError(String);
 
@@ -138,10 +138,10 @@ impl FromStr for RunState {
     }
 }
 
-/// How many tasks of a run stand where.
+/// The number of a run's tasks in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[expect(missing_docs, reason = "each but the last counts the state of its name")]
+#[expect(missing_docs, reason = "each field is named after the state that it counts")]
 pub struct TaskCounts {
     pub total: u32,
     pub waiting: u32,
@@ -156,7 +156,7 @@ pub struct TaskCounts {
     pub upstream_failed: u32,
     pub cancelled: u32,
     pub lost: u32,
-    /// Of the lost, those that wait for a person.
+    /// Number of lost tasks that are held for a manual decision.
     pub held: u32,
 }
 
@@ -188,7 +188,7 @@ impl TaskCounts {
         }
     }
 
-    /// Those of which nothing follows.
+    /// Returns the number of finished tasks.
     #[must_use]
     pub fn ended(&self) -> u32 {
         let open = self.waiting + self.queued + self.asking + self.running + self.retrying;
@@ -196,100 +196,100 @@ impl TaskCounts {
     }
 }
 
-/// A run.
+/// A run of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunView {
-    /// Sorts by time.
+    /// Run ID.
     pub id: RunId,
-    /// The name of what it executes.
+    /// Workflow name.
     pub workflow: Name,
-    /// The version of it.
+    /// Workflow version.
     pub version: u32,
-    /// Where it stands.
+    /// State of the run.
     pub state: RunState,
-    /// Still running, but only until what runs is killed.
+    /// Whether the run is stopping and waiting for its running tasks to exit.
     pub stopping: bool,
-    /// What it waits for, while it is queued. For people.
+    /// Human-readable description of what a queued run is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
-    /// Who paused it, when and why.
+    /// Who paused the run, when and why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseView>,
-    /// What people did to it, oldest first. Not in lists.
+    /// Manual actions on the run, oldest first. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub interventions: Vec<InterventionView>,
-    /// Who was told of what, oldest first. Not in lists.
+    /// Alerts raised for the run, oldest first. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<AlertView>,
-    /// What it has come to, while its hooks run.
+    /// The run's result, present while its final hooks are running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ending: Option<RunState>,
-    /// Why it was stopped: what was said when it was cancelled, or which task failed.
+    /// Why the run was stopped, such as the cancellation reason or the task that failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// What started it: `manual`, `retry`, `schedule`, `backfill`, `task` or `event`.
+    /// What started the run: `manual`, `retry`, `schedule`, `backfill`, `task` or `event`.
     pub trigger: String,
-    /// What happened, if that started it.
+    /// The event that started the run, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<EventView>,
-    /// The run that it does again, and who wanted that.
+    /// For a rerun, the original run and who requested the rerun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryOfView>,
-    /// The schedule whose instant it is about.
+    /// For a scheduled or backfill run, the schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleId>,
-    /// Where the data begin that it is about, if that is not its logical time.
+    /// Start of the run's data interval. Absent if it equals `logical_time`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_since: Option<Time>,
-    /// The task of another run that it carries out, or that began it.
+    /// For a child run, the task that started it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<ParentView>,
-    /// For filters.
+    /// Labels, for filtering.
     pub labels: BTreeMap<Name, String>,
-    /// The greater, the sooner its ready tasks have their turn.
+    /// Priority. Tasks of runs with a higher priority are dispatched first.
     #[serde(default)]
     pub priority: i32,
-    /// The point in time that it is about.
+    /// Logical date of the run.
     pub logical_time: Time,
-    /// When it was submitted.
+    /// When the run was submitted.
     pub created_at: Time,
-    /// When its first attempt was assigned.
+    /// When the first attempt was assigned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// When its deadline passed, if it had not ended by then.
+    /// When the run missed its deadline, if it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub late_at: Option<Time>,
-    /// When it ended.
+    /// When the run finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,
-    /// From submission to end.
+    /// Time from submission to finish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration: Option<String>,
-    /// The same in milliseconds.
+    /// `duration` in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
-    /// How many of its tasks stand where.
+    /// Number of tasks in each state.
     pub tasks: TaskCounts,
-    /// The first few tasks that failed by themselves.
+    /// The first 10 tasks that failed, excluding upstream failures.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_tasks: Vec<Name>,
-    /// The entry that created it.
+    /// Log index at which the run was created.
     pub created_index: u64,
-    /// The entry that last changed it or a task of it.
+    /// Log index of the last change to the run or its tasks.
     pub index: u64,
-    /// The value of every parameter. Not in lists.
+    /// Values of all parameters. Omitted in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub params: Option<Value>,
-    /// The state of each of its tasks. In lists only, for `?tasks=true`.
+    /// State of each task. Present only in lists with `?tasks=true`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub task_states: BTreeMap<Name, TaskState>,
-    /// The variables that it was given. Not in lists.
+    /// Variables overridden for this run. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vars: BTreeMap<Name, Value>,
-    /// What it put out, once it has ended. Not in lists.
+    /// Outputs of the run, once it has finished. Omitted in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outputs: Option<Value>,
-    /// What it was to put out besides, and why it did not. Not in lists.
+    /// Declared outputs that were not produced, each with the reason. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub missing_outputs: BTreeMap<Name, String>,
 }
@@ -340,14 +340,14 @@ impl RunView {
         }
     }
 
-    /// For lists that tell of the tasks as well.
+    /// Like `brief`, with the state of each task.
     pub(crate) fn with_tasks(found: &Retired) -> Self {
         let tasks = found.run.tasks.iter().zip(&found.definition.tasks);
         let states = tasks.map(|(task, said)| (said.id.clone(), TaskState::from(&task.status)));
         Self { task_states: states.collect(), ..Self::brief(found) }
     }
 
-    /// All there is to say.
+    /// The detailed view.
     pub(crate) fn full(found: &Retired) -> Self {
         let Retired { id, run, definition } = found;
         let outputs = || render_outputs(definition, *id, run).value();
@@ -362,8 +362,7 @@ impl RunView {
         }
     }
 
-    /// The same with what only the state knows: which runs a queued one waits for, and whether
-    /// what was to be told is.
+    /// Adds the runs that block a queued run, and the delivery status of alerts.
     pub(crate) fn within(self, found: &Retired, state: &State) -> Self {
         let alerts = found.run.alerts.iter().map(|alert| AlertView::of(alert, state)).collect();
         Self { alerts, ..self.behind(state.ahead_of(found.id)) }
@@ -377,33 +376,36 @@ impl RunView {
             names.push(format!("{} more", begun.len() - AHEAD_MAX));
         }
         let end = match (&names[..], queued) {
-            // It has its turn with the next entry.
+            // The run will start with the next log entry.
             ([], _) => return self,
-            ([run], 0) => format!("run {run} to end"),
-            ([run], more) => format!("run {run} to end, and {more} that come first"),
-            (_, 0) => format!("one of the runs {} to end", names.join(", ")),
+            ([run], 0) => format!("run {run} to finish"),
+            ([run], more) => format!("run {run} to finish, with {more} more queued ahead"),
+            (_, 0) => format!("one of the runs {} to finish", names.join(", ")),
             (_, more) => {
-                format!("one of the runs {} to end, and {more} that come first", names.join(", "))
+                format!(
+                    "one of the runs {} to finish, with {more} more queued ahead",
+                    names.join(", ")
+                )
             }
         };
         Self { waits_for: Some(end), ..self }
     }
 }
 
-/// What a queued run waits for, as far as it knows itself.
+/// Describes what a queued run waits for, without looking at other runs.
 fn turn(run: &Run, definition: &Definition) -> String {
     let limit = definition.concurrency.as_ref().map_or(1, |said| said.limit);
-    format!("its turn: of {} {limit} at once is the most", run.workflow)
+    format!("a free slot (workflow {} has a concurrency limit of {limit})", run.workflow)
 }
 
-/// That a run does another one again.
+/// The origin of a rerun.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryOfView {
-    /// The other one.
+    /// ID of the original run.
     pub of: RunId,
-    /// Who wanted it, as they called themselves; nobody has to prove it yet.
+    /// Name given by the requester. It is not verified.
     pub by: String,
-    /// In their words.
+    /// Reason for the rerun.
     pub reason: String,
 }
 
@@ -463,35 +465,36 @@ fn failed_tasks(run: &Run, definition: &Definition) -> Vec<Name> {
     failed.take(FAILED_TASKS_MAX).collect()
 }
 
-/// The answer to starting a run. The same to every repeat of the request.
+/// The run that was started. A repeated request gets the same response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Started {
-    /// Its id.
+    /// Run ID.
     pub id: RunId,
-    /// What it executes.
+    /// Workflow name.
     pub workflow: Name,
-    /// The version of it.
+    /// Workflow version.
     pub version: u32,
-    /// What in an inline workflow is odd, though not wrong.
+    /// Warnings, for example about an inline workflow file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Fault>,
 }
 
-/// How a run would begin: the answer to starting one with `dry_run`. Nothing of it is kept.
+/// A preview of a run, returned for `dry_run`. Nothing is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preview {
-    /// The run; there is none with this id.
+    /// The run as it would start. No run with this ID exists.
     pub run: RunView,
-    /// Its tasks, in the order of the workflow.
+    /// The run's tasks, in workflow order.
     pub tasks: Vec<TaskView>,
-    /// What in an inline workflow is odd, though not wrong.
+    /// Warnings, for example about an inline workflow file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Fault>,
 }
 
-/// The answer to what is only under way with it, as cancelling a run.
+/// The run that the request was accepted for. The effect, such as a cancellation, may still be in
+/// progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accepted {
-    /// The run.
+    /// Run ID.
     pub id: RunId,
 }

@@ -1,4 +1,4 @@
-//! What a schedule looks like.
+//! Wire types for schedules.
 
 use quorate_expression::{ZONE_DEFAULT, Zone};
 use quorate_model::command::{AdvanceSchedule, Turn};
@@ -18,96 +18,95 @@ use super::backfill::BackfilledView;
 use super::intervention::PauseView;
 use crate::time::{Span, Time};
 
-/// What is said of an instant that is not decided, and starts a run.
+/// The outcome of a scheduled time that is not yet processed and will start a run.
 const COMING: &str = "coming";
 
-/// Instants that a backlog counts those in that it leaves out: a tenth of a second of looking them
-/// up.
+/// Maximum skipped times counted for a backlog. Computing this many takes about 0.1 s.
 const COUNTED_MAX: u64 = 100_000;
 
-/// What they come to at the most: a thousand runs, and what is left out between them.
+/// Maximum records in a backlog: enough for 1,000 runs and the skipped ranges between them.
 const TICKS_MAX: usize = 10_000;
 
-/// A schedule.
+/// A schedule and its status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleView {
-    /// `etl`, or `etl:evening` if the workflow has several.
+    /// Schedule ID, such as `etl`, or `etl:evening` if the workflow has several schedules.
     pub id: ScheduleId,
-    /// Whose runs it starts.
+    /// Workflow name.
     pub workflow: Name,
-    /// The version of that.
+    /// Workflow version.
     pub version: u32,
-    /// `active`, `paused`, or `over` if it never comes again.
+    /// `active`, `paused`, or `over` if there are no more scheduled times.
     pub state: String,
-    /// When it comes: `0 2 * * *`, `every 10m` or `at 2026-12-24T18:00:00Z`.
+    /// The timing, such as `0 2 * * *`, `every 10m` or `at 2026-12-24T18:00:00Z`.
     pub when: String,
-    /// Where its times of day are.
+    /// Time zone of the schedule.
     pub timezone: String,
-    /// The calendar that says on which days it comes.
+    /// Calendar that restricts the days on which the schedule runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calendar: Option<Name>,
-    /// Which instants fire late that went by undecided.
+    /// Catch-up policy for missed scheduled times.
     pub catchup: CatchUpMode,
-    /// The instant that comes next, unless it is paused.
+    /// Next scheduled time. Absent while the schedule is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<InstantView>,
-    /// Every instant up to here is decided.
+    /// All scheduled times up to this time have been processed.
     pub decided_to: Time,
-    /// How many instants started a run.
+    /// Number of scheduled times that started a run.
     pub fired: u64,
-    /// How many were skipped for a reason.
+    /// Number of scheduled times that were skipped.
     pub skipped: u64,
-    /// How many nobody was there for.
+    /// Number of scheduled times that were missed because the cluster had no leader.
     pub missed: u64,
-    /// Who paused it, when and why; or its workflow.
+    /// Who paused the schedule or its workflow, when and why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseView>,
-    /// What would become of the instants that came since it was paused, if it went on now.
+    /// For a paused schedule, what resuming now would do with the scheduled times since the pause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog: Option<Backlog>,
 }
 
-/// A schedule as its workflow says it.
+/// A schedule as defined in the workflow file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleDefinitionView {
-    /// Unique within the workflow.
+    /// Schedule name, unique within the workflow.
     pub name: Name,
-    /// The pattern of its times; or `every` is there, or `at`.
+    /// Cron expression. Exactly one of `cron`, `every` and `at` is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
-    /// `quartz` if the pattern is in the words of that.
+    /// `quartz` if the cron expression uses Quartz syntax.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dialect: Option<String>,
-    /// How long after one another.
+    /// Interval between scheduled times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub every: Option<String>,
-    /// At these instants.
+    /// Explicit list of scheduled times.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub at: Vec<Time>,
-    /// Where its times of day are.
+    /// Time zone of the schedule.
     pub timezone: String,
-    /// What becomes of times of day that clocks skip.
+    /// How to handle local times that a daylight saving change skips.
     pub skipped_times: SkippedTime,
-    /// What becomes of times of day that clocks show twice.
+    /// How to handle local times that a daylight saving change repeats.
     pub repeated_times: RepeatedTime,
-    /// It does not come before.
+    /// No runs are scheduled before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<Time>,
-    /// It does not come after.
+    /// No runs are scheduled after this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<Time>,
-    /// Up to how much later each run begins.
+    /// Maximum delay added to the start of each run.
     pub jitter: String,
-    /// What its runs are given.
+    /// Parameters for the runs.
     pub params: Value,
-    /// Which instants fire late that went by undecided.
+    /// Catch-up policy for missed scheduled times.
     pub catchup: CatchUpMode,
-    /// None that are longer ago.
+    /// Catch-up ignores scheduled times older than this duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catchup_window: Option<String>,
-    /// The latest so many at the most.
+    /// Maximum number of scheduled times to catch up. The latest ones are used.
     pub catchup_limit: u32,
-    /// The calendar that says on which days it comes.
+    /// Calendar that restricts the days on which the schedule runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calendar: Option<Name>,
 }
@@ -156,26 +155,26 @@ impl ScheduleDefinitionView {
     }
 }
 
-/// What a schedule that is paused makes up for when it goes on.
+/// The catch-up that a paused schedule would perform if it were resumed now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backlog {
-    /// Runs that it starts at once.
+    /// Number of runs that would start immediately.
     pub starts: u64,
-    /// Instants that it leaves out.
+    /// Number of scheduled times that would be skipped.
     pub leaves_out: u64,
-    /// Whether more have come than were counted: then it may start more, too.
+    /// Whether counting stopped at its limit. If so, both numbers may be higher.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
 }
 
-/// An instant, as the clocks of its schedule show it.
+/// A scheduled time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstantView {
-    /// In UTC.
+    /// The time in UTC.
     pub at: Time,
-    /// In the zone of the schedule.
+    /// The time in the schedule's time zone.
     pub local: String,
-    /// The schedule, where there are instants of several.
+    /// Schedule ID. Present only if the list covers several schedules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleId>,
 }
@@ -190,8 +189,8 @@ impl InstantView {
     }
 }
 
-/// The next instants of a schedule after one, at most `count`, but for those that its calendar
-/// leaves out. One that is not among `calendars` leaves out none.
+/// Returns up to `count` scheduled times after `after`, except those that the calendar excludes. A
+/// calendar that is not in `calendars` excludes nothing.
 #[must_use]
 pub fn next_instants(
     said: &ScheduleDefinition,
@@ -207,7 +206,7 @@ pub fn next_instants(
     instants.map(|at| InstantView::of(at, &zone)).collect()
 }
 
-/// When a schedule comes next, if nothing keeps it from that.
+/// Returns the next scheduled time, ignoring any pause.
 #[must_use]
 pub fn next_of(found: &DueSchedule) -> Option<InstantView> {
     let said = found.said()?;
@@ -220,19 +219,19 @@ pub fn next_of(found: &DueSchedule) -> Option<InstantView> {
     }
 }
 
-/// What a workflow is about to do by itself.
+/// The upcoming times of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forecast {
-    /// Which of its schedules.
+    /// Schedule name.
     pub schedule: Name,
-    /// When that comes next.
+    /// The next scheduled times.
     pub next: Vec<InstantView>,
-    /// The calendar that it names and that is not known: it may leave some of that out.
+    /// Name of the schedule's calendar if it was not found. It may exclude some of these times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub but_for: Option<Name>,
 }
 
-/// When the schedules of a workflow come after an instant, `count` times each.
+/// Returns the next `count` times after `after` for each schedule of a workflow.
 #[must_use]
 pub fn forecast(
     definition: &Definition,
@@ -253,7 +252,7 @@ pub(crate) fn zone_of(said: &ScheduleDefinition) -> Zone {
     said.timezone.as_deref().and_then(Zone::named).unwrap_or_default()
 }
 
-/// When a schedule comes, as people say it.
+/// Formats a schedule's timing for display.
 fn when(timing: &Timing) -> String {
     match timing {
         Timing::Cron { pattern, .. } => pattern.clone(),
@@ -267,7 +266,7 @@ fn when(timing: &Timing) -> String {
 }
 
 impl ScheduleView {
-    /// A schedule as it is. `pause` is its own or that of its workflow.
+    /// `pause` is the schedule's own pause or that of its workflow.
     pub(crate) fn of(found: &DueSchedule, pause: Option<PauseView>) -> Option<Self> {
         let DueSchedule { id, schedule, version, .. } = found;
         let said = found.said()?;
@@ -299,7 +298,7 @@ impl ScheduleView {
 }
 
 impl Backlog {
-    /// What a schedule would do if it went on at `now`; counted as far as [`COUNTED_MAX`].
+    /// Computes the catch-up for a resume at `now`, counting up to [`COUNTED_MAX`] times.
     pub(crate) fn of(found: &DueSchedule, now: UnixMs) -> Self {
         let (ticks, more) = made_up(found, None, now);
         let mut backlog = Self { more, ..Self::default() };
@@ -314,8 +313,8 @@ impl Backlog {
     }
 }
 
-/// What would become of the instants up to `now` that are not decided, if the schedule went on: of
-/// those since it was paused or, with `since`, as if nobody had led the cluster from then on.
+/// Simulates catch-up for the unprocessed times up to `now`: those since the pause or, with
+/// `since`, those in an outage that began then.
 pub(crate) fn made_up_for(
     found: &DueSchedule,
     since: Option<UnixMs>,
@@ -324,7 +323,7 @@ pub(crate) fn made_up_for(
     made_up(found, since, now).0
 }
 
-/// The same, and whether there are more than [`COUNTED_MAX`].
+/// Like `made_up_for`, and also returns whether there are more than [`COUNTED_MAX`].
 fn made_up(found: &DueSchedule, since: Option<UnixMs>, now: UnixMs) -> (Vec<TickView>, bool) {
     let mut found = found.clone();
     match since {
@@ -346,35 +345,35 @@ fn made_up(found: &DueSchedule, since: Option<UnixMs>, now: UnixMs) -> (Vec<Tick
     (turns.into_iter().filter_map(tick).collect(), has_more)
 }
 
-/// What became of an instant, or of several in a row that came to the same.
+/// The outcome of one scheduled time, or of consecutive ones with the same outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TickView {
-    /// The first of them.
+    /// First scheduled time.
     pub at: InstantView,
-    /// The last of them, if there are several.
+    /// Last scheduled time, if there are several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<InstantView>,
-    /// How many.
+    /// Number of scheduled times.
     pub count: u64,
-    /// `fired`, `skipped` or `missed`; of one that is not decided `coming`, or `paused` if nothing is
-    /// until somebody resumes it, or `backfilled` if only a backfill is for it.
+    /// `fired`, `skipped` or `missed`. A time not yet processed is `coming`, or `paused` while the
+    /// schedule is paused. A time covered only by a backfill is `backfilled`.
     pub outcome: String,
-    /// Why it started no run.
+    /// Why no run was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The run that it started.
+    /// ID of the run that was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunId>,
-    /// How long after the instant that was, jitter included, in milliseconds.
+    /// Delay from the scheduled time to the run's creation, including jitter, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub late_ms: Option<u64>,
-    /// When that was decided.
+    /// When the outcome was recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decided_at: Option<Time>,
-    /// The entry that decided it.
+    /// Log index at which the outcome was recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
-    /// What backfills made of it, where one instant was asked for.
+    /// Backfills that cover this time. Present only when a single scheduled time is requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backfills: Vec<BackfilledView>,
 }
@@ -392,7 +391,7 @@ impl TickView {
         Self { decided_at: Some(Time(mark.at)), index: Some(mark.index.0), ..decided }
     }
 
-    /// Instants in a row that start no run.
+    /// Consecutive scheduled times that start no run.
     fn passed(
         first: UnixMs,
         last: UnixMs,
@@ -405,7 +404,7 @@ impl TickView {
         Self { to, count, reason: Some(reason), ..Self::alone(first, said, outcome) }
     }
 
-    /// One instant of which nothing is decided yet.
+    /// A scheduled time that has not been processed yet.
     pub(crate) fn undecided(
         at: UnixMs,
         found: &DueSchedule,
@@ -428,14 +427,14 @@ impl TickView {
         let is_of =
             |tick: &Self| tick.at.at.0 <= at && at <= tick.to.as_ref().unwrap_or(&tick.at).at.0;
         let reason = match made_up_for(found, None, now).into_iter().find(is_of) {
-            None => format!("nothing begins until it is resumed: {resume}"),
+            None => format!("no runs start until the schedule is resumed: {resume}"),
             Some(Self { reason: None, .. }) => format!("{resume} starts a run for it"),
-            Some(Self { reason: Some(why), .. }) => format!("{resume} leaves it out, as {why}"),
+            Some(Self { reason: Some(why), .. }) => format!("{resume} skips it, because {why}"),
         };
         Self { reason: Some(reason), ..Self::alone(at, said, "paused") }
     }
 
-    /// One instant that is not, or no longer, among those that are remembered.
+    /// A single scheduled time that has no stored record.
     pub(crate) fn alone(at: UnixMs, said: &ScheduleDefinition, outcome: &str) -> Self {
         Self {
             at: InstantView::of(at, &zone_of(said)),
@@ -454,22 +453,25 @@ impl TickView {
 
 fn why(pass: &Pass) -> (&'static str, String) {
     match pass {
-        Pass::Missed => ("missed", "nobody led the cluster, and catchup is none".to_owned()),
-        Pass::Paused => ("skipped", "it was paused, and catchup is none".to_owned()),
-        Pass::BeyondCatchUp => ("skipped", "catchup is for later or fewer instants".to_owned()),
+        Pass::Missed => ("missed", "the cluster had no leader, and catchup is none".to_owned()),
+        Pass::Paused => ("skipped", "the schedule was paused, and catchup is none".to_owned()),
+        Pass::BeyondCatchUp => ("skipped", "it is outside the catch-up window or limit".to_owned()),
         Pass::Refused { reason } => ("skipped", reason.clone()),
-        Pass::LeftOut { calendar } => ("skipped", format!("the calendar {calendar} leaves it out")),
-        Pass::Replaced => ("skipped", "a new version came then, which has no such".to_owned()),
+        Pass::LeftOut { calendar } => ("skipped", format!("calendar {calendar} excludes it")),
+        Pass::Replaced => {
+            ("skipped", "a new workflow version removed this scheduled time".to_owned())
+        }
         Pass::MadeUpFor => (
             "skipped",
-            "the day that it makes up for had its run before it was left out".to_owned(),
+            "it was shifted from a day that already had its run before the calendar excluded it"
+                .to_owned(),
         ),
     }
 }
 
-/// The answer to what is done to a schedule, as pausing it.
+/// The schedule that was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleAccepted {
-    /// The schedule.
+    /// Schedule ID.
     pub id: ScheduleId,
 }

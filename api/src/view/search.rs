@@ -1,8 +1,8 @@
-//! What is found by a piece of its name.
+//! Wire types for search results.
 
 use serde::{Deserialize, Serialize};
 
-/// What kind of thing was found.
+/// The kind of a search result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Find {
@@ -24,19 +24,19 @@ pub enum Find {
     Secret,
     /// A calendar.
     Calendar,
-    /// A channel.
+    /// A notification channel.
     Channel,
 }
 
-/// Something that was found.
+/// A search result.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HitView {
-    /// What it is.
+    /// Kind of the resource.
     pub kind: Find,
-    /// What it goes by.
+    /// Name or ID of the resource.
     pub id: String,
-    /// What it is about, for people; may be empty.
+    /// Human-readable description. May be empty.
     pub about: String,
-    /// Where the API tells more.
+    /// API path of the resource.
     pub path: String,
 }

@@ -9,37 +9,37 @@ use serde_json::Value;
 
 use crate::time::Time;
 
-/// Something that was set by name, for all workflows.
+/// A named, cluster-wide setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingView<T> {
-    /// Unique among those of its kind.
+    /// Name, unique among settings of this kind.
     pub name: Name,
-    /// What it is set to.
+    /// The setting's content.
     #[serde(flatten)]
     pub content: T,
-    /// How often it was changed, the first time included.
+    /// Version, starting at 1 and incremented by every change.
     pub version: u32,
-    /// When it was last changed.
+    /// When the setting was last changed.
     pub updated_at: Time,
-    /// The entry that changed it.
+    /// Log index of the last change.
     pub index: u64,
 }
 
-/// What there is to say of a setting of one kind.
+/// The content of one kind of setting.
 pub trait Content: Clone + Serialize + DeserializeOwned + Send + 'static {
-    /// Its kind.
+    /// The kind of setting.
     const KIND: SettingKind;
-    /// Where such settings are: `variables` in `/v1/variables`.
+    /// The API path segment, such as `variables` in `/v1/variables`.
     const PATH: &'static str;
 
-    /// Reads it off a setting; `None` for one of another kind.
+    /// Converts a stored value. Returns `None` for a setting of another kind.
     fn of(value: &SettingValue) -> Option<Self>;
 }
 
 /// A variable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Variable {
-    /// What `vars.NAME` comes to.
+    /// Value of `vars.NAME`. It can be any JSON value.
     pub value: Value,
 }
 
@@ -61,7 +61,7 @@ impl Content for Variable {
 /// A named environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Environment {
-    /// Variables for the tasks that pick it. Values may be templates.
+    /// Environment variables for the tasks that use this environment. Values may be templates.
     pub env: BTreeMap<String, String>,
 }
 
@@ -80,10 +80,10 @@ impl Content for Environment {
     }
 }
 
-/// A secret, of which nobody is told the value.
+/// A secret. Its value is never returned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
-    /// The key that it is sealed with.
+    /// ID of the key that encrypts the secret.
     pub key: String,
 }
 
@@ -102,15 +102,15 @@ impl Content for Secret {
     }
 }
 
-/// The days on which schedules come.
+/// A calendar that restricts the days on which schedules run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Calendar {
-    /// Days that are in, as `MON-FRI` or `2026-12-24`; all days if there are none.
+    /// Days to include, such as `MON-FRI` or `2026-12-24`. Empty means all days.
     pub include: Vec<String>,
-    /// Days that are left out of those.
+    /// Days to exclude from the included days.
     pub exclude: Vec<String>,
-    /// What becomes of a run on any other day.
+    /// How to handle a scheduled time on a day that is not in the calendar.
     pub shift: Shift,
 }
 

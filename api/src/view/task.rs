@@ -1,4 +1,4 @@
-//! What a task of a run looks like.
+//! Wire types for tasks, artifacts and log lines.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,48 +20,47 @@ use super::wait;
 use super::workflow::{ParamView, is_nothing};
 use crate::time::Time;
 
-/// Predecessors named with a task that waits for them.
+/// Maximum number of upstream tasks named in `waits_for`.
 const WAITS_FOR_MAX: usize = 3;
 
-/// With what a worker's look for something ends that has found nothing, as with other failures that
-/// may pass: `EX_TEMPFAIL` of sysexits.h.
+/// Exit code of a sensor poll that found nothing: `EX_TEMPFAIL` from sysexits.h.
 const FOUND_NOTHING: i32 = 75;
 
-/// Said of such a look.
+/// The `reason` of such a poll.
 const NOT_THERE: &str = "what it waits for is not there yet";
 
-/// Where a task stands.
+/// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskState {
-    /// Some predecessors have not ended.
+    /// The task is waiting for upstream tasks, a delay or a wait condition.
     Waiting,
-    /// May start; waits for a worker.
+    /// The task is ready and waiting for a worker.
     Queued,
-    /// Waits for the answer of a person.
+    /// The task is waiting for approval.
     Asking,
-    /// A worker has it.
+    /// The task is running.
     Running,
-    /// Failed, and will be queued again.
+    /// An attempt failed, and the task is waiting for a retry.
     Retrying,
-    /// It did its work.
+    /// The task succeeded.
     Succeeded,
-    /// Its last attempt failed, or it could not be started.
+    /// The last attempt failed, or the task could not be started.
     Failed,
-    /// Its last attempt took too long.
+    /// The last attempt exceeded its timeout.
     TimedOut,
-    /// Its trigger rule or its condition did not ask for it, or it is disabled.
+    /// The trigger rule or condition was not met, or the task is disabled.
     Skipped,
-    /// A predecessor that it needs failed.
+    /// An upstream task failed.
     UpstreamFailed,
-    /// The run was cancelled, or ran out of time.
+    /// The run was cancelled or timed out.
     Cancelled,
-    /// Its worker was lost, and nobody knows what came of it. Over, unless the task is held.
+    /// The worker was lost and the outcome is unknown. This state is final unless the task is held.
     Lost,
 }
 
 impl TaskState {
-    /// All that there are.
+    /// All states.
     pub const ALL: [Self; 12] = [
         Self::Waiting,
         Self::Queued,
@@ -96,13 +95,13 @@ impl TaskState {
         }
     }
 
-    /// Whether it did not do its work, and no other task is to blame.
+    /// Whether the task itself did not succeed. An upstream failure does not count.
     #[must_use]
     pub fn is_failure(self) -> bool {
         [Self::Failed, Self::TimedOut, Self::Cancelled, Self::Lost].contains(&self)
     }
 
-    /// Whether nothing follows, unless the task is held.
+    /// Whether the task has finished, unless it is held.
     #[must_use]
     pub fn is_final(self) -> bool {
         let open = [Self::Waiting, Self::Queued, Self::Asking, Self::Running, Self::Retrying];
@@ -110,9 +109,12 @@ impl TaskState {
     }
 }
 
-/// Why a text is no [`TaskState`].
+/// Error from parsing a [`TaskState`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no task is ever {0:?}; say {known}", known = TaskState::ALL.map(TaskState::text).join(", "))]
+#[error(
+    "invalid task state {0:?}; valid values: {known}",
+    known = TaskState::ALL.map(TaskState::text).join(", ")
+)]
 pub struct TaskStateError(String);
 
 impl FromStr for TaskState {
@@ -162,112 +164,112 @@ impl fmt::Display for TaskState {
 /// A task of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskView {
-    /// Unique within the run.
+    /// Task ID, unique within the run.
     pub id: Name,
-    /// Its position in the workflow, from 0.
+    /// Position in the workflow, starting at 0.
     pub position: u32,
-    /// For people; the id where the workflow gives none.
+    /// Display name. Default: the task ID.
     pub title: String,
-    /// What carries it out, as `run`.
+    /// Task kind, such as `run`.
     pub kind: String,
-    /// Where it stands.
+    /// State of the task.
     pub state: TaskState,
-    /// Still running, but only until it is killed.
+    /// Whether the running attempt has been asked to stop.
     pub stopping: bool,
-    /// Lost, and waits for a person to say what is to become of it.
+    /// Whether the task is lost and held for a manual decision.
     #[serde(default)]
     pub held: bool,
-    /// What it waits for, while it does. For people.
+    /// Human-readable description of what the task is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
-    /// It is queued, and will be until somebody does something about what it waits for.
+    /// Whether the task is queued and cannot start without operator action.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stuck: bool,
-    /// At which moment of the run it comes, if it is no part of the DAG.
+    /// For a hook, the point in the run at which it executes. Hooks are not part of the DAG.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hook: Option<Hook>,
-    /// Its predecessors.
+    /// IDs of the upstream tasks.
     pub needs: Vec<Name>,
-    /// What they must have come to.
+    /// Which upstream results allow the task to run.
     pub trigger_rule: TriggerRule,
-    /// Labels that its worker must have.
+    /// Labels that the worker must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub runs_on: BTreeMap<Name, String>,
-    /// What it takes up of its worker while it runs.
+    /// Worker resources reserved while the task runs.
     #[serde(default, skip_serializing_if = "is_nothing")]
     pub resources: Resources,
-    /// Tries so far, one in flight included.
+    /// Number of attempts started, including a running one.
     pub attempts_begun: u32,
-    /// Tries that failed or timed out.
+    /// Number of attempts that failed or timed out.
     pub failures: u32,
-    /// Tries whose worker was lost.
+    /// Number of attempts whose worker was lost.
     pub losses: u32,
-    /// Retries after the first try that its workflow grants.
+    /// Maximum number of retries after the first attempt.
     pub retries_max: u32,
-    /// What happens when its worker is lost: `retry`, `fail` or `hold`.
+    /// Action when the worker is lost: `retry`, `fail` or `hold`.
     #[serde(default)]
     pub on_lost: OnLost,
-    /// What happens to it when no leader is heard for longer than the lease: `stop` or `continue`.
+    /// Action when the worker cannot reach a leader for longer than its lease: `stop` or
+    /// `continue`.
     #[serde(default)]
     pub on_master_loss: OnMasterLoss,
-    /// What a person is asked, or was, if it is an approval.
+    /// For an approval task, the message shown to the approver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub question: Option<String>,
-    /// What the person may fill in, while it asks.
+    /// Input fields of a pending approval.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inputs: BTreeMap<Name, ParamView>,
-    /// What a person decided of it, the last time, or answered.
+    /// The latest manual action or approval response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<DecisionView>,
-    /// The run that did it, if this one took that over: its attempts, its log and its artifacts
-    /// are there.
+    /// For a reused task, the run that executed it. That run has the attempts, logs and artifacts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub done_by: Option<RunId>,
-    /// The worker that has it.
+    /// ID of the worker that is running the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<WorkerId>,
-    /// When it last became ready.
+    /// When the task last became ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queued_at: Option<Time>,
-    /// When its first attempt was assigned.
+    /// When the first attempt was assigned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// When the deadline of an attempt at it passed, if it did.
+    /// When an attempt missed the task's deadline, if one did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub late_at: Option<Time>,
-    /// When it ended for good.
+    /// When the task reached its final state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,
-    /// From its first assignment to its end.
+    /// Time from the first assignment to the final state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration: Option<String>,
-    /// The same in milliseconds.
+    /// `duration` in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
-    /// When it is queued again, while it is retrying.
+    /// For a retrying task, when it will be queued again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_at: Option<Time>,
-    /// Why it ended as it did, where no attempt tells. For people.
+    /// Human-readable explanation of the result, if no attempt provides one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// It failed, and its run succeeded: what comes after it, or it itself, provides for that.
+    /// Whether the task failed but the failure was handled, so the run succeeded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_handled: bool,
-    /// What it put out.
+    /// Outputs of the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outputs: Option<Value>,
-    /// The tries that are remembered, oldest first; one in flight is last.
+    /// Retained attempts, oldest first. A running attempt is last.
     pub attempts: Vec<AttemptView>,
-    /// The tries that were runs, oldest first, if it is a workflow or done for each item.
+    /// Child runs of a sub-workflow or `for_each` task, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<ChildView>,
-    /// What it is done for, if its run does another task for each item.
+    /// In the child run of a `for_each` task, the item that this task processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<Value>,
 }
 
-/// The tries at a task. Where it looks for something, one that found nothing says so: that it failed
-/// is how the worker puts it.
+/// Returns a task's attempts. A worker reports a sensor poll that found nothing as a failure, so
+/// such an attempt gets a reason that explains it.
 fn tries(task: &Task, said: &TaskDefinition) -> Vec<AttemptView> {
     let mut tries = AttemptView::all(task);
     let looks = tries.iter_mut().filter(|_| said.poll.is_some());
@@ -278,7 +280,7 @@ fn tries(task: &Task, said: &TaskDefinition) -> Vec<AttemptView> {
 }
 
 impl AttemptView {
-    /// Whether it looked for something and found nothing, which is no failure.
+    /// Whether this is a sensor poll that found nothing, which is not a failure.
     pub(crate) fn is_vain(&self) -> bool {
         self.reason.as_deref() == Some(NOT_THERE)
     }
@@ -339,7 +341,7 @@ impl TaskView {
     }
 }
 
-/// What may be filled in with the answer to a task that asks.
+/// Returns the input fields of a pending approval.
 fn inputs(task: &Task, said: &TaskDefinition) -> BTreeMap<Name, ParamView> {
     match (&task.status, &said.action) {
         (TaskStatus::Asking { .. }, Action::Approval(approval)) => {
@@ -350,7 +352,7 @@ fn inputs(task: &Task, said: &TaskDefinition) -> BTreeMap<Name, ParamView> {
 }
 
 impl TaskView {
-    /// The same, with what a task waits for that is ready, or runs where nobody hears of it.
+    /// Adds what blocks a ready task, or a task that is running on an unreachable worker.
     pub(crate) fn within(self, state: &State, run: RunId) -> Self {
         let id = TaskId { run, index: self.position };
         let status = state.task(id).map(|task| &task.status);
@@ -363,18 +365,18 @@ impl TaskView {
     }
 }
 
-/// What a person decided of a task.
+/// A manual action on a task, or a response to an approval.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionView {
-    /// What became of it.
+    /// The action taken.
     pub verdict: Verdict,
-    /// Who, as they called themselves; nobody has to prove it yet.
+    /// Name given by the requester. It is not verified.
     pub by: String,
-    /// In their words.
+    /// Comment on the action.
     pub comment: String,
-    /// When.
+    /// When the action was taken.
     pub at: Time,
-    /// The entry.
+    /// Log index of the action.
     pub index: u64,
 }
 
@@ -385,13 +387,13 @@ impl DecisionView {
     }
 }
 
-/// What there is to say of a task that ended without an attempt and without a reason.
+/// Explains the result of a task that has no note of its own.
 fn silent_end(task: &Task, said: &TaskDefinition, definition: &Definition) -> Option<String> {
     if let Some(origin) = task.done_by() {
-        return Some(format!("done by run {}", origin.run));
+        return Some(format!("reused from run {}", origin.run));
     }
     if task.end() == Some(TaskEnd::Disabled) {
-        return Some(if said.disabled { "disabled" } else { "left out" }.to_owned());
+        return Some(if said.disabled { "disabled" } else { "not selected" }.to_owned());
     }
     if let Some(made) = task.decision.as_ref().filter(|made| has_come_true(made.verdict, task)) {
         let by = if made.by.is_empty() { "hand" } else { &made.by };
@@ -401,18 +403,18 @@ fn silent_end(task: &Task, said: &TaskDefinition, definition: &Definition) -> Op
     let (switch, arm) = said.action.switch().zip(task.branch)?;
     let targets = switch.targets(arm);
     if targets.is_empty() {
-        return Some("took none".to_owned());
+        return Some("selected no branch".to_owned());
     }
     let shown = targets.iter().take(WAITS_FOR_MAX);
     let names = shown.filter_map(|&at| Some(definition.tasks.get(at as usize)?.id.as_str()));
     let names = names.collect::<Vec<_>>().join(", ");
     Some(match targets.len().saturating_sub(WAITS_FOR_MAX) {
-        0 => format!("took {names}"),
-        more => format!("took {names} and {more} more"),
+        0 => format!("selected {names}"),
+        more => format!("selected {names} and {more} more"),
     })
 }
 
-/// Whether a task ended as a person wanted it to. What runs may end before they are heard.
+/// Whether the task ended as the manual action requested. A running attempt may finish first.
 fn has_come_true(verdict: Verdict, task: &Task) -> bool {
     match verdict {
         Verdict::Retry => false,
@@ -447,31 +449,33 @@ fn waits_for(
 ) -> Option<String> {
     match &task.status {
         TaskStatus::Waiting(_) if run.status == RunStatus::Queued => {
-            Some("its run to begin".to_owned())
+            Some("its run to start".to_owned())
         }
-        TaskStatus::Waiting(_) if said.hook.is_some() => Some("the run to end".to_owned()),
-        TaskStatus::Waiting(_) if run.items().is_some() => Some("a place among them".to_owned()),
+        TaskStatus::Waiting(_) if said.hook.is_some() => Some("the run to finish".to_owned()),
+        TaskStatus::Waiting(_) if run.items().is_some() => {
+            Some("a free slot under max_parallel".to_owned())
+        }
         TaskStatus::Waiting(_) => Some(open_needs(run, definition, said)),
         TaskStatus::Ready | TaskStatus::Deciding if run.pause.is_some() => {
             run.pause.as_ref().map(resumption)
         }
         TaskStatus::Ready | TaskStatus::Deciding if run.preemption().is_some() => {
-            Some("its run to have its turn again, which makes way for others".to_owned())
+            Some("its preempted run to continue".to_owned())
         }
-        TaskStatus::Deciding => Some("its condition to be looked at".to_owned()),
+        TaskStatus::Deciding => Some("its condition to be evaluated".to_owned()),
         TaskStatus::Ready => Some(Obstacle::full(&said.demand).to_string()),
         TaskStatus::Delayed { at } if task.attempts_begun > Attempt(0) => {
-            Some(format!("what it looks for; the next look is at {}", Time(*at)))
+            Some(format!("its sensor condition; next poll at {}", Time(*at)))
         }
         TaskStatus::Awaiting => wait::open(said, task.awaited.as_deref()?),
         TaskStatus::Delayed { at } => Some(format!("its delay to end at {}", Time(*at))),
-        TaskStatus::Retrying { at } => Some(format!("its next try at {}", Time(*at))),
+        TaskStatus::Retrying { at } => Some(format!("its next attempt at {}", Time(*at))),
         TaskStatus::Asking { until } => Some(match until {
-            Some(until) => format!("a person to approve or reject it until {}", Time(*until)),
-            None => "a person to approve or reject it".to_owned(),
+            Some(until) => format!("approval until {}", Time(*until)),
+            None => "approval".to_owned(),
         }),
-        TaskStatus::Held => Some("a person to decide what becomes of it".to_owned()),
-        TaskStatus::Nested => task.child().map(|child| format!("its run {}", child.run)),
+        TaskStatus::Held => Some("a manual decision".to_owned()),
+        TaskStatus::Nested => task.child().map(|child| format!("child run {}", child.run)),
         TaskStatus::Running(_) | TaskStatus::Ended(_) => None,
     }
 }
@@ -482,12 +486,12 @@ fn resumption(pause: &Pause) -> String {
         PauseScope::Run => "its run",
         PauseScope::Workflow => "its workflow",
         PauseScope::Schedule => "its schedule",
-        PauseScope::Parent => "the run around it",
+        PauseScope::Parent => "its parent run",
     };
     if pause.by.is_empty() {
         format!("{what} to be resumed")
     } else {
-        format!("{what} to be resumed; {} paused it", pause.by)
+        format!("{what} to be resumed (paused by {})", pause.by)
     }
 }
 
@@ -503,28 +507,28 @@ fn open_needs(run: &Run, definition: &Definition, said: &TaskDefinition) -> Stri
     format!("{} and {more} more", names.join(", "))
 }
 
-/// When the oldest attempt that is remembered was assigned, or its run began.
+/// Returns when the oldest retained attempt was assigned, or when the first child run started.
 pub(super) fn first_assigned_at(task: &Task) -> Option<UnixMs> {
     let ended = task.attempts.first().map(|record| record.assigned_at);
     let begun = || task.children.first().map(|child| child.begun.at);
     ended.or_else(|| task.flight().map(|flight| flight.assigned_at)).or_else(begun)
 }
 
-/// A file that a task left with the run.
+/// A file that a task produced and that is stored with the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArtifactView {
-    /// Within the working directory of the task.
+    /// Path relative to the task's working directory.
     pub path: String,
-    /// Who made it.
+    /// ID of the task that produced the file.
     pub task: Name,
-    /// In which attempt.
+    /// Number of the attempt that produced the file.
     pub attempt: u32,
-    /// In bytes; absent if its worker cannot be reached.
+    /// Size in bytes. Absent if the worker is unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
 }
 
-/// Where a line was written to.
+/// The output stream of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogStream {
@@ -534,18 +538,18 @@ pub enum LogStream {
     Stderr,
 }
 
-/// A line of a log.
+/// A line of a task log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogLine {
-    /// When it was written, RFC 3339 as the worker noted it; empty where it noted none.
+    /// When the line was written (RFC 3339), by the worker's clock. Empty if not recorded.
     pub ts: String,
-    /// Where to.
+    /// Output stream.
     pub stream: LogStream,
-    /// Without its line feed.
+    /// Text of the line, without the line feed.
     pub line: String,
-    /// It goes on in the next line of the same stream.
+    /// Whether the text continues in the next line of the same stream.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
-    /// Where the log goes on behind it: ask with `offset` to continue.
+    /// Byte offset of the next line. Pass it as `offset` to continue reading.
     pub next: u64,
 }

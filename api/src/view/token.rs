@@ -1,4 +1,4 @@
-//! What tokens look like, and those who have them.
+//! Wire types for tokens and callers.
 
 use quorate_model::{Name, Role, Token, UnixMs, WorkflowPattern};
 use serde::{Deserialize, Serialize};
@@ -6,27 +6,27 @@ use serde::{Deserialize, Serialize};
 use crate::gate::Caller;
 use crate::time::Time;
 
-/// A token, without its text: nobody but its owner has that.
+/// An API token. Its secret value is not included.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenView {
-    /// Unique.
+    /// Unique name of the token.
     pub name: Name,
-    /// What it is good for.
+    /// Role that the token grants.
     pub role: Role,
-    /// The workflows that it may change; all if absent.
+    /// Workflows that the token may change. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<WorkflowPattern>,
-    /// When it is good for nothing any more.
+    /// When the token expires. Absent if it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
-    /// Whether it is good for nothing by now.
+    /// Whether the token has expired.
     pub expired: bool,
-    /// When it was last used, to the hour.
+    /// When the token was last used, accurate to one hour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used_at: Option<Time>,
-    /// When it was made.
+    /// When the token was created.
     pub created_at: Time,
-    /// The entry that made it.
+    /// Log index at which the token was created.
     pub index: u64,
 }
 
@@ -46,28 +46,28 @@ impl TokenView {
     }
 }
 
-/// The answer to making a token.
+/// A newly created token, with its secret value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
-    /// What it goes by.
+    /// Unique name of the token.
     pub name: Name,
-    /// What it is good for.
+    /// Role that the token grants.
     pub role: Role,
-    /// Its text, which nobody can be told again.
+    /// Secret value of the token. It cannot be retrieved again.
     pub token: String,
-    /// When it is good for nothing any more.
+    /// When the token expires. Absent if it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
 }
 
-/// Whoever asks, as the cluster knows them.
+/// The identity and permissions of the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallerView {
-    /// The name of their token; empty where nobody is asked for one.
+    /// Name of the caller's token. Empty if authentication is off.
     pub name: String,
-    /// What they may do.
+    /// Role of the caller.
     pub role: Role,
-    /// The workflows that they may change; all if absent.
+    /// Workflows that the caller may change. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<WorkflowPattern>,
 }

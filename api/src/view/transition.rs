@@ -1,4 +1,4 @@
-//! What happened in a run, in the order of the log.
+//! The events of a run, in log order.
 
 use quorate_model::{
     Act, AttemptRecord, Child, Flight, Intervention, Mark, Name, Retired, RunId, Task, UnixMs,
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{AttemptState, AttemptView, RetryOfView, RunState, TaskState};
 use crate::time::Time;
 
-/// What happened. In this order where one entry did several.
+/// The type of a run event. Events from the same log entry are sorted in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Transition {
     /// The run was submitted.
@@ -21,94 +21,93 @@ pub enum Transition {
     /// The end of an attempt was recorded.
     #[serde(rename = "attempt.ended")]
     AttemptEnded,
-    /// A run began that is a try at the task.
+    /// A child run started as an attempt of the task.
     #[serde(rename = "child.started")]
     ChildStarted,
-    /// That run ended.
+    /// The child run finished.
     #[serde(rename = "child.ended")]
     ChildEnded,
-    /// An attempt was not through by the deadline of its task; it goes on.
+    /// An attempt missed its task's deadline and continues to run.
     #[serde(rename = "task.late")]
     TaskLate,
-    /// A task is held: its worker was lost, and a person is to decide.
+    /// A task lost its worker and is held for a manual decision.
     #[serde(rename = "task.held")]
     TaskHeld,
-    /// A person decided what becomes of a task.
+    /// A user took a manual action on a task.
     #[serde(rename = "task.decided")]
     TaskDecided,
-    /// Somebody had nothing more of the run start.
+    /// The run was paused.
     #[serde(rename = "run.paused")]
     RunPaused,
-    /// Somebody had it go on.
+    /// The run was resumed.
     #[serde(rename = "run.resumed")]
     RunResumed,
-    /// Somebody had it stop.
+    /// Cancellation of the run was requested.
     #[serde(rename = "run.cancelled")]
     RunCancelled,
-    /// A task ended for good.
+    /// A task reached its final state.
     #[serde(rename = "task.ended")]
     TaskEnded,
-    /// A task could start. Of several times, the last alone is remembered.
+    /// A task became ready. Only the latest occurrence is kept.
     #[serde(rename = "task.ready")]
     TaskReady,
-    /// The run had not ended by its deadline; it goes on.
+    /// The run missed its deadline and continues.
     #[serde(rename = "run.late")]
     RunLate,
-    /// The run ended.
+    /// The run finished.
     #[serde(rename = "run.ended")]
     RunEnded,
-    /// Somebody said something of the run, or changed its labels or its priority.
+    /// The run's note, labels or priority changed.
     #[serde(rename = "run.amended")]
     RunAmended,
 }
 
-/// A transition of a run or of a task of it. Derived from what the state remembers.
+/// An event of a run or of one of its tasks, derived from the run's stored state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransitionView {
-    /// The entry.
+    /// Log index of the event.
     pub index: u64,
-    /// When it was proposed, by the leader's clock.
+    /// When the event occurred, by the leader's clock.
     pub at: Time,
-    /// The node that led then; absent where the log goes back no further.
+    /// Node ID of the leader at that time. Absent if the log entry is no longer retained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u64>,
-    /// What happened.
+    /// Event type.
     pub event: Transition,
-    /// To which task; absent if to the run.
+    /// Task ID. Absent for an event of the run itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<Name>,
-    /// Its position in the workflow.
+    /// Position of the task in the workflow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<u32>,
-    /// Which try it was.
+    /// Attempt number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,
-    /// Who had it.
+    /// ID of the attempt's worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<WorkerId>,
-    /// Its fencing token.
+    /// Fencing token of the attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
-    /// The run that a try at the task was.
+    /// ID of the child run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub child: Option<RunId>,
-    /// What the attempt, the task or the run came to, where it ended, and what was decided.
+    /// Final state of the attempt, task or run, or the manual action taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
-    /// Who decided, or wanted it, as they called themselves.
+    /// Name given by the requester of a manual action. It is not verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// What they said to it.
+    /// Comment or reason given for a manual action.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
 }
 
-/// Where a transition stands among those of its run. Unlike a count of those before, it stays
-/// when more come.
+/// An event's sort key within its run. Unlike an ordinal, it is stable when events are added.
 pub(crate) type Place = (u64, Transition, u32, u32);
 
 impl TransitionView {
-    /// Every transition of a run that is remembered, in order.
+    /// Returns all retained events of a run, in order.
     pub(crate) fn all(found: &Retired) -> Vec<Self> {
         let Retired { run, definition, .. } = found;
         let retry = RetryOfView::of(&run.trigger);
@@ -230,7 +229,7 @@ impl TransitionView {
         }
     }
 
-    /// Where it stands among the others.
+    /// Returns the sort key.
     pub(crate) fn place(&self) -> Place {
         (self.index, self.event, self.position.unwrap_or(0), self.attempt.unwrap_or(0))
     }

@@ -1,4 +1,4 @@
-//! How the runs of a workflow went, over time.
+//! Run statistics of a workflow over time.
 
 use std::collections::BTreeMap;
 
@@ -8,55 +8,54 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
 
-/// Into how many parts runs are divided at most, to see how long they take by now: as many as a
-/// screen has room for.
+/// Maximum number of buckets in the duration trend: about as many as fit on a screen.
 const STRETCHES_MAX: usize = 60;
 
-/// How the runs of a workflow went, over time.
+/// Run statistics of a workflow over time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrendView {
-    /// Whose runs.
+    /// Workflow name.
     pub workflow: Name,
-    /// Where its days begin and end.
+    /// Time zone that defines the days.
     pub timezone: String,
-    /// The days that they were about, the first in front; without those that had none.
+    /// Run counts per logical date, oldest first. Days without runs are omitted.
     pub days: Vec<DayView>,
-    /// The same runs in the order in which they were created, some in a row at a time.
+    /// The same runs in creation order, grouped into at most 60 buckets.
     pub stretches: Vec<StretchView>,
 }
 
-/// The runs that are about one day.
+/// The runs whose logical date falls on one day.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DayView {
-    /// As `2026-11-20`.
+    /// The day, such as `2026-11-20`.
     pub day: String,
-    /// How many there were.
+    /// Number of runs.
     pub runs: u32,
-    /// How many of them failed or took too long.
+    /// Number of runs that failed or timed out.
     pub failed: u32,
 }
 
-/// Some runs in a row.
+/// A bucket of consecutive runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StretchView {
-    /// When the first was created.
+    /// When the first run was created.
     pub from: Time,
-    /// When the last was.
+    /// When the last run was created.
     pub to: Time,
-    /// How many there are.
+    /// Number of runs.
     pub runs: u32,
-    /// How many of them failed or took too long.
+    /// Number of runs that failed or timed out.
     pub failed: u32,
-    /// How long half of those that succeeded took at most, in milliseconds; of all if none did.
+    /// Median duration in milliseconds of the successful runs, or of all runs if none succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p50_ms: Option<u64>,
-    /// How long nine of ten took at most, in milliseconds.
+    /// 90th percentile of the same durations, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p90_ms: Option<u64>,
 }
 
 impl TrendView {
-    /// Of runs in any order, about days of a zone.
+    /// Aggregates runs, given in any order, by the days of `timezone`.
     pub(crate) fn of(workflow: Name, timezone: &str, mut courses: Vec<Course>) -> Self {
         let zone = Zone::named(timezone).unwrap_or_default();
         courses.sort_unstable_by_key(|course| (course.created_at, course.run));
@@ -80,7 +79,7 @@ impl TrendView {
 }
 
 impl StretchView {
-    /// Of runs in their order; `None` if there are none.
+    /// Aggregates sorted runs. Returns `None` if there are none.
     fn of(courses: &[Course]) -> Option<Self> {
         let good = courses.iter().filter(|course| course.end == RunEnd::Succeeded);
         let mut took: Vec<u64> = good.map(|course| course.took.0).collect();
@@ -107,7 +106,7 @@ fn count<'a>(courses: impl Iterator<Item = &'a Course>) -> u32 {
     u32::try_from(courses.count()).unwrap_or(u32::MAX)
 }
 
-/// What so many of ten values stay within; they are given in their order.
+/// Returns a decile of sorted values, using the nearest-rank method.
 pub(crate) fn of_ten(sorted: &[u64], tenths: usize) -> Option<u64> {
     sorted.get((sorted.len() * tenths).div_ceil(10).saturating_sub(1)).copied()
 }

@@ -1,4 +1,4 @@
-//! What has runs of a workflow begin because it happened.
+//! Wire types for event triggers.
 
 use quorate_model::workflow::{EventSource, TriggerDefinition, Workflow};
 use quorate_model::{Name, Trigger};
@@ -7,29 +7,29 @@ use serde_json::Value;
 
 use crate::time::{Span, Time};
 
-/// A trigger of a workflow.
+/// An event trigger of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerView {
-    /// Unique within the workflow.
+    /// Trigger name, unique within the workflow.
     pub name: Name,
-    /// What has to happen, for people.
+    /// Human-readable description of the event.
     pub when: String,
-    /// What the runs are given: texts in it may be templates over `event`.
+    /// Parameters for the runs. Strings may be templates that refer to `event`.
     #[serde(default)]
     pub params: Value,
-    /// Since when there is one of this name: what happened before starts nothing.
+    /// When the trigger was created. Earlier events start no runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Why the last run did not begin that could not.
+    /// The most recent reason why an event could not start a run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
-    /// When that was.
+    /// When that event was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_at: Option<Time>,
 }
 
 impl TriggerView {
-    /// What a definition says; if it is that of the newest version, with what became of it.
+    /// Combines a trigger's definition with its status in the latest version.
     pub(super) fn of(said: &TriggerDefinition, workflow: &Workflow) -> Self {
         let TriggerDefinition { name, source, params } = said;
         let state = workflow.triggers.get(name);
@@ -47,26 +47,26 @@ impl TriggerView {
 
 fn when(source: &EventSource) -> String {
     match source {
-        EventSource::Webhook { secret } => format!("a request signed with {secret}"),
+        EventSource::Webhook { secret } => format!("a webhook signed with {secret}"),
         EventSource::Runs { workflow, wanted } => {
-            format!("a run of {workflow} that did {}", wanted.verb())
+            format!("a run of {workflow} (expected to {})", wanted.verb())
         }
         EventSource::File { path, unchanged_for, every } => {
             let left = match unchanged_for.0 {
                 0 => String::new(),
-                _ => format!(" that was left alone for {}", Span(*unchanged_for)),
+                _ => format!(" unchanged for {}", Span(*unchanged_for)),
             };
-            format!("a file {path}{left}, looked for every {}", Span(*every))
+            format!("a file {path}{left}, polled every {}", Span(*every))
         }
     }
 }
 
-/// What started a run, if something happened.
+/// The event that started a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventView {
-    /// The trigger that is for it.
+    /// Name of the trigger.
     pub trigger: Name,
-    /// What names it: a run, a file, or a request.
+    /// ID of the event. It identifies a run, a file or a webhook request.
     pub id: String,
 }
 

@@ -1,30 +1,29 @@
-//! How a node did lately.
+//! Wire type for samples of node metrics.
 
 use serde::{Deserialize, Serialize};
 
 use crate::backend::Vital;
 use crate::time::Time;
 
-/// How the node did for a while that answers.
+/// Health metrics of the responding node over one sampling interval.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VitalView {
-    /// When that began.
+    /// Start of the interval.
     pub at: Time,
-    /// Whom it knew as leader at the end of it.
+    /// Node ID of the known leader at the end of the interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u64>,
-    /// The term at the end of it.
+    /// Raft term at the end of the interval.
     pub term: u64,
-    /// Whether a quorum answered all the time.
+    /// Whether a quorum was available during the whole interval.
     pub quorate: bool,
-    /// The longest sync of the log, in milliseconds.
+    /// Longest fsync of the log, in milliseconds.
     pub sync_max_ms: u64,
-    /// How long a task had waited for a worker, at most, in milliseconds.
+    /// Longest time that a task had waited for a worker, in milliseconds.
     pub wait_max_ms: u64,
-    /// How long a schedule was overdue, at most, in milliseconds.
+    /// Longest time that a schedule was overdue, in milliseconds.
     pub late_max_ms: u64,
-    /// What was left of the shortest lease of a worker, at least, in milliseconds. Known to the
-    /// leader only.
+    /// Shortest remaining worker lease, in milliseconds. Only the leader reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_min_ms: Option<u64>,
 }

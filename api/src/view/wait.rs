@@ -1,4 +1,4 @@
-//! What a task waits for.
+//! Wire types and descriptions for wait conditions and sensors.
 
 use quorate_model::workflow::{Action, Dependency, OnOverdue, Poll, TaskDefinition, Term, Wait};
 use quorate_model::{Awaited, DurationMs, Progress, Stretch};
@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use crate::time::{Span, Time};
 
-/// How work looks for something until it is there.
+/// The polling settings of a sensor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PollView {
-    /// How long after a look the next one comes.
+    /// Interval between polls.
     pub every: String,
-    /// How long it looks at the most.
+    /// Maximum total time to poll.
     pub timeout: String,
-    /// What becomes of it then.
+    /// Action when the timeout is reached.
     pub on_timeout: OnOverdue,
 }
 
@@ -29,7 +29,7 @@ fn text(span: DurationMs) -> String {
     Span(span).to_string()
 }
 
-/// A wait as the file says it.
+/// Renders a wait condition in the syntax of the workflow file.
 pub(super) fn told(wait: &Wait) -> Value {
     let join = |needs_all, parts: Vec<Value>| {
         let key = if needs_all { "all" } else { "any" };
@@ -61,11 +61,11 @@ fn term(term: &Term) -> Value {
     }
 }
 
-/// What of its condition is open, for people.
+/// Describes the unmet parts of a wait condition.
 pub(super) fn open(said: &TaskDefinition, awaited: &Awaited) -> Option<String> {
     let Action::Wait(wait) = &said.action else { return None };
     let terms = wait.terms().zip(&awaited.terms).map(|(term, progress)| match progress {
-        // The clock looks at it when the next of them comes: the others have.
+        // The task wakes at its next pending time, so earlier times have already passed.
         Progress::Time(at) if awaited.wakes.is_some_and(|next| *at < next) => None,
         Progress::Time(at) => Some(Time(*at).to_string()),
         Progress::Runs(stretches) => runs(term, stretches),
@@ -84,13 +84,13 @@ fn looked_for(term: &Term) -> Option<String> {
     let Term::Look { kind, .. } = term else { return None };
     let what = match kind.as_str() {
         "file" => "a file",
-        "http" => "a response",
-        _ => "rows",
+        "http" => "an HTTP response",
+        _ => "SQL rows",
     };
     Some(what.to_owned())
 }
 
-/// `dw-refresh to succeed`, if that is open.
+/// Describes an unmet dependency on runs, such as `dw-refresh to succeed`.
 fn runs(term: &Term, stretches: &[Stretch]) -> Option<String> {
     let Term::Runs(Dependency { workflow, task, wanted, .. }) = term else { return None };
     let holds = |stretch: &&Stretch| stretch.latest.is_some_and(|run| run.holds == Some(true));
@@ -100,6 +100,6 @@ fn runs(term: &Term, stretches: &[Stretch]) -> Option<String> {
     match (open, stretches.len()) {
         (0, _) => None,
         (_, 1) => Some(format!("{task}{workflow} to {verb}")),
-        (open, all) => Some(format!("{task}{workflow} to {verb} ({open} of {all} open)")),
+        (open, all) => Some(format!("{task}{workflow} to {verb} ({open} of {all} pending)")),
     }
 }

@@ -1,4 +1,4 @@
-//! What a worker looks like.
+//! Wire types for workers.
 
 use std::collections::BTreeMap;
 
@@ -11,83 +11,83 @@ use serde::{Deserialize, Serialize};
 use crate::backend::Attendance;
 use crate::time::{Span, Time};
 
-/// A node that executes tasks, as the log has it: whether it answers just now, the leader
-/// alone knows.
+/// A worker, which executes tasks. This is its state in the log. Only the leader knows whether it
+/// is responding right now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerView {
-    /// Never used again.
+    /// Worker ID. IDs are never reused.
     pub id: WorkerId,
-    /// For people; not unique.
+    /// Display name. It need not be unique.
     pub name: Name,
     /// Matched against the `runs_on` of tasks.
     pub labels: BTreeMap<Name, String>,
-    /// Whether it may be given work.
+    /// Whether the worker holds a lease.
     pub state: WorkerState,
-    /// Whether nothing speaks against giving it work, as long as it is live.
+    /// Whether the worker may receive new tasks while it is live.
     pub eligible: bool,
-    /// What does, of several the first of these: drained by people, leaving by itself, or
-    /// quarantined for its clock. For people.
+    /// Human-readable reason why the worker is not eligible. The first that applies is shown:
+    /// drained, shutting down, quarantined for clock drift, or unable to start tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ineligible: Option<String>,
-    /// Who wants it to be given nothing more, and why.
+    /// Who drained the worker, when and why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<DrainView>,
-    /// Since when it takes nothing more because it stops.
+    /// When the worker began to shut down and stopped accepting tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving_since: Option<Time>,
-    /// What is wrong with its clock.
+    /// Present if the worker is quarantined for clock drift.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantine: Option<QuarantineView>,
-    /// Why its lease ended, if it has.
+    /// Why the lease ended, if it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<LeaseEnd>,
-    /// How many tasks it runs at once.
+    /// Maximum number of concurrent tasks.
     pub slots: u32,
-    /// How many more it can take.
+    /// Number of free slots.
     pub slots_free: usize,
-    /// What it has for tasks that say how much they take.
+    /// Total resources available to tasks that request them.
     #[serde(default)]
     pub resources: Resources,
-    /// How much of that is taken up.
+    /// Resources reserved by running tasks.
     #[serde(default)]
     pub taken: Resources,
-    /// How many it has.
+    /// Number of running tasks.
     pub running: usize,
-    /// Their runs. Not in lists.
+    /// IDs of the runs that those tasks belong to. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<RunId>,
-    /// How it holds the processes of a task together. That two attempts of a task never
-    /// overlap is promised for `pidns` and `cgroup` only.
+    /// How the worker contains a task's processes. Only `pidns` and `cgroup` guarantee that two
+    /// attempts of a task never overlap.
     pub containment: Containment,
-    /// How long it may go unheard.
+    /// Lease duration: how long the worker may go without contacting the leader.
     pub lease: String,
-    /// The same in milliseconds.
+    /// `lease` in milliseconds.
     pub lease_ms: u64,
-    /// How much of that is left before its tasks may be given to others, in milliseconds: while
-    /// there is a leader to tell.
+    /// Milliseconds left on the lease before the worker's tasks may be reassigned. Absent if the
+    /// leader is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_left_ms: Option<u64>,
-    /// Its present registration.
+    /// Epoch of the worker's current registration.
     pub epoch: u64,
-    /// When it last registered.
+    /// When the worker last registered.
     pub registered_at: Time,
-    /// When its lease ended.
+    /// When the lease ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gone_at: Option<Time>,
-    /// The entry that last changed it, but for its tasks.
+    /// Log index of the last change to the worker, excluding changes to its tasks.
     pub index: u64,
 }
 
-/// Why a worker that begins nothing does not.
-const LACKING: &str = "its disk is full, or it could not start a task just now: its log says which";
+/// The `ineligible` reason of a worker that cannot start tasks.
+const LACKING: &str = "disk full or a task failed to start; see the worker's log";
 
-/// Whether a worker may be given work.
+/// The state of a worker's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkerState {
-    /// It holds a lease.
+    /// The worker holds a lease.
     Live,
-    /// Its lease ended.
+    /// The lease has ended.
     Gone,
 }
 
@@ -126,7 +126,7 @@ impl WorkerView {
         }
     }
 
-    /// All there is to say.
+    /// The detailed view.
     pub(crate) fn full(id: WorkerId, worker: &Worker) -> Self {
         let mut runs: Vec<RunId> = worker.running.iter().map(|task| task.run).collect();
         runs.dedup();
@@ -135,7 +135,7 @@ impl WorkerView {
 }
 
 impl WorkerView {
-    /// Adds what its leader knows of it.
+    /// Adds the liveness details that only the leader knows.
     pub(crate) fn attend(&mut self, known: Attendance) {
         self.lease_left_ms = u64::try_from(known.lease_left.as_millis()).ok();
         if known.is_lacking {
@@ -144,7 +144,7 @@ impl WorkerView {
         }
     }
 
-    /// Takes over what the leader said of it.
+    /// Copies the liveness details from the leader's view of this worker.
     pub(crate) fn heed(&mut self, told: Self) {
         self.lease_left_ms = told.lease_left_ms;
         (self.eligible, self.ineligible) = (told.eligible, told.ineligible);
@@ -152,29 +152,29 @@ impl WorkerView {
     }
 }
 
-/// What speaks against giving it work, for people.
+/// Describes why a worker gets no new tasks.
 fn ineligible(worker: &Worker) -> Option<String> {
     let drained = worker.drain.as_ref().map(|drain| match drain.reason.as_str() {
         "" => "drained".to_owned(),
         reason => format!("drained: {reason}"),
     });
-    let leaving = || worker.leaving.map(|_| "it is stopping".to_owned());
+    let leaving = || worker.leaving.map(|_| "shutting down".to_owned());
     let quarantined = || {
         let found = worker.quarantine?;
         let percent = f64::from(found.drift_ppm) / 10_000.0;
-        Some(format!("quarantined: its clock is off by {percent:+.2} %"))
+        Some(format!("quarantined: clock drift of {percent:+.2} %"))
     };
     drained.or_else(leaving).or_else(quarantined)
 }
 
-/// Who wants a worker to be given nothing more, and why.
+/// Who drained a worker, when and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainView {
-    /// In their words.
+    /// Reason for the drain.
     pub reason: String,
-    /// Who, as they called themselves; nobody has to prove it yet.
+    /// Name given by the requester. It is not verified.
     pub by: String,
-    /// Since when.
+    /// When the drain began.
     pub at: Time,
 }
 
@@ -185,12 +185,12 @@ impl DrainView {
     }
 }
 
-/// What is wrong with the clock of a worker.
+/// The quarantine of a worker for clock drift.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuarantineView {
-    /// By how many millionths it was found to be too fast; negative if it is too slow.
+    /// Measured drift in parts per million: positive if the clock is fast, negative if it is slow.
     pub drift_ppm: i32,
-    /// Since when.
+    /// When the quarantine began.
     pub at: Time,
 }
 
@@ -200,9 +200,9 @@ impl QuarantineView {
     }
 }
 
-/// The answer to what was asked of a worker, as draining it.
+/// The worker that was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerAccepted {
-    /// The worker.
+    /// Worker ID.
     pub id: WorkerId,
 }

@@ -1,4 +1,4 @@
-//! What a workflow looks like.
+//! Wire types for workflows.
 
 use std::collections::BTreeMap;
 
@@ -22,25 +22,25 @@ use crate::error::Fault;
 use crate::spec::Parsed;
 use crate::time::{Span, Time};
 
-/// A workflow in a list.
+/// A summary of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkflowSummary {
-    /// Unique.
+    /// Workflow name.
     pub name: Name,
-    /// The newest.
+    /// Latest version.
     pub version: u32,
-    /// For people.
+    /// Description of the workflow.
     pub description: String,
-    /// For filters.
+    /// Labels, for filtering.
     pub labels: BTreeMap<Name, String>,
-    /// How many it has.
+    /// Number of tasks.
     pub tasks: usize,
-    /// Its runs start nothing until it is resumed: who paused it, when and why.
+    /// Who paused the workflow, when and why. Its runs start no tasks until it is resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseView>,
-    /// When the newest version was put.
+    /// When the latest version was created.
     pub updated_at: Time,
-    /// The entry that put it.
+    /// Log index at which the latest version was created.
     pub index: u64,
 }
 
@@ -60,89 +60,89 @@ impl WorkflowSummary {
     }
 }
 
-/// A version in a list.
+/// A summary of a workflow version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionSummary {
-    /// From 1.
+    /// Version number, starting at 1.
     pub version: u32,
-    /// When it was put.
+    /// When the version was created.
     pub created_at: Time,
-    /// The entry that put it.
+    /// Log index at which the version was created.
     pub index: u64,
-    /// How many tasks it has.
+    /// Number of tasks.
     pub tasks: usize,
 }
 
 /// A version of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkflowView {
-    /// Unique.
+    /// Workflow name.
     pub name: Name,
-    /// Which version this is.
+    /// Version number.
     pub version: u32,
-    /// For people.
+    /// Description of the workflow.
     pub description: String,
-    /// For filters.
+    /// Labels, for filtering.
     pub labels: BTreeMap<Name, String>,
-    /// What a run may be given.
+    /// Parameters that a run accepts.
     pub params: BTreeMap<Name, ParamView>,
-    /// Its own variables.
+    /// Variables defined by the workflow.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vars: BTreeMap<Name, Value>,
-    /// What every task begins with, by name.
+    /// Named environment that applies to every task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
-    /// For every task.
+    /// Environment variables for every task.
     pub env: BTreeMap<String, String>,
-    /// Where the days of its runs begin: an IANA name.
+    /// IANA time zone for the dates of runs.
     pub timezone: String,
-    /// How long a run may take.
+    /// Maximum duration of a run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<String>,
-    /// The same in milliseconds.
+    /// `timeout` in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// How long a run may take before it is said to be late.
+    /// Duration after which a run is reported as late.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<String>,
-    /// The same in milliseconds.
+    /// `deadline` in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
-    /// What a failure means for the tasks that it does not concern.
+    /// What happens to unrelated tasks when a task fails.
     #[serde(default)]
     pub on_failure: OnFailure,
-    /// How many of its runs go at once; any number if `None`.
+    /// Concurrency limit for runs. Absent means unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<ConcurrencyView>,
-    /// The greater, the sooner the ready tasks of its runs have their turn.
+    /// Priority. Tasks of runs with a higher priority are dispatched first.
     #[serde(default)]
     pub priority: i32,
-    /// When its runs begin by themselves.
+    /// Schedules that start runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<ScheduleDefinitionView>,
-    /// What has its runs begin besides schedules and people.
+    /// Event triggers that start runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub triggers: Vec<TriggerView>,
-    /// Who is told of what, if it says so. A rule without channels: nobody.
+    /// Alert rules, if the workflow defines any. A rule without channels notifies nobody.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<AlertRule>,
-    /// The DAG.
+    /// Tasks of the workflow.
     pub tasks: Vec<TaskDefinitionView>,
-    /// Templates of what a run puts out.
+    /// Templates for the outputs of a run.
     pub outputs: BTreeMap<Name, String>,
-    /// Its runs start nothing until it is resumed: who paused it, when and why.
+    /// Who paused the workflow, when and why. Its runs start no tasks until it is resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseView>,
-    /// When this version was put.
+    /// When this version was created.
     pub created_at: Time,
-    /// The entry that put it.
+    /// Log index at which this version was created.
     pub index: u64,
-    /// The document as it was submitted.
+    /// The workflow file as submitted.
     pub source: String,
 }
 
 impl WorkflowView {
-    /// What a file says that is in no cluster: version 0 of a workflow.
+    /// Builds the view of a file that is not stored in a cluster, as version 0.
     #[must_use]
     pub fn draft(parsed: &Parsed) -> Self {
         let Parsed { name, definition, warnings: _ } = parsed;
@@ -163,7 +163,8 @@ impl WorkflowView {
         (number, version): (u32, &Version),
         said: &Definition,
     ) -> Self {
-        // All of it: what is not shown, no difference tells of.
+        // Destructure every field, because a field missing from the view is also missing from
+        // diffs.
         let Definition {
             description,
             labels,
@@ -215,7 +216,7 @@ impl WorkflowView {
     }
 }
 
-/// The rules of a workflow. To tell nobody is one, too, and not the same as to have none.
+/// Shows `alerts: []` as a rule without channels, to distinguish it from having no rules.
 fn rules(said: &[AlertRule]) -> Vec<AlertRule> {
     if !said.is_empty() {
         return said.to_vec();
@@ -224,14 +225,14 @@ fn rules(said: &[AlertRule]) -> Vec<AlertRule> {
     vec![AlertRule { when: all.collect(), to: [].into() }]
 }
 
-/// How many runs of a workflow go at once.
+/// The concurrency limit of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConcurrencyView {
-    /// Runs that have begun and not ended.
+    /// Maximum number of active runs.
     pub limit: u32,
-    /// What becomes of one more.
+    /// What happens to a new run when the limit is reached.
     pub on_conflict: OnConflict,
-    /// Runs count against each other only where this comes to the same.
+    /// Template for the concurrency key. The limit applies separately to each key value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
@@ -243,41 +244,41 @@ impl ConcurrencyView {
     }
 }
 
-/// The answer to what is done to a workflow, as pausing it.
+/// The workflow that was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkflowAccepted {
-    /// The workflow.
+    /// Workflow name.
     pub name: Name,
 }
 
-/// A parameter.
+/// A parameter definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParamView {
-    /// What values it takes.
+    /// Type of the value.
     #[serde(rename = "type")]
     pub kind: ParamKind,
-    /// Its value where a run gives none; without one, a run must.
+    /// Default value. A parameter without a default is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<Value>,
-    /// The values that it takes, where it takes only some.
+    /// Allowed values, if they are restricted.
     #[serde(default, rename = "enum", skip_serializing_if = "Vec::is_empty")]
     pub choices: Vec<Value>,
-    /// A regular expression that a whole text must match.
+    /// Regular expression that the whole string must match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pattern: Option<String>,
-    /// The least number, or the earliest time.
+    /// Minimum number or earliest time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min: Option<Value>,
-    /// The greatest number, or the latest time.
+    /// Maximum number or latest time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max: Option<Value>,
-    /// The least number of characters, items or entries.
+    /// Minimum number of characters, items or entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_length: Option<u32>,
-    /// The greatest number of characters, items or entries.
+    /// Maximum number of characters, items or entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_length: Option<u32>,
-    /// For people.
+    /// Description of the parameter.
     pub description: String,
 }
 
@@ -299,85 +300,86 @@ impl From<&Param> for ParamView {
     }
 }
 
-/// A node of the DAG.
+/// A task as defined in the workflow file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskDefinitionView {
-    /// Unique within the workflow.
+    /// Task ID, unique within the workflow.
     pub id: Name,
-    /// For people; the id where the workflow gives none.
+    /// Display name. Default: the task ID.
     pub title: String,
-    /// What carries it out, as `run`.
+    /// Task kind, such as `run`.
     pub kind: String,
-    /// What the kind is told; of a switch its arms.
+    /// Settings specific to the task kind. For a switch, these are its branches.
     pub params: Value,
-    /// What it is done for, if that is more than once.
+    /// Present if the task runs once for each item of a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_each: Option<ForEachView>,
-    /// The condition under which it is not skipped.
+    /// Condition for running the task. If it is false, the task is skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when: Option<String>,
-    /// It is left out.
+    /// Whether the task is disabled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disabled: bool,
-    /// Its failure counts as a success.
+    /// Whether a failure of the task counts as a success.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continue_on_failure: bool,
-    /// At which moment of the run it comes, if it is no part of the DAG.
+    /// For a hook, the point in the run at which it executes. Hooks are not part of the DAG.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hook: Option<Hook>,
-    /// Its predecessors.
+    /// IDs of the upstream tasks.
     pub needs: Vec<Name>,
-    /// What they must have come to.
+    /// Which upstream results allow the task to run.
     pub trigger_rule: TriggerRule,
-    /// Added to what every task begins with, by name.
+    /// Named environment, applied in addition to the workflow's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
-    /// Added to the workflow's.
+    /// Environment variables, applied in addition to the workflow's.
     pub env: BTreeMap<String, String>,
-    /// How long it waits once its turn has come, in milliseconds.
+    /// Delay between becoming ready and starting, in milliseconds.
     #[serde(default)]
     pub delay_ms: u64,
-    /// What happens after a failure.
+    /// Retry policy.
     pub retry: RetryView,
-    /// What happens when its worker is lost: `retry`, `fail` or `hold`.
+    /// Action when the worker is lost: `retry`, `fail` or `hold`.
     #[serde(default)]
     pub on_lost: OnLost,
-    /// What happens to it when no leader is heard for longer than the lease: `stop` or `continue`.
+    /// Action when the worker cannot reach a leader for longer than its lease: `stop` or
+    /// `continue`.
     #[serde(default)]
     pub on_master_loss: OnMasterLoss,
-    /// How long one attempt may take.
+    /// Maximum duration of one attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<String>,
-    /// The same in milliseconds.
+    /// `timeout` in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// How long one attempt may take before the task is said to be late, in milliseconds.
+    /// Duration of an attempt after which the task is reported as late, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
     /// Labels that the worker must have.
     pub runs_on: BTreeMap<Name, String>,
-    /// What it takes up of its worker while it runs.
+    /// Worker resources reserved while the task runs.
     #[serde(default, skip_serializing_if = "is_nothing")]
     pub resources: Resources,
-    /// What it takes of a pool while it runs.
+    /// Pool slots held while the task runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<PoolShare>,
-    /// The greater, the sooner it has its turn among the ready tasks.
+    /// Priority. Ready tasks with a higher priority are dispatched first.
     #[serde(default)]
     pub priority: i32,
-    /// How long it may wait for a worker before it has failed, in milliseconds.
+    /// Maximum time to wait for a worker before the task fails, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dispatch_timeout_ms: Option<u64>,
-    /// Files that are kept with the run.
+    /// Paths or patterns of the files to store with the run.
     pub artifacts: Vec<String>,
-    /// It looks for something, again and again until it is there.
+    /// Polling settings, if the task is a sensor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub poll: Option<PollView>,
 }
 
 impl TaskDefinitionView {
     fn of(task: &TaskDefinition, workflow: &Definition) -> Self {
-        // All of it, as above; but whom its conditions judge, those say themselves.
+        // Destructure every field, as above. `judges` is derived from the conditions.
         let TaskDefinition {
             id,
             title,
@@ -442,7 +444,7 @@ pub(super) fn is_nothing(resources: &Resources) -> bool {
     *resources == Resources::default()
 }
 
-/// What a task is told, as the file says it.
+/// Renders a task's kind-specific settings in the syntax of the workflow file.
 fn params(action: &Action, workflow: &Definition) -> Value {
     match action {
         Action::Work { params, .. } => params.value(),
@@ -478,18 +480,18 @@ fn params(action: &Action, workflow: &Definition) -> Value {
     }
 }
 
-/// What a task is done for.
+/// The settings of a task that runs once for each item of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForEachView {
-    /// A list, or a template of one.
+    /// A list, or a template that evaluates to a list.
     pub items: Value,
-    /// What templates call an item.
+    /// Name of the current item in templates.
     #[serde(rename = "as")]
     pub name: Name,
-    /// How many may be under way at once; all of them if it does not say.
+    /// Maximum number of items processed at once. Absent means unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_parallel: Option<u32>,
-    /// Whether the first failure ends the others.
+    /// Whether the first failure stops the other items.
     pub fail_fast: bool,
 }
 
@@ -501,30 +503,30 @@ impl ForEachView {
     }
 }
 
-/// What happens after an attempt failed.
+/// The retry policy of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryView {
-    /// Attempts after the first.
+    /// Maximum number of retries after the first attempt.
     pub limit: u32,
-    /// Before the first retry.
+    /// Delay before the first retry.
     pub delay: String,
-    /// The same in milliseconds.
+    /// `delay` in milliseconds.
     pub delay_ms: u64,
-    /// What the delay is multiplied by after each, in thousandths.
+    /// Backoff factor applied to the delay after each retry, in thousandths.
     pub backoff_permille: u32,
-    /// The delay never exceeds this.
+    /// Maximum delay between retries.
     pub max_delay: String,
-    /// The same in milliseconds.
+    /// `max_delay` in milliseconds.
     pub max_delay_ms: u64,
-    /// The delay is up to this much shorter or longer, in thousandths.
+    /// Maximum jitter added to or subtracted from the delay, in thousandths of the delay.
     #[serde(default)]
     pub jitter_permille: u32,
-    /// The failures that are tried again, as in the file; all of them if it is empty.
+    /// Kinds of failure to retry, as written in the file. Empty means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on: Vec<String>,
 }
 
-/// A failure that is tried again, as the file says it.
+/// Formats a retry cause as it is written in the workflow file.
 fn cause(cause: RetryCause) -> String {
     match cause {
         RetryCause::ExitCode(code) => format!("exit:{code}"),
@@ -551,39 +553,39 @@ impl From<Retry> for RetryView {
     }
 }
 
-/// The answer to putting a workflow. The same to every repeat of the request.
+/// The result of storing a workflow or setting. A repeated request gets the same response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Put {
-    /// What it is called.
+    /// Name of the workflow or setting.
     pub name: Name,
-    /// Its newest version now.
+    /// Latest version after the request.
     pub version: u32,
-    /// Whether that version is new.
+    /// Whether the request created a new version.
     pub changed: bool,
-    /// What is odd, though not wrong.
+    /// Validation warnings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Fault>,
 }
 
-/// What there is to say of a document.
+/// The result of validating a workflow file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Validity {
-    /// Whether it could be put.
+    /// Whether the file is valid.
     pub valid: bool,
-    /// What the workflow is called, if it is valid.
+    /// Workflow name, if the file is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<Name>,
-    /// How many tasks it has, if it is valid.
+    /// Number of tasks, if the file is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tasks: Option<usize>,
-    /// When its schedules come next, if it has any.
+    /// Upcoming times of each schedule.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<Forecast>,
-    /// Where its tasks stand, for whoever draws them, if that is asked for.
+    /// Layout of the task graph. Present only with `graph=true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub graph: Option<GraphView>,
-    /// What is wrong.
+    /// Validation errors.
     pub errors: Vec<Fault>,
-    /// What is odd, though not wrong.
+    /// Validation warnings.
     pub warnings: Vec<Fault>,
 }
