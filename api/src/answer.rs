@@ -94,7 +94,7 @@ pub(crate) async fn seal(
     if let Some(failure) = response.extensions_mut().remove::<Failure>() {
         if failure.code.status() == StatusCode::INTERNAL_SERVER_ERROR {
             let detail = failure.detail.as_str();
-            tracing::error!(%method, path, request_id = ?id, detail, "request failed with an internal error");
+            tracing::error!(%method, path, request_id = ?id, detail, "internal server error");
         }
         response = in_words(response, failure, path, &id);
     }

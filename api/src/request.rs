@@ -190,8 +190,7 @@ impl<'a> Query<'a> {
     pub(crate) fn page_position(self) -> Result<Option<Vec<u8>>, Failure> {
         let Some(token) = self.one("page_token")? else { return Ok(None) };
         page::open(&self.list(), token).map(Some).ok_or_else(|| {
-            let detail = "invalid page token; use the next_page_token of the same list, with the same \
-                 filters";
+            let detail = "invalid page token; use one from this list, with the same filters";
             Failure::new(Code::BadPageToken, detail)
         })
     }

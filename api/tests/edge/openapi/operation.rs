@@ -71,8 +71,8 @@ pub(super) async fn describe() -> Value {
             "securitySchemes": {"token": {
                 "type": "http",
                 "scheme": "bearer",
-                "description": "Create a token with `quorate token create`. A server started with `--dev` on \
-                     a loopback address does not require one.",
+                "description": "Create a token with `quorate token create`. A server started \
+                    with `--dev` on a loopback address does not require one.",
             }},
             "schemas": writer.types.schemas,
             "responses": failures,
