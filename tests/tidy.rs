@@ -2,6 +2,9 @@
 //!
 //! A rule that no machine checks is no rule. Each failure names the file and the way out.
 
+#[path = "tidy/docs.rs"]
+mod docs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -457,7 +460,9 @@ fn cli_verbs() -> Vec<String> {
 fn every_verb_of_the_command_line_is_in_a_test() {
     let tests: Vec<String> = files()
         .iter()
-        .filter(|path| relative(path).starts_with("tests/") && !path.ends_with("tidy.rs"))
+        .filter(|path| {
+            relative(path).starts_with("tests/") && !relative(path).starts_with("tests/tidy")
+        })
         .filter_map(|path| fs::read_to_string(path).ok())
         .collect();
     let said = |verb: &str| {
@@ -470,80 +475,6 @@ fn every_verb_of_the_command_line_is_in_a_test() {
     // The keeper is no verb for people; workers start it, and their tests kill it.
     let untested = cli_verbs().into_iter().filter(|verb| verb != "keeper" && !said(verb));
     assert_none(untested.map(|verb| format!("quorate {verb}: no test says it")));
-}
-
-/// Every path that the README names is there.
-#[test]
-fn the_readme_names_nothing_that_is_not_there() {
-    let readme = fs::read_to_string(root().join("README.md")).expect("there is a README");
-    let quoted = readme.split('`').skip(1).step_by(2).flat_map(str::split_whitespace);
-    let linked = readme.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
-    let is_path = |word: &&str| {
-        let ours = ["src/", "raft/", "api/", "tests/", "scripts/", "examples/", ".ci/"];
-        ours.iter().any(|folder| word.starts_with(folder)) && !word.contains(['<', '*', '{'])
-    };
-    let paths: BTreeSet<&str> = quoted.chain(linked).filter(is_path).collect();
-    let missing = paths.into_iter().filter(|path| !root().join(path).exists());
-    assert_none(missing.map(|path| format!("README.md names {path}, which is not there")));
-}
-
-/// Every name that a test can have: of functions, of the modules that hold them, of scripts. Of
-/// functions and scripts also with the module in front.
-fn names_of_tests() -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for path in files() {
-        let path = relative(&path);
-        let parts: Vec<&str> = path.split(['/', '.']).collect();
-        names.extend(parts.iter().copied().map(str::to_owned));
-        names.extend(parts.windows(2).map(|pair| pair.join("::")));
-    }
-    for source in sources() {
-        let inner =
-            source.text.split("\nmod ").skip(1).filter_map(|rest| rest.split([' ', ';']).next());
-        let modules: Vec<&str> = source.path.split(['/', '.']).chain(inner).collect();
-        let functions = source.text.split("fn ").skip(1);
-        for name in functions.filter_map(|rest| rest.split(['(', '<']).next()) {
-            names.insert(name.to_owned());
-            names.extend(modules.iter().map(|module| format!("{module}::{name}")));
-        }
-    }
-    names
-}
-
-/// Every test that the accounts of what is shown name is there. A name ends in `*` or dots where
-/// it stands for several, or is long.
-#[test]
-fn accounts_name_no_test_that_is_not_there() {
-    for account in ["RELIABILITY.md", "OPERATIONS.md"] {
-        let text = fs::read_to_string(root().join(account)).expect("there is an account");
-        let missing = tests_missing(&text);
-        assert_none(missing.into_iter().map(|word| format!("{account}: there is no {word}")));
-    }
-}
-
-fn tests_missing(text: &str) -> BTreeSet<&str> {
-    const WORDS_OF_A_TEST: usize = 5;
-    let quoted = text.split('`').skip(1).step_by(2).flat_map(str::split_whitespace);
-    let is_name = |word: &&str| {
-        let letter = |c: char| c.is_ascii_alphanumeric() || "_:*…".contains(c);
-        let is_long = word.split('_').count() >= WORDS_OF_A_TEST;
-        word.chars().all(letter) && (word.contains("::") || is_long)
-    };
-    let names = names_of_tests();
-    let is_there = |word: &&str| {
-        let word = word.trim_end_matches("::");
-        let module = word.rsplit("::").nth(1).unwrap_or_default();
-        let last = word.rsplit("::").next().unwrap_or_default().len();
-        // With the module, if it has one; types are none.
-        let is_module = module.starts_with(|c: char| c.is_ascii_lowercase());
-        let from = if is_module { module.len() + "::".len() } else { 0 };
-        let last = &word[word.len() - last - from..];
-        match last.strip_suffix(['*', '…']) {
-            Some(start) => names.iter().any(|name| name.starts_with(start)),
-            None => names.contains(last),
-        }
-    };
-    quoted.filter(is_name).filter(|word| !is_there(word)).collect()
 }
 
 /// A name that is a number says nothing when it fails.

@@ -11,10 +11,10 @@ use super::{Global, connect, env_vars, manual, reference, stdout, usage};
 use crate::config::SETTINGS;
 
 /// What templates can look up and do.
-const EXPRESSIONS: &str = include_str!("../../raft/expression/README.md");
+const EXPRESSIONS: &str = include_str!("../../docs/expressions.md");
 
 /// What to do with the nodes of a cluster; at hand when nothing else is.
-const OPERATIONS: &str = include_str!("../../OPERATIONS.md");
+const OPERATIONS: &str = include_str!("../../docs/operations.md");
 
 /// Arguments of `quorate version`.
 #[derive(Clone, Debug, clap::Args)]

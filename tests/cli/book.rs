@@ -1,27 +1,37 @@
-//! What the documents have one type. Tests type the text itself, and fail where that is wrong.
+//! Extracts shell commands from the docs, so that tests run them exactly as written.
 
 use regex::{Captures, Regex};
 
-/// The blocks of commands in a section of a document, each a command a line, without what is said
-/// of them.
+/// The contents of the fenced code blocks in `language`.
+pub(crate) fn fenced<'a>(markdown: &'a str, language: &str) -> Vec<&'a str> {
+    let blocks = markdown.split("```").skip(1).step_by(2);
+    blocks.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
+}
+
+/// The commands of a shell block, without comments and with continued lines joined.
+pub(crate) fn commands(block: &str) -> Vec<String> {
+    let command = |line: &str| line.split(" #").next().unwrap_or_default().trim().to_owned();
+    block.replace("\\\n", "").lines().map(command).filter(|line| !line.is_empty()).collect()
+}
+
+/// The commands of each shell block between `heading` and the next heading.
 #[track_caller]
-pub(crate) fn blocks<'a>(document: &'a str, heading: &str) -> Vec<Vec<&'a str>> {
+pub(crate) fn blocks(document: &str, heading: &str) -> Vec<Vec<String>> {
     let section = document.split_once(&format!("\n{heading}\n"));
     let (_, section) = section.unwrap_or_else(|| panic!("there is no section {heading:?}"));
     let section = section.split("\n##").next().unwrap_or_default();
-    let blocks = section.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let command = |line: &'a str| line.split(" #").next().unwrap_or_default().trim();
-    let blocks = blocks.map(|block| block.lines().map(command).filter(|line| !line.is_empty()));
-    blocks.map(Iterator::collect).collect()
+    let blocks: Vec<_> = fenced(section, "sh").into_iter().map(commands).collect();
+    assert!(!blocks.is_empty(), "the section {heading:?} has no commands");
+    blocks
 }
 
-/// A command with what its words in capitals stand for here, as `DIR` and `HOST:PORT`.
+/// Replaces the upper-case placeholders in a command, such as `DIR` and `HOST:PORT`.
 #[track_caller]
 pub(crate) fn filled(command: &str, names: &[(&str, &str)]) -> String {
-    let capitals = Regex::new(r"\b[A-Z]{2,}(:PORT)?\b").expect("it is a pattern");
+    let capitals = Regex::new(r"\b[A-Z]{2,}(:PORT)?\b").expect("the pattern is valid");
     let value = |found: &Captures<'_>| {
         let known = names.iter().find(|(name, _)| *name == &found[0]);
-        let (_, value) = known.unwrap_or_else(|| panic!("{command}: what is {}?", &found[0]));
+        let (_, value) = known.unwrap_or_else(|| panic!("{command}: no value for {}", &found[0]));
         (*value).to_owned()
     };
     capitals.replace_all(command, value).into_owned()

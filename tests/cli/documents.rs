@@ -1,169 +1,238 @@
-//! The first hour of somebody who has README.md and OPERATIONS.md, and types what stands there.
+//! Follows the README, the tutorial and the runbooks as a new user would, and validates the YAML
+//! in the docs.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::book::{blocks, filled};
+use crate::book::{blocks, commands, fenced, filled};
 use crate::gate::Gate;
 use crate::user::{Ran, Running, User, until};
 
 const README: &str = include_str!("../../README.md");
-const OPERATIONS: &str = include_str!("../../OPERATIONS.md");
+const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
+const SCHEDULES: &str = include_str!("../../docs/schedules.md");
+const OPERATIONS: &str = include_str!("../../docs/operations.md");
 
-/// The network of the README's cluster. Here it is a part of loopback.
+/// The network of the tutorial's real hosts. The test maps it to a loopback range of its own.
 const NETWORK: &str = "10.0.0.";
 
-struct Stranger {
+/// The host in that range that replaces the reader's own machine.
+const LOCALHOST: u8 = 8;
+
+/// The only documented commands that are not run: they build the binary and run this test.
+const CARGO: [&str; 2] =
+    [r#"cargo build --release && export PATH="$PWD/target/release:$PATH""#, "cargo test"];
+
+struct Reader {
     user: User,
     network: String,
-    /// What they have exported, as they typed it.
+    /// The `export` commands so far, which precede every later command.
     exports: String,
-    /// Servers and workers, in the order in which they were begun.
-    begun: Vec<Running>,
+    /// Servers and workers, in the order in which they were started.
+    started: Vec<Running>,
+    /// The documented commands that have been run.
+    followed: BTreeSet<String>,
 }
 
-impl Stranger {
+impl Reader {
     fn new() -> Self {
         let [.., high, low] = std::process::id().to_be_bytes();
         let network = format!("127.{}.{low}.", 1 + high % 200);
         let mut user = User::new();
-        user.address = format!("http://{network}8:8780");
-        let stranger = Self { user, network, exports: String::new(), begun: Vec::new() };
-        fs::create_dir(stranger.desk()).unwrap();
+        user.address = format!("http://{network}{LOCALHOST}:8780");
+        let (exports, started, followed) = Default::default();
+        let reader = Self { user, network, exports, started, followed };
+        fs::create_dir(reader.folder()).unwrap();
         let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
-        std::os::unix::fs::symlink(examples, stranger.desk().join("examples")).unwrap();
-        stranger
+        std::os::unix::fs::symlink(examples, reader.folder().join("examples")).unwrap();
+        reader
     }
 
-    /// The folder in which they type.
-    fn desk(&self) -> PathBuf {
-        self.user.home.path().join("desk")
+    /// The working directory of every command.
+    fn folder(&self) -> PathBuf {
+        self.user.home.path().join("work")
     }
 
-    /// A line as a shell takes it.
     fn shell(&self, line: &str) -> Command {
         let folder = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap();
         let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
         let mut command = self.user.program("bash");
         command.args(["-c", &format!("{}{line}", self.exports)]).env("PATH", path);
-        // Of a server that is told no address, and of all of them, so that one is missed soon.
-        command.env("QUORATE_LISTEN", self.at(8)).env("QUORATE_LEASE", "2s");
-        command.current_dir(self.desk()).stdin(Stdio::null());
+        // Keep servers off the default address, and detect a lost worker quickly.
+        command.env("QUORATE_LISTEN", self.address(LOCALHOST)).env("QUORATE_LEASE", "2s");
+        command.current_dir(self.folder()).stdin(Stdio::null());
         command
     }
 
-    /// The address of a machine.
-    fn at(&self, machine: u8) -> String {
-        format!("{}{machine}:8780", self.network)
+    fn address(&self, host: u8) -> String {
+        format!("{}{host}:8780", self.network)
     }
 
     fn types(&self, line: &str) -> Ran {
         Running::of(&mut self.shell(line)).ends()
     }
 
-    /// Begins a server, and waits until it listens; or a worker.
-    fn begins(&mut self, line: &str) {
-        let printed = self.printed(self.begun.len());
+    /// Starts a worker or a server in the background, and waits until a server listens.
+    fn starts(&mut self, line: &str) {
+        let stdout = self.stdout_file(self.started.len());
         let mut command = self.shell(&format!("exec {line}"));
-        command.stdout(fs::File::create(&printed).unwrap()).stderr(Stdio::null());
-        self.begun.push(Running { child: command.spawn().unwrap(), streams: None });
+        command.stdout(fs::File::create(&stdout).unwrap()).stderr(Stdio::null());
+        self.started.push(Running { child: command.spawn().unwrap(), streams: None });
         if line.starts_with("quorate server ") {
-            let listens = || fs::read_to_string(&printed).unwrap().starts_with("listening on ");
+            let listens = || fs::read_to_string(&stdout).unwrap().starts_with("listening on ");
             until(line, || listens().then_some(()));
         }
     }
 
-    /// The file with what one prints that was begun.
-    fn printed(&self, position: usize) -> PathBuf {
-        self.desk().join(format!("printed-{position}"))
+    fn stdout_file(&self, position: usize) -> PathBuf {
+        self.folder().join(format!("stdout-{position}"))
     }
 
-    /// The first token of their cluster, which its first node has shown them.
+    /// The admin token that the first node printed.
     fn token(&self) -> String {
-        let printed = fs::read_to_string(self.printed(0)).unwrap();
+        let printed = fs::read_to_string(self.stdout_file(0)).unwrap();
         let (_, token) = printed.split_once("export QUORATE_TOKEN=").expect("it prints a token");
         token.trim().to_owned()
     }
 
-    /// Types one line after the other, of which each must do.
+    /// Runs the commands in order. Each must succeed.
     #[track_caller]
-    fn follows<'a>(&mut self, lines: impl IntoIterator<Item = &'a str>) {
-        for line in lines {
+    fn follows(&mut self, lines: &[String]) {
+        for line in lines.iter().filter(|line| !CARGO.contains(&line.as_str())) {
+            self.followed.insert(line.clone());
+            let line = line.replace("127.0.0.1", &format!("{NETWORK}{LOCALHOST}"));
             let line = line.replace(NETWORK, &self.network);
             if line.starts_with("export ") {
-                let line = line.replace("qr_...", &self.token());
-                self.exports.push_str(&format!("{line}\n"));
+                let token = if line.contains("qr_...") { self.token() } else { String::new() };
+                self.exports.push_str(&format!("{}\n", line.replace("qr_...", &token)));
             } else if ["quorate server ", "quorate worker "].iter().any(|it| line.starts_with(it)) {
-                self.begins(&line);
+                self.starts(&line);
             } else {
                 self.types(&line).exits(0);
             }
         }
     }
 
-    fn begins_alone(&mut self) {
-        let alone = blocks(README, "## Use it").swap_remove(0);
-        // The first line builds what is tried out here.
-        assert!(alone[0].starts_with("cargo build --release"), "{alone:?}");
-        self.follows(alone[1..].iter().copied());
-        let schedules = blocks(README, "### Runs that begin by themselves").swap_remove(0);
-        // Some lines are about days and a backfill of whoever wrote them.
-        let is_for_all = |line: &&str| !line.contains("2026-") && !line.contains("b42");
-        self.follows(schedules.into_iter().filter(is_for_all));
+    #[track_caller]
+    fn follows_section(&mut self, document: &str, heading: &str) {
+        self.follows(&blocks(document, heading).concat());
     }
 
-    fn fails_and_tries_again(&mut self) {
-        self.types("quorate submit examples/retries.quorate.yaml -p code=2 --wait").exits(3);
-        let row = "\n| the same with another parameter | `";
-        let (_, advice) = README.split_once(row).expect("the README says what to do");
-        let advice = advice.split('`').next().unwrap();
-        let names = [("RUN", "@last"), ("NAME", "fails"), ("VALUE", "0")];
-        self.follows([&*filled(advice, &names), "quorate wait @last"]);
-    }
-
-    fn has_three_nodes_and_loses_one(&mut self) {
-        self.begun.clear();
-        let together = blocks(README, "## Use it").swap_remove(1);
-        let together = together.iter().map(|line| line.replace(" KEY", " n1/cluster.key"));
-        let together: Vec<String> = together.collect();
-        self.follows(together.iter().map(String::as_str));
-        until("all three vote, and there is a worker besides", || {
+    fn awaits_three_voters(&self, workers: usize) {
+        until("three nodes vote and all workers have registered", || {
             let members = self.types("quorate cluster members --no-headers").exits(0).out;
-            let workers = self.types("quorate ls workers -q").exits(0).out;
-            let vote = members.lines().filter(|line| !line.contains("learner")).count();
-            (vote == 3 && workers.lines().count() == 4).then_some(())
+            let registered = self.types("quorate ls workers -q").exits(0).out;
+            let voters = members.lines().filter(|line| !line.contains("learner")).count();
+            (voters == 3 && registered.lines().count() == workers).then_some(())
         });
-        drop(self.begun.remove(0));
-        self.follows(["quorate submit examples/hello.quorate.yaml --wait"]);
-        let lines = blocks(OPERATIONS, "## A node is down").concat();
-        let [start, look] = lines[..] else { panic!("it is started, and looked at: {lines:?}") };
-        self.begins(&filled(start, &[("DIR", "n1"), ("OWN:PORT", &self.at(1))]));
-        until("every node is good", || (self.types(look).code == Some(0)).then_some(()));
     }
 
-    fn begins_anew_with_a_backup(&mut self) {
+    fn awaits_success(&self, line: &str) {
+        until(line, || (self.types(line).code == Some(0)).then_some(()));
+    }
+
+    fn follows_the_readme(&mut self) {
+        self.follows_section(README, "## Install, run and test");
+        let workflow = fenced(README, "yaml")[0];
+        fs::write(self.folder().join("count-rows.quorate.yaml"), workflow).unwrap();
+        self.follows_section(README, "## Run a workflow on a server");
+        self.types("quorate logs @last").exits(0).prints("got 7 rows");
+        // The tutorial starts from scratch.
+        let mut server = self.started.pop().unwrap();
+        server.signal("INT");
+        server.status();
+        fs::remove_dir_all(self.folder().join("quorate-data")).unwrap();
+    }
+
+    fn uses_one_server(&mut self) {
+        self.follows_section(TUTORIAL, "## Run a workflow without a server");
+        self.follows_section(TUTORIAL, "## Start a server");
+        let rerun = blocks(TUTORIAL, "## Rerun a failed run");
+        self.types(&rerun[0][0]).exits(3);
+        self.followed.insert(rerun[0][0].clone());
+        self.follows(&rerun[1]);
+        self.follows_section(TUTORIAL, "## Add a schedule");
+        self.follows_section(SCHEDULES, "## Manage schedules");
+        self.started.clear();
+    }
+
+    fn runs_three_local_nodes_and_kills_the_leader(&mut self) {
+        self.follows_section(TUTORIAL, "## Run three nodes on one machine");
+        self.awaits_three_voters(3);
+        drop(self.started.remove(0));
+        self.follows_section(TUTORIAL, "## Stop the leader");
+        self.awaits_success("quorate cluster health");
+        self.started.clear();
+    }
+
+    fn runs_on_three_hosts_and_restarts_a_node(&mut self) {
+        let hosts = blocks(TUTORIAL, "## Run on real hosts");
+        self.follows(&hosts[0]);
+        self.types("cp node1/cluster.key cluster.key").exits(0);
+        self.follows(&hosts[1..].concat());
+        self.awaits_three_voters(4);
+        drop(self.started.remove(0));
+        self.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);
+        let lines = blocks(OPERATIONS, "## Restart a failed node").concat();
+        let [start, check] = &lines[..] else { panic!("expected a start and a check: {lines:?}") };
+        self.starts(&filled(start, &[("DIR", "node1"), ("OWN:PORT", &self.address(1))]));
+        self.awaits_success(check);
+    }
+
+    fn restores_a_backup(&mut self) {
         let lines = blocks(OPERATIONS, "## Back up").concat();
-        let [save, inspect] = lines[..] else { panic!("it is taken, and looked at: {lines:?}") };
+        let [save, inspect] = &lines[..] else { panic!("expected a save and a check: {lines:?}") };
         let file = self.types(save).exits(0).word();
         self.types(&filled(inspect, &[("FILE", &file)])).exits(0).prints("whole");
-        self.begun.clear();
-        let own = self.at(9);
+        self.started.clear();
+        let own = self.address(9);
         self.exports.push_str(&format!("export QUORATE_ADDR=http://{own}\n"));
         let names = [("FILE", &*file), ("EMPTY", "new"), ("OWN:PORT", &*own), ("NAME", "hello")];
         let lines = blocks(OPERATIONS, "## Restore").concat();
-        let lines: Vec<String> = lines.iter().map(|line| filled(line, &names)).collect();
-        self.follows(lines.iter().map(String::as_str));
-        self.follows(["quorate submit hello --wait"]);
+        self.follows(&lines.iter().map(|line| filled(line, &names)).collect::<Vec<_>>());
+        self.types("quorate submit hello --wait").exits(0);
     }
 }
 
 #[test]
-fn the_documents_lead_from_the_first_run_to_a_cluster_that_begins_anew() {
+fn the_documented_commands_work_from_the_first_run_to_a_restore() {
     let _gate = Gate::one();
-    let mut stranger = Stranger::new();
-    stranger.begins_alone();
-    stranger.fails_and_tries_again();
-    stranger.has_three_nodes_and_loses_one();
-    stranger.begins_anew_with_a_backup();
+    let mut reader = Reader::new();
+    reader.follows_the_readme();
+    reader.uses_one_server();
+    reader.runs_three_local_nodes_and_kills_the_leader();
+    reader.runs_on_three_hosts_and_restarts_a_node();
+    reader.restores_a_backup();
+    let documented = [README, TUTORIAL].into_iter().flat_map(|page| fenced(page, "sh"));
+    for line in documented.flat_map(commands) {
+        assert!(reader.followed.contains(&line) || CARGO.contains(&&*line), "never run: {line}");
+    }
+}
+
+/// The Markdown files in a folder and its subfolders.
+fn pages(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let paths = paths.flat_map(|path| if path.is_dir() { pages(&path) } else { vec![path] });
+    paths.filter(|path| path.extension().is_some_and(|it| it == "md")).collect()
+}
+
+/// A block that starts with `- ` is a list of tasks. Any other block is a complete workflow.
+#[test]
+fn every_yaml_block_in_the_docs_is_a_valid_workflow() {
+    let (root, user) = (Path::new(env!("CARGO_MANIFEST_DIR")), User::new());
+    let top = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(|name| root.join(name));
+    let nested = ["docs", "examples", "raft"].map(|name| pages(&root.join(name))).concat();
+    let mut validated = 0;
+    for page in top.iter().chain(&nested) {
+        for block in fenced(&fs::read_to_string(page).unwrap(), "yaml") {
+            let header = if block.starts_with("- ") { "tasks:\n" } else { "" };
+            let file = user.file("block.quorate.yaml", &format!("{header}{block}"));
+            let Ran { code, out, err } = user.types(&format!("quorate validate {file}"));
+            assert_eq!(code, Some(0), "{}:\n{block}\n{out}{err}", page.display());
+            validated += 1;
+        }
+    }
+    assert!(validated >= 20, "found only {validated} YAML blocks");
 }

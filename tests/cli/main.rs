@@ -241,7 +241,7 @@ fn logical_time_sets_the_dates_of_a_run() {
         .says("write 2026-11-20");
 }
 
-/// Checks the precedence table in the expression reference.
+/// Checks the precedence table in `docs/expressions.md`.
 #[test]
 fn the_most_specific_value_takes_precedence() {
     let _gate = Gate::one();

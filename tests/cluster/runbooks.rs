@@ -1,4 +1,4 @@
-//! The runbooks of OPERATIONS.md, typed as they stand there while the cluster works.
+//! Runs the runbooks in `docs/operations.md` as written, against a cluster under load.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -11,24 +11,24 @@ use crate::harness::{Cluster, Options, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, chain};
 use crate::verdict::assert_right;
 
-const OPERATIONS: &str = include_str!("../../OPERATIONS.md");
+const OPERATIONS: &str = include_str!("../../docs/operations.md");
 
-/// The one block of commands of a runbook, with what its words in capitals stand for.
+/// The commands of a runbook, with their placeholders filled in.
 #[track_caller]
 fn runbook(title: &str, names: &[(&str, &str)]) -> Vec<String> {
     let commands = blocks(OPERATIONS, &format!("## {title}")).concat();
-    // Nobody is asked for a token here, so there is no key.
+    // These clusters run without tokens, so they have no cluster key.
     let commands = commands.iter().map(|command| command.replace(" --cluster-key KEY", ""));
     commands.map(|command| filled(&command, names)).collect()
 }
 
-/// An address that is free, to be told before anybody listens there.
+/// A free address, for commands that need it before the node listens.
 fn free(host: Ipv4Addr) -> String {
     let free = TcpListener::bind((host, 0)).and_then(|free| free.local_addr());
     free.expect("there is a free port").to_string()
 }
 
-/// A node that a line starts. What the line does not say stands in its environment.
+/// The setup of a node that `line` starts. Test settings go in the environment.
 fn typed(line: &str, name: &str, folder: &Path, options: &Options) -> Setup {
     std::fs::create_dir_all(folder).expect("the folder can be made");
     let slots = options.slots.to_string();
@@ -52,12 +52,12 @@ fn typed(line: &str, name: &str, folder: &Path, options: &Options) -> Setup {
 }
 
 impl Cluster {
-    /// Types a command that ends well, and answers what it printed.
+    /// Runs a command that must succeed, and returns its stdout.
     #[track_caller]
     fn types(&self, line: &str) -> String {
         let nodes = self.serving().into_iter().map(|node| self.nodes[node].address().to_string());
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        // There is no terminal to be asked at.
+        // There is no terminal for a confirmation prompt.
         command.args(line.split_whitespace().skip(1)).arg("--yes");
         command.env("QUORATE_ADDR", nodes.collect::<Vec<_>>().join(","));
         let ran = command.output().expect("it runs");
@@ -65,8 +65,7 @@ impl Cluster {
         String::from_utf8_lossy(&ran.stdout).into_owned()
     }
 
-    /// Has one more node by a runbook that ends with it as a voter, and begins perhaps with the
-    /// removal of another.
+    /// Adds a voter by following a runbook, which may first remove the node `removed`.
     #[track_caller]
     fn gains(&mut self, name: &str, title: &str, own: &str, removed: &str) {
         let (folder, options) = (self.folder().join(name), Options::default());
@@ -92,29 +91,29 @@ impl Cluster {
         assert!(self.types("quorate cluster members").contains(own));
     }
 
-    /// The id of a node, as people name it.
+    /// The node id that CLI commands take.
     #[track_caller]
     fn id(&self, node: usize) -> String {
         self.view(node).expect("it answers")["node"].to_string()
     }
 }
 
-/// From one node to three, to five, and back to three, of which one is lost.
+/// Grows from one node to five, shrinks to three, then replaces a dead node.
 #[test]
-fn a_cluster_grows_shrinks_and_is_mended_by_the_book_while_it_works() {
+fn runbooks_add_remove_and_replace_nodes_under_load() {
     let mut cluster = Cluster::start(1, &Options::default());
     let mut runs = vec![cluster.client.submit(LONG_THEN_NEXT)];
     cluster.await_start(&runs[0], "long");
     for name in ["second", "third", "fourth", "fifth"] {
         runs.extend((0..3).map(|_| cluster.client.submit(&chain(6, 20))));
-        cluster.gains(name, "Grow", &free(own_address()), "");
+        cluster.gains(name, "Add a node", &free(own_address()), "");
     }
     for left in [4, 3] {
         runs.extend((0..3).map(|_| cluster.client.submit(&chain(6, 20))));
-        // Like any other.
+        // The leader can be removed like any other node.
         let leader = cluster.await_leader();
         let id = cluster.id(leader);
-        runbook("Shrink", &[("ID", &id)]).iter().for_each(|line| drop(cluster.types(line)));
+        runbook("Remove a node", &[("ID", &id)]).iter().for_each(|line| drop(cluster.types(line)));
         assert!(cluster.nodes[leader].exited(SOON).is_some(), "node {id} stops by itself");
         drop(cluster.nodes.remove(leader));
         cluster.await_voters(left);
@@ -124,7 +123,7 @@ fn a_cluster_grows_shrinks_and_is_mended_by_the_book_while_it_works() {
     let id = cluster.id(dead);
     let mut dead = cluster.nodes.remove(dead);
     dead.power_off();
-    cluster.gains("sixth", "Replace a dead node", &dead.address().to_string(), &id);
+    cluster.gains("sixth", "Replace a node", &dead.address().to_string(), &id);
 
     cluster.ledger.release("go");
     for run in &runs {
@@ -133,9 +132,9 @@ fn a_cluster_grows_shrinks_and_is_mended_by_the_book_while_it_works() {
     assert_right(&cluster, vec![]);
 }
 
-/// All nodes, one after the other; the last is known by a name, and not by where it listens.
+/// Moves every node in turn. The last one advertises a host name instead of its listen address.
 #[test]
-fn nodes_move_by_the_book_and_their_tasks_notice_nothing() {
+fn runbook_changes_node_addresses_without_restarting_tasks() {
     let options = Options { lease: "6s", ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     let mut runs: Vec<_> = (0..6).map(|_| cluster.client.submit(LONG_THEN_NEXT)).collect();
@@ -148,13 +147,13 @@ fn nodes_move_by_the_book_and_their_tasks_notice_nothing() {
         let own = free(if node == 2 { Ipv4Addr::LOCALHOST } else { own_address() });
         let known = own.replace("127.0.0.1", "localhost");
         let home = home.display().to_string();
-        let lines = runbook("Move to new addresses", &[("DIR", &home), ("OWN:PORT", &own)]);
-        let [start, look] = &lines[..] else { panic!("one starts it, and looks: {lines:?}") };
+        let lines = runbook("Change node addresses", &[("DIR", &home), ("OWN:PORT", &own)]);
+        let [start, look] = &lines[..] else { panic!("expected a start and a check: {lines:?}") };
         let start = format!("{start} --advertise {known}");
         cluster.nodes[node].setup = typed(&start, &name, &folder, &options);
         cluster.nodes[node].restart();
         cluster.client.knows(cluster.nodes[node].address());
-        until(SOON, "the others know where it is", || {
+        until(SOON, "the other nodes know the new address", || {
             cluster.types(look).contains(&known).then_some(())
         });
         cluster.await_voters(3);

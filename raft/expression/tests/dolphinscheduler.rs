@@ -1,5 +1,5 @@
-//! The table of DolphinScheduler's time expressions in the README, row by row, against values
-//! that `dolphinscheduler/generate.py` computed apart from this program.
+//! Checks each row of the DolphinScheduler table in `docs/expressions.md` against values that
+//! `dolphinscheduler/generate.py` computed independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,9 +12,9 @@ fn read(path: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// What the README says instead of each.
-fn equivalents(readme: &str) -> BTreeMap<String, String> {
-    let rows = readme.lines().filter_map(|line| {
+/// Maps each DolphinScheduler expression on the page to its Quorate equivalent.
+fn equivalents(page: &str) -> BTreeMap<String, String> {
+    let rows = page.lines().filter_map(|line| {
         let cells = line.strip_prefix("| `$")?.strip_suffix("` |")?;
         let (there, here) = cells.split_once("` | `")?;
         Some((format!("${there}"), here.replace(r"\|", "|")))
@@ -23,14 +23,14 @@ fn equivalents(readme: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn every_row_of_the_table_comes_to_the_same() {
-    let table = equivalents(&read("README.md"));
+fn every_documented_equivalent_gives_the_same_value() {
+    let table = equivalents(&read("../../docs/expressions.md"));
     let (mut wrong, mut seen) = (Vec::new(), BTreeSet::new());
     for line in read("tests/dolphinscheduler/expected.tsv").lines() {
         let [zone, at, there, expected] = line.split('\t').collect::<Vec<_>>()[..] else {
             panic!("not four columns: {line}");
         };
-        let here = table.get(there).unwrap_or_else(|| panic!("the README has no {there}"));
+        let here = table.get(there).unwrap_or_else(|| panic!("the table has no {there}"));
         let mut context = Context::default();
         let logical_time_ms = at.parse().expect("milliseconds");
         context.set_run(&RunFacts {
@@ -47,11 +47,11 @@ fn every_row_of_the_table_comes_to_the_same() {
         seen.insert(there.to_owned());
     }
     assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(seen.len() >= 33, "{} expressions were held against it", seen.len());
+    assert!(seen.len() >= 33, "{} expressions were checked", seen.len());
     let unseen: Vec<&String> = table
         .iter()
         .filter(|(there, here)| here.contains('|') && !seen.contains(*there))
         .map(|(there, _)| there)
         .collect();
-    assert!(unseen.is_empty(), "nothing is held against {unseen:?}");
+    assert!(unseen.is_empty(), "no expected values for {unseen:?}");
 }

@@ -3,7 +3,7 @@
     python3 instants.py RECORD.json
 
 Works out by itself when schedules come, with croniter (PyPI) and Python's own time zones, and
-what is to become of each instant, by what README.md says of `catchup`, `dst` and calendars; then
+what is to become of each instant, by what docs/schedules.md says of `catchup`, `dst` and calendars; then
 holds that against what the cluster said. Exits with 1 and the differences if there are any.
 
 The record has the `gaps` in which nobody led the cluster, its `end`, the `calendars`, and of each
