@@ -10,9 +10,6 @@ use super::{Global, connect};
 
 /// Arguments of `quorate api`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(
-    after_help = "For example, `quorate api /v1/runs?limit=2` or `quorate api delete /v1/pools/etl`."
-)]
 pub(super) struct ApiArgs {
     /// Optional HTTP method, then the path; the method defaults to get, or to post with --data
     #[arg(value_name = "METHOD PATH", num_args = 1..=2, required = true)]

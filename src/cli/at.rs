@@ -15,17 +15,14 @@ use crate::past::Past;
 
 /// Arguments of `quorate at`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(
-    after_help = "For example, `quorate at 4711 get run/@last` or `quorate at 4711 ls tasks \
-                  @last`. Run `quorate log 0` to see the oldest available entry."
-)]
+#[command(after_help = "Run `quorate log 0` to see the oldest available entry.")]
 pub(super) struct AtArgs {
     /// Log index; the command sees the state just after this entry
     #[arg(value_name = "ENTRY", value_parser = entries::entry)]
     entry: u64,
     /// Read-only command to run, with its arguments
     #[arg(
-        value_name = "VERB",
+        value_name = "COMMAND",
         required = true,
         trailing_var_arg = true,
         allow_hyphen_values = true

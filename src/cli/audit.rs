@@ -17,19 +17,19 @@ use super::{Global, stdout};
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct AuditArgs {
     /// Filter by target: run/ID, workflow/NAME, or a kind such as `secret`
-    #[arg(value_name = "WHAT")]
+    #[arg(value_name = "TARGET")]
     subjects: Vec<String>,
     /// Filter by token name (repeatable)
     #[arg(long, value_name = "TOKEN")]
     who: Vec<String>,
     /// Filter by action, such as `cancel` (repeatable)
-    #[arg(long = "verb", value_name = "VERB")]
+    #[arg(long = "verb", value_name = "ACTION")]
     verbs: Vec<String>,
     /// Filter by workflow, including its runs and schedules (repeatable)
     #[arg(long = "workflow", value_name = "NAME")]
     workflows: Vec<String>,
     /// Show only records newer than this duration, such as 12h
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     since: Option<Span>,
     /// Maximum number of records to show, newest first
     #[arg(long, default_value_t = 50, value_parser = super::list::limit)]

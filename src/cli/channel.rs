@@ -45,7 +45,7 @@ pub(super) struct SetArgs {
     #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = event)]
     when: Option<Vec<AlertKind>>,
     /// Minimum interval between messages; alerts raised in between are batched [default: 1m]
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     every: Option<String>,
     #[command(flatten)]
     output: OutputArgs,

@@ -25,6 +25,8 @@ const RUNS: usize = 50;
 
 /// Arguments of `quorate completion`.
 #[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "The script completes commands and options. It also asks the cluster for \
+                        names, such as those of runs, tasks and workflows.")]
 pub(super) struct CompletionArgs {
     /// Shell to generate the script for
     shell: clap_complete::Shell,

@@ -33,7 +33,7 @@ pub(super) struct CancelArgs {
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PauseArgs {
     /// Run IDs, unique parts of IDs, @last, or workflow/NAME for all runs of a workflow
-    #[arg(required = true)]
+    #[arg(value_name = "TARGET", required = true)]
     what: Vec<String>,
     #[command(flatten)]
     why: WhyArgs,

@@ -14,9 +14,7 @@ use super::{Global, connect, entries, stdout};
 /// Arguments of `quorate events`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "Streams events until you press Ctrl-C, and reconnects if the connection is \
-                  lost. For example, `quorate events @last` follows one run, and `quorate events \
-                  --from 4711` starts after a log index."
+    after_help = "Streams events until you press Ctrl-C, and reconnects if the connection is lost."
 )]
 pub(super) struct EventsArgs {
     /// Filter by run: IDs, unique parts of IDs, or @last

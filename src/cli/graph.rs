@@ -13,10 +13,8 @@ use super::{Global, connect, stdout, stored};
 /// Arguments of `quorate graph`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "For example, `quorate graph etl.yaml > etl.svg` or `quorate graph @last -o \
-                  mermaid`. In a run's graph, each task is marked with its state: ✓ succeeded, ✗ \
-                  failed, ▶ running, ↻ waiting to retry, ? needs a decision, - skipped, · \
-                  waiting."
+    after_help = "In a run's graph, each task is marked with its state: ✓ succeeded, ✗ failed, ▶ \
+                  running, ↻ waiting to retry, ? needs a decision, - skipped, · waiting."
 )]
 pub(super) struct GraphArgs {
     /// FILE, NAME, NAME@VERSION or - for standard input; run/ID or @last shows a run's task states

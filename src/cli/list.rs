@@ -87,6 +87,7 @@ pub(super) enum Kind {
     /// Stored workflows
     #[value(alias = "workflow")]
     Workflows,
+    /// Registered workers
     #[value(alias = "worker")]
     Workers,
     /// Tasks of a run
@@ -94,6 +95,7 @@ pub(super) enum Kind {
     Tasks,
     /// Queued tasks, in dispatch order
     Queue,
+    /// Schedules of all workflows
     #[value(alias = "schedule")]
     Schedules,
     /// Backfills, newest first
@@ -102,18 +104,22 @@ pub(super) enum Kind {
     /// API tokens
     #[value(alias = "token")]
     Tokens,
+    /// Pools and their slots
     #[value(alias = "pool")]
     Pools,
     /// Notification channels
     #[value(alias = "channel")]
     Channels,
+    /// Variables shared by all workflows
     #[value(alias = "variable")]
     Variables,
+    /// Named sets of environment variables
     #[value(alias = "environment")]
     Environments,
     /// Secrets, without their values
     #[value(alias = "secret")]
     Secrets,
+    /// Calendars for schedules
     #[value(alias = "calendar")]
     Calendars,
     /// Cluster members

@@ -43,7 +43,7 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "DIR")]
     artifacts: Option<PathBuf>,
     /// Source of the exit code when the run fails
-    #[arg(long, value_name = "OF", value_enum, default_value_t)]
+    #[arg(long, value_name = "SOURCE", value_enum, default_value_t)]
     exit_code: ExitCodeOf,
     #[command(flatten)]
     output: OutputArgs,

@@ -11,9 +11,7 @@ const NAME_DEFAULT: &str = "default";
 
 /// Arguments of `quorate login`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "Prompts for a token without echoing it, or reads it from standard input: \
-                  `quorate login prod < FILE`. Run `quorate login prod http://10.0.0.1:8780` the \
-                  first time, and `quorate login prod` to replace the token.")]
+#[command(after_help = "Prompts for a token without echoing it, or reads it from standard input.")]
 pub(super) struct LoginArgs {
     /// Context name [default: the current context, or `default` if URL is given]
     #[arg(id = "cluster", value_name = "NAME")]

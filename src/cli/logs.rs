@@ -41,7 +41,7 @@ pub(super) struct LogsArgs {
     #[arg(long, value_name = "LINES")]
     tail: Option<u64>,
     /// Show only lines newer than a duration, such as 5m, or a timestamp
-    #[arg(long, value_name = "SPAN|TIME")]
+    #[arg(long, value_name = "DURATION|TIME")]
     since: Option<String>,
     /// Prefix each line with its timestamp
     #[arg(long)]

@@ -71,10 +71,10 @@ pub(super) struct ServerArgs {
     no_worker: bool,
     /// Worker lease: how long a worker may be unreachable before its tasks are reassigned [default:
     /// 10s]
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     lease: Option<Span>,
     /// Maximum time a follower waits for the leader before starting an election [default: 300ms]
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     election_timeout: Option<Span>,
     /// Log entries between snapshots; also roughly how far back `quorate at` can go [default:
     /// 200000]
@@ -161,7 +161,7 @@ struct WorkerSettings {
     #[arg(long, value_name = "BYTES")]
     memory: Option<Memory>,
     /// Preferred containment for task processes: pidns, cgroup or pgroup [default: pidns]
-    #[arg(long, value_name = "HOW")]
+    #[arg(long, value_name = "MODE")]
     containment: Option<Containment>,
     /// Allow `http` tasks to reach addresses blocked by default, such as 127.0.0.1 or 127.0.0.0/8
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]

@@ -75,7 +75,7 @@ pub(super) struct StayArgs {
     #[arg(long, conflicts_with_all = ["dry_run", "wait"])]
     watch: bool,
     /// With --wait or --watch, where the exit code of a failed run comes from
-    #[arg(long, value_name = "OF", value_enum, default_value_t)]
+    #[arg(long, value_name = "SOURCE", value_enum, default_value_t)]
     exit_code: ExitCodeOf,
     /// Key that makes the command safe to repeat for 24 hours
     #[arg(long, value_name = "KEY")]

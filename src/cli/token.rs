@@ -41,7 +41,7 @@ pub(super) struct CreateArgs {
     #[arg(long = "workflow", value_name = "PATTERN")]
     workflows: Vec<WorkflowPattern>,
     /// Token lifetime, such as 90d or 12h [default: valid until revoked]
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     expires: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
