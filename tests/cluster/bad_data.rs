@@ -204,7 +204,7 @@ fn refuses_to_take_a_node_to_another_cluster() {
 
     cluster.nodes[0].kill();
     cluster.nodes[0].setup.flags = flags;
-    assert_refused(&mut cluster, &["cluster.key", "foreign", "leave out --cluster-key"]);
+    assert_refused(&mut cluster, &["cluster.key", "foreign", "omit --cluster-key"]);
     cluster.nodes[0].setup.join(other.address().to_string());
     let ways_out = ["leave out --join", "an empty folder"];
     assert_refused(&mut cluster, &["belongs to another cluster", ways_out[0], ways_out[1]]);

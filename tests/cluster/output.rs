@@ -57,7 +57,7 @@ fn what_a_task_wrote_is_read_from_every_node_after_its_worker_has_died() {
         let response = cluster.nodes[0].send(&log).expect("the node answers");
         (response.status == 404).then(|| response.text())
     });
-    assert!(said.contains("is gone, and no node that answers has a copy"), "{said}");
+    assert!(said.contains("is gone, and no reachable node has a copy"), "{said}");
 }
 
 /// Follows a log through a node: the lines as they come, until there are no more.

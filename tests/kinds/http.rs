@@ -129,13 +129,13 @@ fn a_response_that_is_not_what_it_must_be_fails_the_task() {
         }),
     );
     let url = |path| json!({"url": site.url(path), "timeout": "20s"});
-    ask(&user, &url("/busy")).exits(3).prints("must be 200 to 299").prints("too much to do");
+    ask(&user, &url("/busy")).exits(3).prints("expected 200 to 299").prints("too much to do");
     ask(&user, &url("/gone")).exits(3).prints("404").prints("no such thing");
-    ask(&user, &url("/long")).exits(3).prints("more than 4 MiB");
+    ask(&user, &url("/long")).exits(3).prints("larger than 4 MiB");
     ask(&user, &url("/just")).exits(0);
     let condition = json!({"condition": "response.json.state == 'good'"});
     let picky = json!({"url": site.url("/"), "expect": condition});
-    ask(&user, &picky).exits(3).prints("the response is not what it must be").prints("bad");
+    ask(&user, &picky).exits(3).prints("the response does not meet the condition").prints("bad");
     let missing = json!([{"id": "ask", "http": site.url("/"),
                           "outputs": {"n": "${{ response.json.count }}"}}]);
     run(&user, &missing, &json!({})).exits(3).prints("outputs.n: undefined value");
@@ -160,7 +160,9 @@ fn what_may_pass_exits_so_that_it_can_be_told_from_what_does_not() {
     // Nobody listens at a port that was free just now.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     assert_eq!(code(&format!("http://{free}/")), Some(75));
-    user.types("quorate task http nowhere.json").exits(1).says("nowhere.json cannot be read");
+    user.types("quorate task http nowhere.json")
+        .exits(1)
+        .says("cannot read task spec nowhere.json");
 }
 
 #[test]
@@ -188,7 +190,7 @@ fn redirects_are_followed_so_far_and_take_nothing_along_to_strangers() {
     for name in ["x-key", "authorization", "quorate-fencing-token", "idempotency-key"] {
         assert!(!away.headers.contains_key(name), "{name}: {away:?}");
     }
-    ask(&user, &post("/away-with-body")).exits(3).prints("would send the body to");
+    ask(&user, &post("/away-with-body")).exits(3).prints("would send the request body to");
     assert_eq!(stranger.asked().len(), 1);
 
     ask(&user, &json!({"url": site.url("/ring"), "redirects": 3})).exits(3).prints("more than 3");
@@ -254,5 +256,5 @@ fn tasks_do_not_reach_the_machine_of_the_worker_unless_they_may() {
     submit(&user, &site.url("/")).0.exits(0);
     let (ran, log) = submit(&user, &site.url("/metadata"));
     ran.exits(3);
-    assert!(log.contains("169.254.169.254, where tasks and alerts may not reach"), "{log}");
+    assert!(log.contains("169.254.169.254, which is blocked for tasks and alerts"), "{log}");
 }

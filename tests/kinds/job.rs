@@ -86,7 +86,7 @@ fn the_next_attempt_waits_for_the_job_that_the_last_had_started() {
     });
     until("another attempt looks at it", || {
         let described = user.types(&format!("quorate logs {run} load"));
-        described.out.contains("was started before").then_some(())
+        described.out.contains("already exists; waiting for it to finish").then_some(())
     });
     done.store(true, Ordering::Relaxed);
     let ended = user.types(&format!("quorate wait {run} -o json")).exits(0);
@@ -116,5 +116,5 @@ fn a_job_that_fails_fails_its_task() {
     let file = json!({"name": "far", "tasks": [{"id": "load", "http": http}]});
     let path = user.file("far.json", &file.to_string());
     let ran = user.types(&format!("quorate run {path}"));
-    ran.exits(3).prints("the job has failed").prints("no rows");
+    ran.exits(3).prints("the job failed").prints("no rows");
 }

@@ -58,7 +58,7 @@ fn works(url: &str) {
     let ran = ran.prints(r#"sum={"day":"2026-11-23","orders":3,"total":249.75}"#);
     ran.prints(r#"list={"count":2,"first":"it's; :x"}"#)
         .prints("rest=x'); drop table sales; --")
-        .prints("is not what it must be: response.affected == 0");
+        .prints("does not meet the condition: response.affected == 0");
 }
 
 /// A task that waits for a row, which is not there at its first look.
@@ -119,7 +119,7 @@ fn is_done_once(url: &str) {
     });
     for token in [7, 8] {
         let ran = Running::of(&mut attempt(&user, &spec, token)).ends().exits(0);
-        assert_eq!(ran.err.contains("not done again"), token == 8, "{}", ran.err);
+        assert_eq!(ran.err.contains("skipping the statements"), token == 8, "{}", ran.err);
         let outputs = fs::read_to_string(user.home.path().join("output")).unwrap();
         assert_eq!(outputs, r#"{"token":7}"#);
     }
@@ -190,7 +190,7 @@ fn is_taken_up_again(url: &str, sleep: &str, asleep: &str, waits: &str) {
     first.signal("KILL");
     first.status();
     let mut second = guests(8);
-    says(8, "waiting for that");
+    says(8, "waiting for it to finish");
     holder.signal("TERM");
     holder.status();
     assert!(second.status().success(), "{}", fs::read_to_string(log(8)).unwrap());
@@ -214,7 +214,7 @@ fn rows_that_are_too_many_are_refused() {
         Running::of(&mut attempt(&user, &spec, token)).ends()
     };
     taken(4 * 1024 * 1024, 1).exits(0);
-    taken(4 * 1024 * 1024 + 2, 2).exits(1).says("the rows take more than 4 MiB");
+    taken(4 * 1024 * 1024 + 2, 2).exits(1).says("the query result is larger than 4 MiB");
 }
 
 #[test]
@@ -271,10 +271,10 @@ fn postgresql_does_what_it_is_told() {
     let spec = json!({"connection": url, "once": true, "statements": calls, "params": params});
     let mut calls = attempt(&user, &spec, 5);
     let calls = Running::of(calls.env("QUORATE_IDEMPOTENCY_KEY", "run/calls")).ends();
-    calls.exits(0).says("done by the server");
+    calls.exits(0).says("committed by the database server");
     assert_eq!(ask(&user, &url, "select count(*) as n from noted"), json!({"n": 0}));
     let range = json!({"connection": url, "statements": [["select int4range(1, 2) as span"]]});
-    Running::of(&mut attempt(&user, &range, 4)).ends().exits(1).says("say span::text");
+    Running::of(&mut attempt(&user, &range, 4)).ends().exits(1).says("cast it with span::text");
 }
 
 #[test]
@@ -320,5 +320,5 @@ fn what_may_pass_exits_so_that_it_can_be_told_from_what_does_not() {
     code("sqlite::memory:", "select from").exits(1).says("syntax error");
     code("postgres://nobody@127.0.0.1:1/x", "select 1").exits(75);
     code("oracle://x", "select 1").exits(1).says("postgres:, mysql: or sqlite:");
-    code("SHOP", "select 1").exits(1).says("no variable SHOP");
+    code("SHOP", "select 1").exits(1).says("environment variable SHOP is not set");
 }

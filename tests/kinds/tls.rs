@@ -159,7 +159,7 @@ fn a_server_that_asks_for_a_certificate_is_shown_one() {
     ask(&user, &host, &own).exits(0).prints("said=hello");
     ask(&user, &host, &json!({"ca": file("ca.pem")})).exits(3);
     let other = json!({"ca": file("ca.pem"), "cert": file("cert.pem"), "key": "/nowhere.pem"});
-    ask(&user, &host, &other).exits(3).prints("/nowhere.pem cannot be used");
+    ask(&user, &host, &other).exits(3).prints("could not load /nowhere.pem");
 }
 
 #[test]
@@ -169,7 +169,8 @@ fn a_server_is_believed_by_its_certificate() {
     let ca = json!({ "ca": file("ca.pem") });
     ask("localhost", &ca).exits(0).prints("said=hello");
     ask("127.0.0.1", &ca).exits(3).prints("TLS");
-    ask("localhost", &json!({})).exits(3).prints("speaks no TLS that is believed");
+    let refused = format!("TLS handshake with https://localhost:{port} failed");
+    ask("localhost", &json!({})).exits(3).prints(&refused);
     ask("127.0.0.1", &json!({"verify": false})).exits(0).prints("said=hello");
     ask("localhost", &json!({"ca": "/nowhere.pem"})).exits(3).prints("/nowhere.pem");
 }
@@ -212,7 +213,7 @@ fn people_are_told_of_a_certificate_while_they_can_be() {
     for channel in ["web", "post"] {
         until("it is told", || {
             let told = site.asked().iter().any(|asked| {
-                asked.body.contains("certificate that ends soon")
+                asked.body.contains("certificate that expires soon")
                     && asked.body.contains(&format!("that of channel {channel}, at "))
             });
             told.then_some(())
