@@ -1,4 +1,4 @@
-// Shows the description of the API. Loaded after Swagger UI, which is no module.
+// Shows the OpenAPI document. Loaded after Swagger UI, which is not a module.
 const { theme } = document.documentElement.dataset
 const night = matchMedia('(prefers-color-scheme: dark)')
 const dress = () => document.documentElement.classList.toggle('dark-mode', theme ? theme === 'dark' : night.matches)
@@ -10,6 +10,6 @@ SwaggerUIBundle({
   deepLinking: true,
   defaultModelsExpandDepth: 0,
   displayRequestDuration: true,
-  // It would ask a service elsewhere.
+  // The validator would call an external service.
   validatorUrl: null,
 })

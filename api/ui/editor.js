@@ -1,16 +1,16 @@
 // @ts-check
-// Checks a workflow while one types, and leads from a mistake to its place.
+// Validates a workflow as the user types, and links errors to their position.
 
 const form = /** @type {HTMLFormElement} */ (document.getElementById('editor'))
 const text = /** @type {HTMLTextAreaElement} */ (form.querySelector('textarea'))
 const findings = /** @type {HTMLElement} */ (document.getElementById('findings'))
-/** How long a pause in typing is. */
+/** Debounce delay. */
 const PAUSE_MS = 250
 let timer = 0
 let asked = 0
 let isChecked = true
 
-/** What of YAML has a colour: notes, templates, texts, keys. */
+/** Highlighted YAML: comments, templates, strings, keys. */
 const WORDS = /(?<=^|\s)(#.*$)|(\$\{\{.*?\}\})|("[^"\n]*"|'[^'\n]*')|([\w.-]+)(?=:(?:\s|$))/gm
 const KINDS = ['note', 'template', 'text', 'key']
 const [numbers, paper] = ['numbers', 'paint'].map(name => {
@@ -21,7 +21,7 @@ const [numbers, paper] = ['numbers', 'paint'].map(name => {
   return layer
 })
 
-/** Shows the text in colours below the one that is typed, and its lines beside it. */
+/** Draws the highlighted text and the line numbers. */
 function paint() {
   const parts = []
   let end = 0
@@ -51,7 +51,7 @@ async function check() {
   const turn = ++asked
   const body = new URLSearchParams(/** @type {any} */ (new FormData(form)))
   const response = await fetch('/check', { method: 'POST', body }).catch(() => null)
-  // An answer that was overtaken is old.
+  // Ignore an outdated response.
   if (turn !== asked) return
   isChecked = !!response?.ok
   if (response?.ok) findings.innerHTML = await response.text()
@@ -62,7 +62,7 @@ async function check() {
 paint()
 text.parentElement?.classList.add('painted')
 text.addEventListener('scroll', scroll)
-// Somebody answers again.
+// The server is reachable again.
 document.addEventListener('drawn', () => { if (!isChecked) check() })
 text.addEventListener('input', () => {
   paint()

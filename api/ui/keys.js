@@ -1,6 +1,6 @@
 // @ts-check
-// Everything that a page offers, by the keyboard. A page says by itself what there is:
-// `data-go` is where `g` and a letter lead, `data-key` is pressed or focused by its letter.
+// Keyboard shortcuts. `data-go` marks the target of `g` plus a letter, and `data-key` marks an
+// element that its letter clicks or focuses.
 
 /** @type {HTMLDialogElement | undefined} */
 let open
@@ -18,19 +18,19 @@ function dialog(html) {
   return open
 }
 
-/** Where one can go, and what can be done here; an answer is given where the question stands. @returns {{ name: string, kind: string, href: string, pressed?: HTMLElement }[]} */
+/** Links and actions on this page, except approval forms. @returns {{ name: string, kind: string, href: string, pressed?: HTMLElement }[]} */
 const places = () => /** @type {HTMLElement[]} */ ([...document.querySelectorAll('#side nav a, #side [data-key], #main .acts :is(a, summary, button:enabled)')])
   .filter(one => one.checkVisibility() && !one.closest('.question'))
   .map(pressed => ({ name: pressed.ariaLabel ?? pressed.textContent?.trim() ?? '', kind: '', href: pressed.getAttribute('href') ?? '', pressed }))
 
-/** What it opens is filled in next. @param {HTMLElement} wanted */
+/** Clicks an element and focuses the form it opens. @param {HTMLElement} wanted */
 function press(wanted) {
   wanted.click()
   const field = /** @type {HTMLElement | null} */ (wanted.parentElement?.querySelector('.act[open] input:not([type=hidden])'))
   field?.focus()
 }
 
-/** Where people look at what the API has: settings are on one page. @param {string} path */
+/** Maps an API path to its console page. @param {string} path */
 const page = path => path.replace('/v1', '').replace(/^\/(variables|environments|secrets|calendars)\/.*/, '/settings').replace(/^(\/channels)\/.*/, '$1')
 
 /** @param {string} path */
@@ -45,11 +45,11 @@ async function find() {
   const input = /** @type {HTMLInputElement} */ (box.querySelector('input'))
   const list = /** @type {HTMLElement} */ (box.querySelector('ul'))
   let near = places()
-  /** What else is called so. @type {typeof near} */
+  /** Search results from the server. @type {typeof near} */
   let far = []
   let at = 0
   let turn = 0
-  /** Where nothing is found. */
+  /** Message for an empty list. */
   let word = ''
   const show = () => {
     const words = input.value.toLowerCase().split(/\s+/)
@@ -77,7 +77,7 @@ async function find() {
     const [mine, text] = [++turn, input.value.trim()]
     word = 'Searching…'
     const hits = text ? await ask(`/v1/search?stale=true&limit=20&q=${encodeURIComponent(text)}`).catch(() => null) : []
-    // An answer that was overtaken is old.
+    // Ignore an outdated response.
     if (mine !== turn) return
     word = hits ? 'No results.' : 'Search is unavailable.'
     far = (hits ?? []).map((/** @type {any} */ { kind, id, about, path }) => kind === 'run'
@@ -90,7 +90,7 @@ async function find() {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key]
     if (step) { at += step; show(); event.preventDefault() }
     if (event.key !== 'Enter') return
-    // Else it would send the form that opens.
+    // Otherwise Enter would submit the form that opens.
     event.preventDefault()
     ;/** @type {HTMLElement | null} */ (list.querySelector('[aria-selected=true] a'))?.click()
   })
@@ -148,10 +148,10 @@ document.addEventListener('keydown', event => {
   press(wanted)
 })
 
-/** How long a form is busy at the most: what it was sent for may come elsewhere, or never. */
+/** How long a form stays busy, in case no new page loads. */
 const BUSY_MS = 10_000
 
-// What was sent is on its way, however often the button is pressed.
+// Prevent double submission.
 document.addEventListener('submit', event => {
   const form = /** @type {HTMLFormElement} */ (event.target)
   const free = () => { form.ariaBusy = null }
@@ -165,7 +165,7 @@ document.addEventListener('submit', event => {
 const button = document.getElementById('find')
 if (button) { button.hidden = false; button.addEventListener('click', find) }
 
-// Where there is little room, a row of places begins with the one that is looked at.
+// On narrow screens, scroll to the current link.
 for (const here of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll('nav [aria-current]'))) {
   const row = /** @type {HTMLElement} */ (here.closest('nav'))
   row.scrollLeft = here.getBoundingClientRect().left - row.getBoundingClientRect().left - 40

@@ -1,47 +1,46 @@
 // @ts-check
-// Keeps a page as the server would draw it now: a bell tells that something changed, the page is
-// asked for again, and only what differs is touched.
+// Live updates: when `/bell` reports a change, fetch the page again and patch the differences.
 import { read } from './stream.js'
 
 const topic = document.body.dataset.topic
-/** Somebody fills in a form, or is to copy a token: that is left as it is. */
+/** Pages with a form or a new token keep their main content. */
 const isTheirs = topic === 'quorum'
 const parts = isTheirs ? ['side', 'unled'] : ['side', 'main']
-/** A bell that hangs shows it every 5 s. */
+/** An idle `/bell` stream sends a heartbeat every 5 s. */
 const SILENCE_MS = 15_000
-/** What takes longer rests for as long, or one window would keep a server busy. */
+/** After a slower update, wait equally long to limit server load. */
 const SLOW_MS = 100
-/** How long it is told that another leads. */
+/** How long a leader change is shown. */
 const NEWS_MS = 8_000
-/** For a restart, or to stay. */
+/** Delay before switching nodes. */
 const NOTICE_MS = 10_000
 const [away, onward, news] = ['away', 'onward', 'news'].map(id => /** @type {HTMLElement} */ (document.getElementById(id)))
-/** Of the leader: `node 1 leads`. */
+/** Returns the leader label, such as `node 1 is leader`. */
 const leads = () => document.querySelector('#quorum small')?.textContent ?? ''
 let led = leads()
 let newsTimer = 0
-/** When it goes on at another node; -1 while they are asked. */
+/** Timer for switching nodes; -1 while probing them. */
 let leaving = 0
-/** How far the clock here is ahead of that of the server, which drew the page just now. */
+/** How far the browser's clock is ahead of the server's. */
 const ahead = Date.now() - Date.parse(document.body.dataset.now ?? '')
 let seen = new Date()
 let drawing = false
 let again = false
-/** What the server calls what is drawn: it sends what that lacks. */
+/** Identifies the current content, so the server sends only changes. */
 let drawn = ''
-/** What it left out, as it is here. @type {Map<string, Element | null>} */
+/** Elements that the server omitted as unchanged. @type {Map<string, Element | null>} */
 let kept = new Map()
 
 /**
- * Makes one element like another, but for what belongs to the reader. What has an id is
- * itself wherever it stands: a form must never become that of another question.
+ * Patches `from` to match `to`, keeping user state. Elements are matched by id, so a form
+ * never turns into the form of another approval.
  * @param {Element} from
  * @param {Element} to
  */
 function morph(from, to) {
   if (to.hasAttribute('data-same') || from.isEqualNode(to) || from.hasAttribute('data-keep')) return
   for (const { name, value } of to.attributes) {
-    // What the reader has closed stays so.
+    // Keep what the user closed.
     if (name !== 'open' && from.getAttribute(name) !== value) from.setAttribute(name, value)
   }
   for (const { name } of [...from.attributes]) {
@@ -68,14 +67,14 @@ function morph(from, to) {
   while (at) at = isUsed(at) ? at.nextSibling : drop(at)
 }
 
-/** Something new, with what was here already. @param {any} node */
+/** Fills in the omitted parts of a new node. @param {any} node */
 function whole(node) {
   for (const empty of node.querySelectorAll?.('[data-same]') ?? []) empty.replaceWith(whole(empty))
   return node.hasAttribute?.('data-same') && kept.get(node.id) || node
 }
 
 /**
- * Whoever is typing there may finish: the server says what has changed meanwhile.
+ * An element with the focus is kept, so the user can finish typing.
  * @param {ChildNode} node
  */
 const isUsed = node => node instanceof Element && !!node.id && node.contains(document.activeElement)
@@ -88,7 +87,7 @@ function drop(node) {
 }
 
 /**
- * Where a browser can, what is moved keeps the focus.
+ * Moves an element, keeping the focus if the browser can.
  * @param {any} into @param {Element} child @param {ChildNode | null} before
  */
 const move = (into, child, before) => into.moveBefore ? into.moveBefore(child, before) : into.insertBefore(child, before)
@@ -105,7 +104,7 @@ async function draw() {
     if (response.status >= 500) throw response
     const page = new DOMParser().parseFromString(await response.text(), 'text/html')
     kept = new Map([...page.querySelectorAll('[data-same]')].map(({ id }) => [id, document.getElementById(id)]))
-    // All of it once more, should this break off.
+    // If patching fails, fetch the full page next time.
     drawn = ''
     const wasLost = isLost()
     for (const id of parts) {
@@ -126,26 +125,26 @@ async function draw() {
 
 let retry = 0
 
-/** Until it works. */
+/** Updates the page, with retries. */
 function redraw() {
   clearTimeout(retry)
   draw().catch(() => { drawing = false; retry = setTimeout(redraw, 1_000) })
 }
 
-/** Who has signed out is to see nothing more, but for what they have written themselves. */
+/** Clears the page after sign-out, unless it has user input. */
 function leave() {
   if (!isTheirs) location.reload()
 }
 
 const isLost = () => document.getElementById('unled')?.hidden === false
 
-/** What could not be sent while nobody led can be now. */
+/** Enables the buttons when quorum returns. */
 function free() {
   const locked = /** @type {NodeListOf<HTMLButtonElement>} */ (document.querySelectorAll('#main button:disabled'))
   for (const button of locked) button.disabled = false
 }
 
-/** Says that another leads; that nobody does, a page says by itself. */
+/** Announces a new leader. The page itself shows a missing leader. */
 function tellLeader() {
   const now = leads()
   if (now === led || !now.startsWith('node')) return
@@ -155,7 +154,7 @@ function tellLeader() {
   newsTimer = setTimeout(() => { news.textContent = '' }, NEWS_MS)
 }
 
-/** Says whether this node is out of reach. @param {boolean} is */
+/** Shows whether this node is unreachable. @param {boolean} is */
 function say(is) {
   if (!is) { stay(); leaving = 0 }
   if (is && !isTheirs && !leaving) look()
@@ -169,15 +168,15 @@ function stay() {
   onward.hidden = true
 }
 
-/** Goes on at a node that answers: of a picture a browser tells at least that it came. */
+/** Switches to a reachable node. An icon can be fetched across origins. */
 async function look() {
   leaving = -1
-  // Another host would ask for the token again; another port knows it.
+  // The token cookie is shared across ports, but not hosts.
   const knows = (/** @type {HTMLAnchorElement} */ link) => !document.querySelector('.me') || link.hostname === location.hostname
   const asked = [...away.querySelectorAll('a')].filter(knows).map(link =>
     fetch(new URL('/assets/icon.svg', link.href), { mode: 'no-cors' }).then(() => link))
   const link = await Promise.any(asked).catch(() => null)
-  // This one is back.
+  // This node is back.
   if (leaving !== -1) return
   leaving = 0
   if (!link) return
@@ -186,7 +185,7 @@ async function look() {
   button.addEventListener('click', stay)
   onward.hidden = false
   leaving = setTimeout(() => {
-    // What somebody has filled in would be lost.
+    // Do not discard user input.
     const fields = /** @type {NodeListOf<HTMLInputElement>} */ (document.querySelectorAll('input, textarea'))
     if (document.hidden) { stay(); leaving = 0 }
     else if ([...fields].some(field => field.value !== field.defaultValue)) stay()
@@ -194,7 +193,7 @@ async function look() {
   }, NOTICE_MS)
 }
 
-/** Who looks elsewhere needs no news, and a browser has few connections. */
+/** Waits until the tab is visible, to save browser connections. */
 const shown = () => new Promise(resolve => {
   if (!document.hidden) return resolve(0)
   document.addEventListener('visibilitychange', resolve, { once: true })
@@ -213,15 +212,15 @@ async function listen() {
         clearTimeout(timer)
         timer = setTimeout(() => stop.abort(), SILENCE_MS)
         say(false)
-        // What changed before the bell was there.
+        // The page may have changed before the stream opened.
         if (line || !begun) redraw()
         begun = true
       }, stop.signal)
     } catch (error) {
-      // All else is said below.
+      // Other errors are shown below.
       const { status } = /** @type {any} */ (error)
       if (status === 401) return leave()
-      // It is there, and busy.
+      // The node is reachable but busy.
       if (status) leaving = -1
     }
     clearTimeout(timer)
@@ -242,7 +241,7 @@ function span(ms) {
   return `${Math.floor(s / 3600)}h${Math.floor(s / 60) % 60 ? `${Math.floor(s / 60) % 60}m` : ''}`
 }
 
-/** How long ago or how soon, in one unit; what comes today is told apart by minutes. @param {number} ms */
+/** Relative time in one unit, plus minutes for the next 24 hours. @param {number} ms */
 function ago(ms) {
   if (ms <= -3_600_000 && ms > -86_400_000) return `in ${span(-ms)}`
   const s = Math.floor(Math.abs(ms) / 1000)
@@ -250,11 +249,11 @@ function ago(ms) {
   return ms < 0 ? `in ${age}` : `${age} ago`
 }
 
-/** How long what is at work may stand as it was drawn. */
+/** Update interval while a task is running. */
 const STALE_MS = 5_000
 
 setInterval(() => {
-  // It has come further, though nothing has happened.
+  // Running tasks advance without change events.
   const works = document.querySelector(':is(.track, [id^=log-] h2) [data-state=running]')
   if (works && away.hidden && !document.hidden && !drawing && Date.now() - seen.getTime() > STALE_MS) redraw()
   for (const time of document.querySelectorAll('time:is(.lasting, .ago)')) {

@@ -1,5 +1,5 @@
 // @ts-check
-// A log that is still written goes on below; whoever scrolls up is left to read.
+// Follows a growing log until the user scrolls up.
 import { read } from './stream.js'
 
 /** @type {HTMLElement | null} */
@@ -7,13 +7,13 @@ let list = null
 /** @type {HTMLElement | null} */
 let follow = null
 let frame = 0
-/** Rows that a page keeps: more make it slow, and are a click away. */
+/** More rows would make the page slow. */
 const ROWS_MAX = 5_000
 
 /** @param {HTMLElement | null} button */
 const isOn = button => button?.getAttribute('aria-pressed') === 'true'
 
-/** What is shown already does what it does. @param {HTMLElement | null} button @param {() => void} then */
+/** Shows a toggle button and binds it once. @param {HTMLElement | null} button @param {() => void} then */
 function toggle(button, then) {
   if (!button?.hidden) return
   button.hidden = false
@@ -26,7 +26,7 @@ const leave = () => isOn(follow) && follow?.click()
 /** @param {HTMLElement} list @param {string} path */
 async function goOn(list, path) {
   const url = new URL(path, location.href)
-  /** It goes on from there, and tells it once more. @type {Element | null} */
+  /** The row that a resumed stream repeats. @type {Element | null} */
   let last = null
   for (;;) {
     try {
@@ -36,13 +36,13 @@ async function goOn(list, path) {
         last = null
         list.insertAdjacentHTML('beforeend', line)
         while (list.childElementCount > ROWS_MAX) list.firstElementChild?.remove()
-        // Once for all that is there to be painted.
+        // Scroll once per frame.
         cancelAnimationFrame(frame)
         frame = requestAnimationFrame(toEnd)
       })
       return
     } catch (error) {
-      // Nobody has it any more.
+      // The log is gone.
       if (/** @type {any} */ (error).status === 404) return
       last = list.lastElementChild
       if (last) url.searchParams.set('offset', last.id.slice(1))
@@ -51,7 +51,7 @@ async function goOn(list, path) {
   }
 }
 
-/** The log that the page has now: a task may begin, or begin again, while it is looked at. */
+/** Follows the current log, which changes when an attempt starts. */
 function begin() {
   const found = /** @type {HTMLElement | null} */ (document.querySelector('.paper .log'))
   if (!found || found === list) return

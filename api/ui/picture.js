@@ -1,5 +1,5 @@
 // @ts-check
-// A graph that is larger than its frame is moved by dragging, and sized by the wheel with Ctrl.
+// Drag to pan a large graph; Ctrl and the wheel zoom it.
 
 for (const frame of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll('#graph'))) {
   let moved = 0
@@ -11,7 +11,7 @@ for (const frame of /** @type {NodeListOf<HTMLElement>} */ (document.querySelect
     moved += Math.abs(event.movementX) + Math.abs(event.movementY)
     frame.scrollBy(-event.movementX, -event.movementY)
   })
-  // What was a drag is no click.
+  // A drag is not a click.
   frame.addEventListener('click', event => { if (moved > 4) event.preventDefault() }, true)
   const graph = frame.querySelector('svg')
   const fit = frame.querySelector('button')
@@ -28,7 +28,7 @@ for (const frame of /** @type {NodeListOf<HTMLElement>} */ (document.querySelect
     size(Math.min(3, Math.max(0.1, graph.clientWidth / width * Math.exp(-event.deltaY / 300))))
   }, { passive: false })
   const room = Math.min((frame.clientWidth - 24) / width, (frame.clientHeight - 24) / height)
-  // Less than that is rounding.
+  // Ignore rounding errors.
   if (room > 0.98) continue
   fit.hidden = false
   fit.addEventListener('click', () => {
@@ -36,9 +36,9 @@ for (const frame of /** @type {NodeListOf<HTMLElement>} */ (document.querySelect
     size(isWhole ? 1 : room)
     fit.textContent = isWhole ? 'Fit' : 'Full size'
   })
-  // A narrow screen shows all of it at once where that can still be read.
+  // On a narrow screen, fit the graph if it stays readable.
   if (innerWidth <= 800 && room >= 0.6) fit.click()
-  // What is too large begins where the work does, not in an empty corner.
+  // Scroll to the first task.
   const first = graph.querySelector('a rect')?.getBoundingClientRect()
   if (first) frame.scrollLeft = first.left - frame.getBoundingClientRect().left - frame.clientWidth / 2
 }

@@ -1,6 +1,6 @@
 // @ts-check
 /**
- * Reads what a server writes line by line, for as long as it writes.
+ * Reads a streaming response line by line.
  * @param {string} url
  * @param {(line: string) => void} tell
  * @param {AbortSignal} [signal]
