@@ -173,7 +173,9 @@ impl Backend for NodeBackend {
     fn signs(&self, secret: &Name, message: &[u8], tag: &[u8]) -> Result<bool, KeyError> {
         let sealed = self.node.with_state(|state| state.secret(secret.as_str()).cloned());
         let sealed = sealed.ok_or_else(|| {
-            KeyError(format!("there is no secret {secret}; `quorate secret set {secret}` sets it"))
+            KeyError(format!(
+                "secret {secret} does not exist; set it with `quorate secret set {secret}`"
+            ))
         })?;
         let opened = self.keyring.open(secret, &sealed).map_err(|error| no_key(&error))?;
         Ok(is_tag_of(opened.reveal(), message, tag))
@@ -199,14 +201,14 @@ impl Backend for NodeBackend {
 
     async fn try_channel(&self, name: &Name) -> Result<(), String> {
         let to = self.node.with_state(|state| Destination::find(state, name));
-        let to = to.ok_or_else(|| "there is no such channel any more".to_owned())?;
+        let to = to.ok_or_else(|| "the channel no longer exists".to_owned())?;
         let at = self.node.log_time();
         let about = Subject::Node(self.node.id());
         let notices = [Notice { kind: AlertKind::Test, at, about, detail: String::new() }];
         let key = self.courier.key(format_args!("test-{at}"));
         let parcel = Parcel { key: &key, notices: &notices, count: 1 };
         let told = tokio::time::timeout(DEADLINE, self.courier.deliver(&to, parcel)).await;
-        told.unwrap_or_else(|_| Err(format!("not taken within {DEADLINE:?}")))
+        told.unwrap_or_else(|_| Err(format!("delivery timed out after {DEADLINE:?}")))
     }
 
     fn metrics(&self) -> String {

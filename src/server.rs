@@ -88,7 +88,7 @@ const JOIN_ROUNDS_MAX: u32 = 10;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
     /// Its address is not free, or not its own.
-    #[error("could not listen at {address}; choose another with --listen")]
+    #[error("could not listen on {address}; choose another address with --listen")]
     Listen {
         /// As configured.
         address: String,
@@ -98,23 +98,23 @@ pub(crate) enum StartError {
     },
     /// Others could listen to what is said to it.
     #[error(
-        "nothing that is said to {0} is encrypted, tokens and secrets included: listen on loopback, \
-         or say --insecure on a network that you trust"
+        "traffic to {0} is not encrypted, including tokens and secrets: listen on loopback, or \
+         pass --insecure on a trusted network"
     )]
     Insecure(SocketAddr),
     /// There is no place for its own token, or nobody took the first of the cluster.
-    #[error("could not make a token: {0}")]
+    #[error("could not create a token: {0}")]
     Token(String),
     /// Its address means every interface, which is nowhere to connect to.
-    #[error("{0} is no address that others can connect to; say --advertise HOST:PORT")]
+    #[error("other machines cannot connect to {0}; pass --advertise HOST:PORT")]
     Advertise(SocketAddr),
     /// None of the nodes given let it in.
     #[error("could not join a cluster: {0}")]
     Join(String),
     /// It has a cluster, and is to join another.
     #[error(
-        "{folder} holds a node of cluster {own}, and {seed} belongs to another cluster: leave out \
-         --join to start that node, or join with an empty folder (--data)"
+        "{folder} contains a node of cluster {own}, but {seed} belongs to another cluster: omit \
+         --join to start that node, or join with an empty data directory (--data)"
     )]
     OtherCluster {
         /// Its folder.
@@ -131,7 +131,7 @@ pub(crate) enum StartError {
     #[error(transparent)]
     Name(#[from] quorate_model::NameError),
     /// There is no place for the output of other nodes' tasks.
-    #[error("the folder {0} cannot be used")]
+    #[error("cannot use the directory {0}")]
     Copies(PathBuf, #[source] io::Error),
     /// Its keys cannot be used.
     #[error(transparent)]
@@ -315,7 +315,7 @@ async fn look_for_refusals(seeds: Vec<String>, own: codec::Credentials) {
     for seed in seeds {
         let greeted = codec::connect(&seed, own, Service::Forward, FIRST_BYTES_MAX).await;
         if let Err(codec::FrameError::Refused(reason)) = greeted {
-            warn!(%seed, %reason, "a node that --join names does not talk to this one");
+            warn!(%seed, %reason, "handshake with a node given in --join was refused");
         }
     }
 }
@@ -406,7 +406,7 @@ impl Door {
             },
             Ok(Ok(false)) => self.serve_http(stream, from).await,
             Ok(Err(error)) => debug!(%from, %error, "connection lost"),
-            Err(_) => debug!(%from, "connection said nothing"),
+            Err(_) => debug!(%from, "connection timed out before sending any data"),
         }
     }
 

@@ -237,16 +237,16 @@ pub struct Committed {
 pub enum ProposeError {
     /// No leader is known, or it lost its quorum before the request was proposed. Nothing
     /// happened; try again.
-    #[error("no leader: the cluster is not quorate, or elects one just now")]
+    #[error("no leader: the cluster has no quorum or is electing a leader")]
     NoLeader,
     /// The request was proposed, and whether it is committed is not known.
-    #[error("the outcome is unknown: repeat the request with the same idempotency key")]
+    #[error("the outcome is unknown: retry the request with the same idempotency key")]
     Unknown,
     /// Too many requests wait. Nothing happened; try again later.
-    #[error("too many requests are waiting; try again in a moment")]
+    #[error("too many pending requests; try again in a moment")]
     Overloaded,
     /// The request is larger than an entry may be.
-    #[error("the request takes {bytes} bytes; {bytes_max} is the most")]
+    #[error("request of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
         /// Its size.
         bytes: u64,
@@ -267,7 +267,7 @@ pub enum ProposeError {
 
 /// The history could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the history could not be read: {0}")]
+#[error("could not read the history: {0}")]
 pub struct StoreError(pub String);
 
 /// Which finished runs to list.
@@ -318,29 +318,30 @@ pub struct Cluster {
     pub agreement: Agreement,
 }
 
-/// Whether the voters have made one state of one log.
+/// The result of comparing state hashes between voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agreement {
-    /// The last entry after which a quorum of them had the state of this node; 0 if none yet.
+    /// The last log index at which a quorum had the same state as this node; 0 if there is none
+    /// yet.
     pub index: u64,
-    /// Those that had another when states were last compared.
+    /// The ids of the nodes whose state differed in the last comparison.
     pub different: Vec<u64>,
-    /// The entry after which they did.
+    /// The log index at which their state differed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub different_at: Option<u64>,
 }
 
-/// How the disk of a node is doing.
+/// The disk status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Storage {
-    /// `ok`, `low` (no new work is taken), `full` (nothing new is stored), or `failed` (the
+    /// `ok`, `low` (new work is refused), `full` (writes are refused), or `failed` (the
     /// node stops).
     pub state: String,
-    /// The size of the file system, as far as the node may use it.
+    /// The size of the file system that is available to the node, in bytes.
     pub bytes_total: u64,
-    /// What is left of it.
+    /// The free space, in bytes.
     pub bytes_free: u64,
-    /// The longest sync of the log in the last minute or two, in milliseconds.
+    /// The slowest fsync of the log in the last one to two minutes, in milliseconds.
     pub sync_max_ms: u64,
 }
 

@@ -27,7 +27,7 @@ pub(crate) async fn tell_address(node: Weak<Inner>, address: String) {
             Some(known) if known == address => return,
             Some(known) => {
                 if let Err(error) = inner.have_moved(&address).await {
-                    tracing::debug!(known, address, %error, "nobody knows yet that it has moved");
+                    tracing::debug!(known, address, %error, "could not announce this node's new address");
                 }
             }
             // It has yet to hear that it is a member.
@@ -70,7 +70,7 @@ impl Inner {
         }
         let moved = MemberNode { address: address.to_owned(), ..known };
         self.change_member(node, moved, until).await?;
-        tracing::info!(node, address, "a node has moved");
+        tracing::info!(node, address, "node address changed");
         Ok(())
     }
 }

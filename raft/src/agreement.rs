@@ -191,10 +191,10 @@ impl Inner {
             Verdict::Differ(nodes) => Some(Difference { index: index.0, nodes }),
             Verdict::Outvoted => {
                 let reason = format!(
-                    "after entry {index} the state of this node is not that of a quorum, which \
-                     has one and the same; start it again, and if it stops again, {WAY_OUT}"
+                    "this node's state diverged from the quorum's after entry {index}; restart \
+                     the node, and if it stops again, {WAY_OUT}"
                 );
-                tracing::error!(reason, "the node stops");
+                tracing::error!(reason, "stopping the node");
                 self.stop(reason).await;
                 return true;
             }
@@ -202,7 +202,7 @@ impl Inner {
         let mut agreement = self.agreement.lock().unwrap_or_else(PoisonError::into_inner);
         match &difference {
             Some(Difference { nodes, .. }) if agreement.difference != difference => {
-                tracing::error!(%index, ?nodes, "voters have another state after the same entry");
+                tracing::error!(%index, ?nodes, "voters' states diverged after the same entry");
             }
             Some(_) => {}
             None => agreement.index = index.0,
@@ -339,7 +339,7 @@ mod tests {
         nodes[2].inner.replica.digests.note(LogIndex(index), 4711);
         go_to(&nodes[0], index).await;
         let reason = tokio::time::timeout(SOON, nodes[2].stopped()).await.unwrap();
-        assert!(reason.contains("not that of a quorum"), "{reason}");
+        assert!(reason.contains("diverged from the quorum"), "{reason}");
         go_to(&nodes[0], index + 1).await;
         for node in nodes {
             node.shutdown().await;

@@ -84,7 +84,7 @@ pub fn audit(copy: &Path, from: Option<u64>) -> Result<Audit, OpenError> {
     let refused = |error: &dyn std::error::Error| OpenError::Refused(error.to_string());
     let identity = Identity::open(copy).map_err(|error| refused(&error))?;
     let identity = identity
-        .ok_or_else(|| OpenError::Refused(format!("no node lives in {}", copy.display())))?;
+        .ok_or_else(|| OpenError::Refused(format!("no node data found in {}", copy.display())))?;
     let log = LogStore::open_as(&identity, WalOptions::default());
     let log = log.map_err(|error| refused(&error))?;
     let storage = |error: io::Error| OpenError::Storage(error.to_string());
@@ -122,12 +122,12 @@ fn bases(dir: &Path) -> io::Result<Vec<Base>> {
 fn choose(bases: &[Base], purged: Option<u64>, from: Option<u64>) -> Result<&Base, OpenError> {
     let reached = |base: &&Base| base.index >= purged.unwrap_or(0);
     let oldest = bases.iter().rfind(reached).ok_or_else(|| {
-        OpenError::Refused("no snapshot can be read that reaches where the log begins".into())
+        OpenError::Refused("no readable snapshot reaches the start of the log".into())
     })?;
     let Some(from) = from else { return Ok(oldest) };
     bases.iter().filter(reached).find(|base| base.index <= from).ok_or_else(|| {
         OpenError::Refused(format!(
-            "the log reaches back to entry {}; say --from {0}",
+            "the log only goes back to entry {}; pass --from {0}",
             oldest.index
         ))
     })
@@ -151,7 +151,7 @@ fn check_history(
         for retired in &page {
             audit.history_runs += 1;
             if pruned.contains(&retired.id) {
-                audit.fault(format!("run {} was pruned, and is in the history", retired.id));
+                audit.fault(format!("run {} was pruned but is still in the history", retired.id));
             }
             let faults = run_faults(&retired.run, true);
             faults.for_each(|what| audit.fault(format!("run {}: {what}", retired.id)));
@@ -167,7 +167,7 @@ fn run_faults(run: &Run, over: bool) -> impl Iterator<Item = String> + '_ {
         let faults = task_faults(task, over).into_iter();
         faults.map(move |what| format!("task {position}: {what}"))
     });
-    open.then(|| "it has left the live state and not ended".to_owned()).into_iter().chain(faults)
+    open.then(|| "left the live state without finishing".to_owned()).into_iter().chain(faults)
 }
 
 /// What is wrong with the record of a task by itself: attempts do not overlap, each has one
@@ -175,13 +175,13 @@ fn run_faults(run: &Run, over: bool) -> impl Iterator<Item = String> + '_ {
 fn task_faults(task: &Task, over: bool) -> Vec<String> {
     let mut faults = Vec::new();
     if over && task.end().is_none() {
-        faults.push("its run is over, and it is not".to_owned());
+        faults.push("unfinished although its run has finished".to_owned());
     }
     for record in &task.attempts {
         // The same entry may end the lease of the worker that it gave the attempt to.
         if record.ended.index.0 < record.token.0 {
             faults.push(format!(
-                "{} ended by entry {} and was assigned by {}",
+                "{} ended at entry {} but was assigned at entry {}",
                 record.attempt, record.ended.index, record.token
             ));
         }
@@ -189,7 +189,7 @@ fn task_faults(task: &Task, over: bool) -> Vec<String> {
     for (one, next) in task.attempts.iter().zip(task.attempts.iter().skip(1)) {
         if next.token.0 < one.ended.index.0 || next.attempt <= one.attempt {
             faults.push(format!(
-                "{} was assigned by entry {} before {} ended by {}",
+                "{} was assigned at entry {} before {} ended at entry {}",
                 next.attempt, next.token, one.attempt, one.ended.index
             ));
         }
@@ -197,7 +197,10 @@ fn task_faults(task: &Task, over: bool) -> Vec<String> {
     if let (Some(last), Some(flight)) = (task.attempts.last(), task.flight())
         && (flight.token.0 < last.ended.index.0 || flight.attempt <= last.attempt)
     {
-        faults.push(format!("{} is in flight, and {} ended later", flight.attempt, last.attempt));
+        faults.push(format!(
+            "{} is still running although the later {} has ended",
+            flight.attempt, last.attempt
+        ));
     }
     let succeeded = task
         .attempts
@@ -206,7 +209,7 @@ fn task_faults(task: &Task, over: bool) -> Vec<String> {
         .count();
     let said = task.end() == Some(quorate_model::TaskEnd::Succeeded);
     if succeeded > usize::from(said) {
-        faults.push(format!("{succeeded} attempts succeeded, and it is {}", task.status));
+        faults.push(format!("{succeeded} attempts succeeded but the task is {}", task.status));
     }
     faults
 }

@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ProposeError {
     /// No leader took it. Nothing happened, nor will it; try again.
-    #[error("no leader: the cluster is not quorate, or elects one just now")]
+    #[error("no leader: the cluster has no quorum or is electing a leader")]
     NoLeader {
         /// Where the leader is thought to be, if anywhere.
         leader: Option<String>,
     },
     /// It was proposed, and whether it is committed is not known.
-    #[error("the outcome is unknown: repeat the request with the same idempotency key")]
+    #[error("the outcome is unknown: retry the request with the same idempotency key")]
     Unknown,
     /// Too many requests wait. Nothing happened; try again later.
-    #[error("too many requests are waiting; try again in a moment")]
+    #[error("too many pending requests; try again in a moment")]
     Overloaded,
     /// The request is larger than an entry may be.
-    #[error("the request takes {bytes} bytes; {bytes_max} is the most")]
+    #[error("request of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
         /// Its size.
         bytes: u64,
@@ -36,8 +36,8 @@ pub enum ProposeError {
     Stopping,
     /// The disk of a node has no room for it. Nothing happened; try again once there is.
     #[error(
-        "the disk of node {node} is almost full: what begins work is refused until there is \
-         room; free some there, or hand leadership to a node that has more"
+        "the disk of node {node} is almost full, so requests that start work are refused; free \
+         disk space on that node, or transfer leadership to a node with more space"
     )]
     DiskFull {
         /// The leader of those who write, and whoever was asked of those who read.
@@ -57,7 +57,7 @@ impl ProposeError {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory cannot be used.
-    #[error("the data directory {dir} cannot be used")]
+    #[error("cannot use the data directory {dir}")]
     Directory {
         /// Which.
         dir: String,
@@ -73,10 +73,10 @@ pub enum OpenError {
     #[error("{0}")]
     NotHere(String),
     /// The storage is damaged or does not work.
-    #[error("the storage cannot be opened: {0}")]
+    #[error("cannot open storage: {0}")]
     Storage(String),
     /// The Raft group could not be entered.
-    #[error("the node cannot start: {0}")]
+    #[error("cannot start the node: {0}")]
     Raft(String),
 }
 
@@ -109,10 +109,10 @@ pub enum JoinError {
         reason: String,
     },
     /// The cluster cannot take us now.
-    #[error("the cluster cannot take this node now: {0}")]
+    #[error("the cluster cannot accept this node now: {0}")]
     Failed(ProposeError),
     /// No answer. An id may have been minted in vain, which does no harm.
-    #[error("{seed} did not answer within {deadline:?}")]
+    #[error("{seed} did not respond within {deadline:?}")]
     Late {
         /// Whom we asked.
         seed: String,
@@ -123,7 +123,7 @@ pub enum JoinError {
 
 /// The history could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the history could not be read: {0}")]
+#[error("could not read the history: {0}")]
 pub struct HistoryError(pub String);
 
 impl From<sled::Error> for HistoryError {

@@ -116,11 +116,11 @@ impl Forwarder {
         match told {
             Ok(told) => told,
             Err(CallError::NotSent(error)) => {
-                tracing::debug!(address, %error, "the leader cannot be asked");
+                tracing::debug!(address, %error, "could not send the request to the leader");
                 Err(no_leader())
             }
             Err(CallError::Lost(error)) => {
-                tracing::debug!(address, %error, "the leader did not answer");
+                tracing::debug!(address, %error, "the leader did not respond");
                 self.give_up(&link).await;
                 Err(ProposeError::Unknown)
             }
@@ -149,7 +149,7 @@ impl Forwarder {
             }
             Err(error) => {
                 kept.failed_at = Some(Instant::now());
-                tracing::debug!(address, %error, "the leader cannot be reached");
+                tracing::debug!(address, %error, "could not connect to the leader");
                 None
             }
         }

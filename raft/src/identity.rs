@@ -36,8 +36,8 @@ const STATE_DIRECTORIES: [&str; 3] = ["wal", "snapshots", "history"];
 const FORMAT_VERSION: u32 = 1;
 
 /// What to do when a node can no longer prove what it has acknowledged.
-pub(crate) const WAY_OUT: &str = "set this data directory aside and let the machine join again as a new \
-                       node, or, if it was the only node, restore a backup";
+pub(crate) const WAY_OUT: &str = "move this data directory aside and join the cluster as a new node, or restore a backup if this \
+ was the only node";
 
 /// Names a cluster. Random, so that no two are alike.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -89,7 +89,7 @@ pub enum IdentityError {
     },
     /// Another process has the data directory open.
     #[error(
-        "another process{} uses {}; stop it, or start this one with another data directory",
+        "another process{} is using {}; stop it, or use a different data directory",
         holder, path.display()
     )]
     Locked {
@@ -99,14 +99,16 @@ pub enum IdentityError {
         holder: String,
     },
     /// There is an identity already.
-    #[error("{} exists: a node lives here already; start it, or choose an empty directory", path.display())]
+    #[error("{} exists: the directory already contains a node; start that node, or choose an empty \
+     directory", path.display())]
     Exists {
         /// The identity.
         path: PathBuf,
     },
     /// The node's state is there, but not who it is.
     #[error(
-        "{} is missing, but {} is not empty; if the file was moved, put it back; else {WAY_OUT}",
+        "{} is missing, but {} is not empty; if the file was moved, put it back; otherwise \
+         {WAY_OUT}",
         path.display(), beside.display()
     )]
     Missing {
@@ -116,7 +118,7 @@ pub enum IdentityError {
         beside: PathBuf,
     },
     /// The identity cannot be read.
-    #[error("{} is damaged: {what}; {WAY_OUT}", path.display())]
+    #[error("{} is corrupt: {what}; {WAY_OUT}", path.display())]
     Broken {
         /// The identity.
         path: PathBuf,
@@ -125,8 +127,8 @@ pub enum IdentityError {
     },
     /// The log is gone.
     #[error(
-        "this node has a log, but {} is missing or empty; if it was moved, put it back; \
-         else {WAY_OUT}",
+        "this node had a log, but {} is missing or empty; if it was moved, put it back; \
+         otherwise {WAY_OUT}",
         path.display()
     )]
     LogMissing {
@@ -135,9 +137,9 @@ pub enum IdentityError {
     },
     /// The log is not the newest that the node had.
     #[error(
-        "the log is of start {log} of this node, and its last start was {identity}: the log was \
-         emptied or put back from an old copy, and what it has acknowledged since is lost; \
-         if you have the newest log, put it back; else {WAY_OUT}"
+        "the log is from start number {log} of this node, but the last start was number \
+         {identity}: the log was emptied or replaced with an old copy, so acknowledged entries \
+         are lost; if you have the latest log, put it back; otherwise {WAY_OUT}"
     )]
     LogOlder {
         /// The incarnation that the log knows.
@@ -147,9 +149,9 @@ pub enum IdentityError {
     },
     /// The identity is not the newest that the node had.
     #[error(
-        "the identity is of start {identity} of this node, but the log is of start {log}: the \
-         identity was put back from an old copy, and cannot tell what the log must hold; if you \
-         have the newest identity, put it back; else {WAY_OUT}"
+        "the identity file is from start number {identity} of this node, but the log is from \
+         start number {log}: the identity file was replaced with an old copy, so the log cannot \
+         be verified; if you have the latest identity file, put it back; otherwise {WAY_OUT}"
     )]
     IdentityOlder {
         /// The incarnation that the identity knows.
@@ -159,7 +161,8 @@ pub enum IdentityError {
     },
     /// The log has lost committed entries.
     #[error(
-        "the log ends {}, but entry {floor} was committed and durable: entries are lost; {WAY_OUT}",
+        "the log ends {}, but entry {floor} was committed and durable, so entries are lost; \
+         {WAY_OUT}",
         last.map_or_else(|| "before its first entry".to_owned(), |last| format!("at entry {last}"))
     )]
     BelowFloor {
@@ -386,7 +389,7 @@ fn filled_directory(dir: &Path) -> Result<Option<PathBuf>, IdentityError> {
 }
 
 fn directory(dir: &Path) -> Result<Directory, IdentityError> {
-    let failed = |source| IdentityError::Io { action: "making", path: dir.to_owned(), source };
+    let failed = |source| IdentityError::Io { action: "creating", path: dir.to_owned(), source };
     Directory::open(dir).map_err(failed)
 }
 
@@ -398,7 +401,7 @@ fn read(disk: &dyn Disk) -> Result<Option<Record>, IdentityError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(IdentityError::Io { action: "reading", path, source }),
     };
-    let text = String::from_utf8(bytes).map_err(|_| "it is not text");
+    let text = String::from_utf8(bytes).map_err(|_| "not valid UTF-8");
     let record = text.and_then(|text| Record::parse(&text));
     record.map(Some).map_err(|what| IdentityError::Broken { path, what })
 }
@@ -452,10 +455,10 @@ impl Record {
     }
 
     fn parse(text: &str) -> Result<Self, &'static str> {
-        let record = Self::fields(text).ok_or("it does not have the lines it should")?;
+        let record = Self::fields(text).ok_or("missing or malformed lines")?;
         // Comparing the whole text checks the CRC, and leaves no second way to write a thing.
         if record.render() != text {
-            return Err("its checksum does not match");
+            return Err("checksum mismatch");
         }
         Ok(record)
     }

@@ -80,10 +80,10 @@ fn has_caught_up(node_id: u64, vote: &Vote, applied: Option<LeaderId>) -> bool {
 fn log_change(before: &Leadership, now: &Leadership) {
     let leader = now.leader.as_ref().map(|(id, _)| *id);
     if now.leads != before.leads {
-        let what = if now.leads { "this node leads" } else { "this node no longer leads" };
+        let what = if now.leads { "became leader" } else { "lost leadership" };
         tracing::info!(term = now.term, leader, "{what}");
     } else if leader != before.leader.as_ref().map(|(id, _)| *id) {
-        tracing::info!(term = now.term, leader, "the leader changed");
+        tracing::info!(term = now.term, leader, "leader changed");
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) enum CallError {
     #[error("not sent: {0}")]
     NotSent(FrameError),
     /// It was sent, perhaps, and no answer came.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Lost(FrameError),
 }
 

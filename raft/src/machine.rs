@@ -197,7 +197,7 @@ pub(crate) fn blocking_series<T: Send + 'static>(
             } else {
                 give.blocking_send(item).is_ok()
             };
-            if put { Ok(()) } else { Err(io::Error::other("nobody takes it any more")) }
+            if put { Ok(()) } else { Err(io::Error::other("the receiver has closed")) }
         };
         if let Err(error) = work(&mut |item| put(Ok(item))) {
             // If the receiver is gone, this is why.

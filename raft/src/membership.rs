@@ -75,7 +75,7 @@ impl Inner {
         let member = MemberNode { wants_vote, ..known };
         // Even if nothing changes by it: who can commit this leads, and knows who is a member.
         self.change_member(node, member, until).await?;
-        tracing::info!(node, address, "a node joins that was announced");
+        tracing::info!(node, address, "previously added node joined");
         Ok(Joined { node, cluster: self.credentials.cluster })
     }
 
@@ -100,7 +100,7 @@ impl Inner {
         let Some(Ok(Reply::Minted { id: node })) =
             minted.into_iter().next().map(|c| c.answer.reply)
         else {
-            return Err(ProposeError::Membership("no node id was minted".into()));
+            return Err(ProposeError::Membership("no node id was allocated".into()));
         };
         // One address is one process: a learner that was there before has never got anywhere,
         // or lost its disk. A voter is removed by people only.
@@ -110,7 +110,7 @@ impl Inner {
         }
         let member = MemberNode { address: address.to_owned(), wants_vote: voter };
         self.change(&Change::AddNodes(BTreeMap::from([(node, member)])), until).await?;
-        tracing::info!(node, address, voter, "a node is let in");
+        tracing::info!(node, address, voter, "node added");
         Ok(Joined { node, cluster: self.credentials.cluster })
     }
 
@@ -121,7 +121,7 @@ impl Inner {
             return Ok(());
         }
         self.change_member(node, MemberNode { wants_vote: true, ..known }, until).await?;
-        tracing::info!(node, "a learner is to become a voter");
+        tracing::info!(node, "learner marked for promotion to voter");
         Ok(())
     }
 
@@ -130,7 +130,8 @@ impl Inner {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let known = metrics.membership_config.membership().get_node(&node).cloned();
-        known.ok_or_else(|| ProposeError::Membership(format!("there is no node {node}")))
+        known
+            .ok_or_else(|| ProposeError::Membership(format!("node {node} is not a cluster member")))
     }
 
     /// Removes a node for good, dead or alive.
@@ -144,10 +145,10 @@ impl Inner {
             (voters, membership.get_node(&node).is_some())
         };
         if !is_member {
-            return refused(format!("there is no node {node}"));
+            return refused(format!("node {node} is not a cluster member"));
         }
         if voters == BTreeSet::from([node]) {
-            return refused(format!("node {node} is the only voter: it cannot be removed"));
+            return refused(format!("cannot remove node {node}: it is the only voter"));
         }
         if node == self.id {
             // The next leader does it. One that has its own removal in its log could not be told
@@ -163,7 +164,7 @@ impl Inner {
             Change::RemoveNodes(id)
         };
         self.change(&change, until).await?;
-        tracing::info!(node, "a node is removed");
+        tracing::info!(node, "node removed");
         Ok(())
     }
 
@@ -192,8 +193,9 @@ impl Inner {
             // Of what they said before, nothing follows: they are asked many times within this.
             if asked.elapsed() >= 2 * self.election_max {
                 return Err(ProposeError::Membership(format!(
-                    "without node {node} there are {left} voters, of which {answering} answer: \
-                     that is no quorum; start the others first, or remove those"
+                    "removing node {node} would leave {left} voters with only {answering} \
+                     reachable, which is not a quorum; start the unreachable voters or remove \
+                     them first"
                 )));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -219,7 +221,7 @@ impl Inner {
                 best.ok_or_else(none)?.0
             }
         };
-        tracing::info!(to, "handing over leadership");
+        tracing::info!(to, "transferring leadership");
         let triggered = self.raft.trigger().transfer_leader(to).await;
         triggered.map_err(|_| ProposeError::Stopping)?;
         let mut leadership = self.leadership.subscribe();
@@ -314,7 +316,7 @@ impl Inner {
         if ready.is_empty() {
             return;
         }
-        tracing::info!(nodes = ?ready, "learners have caught up and become voters");
+        tracing::info!(nodes = ?ready, "promoting caught-up learners to voters");
         self.change_in_passing(Change::AddVoterIds(ready), true).await;
     }
 
@@ -328,7 +330,7 @@ impl Inner {
         };
         *halfway = now.map(|now| (now, since));
         if now.is_some() && since.elapsed() > HALFWAY_MAX {
-            tracing::info!("ending a change of the membership that was left halfway");
+            tracing::info!("completing an interrupted membership change");
             self.change_in_passing(Change::AddVoterIds(BTreeSet::new()), false).await;
         }
     }
@@ -338,8 +340,8 @@ impl Inner {
         let changed = self.raft.change_membership(change, retain);
         match tokio::time::timeout(IN_PASSING_DEADLINE, changed).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "not now"),
-            Err(_) => tracing::debug!("no quorum for a change of the membership"),
+            Ok(Err(error)) => tracing::debug!(%error, "membership change postponed"),
+            Err(_) => tracing::debug!("no quorum for a membership change"),
         }
     }
 }

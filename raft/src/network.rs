@@ -274,7 +274,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             self.network.acknowledged.note(self.id, vote, last);
         }
         if let Err(error) = &sent {
-            tracing::warn!(peer = self.address, %error, "a snapshot was not sent");
+            tracing::warn!(peer = self.address, %error, "could not send a snapshot");
         }
         sent.map_err(|error| match error {
             RPCError::Unreachable(error) => StreamingError::Unreachable(error),
@@ -333,12 +333,12 @@ impl Witness {
             Ok(None) | Err(StreamAppendError::HigherVote(_)) => None,
         };
         let Some(had) = lost else { return Ok(result) };
-        tracing::error!(node = self.peer, had, "a node has lost what it had acknowledged");
+        tracing::error!(node = self.peer, had, "peer lost entries that it had acknowledged");
         // It stops when it hears this; if it does not hear it, it is told again.
         if let Some(past) = peers.past_of(self.peer, had) {
             drop(self.link.ask(&PeerAsk::Forgot(past)).await);
         }
-        let reason = "it has lost entries that it had acknowledged";
+        let reason = "the peer lost entries that it had acknowledged";
         Err(RPCError::Unreachable(Unreachable::from_string(reason)))
     }
 }
@@ -375,7 +375,7 @@ fn unexpected(told: &PeerTold) -> RPCError<TypeConfig> {
         | PeerTold::TransferLeader(_)
         | PeerTold::More
         | PeerTold::Pong
-        | PeerTold::Installed(_) => "an answer to another question",
+        | PeerTold::Installed(_) => "unexpected response type",
     };
     RPCError::Unreachable(Unreachable::from_string(reason))
 }

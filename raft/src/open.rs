@@ -81,7 +81,7 @@ pub(crate) async fn open(options: Options) -> Result<Node, OpenError> {
     let inner = Inner::new((id, credentials), election_max, raft, replica, peers, log);
     let inner = Arc::new(inner);
     start_tasks(&inner, &options);
-    tracing::info!(node = id, %cluster, dir = %options.dir.display(), "the node is open");
+    tracing::info!(node = id, %cluster, dir = %options.dir.display(), "node opened");
     Ok(Node { inner })
 }
 
@@ -99,7 +99,7 @@ fn open_identity(dir: &Path, start: Start) -> Result<Identity, OpenError> {
         }
         Start::Resume => resident(dir)?.ok_or_else(|| {
             OpenError::NotHere(format!(
-                "no node lives in {}: found a cluster or join one",
+                "no node data found in {}: create a cluster or join one",
                 dir.display()
             ))
         }),
@@ -205,7 +205,7 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
         let reason = failure.await;
         let Some(inner) = node.upgrade() else { return };
         if !inner.stopping.is_cancelled() {
-            tracing::error!(reason, "the node stops: its storage failed");
+            tracing::error!(reason, "stopping the node: its storage failed");
             inner.stop(reason).await;
         }
     });
@@ -233,7 +233,7 @@ async fn failure(
         };
         if !changed {
             let last = metrics.borrow_watched().running_state.clone().err();
-            return last.map_or_else(|| "the Raft core is gone".to_owned(), |e| e.to_string());
+            return last.map_or_else(|| "the Raft core has stopped".to_owned(), |e| e.to_string());
         }
     }
 }
@@ -298,8 +298,8 @@ async fn shorten_log(inner: &Inner, look_back: u64) {
             let _ = inner.raft.trigger().purge_log(oldest.0).await;
         }
         Ok(Ok(None)) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "old snapshots cannot be removed"),
-        Err(error) => tracing::warn!(%error, "old snapshots cannot be removed"),
+        Ok(Err(error)) => tracing::warn!(%error, "could not remove old snapshots"),
+        Err(error) => tracing::warn!(%error, "could not remove old snapshots"),
     }
 }
 

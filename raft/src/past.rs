@@ -32,8 +32,8 @@ const PIECES_AHEAD: usize = 4;
 pub enum PastError {
     /// This node does not have the entry.
     #[error(
-        "entry {asked} is not kept: this node has those from {first} to {last}; of what was \
-         before, backups tell"
+        "entry {asked} is not available: this node has entries {first} to {last}; use a backup \
+         for earlier entries"
     )]
     NotKept {
         /// The one that was asked for.
@@ -48,13 +48,13 @@ pub enum PastError {
     Propose(#[from] ProposeError),
     /// A backup of this node would lack what others have.
     #[error(
-        "this node has lost finished runs, and has not got them back from the others yet: take \
-         the backup from another node, or later; a member that is gone for good is waited for until \
-         it is removed"
+        "this node lost finished runs and has not yet recovered them from the other nodes: take \
+         the backup from another node, or try again later; if a member is permanently down, \
+         remove it, because recovery waits for it"
     )]
     Refilling,
     /// The disk did not give it.
-    #[error("the log could not be read: {0}")]
+    #[error("could not read the log: {0}")]
     Storage(#[from] io::Error),
 }
 
@@ -185,7 +185,7 @@ fn state_at(replica: &Replica, log: &LogStore, at: LogIndex) -> io::Result<(Snap
     while next <= at.0 {
         let page = log.page(next, at.0 + 1)?;
         let Some(&(Position { term, node, index }, _)) = page.last() else {
-            return Err(io::Error::other(format!("entry {next} is not in the log any more")));
+            return Err(io::Error::other(format!("entry {next} is no longer in the log")));
         };
         meta.last_log_id = Some(LogId { leader_id: LeaderId { term, node_id: node }, index });
         next = index + 1;

@@ -57,13 +57,14 @@ impl Past {
         let start = now.past.incarnation;
         if start < incarnation || (start == incarnation && now.past.mark != mark) {
             return Some(format!(
-                "start {incarnation} of it is known, and this is another start {start}"
+                "the cluster has seen start number {incarnation} of this node, which conflicts \
+                 with this start, number {start}"
             ));
         }
         let last = now.last;
         let is_short = last < floor;
         is_short.then(|| {
-            format!("it has acknowledged entries up to {floor}, and its log ends at {last}")
+            format!("the node acknowledged entries up to {floor}, but its log ends at {last}")
         })
     }
 }
@@ -122,7 +123,7 @@ impl Peers {
         if let Some(past) = before
             && let Some(lapse) = past.belies(said)
         {
-            tracing::error!(node = said.node, lapse, "a node has forgotten what it had");
+            tracing::error!(node = said.node, lapse, "peer has lost data that it had acknowledged");
             return Err(past);
         }
         let floor = said.past.floor.max(before.map_or(0, |past| past.floor));
@@ -136,10 +137,10 @@ impl Peers {
     fn write(&self, known: &BTreeMap<u64, Past>) {
         match replace_file(&self.disk, FILE, &render(known)) {
             Err(error) if is_full(&error) => {
-                tracing::warn!(%error, "what is known of the other nodes is not written down");
+                tracing::warn!(%error, "could not save the peers file");
             }
             // If it failed, the node stops.
-            written => drop(self.storage.judge("writing what is known of other nodes", written)),
+            written => drop(self.storage.judge("writing the peers file", written)),
         }
     }
 
@@ -162,8 +163,8 @@ impl Peers {
     pub(crate) fn leave(&self) {
         self.storage.fail(|| {
             format!(
-                "node {} was removed from its cluster, for good; to take part again, start it with \
-                 an empty data directory, and have it join as a new node (--join)",
+                "node {} was permanently removed from its cluster; to rejoin as a new node, \
+                 start it with an empty data directory and --join",
                 self.node
             )
         });
@@ -178,7 +179,7 @@ fn read(disk: &Directory) -> io::Result<BTreeMap<u64, Past>> {
     let known = std::str::from_utf8(&bytes).ok().and_then(parse);
     Ok(known.unwrap_or_else(|| {
         // The others remember each other as well.
-        tracing::error!(file = %disk.path(FILE).display(), "damaged: the other nodes are met anew");
+        tracing::error!(file = %disk.path(FILE).display(), "corrupt peers file; rebuilding it as peers connect");
         BTreeMap::new()
     }))
 }

@@ -26,11 +26,11 @@ enum RefillError {
     Peer(#[from] ProposeError),
     #[error(transparent)]
     History(#[from] HistoryError),
-    #[error("it has lost runs, too")]
+    #[error("the peer has also lost runs")]
     HasGaps,
-    #[error("a snapshot has come in between")]
+    #[error("a snapshot was installed during the repair")]
     Overtaken,
-    #[error("it answered another question")]
+    #[error("unexpected response type")]
     Unexpected,
 }
 
@@ -57,15 +57,15 @@ async fn ask_next(inner: &Inner, turn: usize, with_gaps: &mut BTreeSet<String>) 
     let Some(peer) = turn.checked_rem(peers.len()).map(|at| &peers[at]) else {
         if !std::mem::take(with_gaps).is_empty() {
             let ended = step(inner, |replica| replica.history.end_refill()).await;
-            tracing::error!(?ended, "every node has lost finished runs: some may be gone");
+            tracing::error!(?ended, "every node has lost finished runs; some may be unrecoverable");
         }
         return;
     };
     match refill_from(inner, peer).await {
-        Ok(()) => tracing::info!(peer, "the history of finished runs is whole again"),
+        Ok(()) => tracing::info!(peer, "history of finished runs repaired"),
         Err(RefillError::HasGaps) => drop(with_gaps.insert(peer.clone())),
         Err(RefillError::Overtaken) => with_gaps.clear(),
-        Err(error) => tracing::warn!(peer, %error, "the history could not be refilled; going on"),
+        Err(error) => tracing::warn!(peer, %error, "could not repair the history; will retry"),
     }
 }
 

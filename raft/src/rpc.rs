@@ -70,7 +70,7 @@ async fn tell<T: Serialize>(frames: &Frames, number: u64, told: &T) {
     let mut frame = Vec::new();
     match codec::append_frame(&mut frame, &(number, told)) {
         Ok(()) => drop(frames.send(frame).await),
-        Err(error) => tracing::error!(%error, "an answer cannot be sent"),
+        Err(error) => tracing::error!(%error, "could not send a response"),
     }
 }
 
@@ -229,7 +229,7 @@ async fn install(
     let mut incoming = incoming.ok_or_else(headless)?;
     // Before it has its name, which may be that of one that is being installed.
     if !inner.has_room_for(&incoming) {
-        return Err(io::Error::other("the disk has no room for the history in a snapshot"));
+        return Err(io::Error::other("not enough disk space for the snapshot's history"));
     }
     let finish = move || incoming.push(&end).and_then(|()| incoming.finish());
     let (meta, snapshot) = write_snapshot(&inner, finish).await?;
@@ -246,13 +246,13 @@ async fn write_snapshot<T: Send + 'static>(
     let storage = inner.storage.clone();
     let judged = move || match write() {
         Err(error) if is_full(&error) || error.kind() == io::ErrorKind::InvalidData => Err(error),
-        written => storage.judge("writing a snapshot of another node", written),
+        written => storage.judge("writing a received snapshot", written),
     };
     machine::blocking(judged).await?
 }
 
 fn headless() -> io::Error {
-    io::Error::other("a snapshot without a head")
+    io::Error::other("the snapshot has no header")
 }
 
 /// Feeds the requests of a series to openraft, and answers them in order. After the first that
@@ -300,7 +300,9 @@ where
         let is_join = matches!(what, What::Join { .. });
         let is_newcomer = cluster == ClusterId::NONE;
         if is_newcomer && !is_join {
-            return Err(FrameError::Refused("a node without a cluster can only join".into()));
+            return Err(FrameError::Refused(
+                "a node that has no cluster can only request to join".into(),
+            ));
         }
         let slot = Arc::clone(&slots).acquire_owned().await;
         let (node, frames) = (node.clone(), frames.clone());

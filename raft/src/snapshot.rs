@@ -257,7 +257,7 @@ impl Incoming {
                 self.ended = true;
             }
             Section::Head(_) | Section::State(_) | Section::History(_) | Section::End(_) => {
-                return Err(broken("a section of a snapshot is missing or out of place"));
+                return Err(broken("a snapshot section is missing or out of order"));
             }
         }
         self.sections += 1;
@@ -286,7 +286,7 @@ impl Incoming {
     /// Makes it durable under its name.
     pub(crate) fn finish(mut self) -> io::Result<(SnapshotMeta, SnapshotFile)> {
         let head = self.head.take().filter(|_| self.ended);
-        let head = head.ok_or_else(|| broken("a snapshot ended before its end"))?;
+        let head = head.ok_or_else(|| broken("the snapshot is truncated"))?;
         self.writer.flush()?;
         if !mutant::is("M17") {
             never_again(self.file.sync())?;
@@ -419,7 +419,7 @@ fn give_history(
         let page = history.page(last, SECTION_BYTES).map_err(io::Error::other)?;
         let Page { records, has_gaps } = page;
         if has_gaps && promised == Carried::Whole {
-            return Err(io::Error::other("a snapshot took the place of the history; try again"));
+            return Err(io::Error::other("an installed snapshot replaced the history; try again"));
         }
         let Some(record) = records.last() else { return pieces.finish() };
         last = Some(record.id());

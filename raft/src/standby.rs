@@ -46,7 +46,7 @@ pub(crate) async fn watch_room(node: Weak<Inner>) {
         inner.replica.history.secure_room();
         let now = inner.storage.status().state;
         if now != seen {
-            tracing::warn!(before = seen.as_str(), now = now.as_str(), "room on the disk");
+            tracing::warn!(before = seen.as_str(), now = now.as_str(), "disk space level changed");
             seen = now;
         }
         inner.stand_aside_if_full().await;
@@ -109,14 +109,14 @@ impl Inner {
             let asked =
                 Forwarder::default().ask(self.credentials, &address, &What::Room, until).await;
             if let Err(error) = asked {
-                tracing::debug!(voter, %error, "it cannot take over");
+                tracing::debug!(voter, %error, "voter cannot take over leadership");
                 continue;
             }
             self.is_handing_over.store(true, Ordering::Release);
             let until = Instant::now() + HAND_OVER_DEADLINE;
             match self.transfer_here(Some(voter), until).await {
-                Ok(()) => tracing::warn!(voter, "the disk is full: another node leads"),
-                Err(error) => tracing::warn!(voter, %error, "leadership was not handed over"),
+                Ok(()) => tracing::warn!(voter, "disk is full; transferred leadership"),
+                Err(error) => tracing::warn!(voter, %error, "could not transfer leadership"),
             }
             return;
         }

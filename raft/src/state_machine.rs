@@ -102,9 +102,9 @@ impl Replica {
         if live.last < purged {
             let purged = purged.map_or(0, |id| id.index);
             return Err(OpenError::Refused(format!(
-                "no snapshot in {} can be read that reaches entry {purged}, before which the log \
-                 is purged: restore the directory, or remove this node from the cluster and join \
-                 with an empty one",
+                "no snapshot in {} is readable and reaches entry {purged}, up to which the log \
+                 was purged: restore the directory, or remove this node from the cluster and \
+                 join with an empty data directory",
                 dir.join("snapshots").display()
             )));
         }
@@ -239,7 +239,7 @@ impl Replica {
         self.bytes_since_snapshot.fetch_add(bytes, Ordering::Relaxed);
         let entry = codec::decode_entry(requests).map_err(|error| {
             io::Error::other(format!(
-                "entry {index} cannot be decoded: {error}; if a newer version wrote it, upgrade \
+                "cannot decode entry {index}: {error}; if a newer version wrote it, upgrade \
                  this node"
             ))
         })?;
@@ -252,7 +252,9 @@ impl Replica {
         let apply = AssertUnwindSafe(|| live.state.apply(index, entry));
         let applied = std::panic::catch_unwind(apply);
         let applied = applied.map_err(|_| {
-            io::Error::other(format!("entry {index} breaks an invariant; the state is not used"))
+            io::Error::other(format!(
+                "entry {index} violates an invariant; the state will not be used"
+            ))
         })?;
         self.history.stage(&applied.retired);
         Ok(applied)
@@ -292,7 +294,7 @@ impl Replica {
         if let Some(last) = last {
             self.publish_applied(last);
         }
-        tracing::info!(file = %file.path().display(), "a snapshot is installed");
+        tracing::info!(file = %file.path().display(), "snapshot installed");
         Ok(())
     }
 
@@ -332,7 +334,7 @@ fn load_newest(snapshots: &SnapshotStore) -> io::Result<Option<(Live, SnapshotFi
             Err(error) => {
                 tracing::error!(
                     file = %file.path().display(), %error,
-                    "a snapshot cannot be used; trying an older one and the log"
+                    "unusable snapshot; trying an older snapshot and the log"
                 );
             }
         }
@@ -456,7 +458,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             // First: a snapshot lets the log be purged, from which history is repaired.
             let storage = &replica.storage;
             let durable = replica.history.checkpoint(live.index()).map_err(io::Error::other);
-            storage.judge("making the history durable", durable)?;
+            storage.judge("flushing the history", durable)?;
             let written = storage.with_room(|| replica.snapshots.write(&meta, &live.state));
             let snapshot = storage.judge("writing a snapshot", written)?;
             if let Some(damage) = replica.damage.get() {
@@ -466,7 +468,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             if current.as_ref().is_none_or(|(newest, _)| newest.last_log_id <= meta.last_log_id) {
                 *current = Some((meta.clone(), snapshot.clone()));
             }
-            tracing::info!(file = %snapshot.path().display(), "a snapshot is taken");
+            tracing::info!(file = %snapshot.path().display(), "snapshot created");
             Ok(Snapshot { meta, snapshot })
         })
         .await

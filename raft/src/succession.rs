@@ -79,13 +79,13 @@ pub async fn restore(
     paused_by: Option<String>,
 ) -> Result<Successor, OpenError> {
     if PARTS.iter().chain(&["history"]).any(|part| dir.join(part).exists()) {
-        let text = format!("{} holds a node already; choose an empty folder", dir.display());
+        let text = format!("{} already contains a node; choose an empty directory", dir.display());
         return Err(OpenError::NotHere(text));
     }
     let path = backup.to_owned();
     let opened = blocking(move || {
         let unreadable = |error: io::Error| {
-            OpenError::Refused(format!("{} is no whole backup: {error}", path.display()))
+            OpenError::Refused(format!("{} is not a complete backup: {error}", path.display()))
         };
         let mut reader = SnapshotFile::at(&path)
             .and_then(|file| SnapshotReader::open(&file))
@@ -157,7 +157,7 @@ pub async fn recover(dir: &Path) -> Result<(Successor, PathBuf), OpenError> {
 
 fn open_log(dir: &Path) -> Result<(Identity, LogStore), OpenError> {
     let identity = Identity::open(dir).map_err(|error| no_identity(&error))?;
-    let nobody = || OpenError::NotHere(format!("no node lives in {}", dir.display()));
+    let nobody = || OpenError::NotHere(format!("no node data found in {}", dir.display()));
     let identity = identity.ok_or_else(nobody)?;
     let log = LogStore::open_as(&identity, WalOptions::default());
     log.map(|log| (identity, log)).map_err(|error| refused(&error))

@@ -18,32 +18,32 @@ use super::{Global, health, say, stdout};
 /// What `quorate cluster` can do.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum ClusterVerb {
-    /// Tell how the cluster is, as the node that answers sees it
+    /// Show cluster status as seen by the responding node
     Status(OutputArgs),
-    /// Ask every node how it is, and exit with 1 if one is not well
+    /// Check the health of every node; exit with 1 if any is unhealthy
     Health(OutputArgs),
-    /// Print what every node tells of itself as JSON, for whoever looks into trouble
+    /// Print diagnostics from every node as JSON
     Debug,
-    /// List the nodes
+    /// List cluster members
     #[command(visible_alias = "peers")]
     Members(OutputArgs),
-    /// Mint an id for a node, which then starts with --join
+    /// Allocate an id for a new node, which you then start with --join
     Add(AddArgs),
-    /// Give a learner a vote, as soon as it has caught up
+    /// Promote a learner to voter once it has caught up
     Promote(NodeArgs),
-    /// Remove a node for good; its id is never used again
+    /// Remove a node permanently; its id is never reused
     Remove(NodeArgs),
-    /// Print the leader, or hand leadership over
+    /// Show the leader, or transfer leadership
     Leader(LeaderArgs),
 }
 
 /// What `quorate cluster add` is told.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct AddArgs {
-    /// Where the node can be reached
+    /// Address of the new node
     #[arg(value_name = "HOST:PORT")]
     node: String,
-    /// Give it no vote
+    /// Add the node as a learner (non-voting member)
     #[arg(long)]
     learner: bool,
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub(super) struct AddArgs {
 /// What the verbs are told that are about one node.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct NodeArgs {
-    /// Its id
+    /// Node id
     node: u64,
     #[command(flatten)]
     output: OutputArgs,
@@ -71,9 +71,9 @@ pub(super) struct LeaderArgs {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 enum LeaderVerb {
-    /// Hand leadership to another voter
+    /// Transfer leadership to another voter
     Transfer {
-        /// Id of the next leader; any voter unless said
+        /// Id of the new leader (default: any other voter)
         #[arg(long, value_name = "NODE")]
         to: Option<u64>,
         #[command(flatten)]
@@ -105,14 +105,14 @@ pub(super) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;
-            say(format_args!("node {} votes once it has caught up", args.node));
+            say(format_args!("node {} will become a voter once it has caught up", args.node));
             print_done(&mut out, &args.output, MEMBER, &args.node)?;
         }
         ClusterVerb::Remove(args) => {
             confirm_removal(global, &client, args.node).await?;
             client.remove_member(args.node).await?;
             say(format_args!(
-                "node {} is removed, and stops by itself; then empty its data folder",
+                "removed node {}; it will stop by itself, then you can empty its data directory",
                 args.node
             ));
             print_done(&mut out, &args.output, MEMBER, &args.node)?;
@@ -151,8 +151,9 @@ async fn look(client: &Client, args: &OutputArgs) -> Result<ClusterView, Error> 
 fn leader(view: &ClusterView) -> Result<&MemberView, Failure> {
     let leader = view.members.iter().find(|member| member.leader && view.quorate);
     leader.ok_or_else(|| {
-        let failure = Failure::new(Exit::Unreachable, "no leader is known just now");
-        failure.hint("try again in a moment; quorate cluster status tells who answers")
+        let failure = Failure::new(Exit::Unreachable, "no leader is currently known");
+        failure
+            .hint("try again in a moment; `quorate cluster status` shows which nodes are reachable")
     })
 }
 
@@ -166,7 +167,7 @@ fn print_status(out: &mut dyn Write, args: &OutputArgs, view: &ClusterView) -> i
         "Quorate",
         if view.quorate { format!("{GREEN}yes{PLAIN}") } else { format!("{RED}no{PLAIN}") },
     )?;
-    let nobody = if view.quorate { "none known" } else { "none with a quorum" };
+    let nobody = if view.quorate { "none known" } else { "none (no quorum)" };
     let leader = view.leader.map_or_else(|| nobody.to_owned(), |id| id.to_string());
     field("Leader", format!("{leader}, term {}", view.term))?;
     field("Answers", format!("node {}", view.node))?;
@@ -181,12 +182,12 @@ fn print_status(out: &mut dyn Write, args: &OutputArgs, view: &ClusterView) -> i
     field("Disk", disk(&view.storage))?;
     if let Some(SecretKeyView { id, held }) = &view.secret_key {
         let held = if *held { format!("{GREEN}has{PLAIN}") } else { format!("{RED}lacks{PLAIN}") };
-        field("Secrets", format!("node {} {held} their key {id}", view.node))?;
+        field("Secrets", format!("node {} {held} encryption key {id}", view.node))?;
     }
     field(
         "Work",
         format!(
-            "{} live, {} queued, {}",
+            "{} active, {} queued, {}",
             counted(view.runs_live, "run"),
             counted(view.tasks_queued, "task"),
             counted(view.workers_live, "worker")
@@ -201,7 +202,7 @@ fn states(agreement: &Agreement) -> String {
     let Agreement { index, different, different_at } = agreement;
     if let Some(at) = different_at {
         let nodes: Vec<String> = different.iter().map(u64::to_string).collect();
-        return format!("{RED}different{PLAIN} on node {} after @{at}", nodes.join(", "));
+        return format!("{RED}diverged{PLAIN} on node {} after @{at}", nodes.join(", "));
     }
     match index {
         0 => "not compared yet".to_owned(),
@@ -214,7 +215,7 @@ fn disk(storage: &Storage) -> String {
     let Storage { state, bytes_total, bytes_free, sync_max_ms } = storage;
     let colour = if state == "ok" { GREEN } else { RED };
     format!(
-        "{colour}{state}{PLAIN}, {} of {} left, longest sync {sync_max_ms} ms",
+        "{colour}{state}{PLAIN}, {} of {} free, slowest fsync {sync_max_ms} ms",
         size(*bytes_free),
         size(*bytes_total)
     )
@@ -224,8 +225,8 @@ fn disk(storage: &Storage) -> String {
 async fn confirm_removal(global: &Global, client: &Client, node: u64) -> anyhow::Result<()> {
     let members = client.members().await?;
     let address = members.iter().find(|member| member.id == node).map(|member| &member.address);
-    let address = address.map_or("at an address not known", String::as_str);
-    confirm(global, &format!("remove node {node} ({address}) for good? its id is never used again"))
+    let address = address.map_or("unknown address", String::as_str);
+    confirm(global, &format!("permanently remove node {node} ({address})? its id is never reused"))
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ async fn send(node: Node, courier: Arc<Courier>, term: u64, errand: Errand) -> M
         let request = Command::RecordDelivery(record).into();
         match node.propose_as(term, &[request], DEADLINE).await {
             Ok(_) => return id,
-            Err(error) => debug!(%error, "a delivery could not be recorded"),
+            Err(error) => debug!(%error, "could not record an alert delivery"),
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }

@@ -56,18 +56,21 @@ async fn look(node: &Node, courier: &Courier, term: u64, channel: &Name) {
         Ok(Some(end)) => end,
         Ok(None) => return,
         // Whoever is to be told by it finds that out, and says so.
-        Err(reason) => return debug!(%channel, %reason, "a certificate could not be looked at"),
+        Err(reason) => return debug!(%channel, %reason, "could not check a certificate"),
     };
     let request = notice(node.id(), channel, now, end);
     if let Err(error) = node.propose_as(term, &[request], DEADLINE).await {
-        debug!(%error, "that a certificate ends could not be told");
+        debug!(%error, "could not raise a certificate expiry alert");
     }
 }
 
 /// Told once a day, whoever leads.
 fn notice(node: u64, channel: &Name, now: UnixMs, end: UnixMs) -> Request {
     let key = format!("alert-certificate-{channel}-{end}-{}", now.0 / DAY_MS);
-    let detail = format!("that of channel {channel}, at {}; then it takes no alerts", Time(end));
+    let detail = format!(
+        "the certificate of channel {channel} expires at {}; alerts cannot be delivered after that",
+        Time(end)
+    );
     let raise = RaiseAlert { kind: AlertKind::Certificate, node, detail };
     Request {
         key: Some(IdempotencyKey { key, request_hash: 0 }),

@@ -60,7 +60,9 @@ pub(super) async fn go_on(node: &Node, planned: Vec<Command>) -> Vec<Command> {
         match find_run(&node, begun.run) {
             Ok(Some(earlier)) => start.work = plan::go_on(start.work, begun, &earlier),
             Ok(None) => {}
-            Err(error) => warn!(%error, "what a run has done cannot be read: all is done again"),
+            Err(error) => {
+                warn!(%error, "could not read the previous sub-workflow run; rerunning all its tasks")
+            }
         }
         Command::StartChild(start)
     };

@@ -62,7 +62,7 @@ pub(crate) async fn run(
             term.cancel();
             sessions.end_term();
             duties.wait().await;
-            info!(term = seen.term, "no longer leading");
+            info!(term = seen.term, "stopped leader duties");
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -126,7 +126,7 @@ pub(crate) async fn propose(node: &Node, term: u64, planned: &[Request]) {
                 if let Some(instead) = failure_of(&requests[0].command, &error) {
                     break node.propose_as(term, &[instead.into()], DEADLINE).await;
                 }
-                error!(%error, "a decision that no log takes is left out");
+                error!(%error, "dropped a decision that is too large for the log");
                 if requests.len() == 1 {
                     break Err(error);
                 }
@@ -141,7 +141,7 @@ pub(crate) async fn propose(node: &Node, term: u64, planned: &[Request]) {
         // Overtaken as a whole. Whoever plans the same again must not fill the log with it.
         Ok(_) => RETRY_AFTER,
         Err(error) => {
-            debug!(%error, "a plan could not be committed");
+            debug!(%error, "could not commit a plan");
             let is_full = matches!(error, ProposeError::DiskFull { .. });
             if is_full { RETRY_WITHOUT_ROOM_AFTER } else { RETRY_AFTER }
         }
@@ -158,6 +158,6 @@ fn failure_of(decision: &Command, error: &ProposeError) -> Option<Command> {
     } else {
         return None;
     };
-    let reason = format!("it cannot be told what to do: {error}");
+    let reason = format!("cannot dispatch the task: {error}");
     Some(Command::FailTask(FailTask { task, reason }))
 }

@@ -32,7 +32,7 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
         info!(runs = runs.len(), "pruning the history");
         let request = Command::PruneHistory(PruneHistory { runs }).into();
         if let Err(error) = node.propose_as(term, &[request], DEADLINE).await {
-            debug!(%error, "the history was not pruned");
+            debug!(%error, "could not prune the history");
             wait = LOOK_EVERY;
         }
     }
@@ -49,7 +49,7 @@ async fn look(node: &Node, policy: Retention) -> Vec<RunId> {
     match looked.await {
         Ok(Ok(runs)) => runs,
         Ok(Err(error)) => {
-            warn!(%error, "retention could not look at the history");
+            warn!(%error, "could not read the history to apply retention");
             Vec::new()
         }
         Err(_) => Vec::new(),

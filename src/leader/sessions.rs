@@ -193,7 +193,7 @@ impl Sessions {
             | FromWorker::Release
             | FromWorker::Lacking(_)
             | FromWorker::ReadDone { .. } => Err(ToWorker::Refused {
-                reason: "a worker registers or resumes before anything else".to_owned(),
+                reason: "a worker must register or resume first".to_owned(),
                 forget_id: false,
             }),
         }
@@ -283,7 +283,7 @@ impl Sessions {
             }
         }
         self.leave(worker, session.serial);
-        debug!(%worker, "session over");
+        debug!(%worker, "worker session ended");
     }
 
     /// Makes this the one session of the worker, unless the term is over.
@@ -356,14 +356,14 @@ impl Sessions {
                 }
             }
             FromWorker::Register { .. } | FromWorker::Resume { .. } => {
-                warn!(worker = %from.worker, "a worker greeted twice in one session");
+                warn!(worker = %from.worker, "worker sent a second handshake in one session");
             }
         }
     }
 
     /// Takes note of whether a worker may be given work.
     fn note_lack(&self, from: Admitted, is_lacking: bool) {
-        warn!(worker = %from.worker, is_lacking, "what a worker needs to begin anything");
+        warn!(worker = %from.worker, is_lacking, "worker's ability to start tasks changed");
         if let Some(session) = self.open().sessions.get_mut(&from.worker) {
             session.is_lacking = is_lacking;
         }

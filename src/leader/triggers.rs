@@ -15,7 +15,7 @@ pub(super) type Due = (RunId, (Name, Name), Option<FoundTrigger>);
 /// Has it begin.
 pub(super) fn fire(node: &Node, due: Due, vars: &Settings) -> Command {
     let (of, (workflow, trigger), found) = due;
-    let start = found.ok_or_else(|| "the trigger is gone".to_owned());
+    let start = found.ok_or_else(|| "the trigger no longer exists".to_owned());
     let start = start.and_then(|found| start_run(node, of, &found, vars)).map(Box::new);
     Command::FireTrigger(FireTrigger { of, workflow, trigger, start })
 }
@@ -27,7 +27,7 @@ fn start_run(
     vars: &Settings,
 ) -> Result<StartRun, String> {
     let ended = find_run(node, of).map_err(|error| error.to_string())?;
-    let ended = ended.ok_or_else(|| format!("run {of} is not remembered any more"))?;
+    let ended = ended.ok_or_else(|| format!("run {of} is no longer in the history"))?;
     let depth = match &ended.run.trigger {
         Trigger::Event { depth, .. } => depth.saturating_add(1),
         Trigger::Manual
@@ -38,7 +38,8 @@ fn start_run(
     };
     if depth > CHAIN_MAX {
         return Err(format!(
-            "{CHAIN_MAX} runs have begun with the end of one another; do workflows begin each other?"
+            "the trigger chain reached the limit of {CHAIN_MAX} runs; check for workflows that \
+             trigger each other"
         ));
     }
     let event = Event {

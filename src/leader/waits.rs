@@ -46,7 +46,7 @@ pub(super) async fn look_back(node: &Node, planned: Vec<Planned>) -> Vec<Command
             match search(&node, wanted, progress) {
                 Ok(runs) => read += runs,
                 Err(error) => {
-                    warn!(%error, "a task cannot be told of earlier runs");
+                    warn!(%error, "could not look up earlier runs for a waiting task");
                     return None;
                 }
             }

@@ -206,7 +206,7 @@ async fn a_decision_that_no_log_takes_fails_its_task() {
     assert_eq!(run.state, RunState::Failed);
     let tasks = client.tasks(run.id).await.unwrap();
     let note = tasks[0].note.as_deref().unwrap();
-    assert!(note.starts_with("it cannot be told what to do: "), "{note}");
+    assert!(note.starts_with("cannot dispatch the task: "), "{note}");
     server.shutdown(Farewell::Return).await;
 }
 

@@ -17,17 +17,17 @@ const SHOW: &str = "QUORATE_SIMULATION_SHOW";
 
 /// What a run is worth nothing without, over many seeds: a name, and how a line about it reads.
 const COUNTED: [(&str, &str); 28] = [
-    ("leaders", "this node leads"),
+    ("leaders", "became leader"),
     ("expiries", "cause=Expired"),
     ("releases", "cause=Released"),
     ("registrations", "worker registered"),
     ("resumptions", " resumed "),
     ("stale starts refused", "not started"),
     ("stale reports refused", "report refused"),
-    ("snapshots taken", "a snapshot is taken"),
-    ("snapshots installed", "a snapshot is installed"),
+    ("snapshots taken", "snapshot created"),
+    ("snapshots installed", "snapshot installed"),
     ("purges", "purging the log"),
-    ("torn tails", "cutting a torn tail"),
+    ("torn tails", "truncating a torn write"),
     ("tasks taken over", "taken over"),
     ("keepers lost", "the keeper is lost"),
     ("storage failures", "its storage failed"),
@@ -37,14 +37,14 @@ const COUNTED: [(&str, &str); 28] = [
     ("retries", "not the first attempt"),
     ("removals", "left the cluster"),
     ("full disks", "now=\"full\""),
-    ("quarantines", "its clock is off"),
+    ("quarantines", "worker clock is drifting"),
     ("preemptions", "reason=Preempted"),
     ("pauses", "the process stands still"),
     ("stopped keepers killed", "the kernel kills a keeper"),
     ("resets", "a connection is reset"),
     ("damages refused", "a damage is refused"),
     ("damages borne", "a damage is borne"),
-    ("histories refilled", "runs is whole again"),
+    ("histories refilled", "finished runs repaired"),
 ];
 
 /// The trace. Clones are the same one.

@@ -135,7 +135,7 @@ impl Session {
                 None if self.is_leaving() => return,
                 None => End::Closed,
             };
-            tracing::debug!(?end, "a session ended");
+            tracing::debug!(?end, "session ended");
             match &end {
                 End::Stopped => return,
                 End::Refused { forget_id } => {
@@ -167,7 +167,7 @@ impl Session {
     /// new worker has none of that: it was given to another.
     async fn lay_down(&self) -> Result<(), mpsc::error::SendError<Wish>> {
         if let Err(error) = self.standing.revoke() {
-            tracing::debug!(%error, "the keeper does not hear that the registration is void");
+            tracing::debug!(%error, "could not notify the keeper that the registration is invalid");
         }
         let (done, quiet) = oneshot::channel();
         let all = self.identity.known().is_none();
@@ -191,7 +191,7 @@ impl Session {
                 None
             }
             Err(_) => {
-                tracing::debug!(address, "a connection takes too long");
+                tracing::debug!(address, "connection attempt timed out");
                 None
             }
         }
@@ -301,7 +301,7 @@ impl Session {
                 Err(End::Refused { forget_id })
             }
             ToWorker::Known { worker, epoch } => {
-                tracing::info!(%worker, %epoch, "registered before, and never heard of it");
+                tracing::info!(%worker, %epoch, "recovered an earlier registration whose response was lost");
                 self.identity.learn(Registration { worker, epoch });
                 Err(End::Closed)
             }
@@ -310,7 +310,7 @@ impl Session {
             | ToWorker::Stop { .. }
             | ToWorker::Recorded { .. }
             | ToWorker::Read { .. } => {
-                tracing::warn!("a server that speaks before it has answered");
+                tracing::warn!("server sent a message before completing the handshake");
                 Err(End::Closed)
             }
         }
@@ -387,7 +387,8 @@ impl Session {
     ) {
         let to_leader = to_leader.clone();
         let Ok(permit) = Arc::clone(reads).try_acquire_owned() else {
-            let reason = format!("{READS_MAX} readers wait at this worker already");
+            let reason =
+                format!("{READS_MAX} log or artifact reads are already waiting on this worker");
             let result = Err(ReadError::Unavailable(reason));
             // Without room the answer is lost, and the asker has a deadline.
             let _ = to_leader.try_send(FromWorker::ReadDone { request, result });
@@ -413,14 +414,14 @@ impl Session {
     ) {
         // Before it is said: whoever comes after this agent must not go on under it.
         if let Err(error) = self.standing.revoke() {
-            tracing::warn!(%error, "the lease is not given back: the keeper does not hear");
+            tracing::warn!(%error, "lease not released: could not reach the keeper");
             return;
         }
         let _ = to_leader.send(FromWorker::Release).await;
         drop(to_leader);
         let heard = async { while from_leader.recv().await.is_some() {} };
         if tokio::time::timeout(FAREWELL_MAX, heard).await.is_err() {
-            tracing::debug!("the leader does not hang up after a release");
+            tracing::debug!("the leader did not close the connection after the lease was released");
         }
     }
 }

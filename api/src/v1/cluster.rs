@@ -28,8 +28,9 @@ const ADDRESS_BYTES_MAX: usize = 260;
 /// Into how many whiles at most the last half day is divided: as many as a screen has room for.
 const WHILES_MAX: usize = 120;
 
-/// `GET /v1/cluster`: as the node sees it that answers; with `?hash=true` the digest of the state,
-/// which holds up this node for as long as it takes.
+/// `GET /v1/cluster`: get the cluster status as seen by the responding node.
+///
+/// `?hash=true` adds a hash of the state, which blocks the node while it is computed.
 pub(super) async fn get(call: Call) -> Answered {
     let query = call.query(&["hash"])?;
     let with_hash = query.flag("hash")?;
@@ -50,7 +51,7 @@ pub(super) async fn get(call: Call) -> Answered {
     Ok(Json(view).into_response())
 }
 
-/// `GET /v1/cluster/vitals`: how the node did lately that is asked, the first in front.
+/// `GET /v1/cluster/vitals`: list recent health samples of the responding node, oldest first.
 pub(super) async fn vitals(call: Call) -> Answered {
     call.query(&["stale"])?;
     let vitals = call.edge.backend.vitals();
@@ -59,7 +60,7 @@ pub(super) async fn vitals(call: Call) -> Answered {
     Ok(Json(Page::whole(whiles.map(VitalView::from).collect())).into_response())
 }
 
-/// `POST /v1/cluster/secret-key`: seals all secrets with the newest key of the node that is asked.
+/// `POST /v1/cluster/secret-key`: re-encrypt all secrets with the responding node's newest key.
 pub(super) async fn rotate(write: Write) -> Answered {
     let Nothing {} = write.read()?;
     write.call.edge.backend.catch_up().await?;
@@ -69,37 +70,38 @@ pub(super) async fn rotate(write: Write) -> Answered {
     Ok(done.on(Json(SecretKeyView { id, held: true })))
 }
 
-/// `GET /v1/cluster/members`: every node, by id, with what the leader knows of it.
+/// `GET /v1/cluster/members`: list cluster members by id, with their replication status.
 pub(super) async fn members(call: Call) -> Answered {
     call.query(&[])?;
     Ok(Json(Page::whole(forward::members(&call.edge, &call.headers).await)).into_response())
 }
 
-/// A node that is to join.
+/// A request to add a node.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Candidate {
-    /// Where it listens: `HOST:PORT`.
+    /// The node's address, as `HOST:PORT`.
     address: String,
-    /// Whether it gets a vote, which it does if nothing is said.
+    /// Whether the node becomes a voter. Default: true.
     voter: Option<bool>,
 }
 
-/// Who is to lead.
+/// A request to transfer leadership.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Successor {
-    /// The id of a member; any voter if nothing is said.
+    /// The id of the new leader. Default: any other voter.
     to: Option<u64>,
 }
 
-/// `POST /v1/cluster/members`: lets a node join. Asked again with the same key, it is the node that
-/// joined.
+/// `POST /v1/cluster/members`: add a node to the cluster.
+///
+/// A retry with the same idempotency key returns the same node.
 pub(super) async fn add(write: Write) -> Answered {
     let Candidate { address, voter } = write.read()?;
     let has_port = address.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
     });
     if !has_port || address.len() > ADDRESS_BYTES_MAX {
-        return Err(invalid("address", "write HOST:PORT"));
+        return Err(invalid("address", "expected HOST:PORT"));
     }
     let (edge, gist) = (Arc::clone(&write.call.edge), Gist::new("add", "member", &address));
     let join = Join { address, voter: voter.unwrap_or(true) };
@@ -113,7 +115,7 @@ pub(super) async fn add(write: Write) -> Answered {
     Ok(done.on((StatusCode::CREATED, Json(JoinedView { node, cluster }))))
 }
 
-/// `DELETE /v1/cluster/members/{member}`: removes a node for good.
+/// `DELETE /v1/cluster/members/{member}`: remove a node permanently.
 pub(super) async fn remove(At(member): At<u64>, write: Write) -> Answered {
     write.call.query(&[])?;
     let known = is_member(&write, member);
@@ -127,7 +129,7 @@ pub(super) async fn remove(At(member): At<u64>, write: Write) -> Answered {
     Ok(noted.on(StatusCode::NO_CONTENT))
 }
 
-/// `POST /v1/cluster/members/{member}/promote`: gives a learner a vote, as soon as it has caught up.
+/// `POST /v1/cluster/members/{member}/promote`: promote a learner to voter once it has caught up.
 pub(super) async fn promote(At(member): At<u64>, write: Write) -> Answered {
     let Nothing {} = write.read()?;
     let edge = Arc::clone(&write.call.edge);
@@ -138,8 +140,9 @@ pub(super) async fn promote(At(member): At<u64>, write: Write) -> Answered {
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// `POST /v1/cluster/leader`: hands leadership to another; asked again with the same key, not once
-/// more.
+/// `POST /v1/cluster/leader`: transfer leadership to another voter.
+///
+/// A retry with the same idempotency key does not transfer it again.
 pub(super) async fn transfer(write: Write) -> Answered {
     let Successor { to } = write.read()?;
     let fits = to.map_or(Ok(()), |to| is_member(&write, to));

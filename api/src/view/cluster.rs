@@ -5,50 +5,51 @@ use serde::{Deserialize, Serialize};
 use crate::backend::{Agreement, Cluster, Member, Storage};
 use crate::time::Time;
 
-/// The cluster as the node sees it that answers.
+/// Cluster status as seen by the responding node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
-    /// The same for all nodes of a cluster.
+    /// The cluster id, which is the same on all nodes.
     pub id: String,
-    /// The node that answers.
+    /// The id of the responding node.
     pub node: u64,
-    /// The leader, if this node knows one.
+    /// The id of the leader, if this node knows it.
     pub leader: Option<u64>,
-    /// The term of this node.
+    /// This node's Raft term.
     pub term: u64,
-    /// Whether a quorum answers, as far as this node can tell.
+    /// Whether a quorum is reachable, as far as this node knows.
     pub quorate: bool,
-    /// The last entry in this node's log.
+    /// The index of the last entry in this node's log.
     pub last_index: u64,
-    /// The last entry known to be committed.
+    /// The index of the last entry known to be committed.
     pub committed_index: u64,
-    /// The last entry applied.
+    /// The index of the last applied entry.
     pub applied_index: u64,
-    /// The last entry that the newest snapshot covers.
+    /// The index of the last entry in the latest snapshot.
     pub snapshot_index: u64,
-    /// When that node wrote it, if there is one.
+    /// When this node wrote its latest snapshot, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_at: Option<Time>,
-    /// How long ago this node heard the leader, or as leader its quorum.
+    /// Milliseconds since this node last heard from the leader or, on the leader, from a quorum.
     pub last_contact_ms: Option<u64>,
-    /// Every node, by id.
+    /// All members, ordered by id.
     pub members: Vec<MemberView>,
-    /// How the disk of the node is doing that answers.
+    /// The disk status of the responding node.
     #[serde(default)]
     pub storage: Storage,
-    /// Whether the other voters have the state of that node.
+    /// Whether the other voters have the same state as this node.
     #[serde(default)]
     pub agreement: Agreement,
-    /// The key of the secrets, if there are any.
+    /// The key that encrypts secrets, if any secrets exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<SecretKeyView>,
-    /// Runs in the live state.
+    /// The number of active runs.
     pub runs_live: usize,
-    /// Tasks that wait for a worker.
+    /// The number of tasks waiting for a worker.
     pub tasks_queued: usize,
-    /// Workers that hold a lease.
+    /// The number of workers that hold a lease.
     pub workers_live: usize,
-    /// A digest of the state at `applied_index`, for `?hash=true`: the same on every node.
+    /// With `?hash=true`, a hash of the state at `applied_index`. Every node has the same hash at
+    /// the same index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_hash: Option<String>,
 }
@@ -82,30 +83,33 @@ impl ClusterView {
     }
 }
 
-/// The key that the secrets are sealed with.
+/// The key that encrypts secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretKeyView {
-    /// Names it.
+    /// The key id.
     pub id: String,
-    /// Whether the node has it that answers. One that leads without it fails tasks with secrets.
+    /// Whether the responding node has the key. If the leader lacks it, tasks that use secrets
+    /// fail.
     pub held: bool,
 }
 
-/// A node of the cluster.
+/// A cluster member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Never used again once it is removed.
+    /// The node id. It is never reused after the node is removed.
     pub id: u64,
-    /// Where it listens, for clients and nodes alike.
+    /// The address that clients and other nodes connect to.
     pub address: String,
-    /// Whether it has a vote.
+    /// Whether the node is a voter.
     pub voter: bool,
-    /// Whether it leads.
+    /// Whether the node is the leader.
     pub leader: bool,
-    /// The last entry it is known to have; known to the leader, and told by `members` of any node.
+    /// The index of the last entry known to be replicated to the node. Only the leader tracks it;
+    /// the `members` endpoint returns it on any node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched_index: Option<u64>,
-    /// How long ago it answered the leader; told likewise, and absent if it never did.
+    /// Milliseconds since the node last responded to the leader; absent if it never has. Available
+    /// in the same cases as `matched_index`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact_ms: Option<u64>,
 }
@@ -117,22 +121,22 @@ impl MemberView {
     }
 }
 
-/// What a node needs to know to join.
+/// The ids that a new node needs to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedView {
-    /// Its id.
+    /// The id of the new node.
     pub node: u64,
-    /// The cluster's id.
+    /// The cluster id.
     pub cluster: String,
 }
 
-/// What answers.
+/// The server's name and version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionView {
-    /// `quorate`.
+    /// Always `quorate`.
     pub name: String,
-    /// Of the program.
+    /// The program version.
     pub version: String,
-    /// Of the interface: `v1`.
+    /// The API version: `v1`.
     pub api: String,
 }

@@ -43,11 +43,15 @@ impl Instants {
         };
         let before = self.decided.insert(schedule.clone(), last);
         let twice = before.filter(|&before| before >= first).map(|before| {
-            format!("it decides of {schedule} at {first}, which was decided up to {before}")
+            format!(
+                "schedule {schedule} was decided at {first}, but was already decided up to {before}"
+            )
         });
         let passed_over = || {
             let missed = expected.filter(|&expected| expected < first)?;
-            Some(format!("it decides of {schedule} at {first}, and nobody decided of {missed}"))
+            Some(format!(
+                "schedule {schedule} was decided at {first}, but has no decision for {missed}"
+            ))
         };
         (count, twice.or_else(passed_over))
     }
@@ -96,6 +100,6 @@ mod tests {
         assert_eq!(instants.decide(&then(fire(10), 20)).1, None);
         assert_eq!(instants.decide(&then(fire(20), 30)).1, None);
         let wrong = instants.decide(&then(fire(40), 50)).1.expect("30 is left out");
-        assert!(wrong.ends_with("nobody decided of 30"), "{wrong}");
+        assert!(wrong.ends_with("has no decision for 30"), "{wrong}");
     }
 }

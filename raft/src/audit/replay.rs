@@ -62,7 +62,7 @@ impl Replay {
         while next <= end {
             let page = log.page(next, end + 1)?;
             if page.is_empty() {
-                self.audit.fault(format!("entry {next} is committed, and is not in the log"));
+                self.audit.fault(format!("committed entry {next} is missing from the log"));
                 break;
             }
             for (position, requests) in page {
@@ -98,7 +98,10 @@ impl Replay {
         if base.state == self.state {
             self.audit.snapshots += 1;
         } else {
-            self.audit.fault(format!("the snapshot of entry {} says otherwise", base.index));
+            self.audit.fault(format!(
+                "the snapshot at entry {} differs from the replayed state",
+                base.index
+            ));
         }
     }
 
@@ -108,7 +111,7 @@ impl Replay {
         self.instants.expect(&self.state, &commands);
         let apply = AssertUnwindSafe(|| self.state.apply(index, entry));
         let Ok(applied) = std::panic::catch_unwind(apply) else {
-            return self.audit.fault(at(index, "it breaks an invariant"));
+            return self.audit.fault(at(index, "violates an invariant"));
         };
         let counted = index.0 > self.from;
         if counted {
@@ -154,10 +157,13 @@ impl Replay {
             };
             self.audit.assignments += 1;
             if token.0 != index.0 {
-                self.audit.fault(at(index, &format!("it assigned under token {token}")));
+                self.audit.fault(at(
+                    index,
+                    &format!("assigned a task with unexpected fencing token {token}"),
+                ));
             }
             if !assigned.insert(assign.task) {
-                self.audit.fault(at(index, &format!("it assigned {} twice", assign.task)));
+                self.audit.fault(at(index, &format!("assigned {} twice", assign.task)));
             }
         }
     }
@@ -179,7 +185,7 @@ impl Replay {
             let after = live.or_else(|| retired.map(|retired| &retired.run)).cloned();
             let before = self.runs.remove(&id);
             let Some(after) = after else {
-                self.audit.fault(at(index, &format!("run {id} is gone")));
+                self.audit.fault(at(index, &format!("run {id} disappeared")));
                 continue;
             };
             if counted {
@@ -200,7 +206,7 @@ impl Replay {
         let mut faults = Vec::new();
         let ended = before.and_then(Run::end);
         if ended.is_some() && ended != after.end() {
-            faults.push(format!("it had ended, and is {} now", after.status));
+            faults.push(format!("had already finished but is now {}", after.status));
         }
         self.audit.runs_ended += u64::from(ended.is_none() && after.end().is_some());
         for (position, task) in after.tasks.iter().enumerate() {
@@ -247,10 +253,13 @@ fn ends(was: &Task, is: &Task, begun: u64) -> u64 {
 fn change(was: &Task, is: &Task, may_reopen: bool) -> Option<String> {
     let is_final = |end| matches!(end, TaskEnd::Succeeded | TaskEnd::Disabled) || !may_reopen;
     if was.end().is_some_and(is_final) {
-        return Some(format!("it was {}, and is {} now", was.status, is.status));
+        return Some(format!("was {} but is now {}", was.status, is.status));
     }
     if is.attempts_begun < was.attempts_begun {
-        return Some(format!("{} began, and {} now", was.attempts_begun, is.attempts_begun));
+        return Some(format!(
+            "the number of started attempts fell from {} to {}",
+            was.attempts_begun, is.attempts_begun
+        ));
     }
     // The oldest records are dropped once there are too many.
     let kept = is.attempts.first().map(|first| first.attempt);
@@ -260,14 +269,17 @@ fn change(was: &Task, is: &Task, may_reopen: bool) -> Option<String> {
         .filter(|record| kept.is_some_and(|kept| record.attempt >= kept))
         .find(|record| !is.attempts.iter().any(|now| now == *record || completes(record, now)));
     if let Some(record) = rewritten {
-        return Some(format!("what was recorded of {} has changed", record.attempt));
+        return Some(format!("the record of {} changed", record.attempt));
     }
     let flight = was.flight()?;
     let same =
         is.flight().is_some_and(|now| (now.attempt, now.token) == (flight.attempt, flight.token));
     let ended = is.attempts.iter().filter(|record| record.token == flight.token).count();
     (usize::from(same) + ended != 1).then(|| {
-        format!("{} was in flight, and has {ended} ends while {} flies", flight.attempt, is.status)
+        format!(
+            "{} was running and now has {ended} end records while the task is {}",
+            flight.attempt, is.status
+        )
     })
 }
 
@@ -348,7 +360,7 @@ mod tests {
         replay.entry(LogIndex(2), entry(Command::PauseRun(pause)));
         replay.compare(&Base { index: 2, ..base });
         let [ended, differs] = &replay.audit.faults[..] else { panic!("{replay:?}") };
-        assert!(ended.contains("it had ended, and is "), "{ended}");
+        assert!(ended.contains("had already finished but is now "), "{ended}");
         assert_eq!(differs, "the snapshot of entry 2 says otherwise");
     }
 

@@ -37,7 +37,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FrameError>
     if rest.is_empty() {
         return Ok(value);
     }
-    Err(FrameError::Malformed(format!("{} bytes too many", rest.len())))
+    Err(FrameError::Malformed(format!("{} trailing bytes", rest.len())))
 }
 
 /// Decodes a value at the start of `bytes`, and answers what follows it.
@@ -65,10 +65,10 @@ pub(crate) fn encode_entry<'a>(
 /// Decodes a log entry.
 pub(crate) fn decode_entry(entry: &LogEntry) -> Result<Entry, FrameError> {
     let Some((&format, body)) = entry.0.split_first() else {
-        return Err(FrameError::Malformed("an empty entry".into()));
+        return Err(FrameError::Malformed("empty entry".into()));
     };
     if format != ENTRY_FORMAT {
-        return Err(FrameError::Malformed(format!("an entry of format {format}")));
+        return Err(FrameError::Malformed(format!("unsupported entry format {format}")));
     }
     decode(body)
 }

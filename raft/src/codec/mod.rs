@@ -98,23 +98,23 @@ pub enum Greeting {
 }
 
 /// What to do where nodes differ in it.
-const KEY_WANTED: &str = "this cluster has a key: start nodes and workers with --cluster-key FILE, a copy \
-                          of cluster.key in the folder of any of its nodes";
+const KEY_WANTED: &str = "this cluster requires a key: start nodes and workers with --cluster-key FILE, a copy of \
+ cluster.key from the data directory of any node";
 
 /// Why a connection came to nothing, or broke.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// It broke.
-    #[error("the connection broke")]
+    #[error("connection lost")]
     Io(#[from] io::Error),
     /// It ended in the middle of a frame.
-    #[error("the connection ended in the middle of a frame")]
+    #[error("connection closed in the middle of a frame")]
     Torn,
     /// It does not begin with [`MAGIC`].
-    #[error("the connection does not speak this protocol")]
+    #[error("the peer does not use the Quorate protocol")]
     NotQuorate,
     /// A frame is larger than any may be.
-    #[error("a frame of {bytes} bytes; {bytes_max} is the most")]
+    #[error("frame of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
         /// Its size, as it says.
         bytes: usize,
@@ -122,23 +122,26 @@ pub enum FrameError {
         bytes_max: usize,
     },
     /// The checksum differs.
-    #[error("a frame is damaged: its checksum differs")]
+    #[error("corrupt frame: checksum mismatch")]
     Damaged,
     /// The payload is not what it should be.
-    #[error("a frame makes no sense: {0}")]
+    #[error("malformed frame: {0}")]
     Malformed(String),
     /// Nothing came in time.
-    #[error("nothing came within {0:?}")]
+    #[error("no data received within {0:?}")]
     Late(Duration),
     /// It ended where the other side was to prove that it has the key: as by somebody who only
     /// looks whether anybody is there.
-    #[error("it left when it was asked for the key")]
+    #[error("the peer disconnected when asked for the cluster key")]
     Left,
     /// The other side refuses us, or we refused it.
     #[error("refused: {0}")]
     Refused(String),
     /// The two sides belong to different clusters, whatever keys they have.
-    #[error("refused: who was asked belongs to cluster {asked}, and who asks to {asker}")]
+    #[error(
+        "refused: the server belongs to cluster {asked}, but the connecting node or worker belongs \
+     to {asker}"
+    )]
     OtherCluster {
         /// Of the node that accepts.
         asked: ClusterId,
@@ -227,7 +230,9 @@ async fn greet<S: AsyncRead + AsyncWrite>(
         Greeting::Elsewhere(asked) => {
             return Err(FrameError::OtherCluster { asked, asker: own.cluster });
         }
-        Greeting::Challenge(_) => return Err(refused("it asks for the key twice")),
+        Greeting::Challenge(_) => {
+            return Err(refused("the server asked for the cluster key twice"));
+        }
     };
     if let Some(key) = own.key {
         let is_proven = asked.zip(proof);
@@ -235,7 +240,7 @@ async fn greet<S: AsyncRead + AsyncWrite>(
             is_proven.is_some_and(|(asked, it)| proof::is_host(&key, &it, &asked, hello));
         if !is_proven {
             return Err(refused(
-                "it does not have the key of this cluster: start it with --cluster-key",
+                "the peer does not have this cluster's key: start it with --cluster-key",
             ));
         }
     }

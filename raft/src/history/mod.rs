@@ -85,7 +85,7 @@ impl History {
         // Damaged files make sled panic as often as fail.
         let open = || Trees::open(machine::store(dir)?);
         let opened = std::panic::catch_unwind(AssertUnwindSafe(open));
-        let trees = opened.unwrap_or_else(|_| Err(HistoryError("its files are damaged".into())))?;
+        let trees = opened.unwrap_or_else(|_| Err(HistoryError("its files are corrupt".into())))?;
         Ok(Self {
             trees: RwLock::new(Some(Arc::new(trees))),
             staged: Mutex::default(),
@@ -100,15 +100,15 @@ impl History {
         let trouble = match Self::open(dir) {
             Ok(history) => match history.durable()? {
                 durable if durable >= index => return Ok(history),
-                durable => format!("it is whole up to {durable} only, not to {index}"),
+                durable => format!("it is complete only up to {durable}, expected {index}"),
             },
             Err(error) => error.0,
         };
         if dir.exists() {
             let aside = set_aside(dir).map_err(|error| HistoryError(error.to_string()))?;
             tracing::error!(
-                "the history of finished runs cannot be used: {trouble}; it is set aside as {} \
-                 and refilled from the log and, if there is one, another node",
+                "the history of finished runs is unusable: {trouble}; moved it to {} and \
+                 rebuilding it from the log and from another node, if there is one",
                 aside.display()
             );
         }

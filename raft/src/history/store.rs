@@ -129,7 +129,7 @@ impl Store for SledStore {
 
     fn secure_room(&self) {
         if let Err(error) = set_room_aside(&self.dir.join(PAGES_FILE), &self.secured_at) {
-            tracing::trace!(%error, "no room is set aside for the history");
+            tracing::trace!(%error, "could not preallocate disk space for the history");
         }
     }
 }

@@ -46,7 +46,7 @@ impl Record {
     pub(crate) fn fit_for_a_frame(self) -> Self {
         match self {
             Self::Run { id, value } if value.len() > RECORD_BYTES_MAX => {
-                tracing::warn!(run = %id, bytes = value.len(), "too large to refill a history with");
+                tracing::warn!(run = %id, bytes = value.len(), "run is too large to send for history repair");
                 Self::Run { id, value: Vec::new() }
             }
             Self::Run { .. } | Self::Definition { .. } | Self::Deed { .. } => self,

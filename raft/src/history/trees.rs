@@ -232,10 +232,12 @@ pub(super) fn pack<T: Serialize>(value: &T) -> Vec<u8> {
 
 pub(super) fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HistoryError> {
     let Some((&format, mut body)) = bytes.split_first() else {
-        return Err(HistoryError("an empty value".into()));
+        return Err(HistoryError("empty value".into()));
     };
     if format != FORMAT {
-        return Err(HistoryError(format!("a value of format {format}: a newer version wrote it")));
+        return Err(HistoryError(format!(
+            "unsupported value format {format}: written by a newer version"
+        )));
     }
     let length = body.len() as u64;
     codec::decode_from(&mut body, length).map_err(|error| HistoryError(error.to_string()))

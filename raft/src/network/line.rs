@@ -97,17 +97,17 @@ async fn connect(
     };
     let other = greeted.map_err(|past| {
         peers.recall(&past);
-        "it knows this node as another".to_owned()
+        "the peer's record of this node does not match this data directory".to_owned()
     })?;
     if other.node != node {
-        return Err(format!("node {} answers where node {node} should", other.node));
+        return Err(format!("reached node {} instead of node {node}", other.node));
     }
     match peers.hear(other).await {
         Ok(()) => Ok(link),
         Err(past) => {
             // It stops when it hears this; if it does not hear it, it is told again.
             drop(link.ask(&PeerAsk::Forgot(past)).await);
-            Err("it has forgotten what it had".to_owned())
+            Err("the peer has lost data that it had acknowledged".to_owned())
         }
     }
 }
@@ -121,7 +121,11 @@ pub(crate) async fn remind_others(node: Weak<Inner>) {
         for (voter, address) in inner.voters_to_follow() {
             let Inner { credentials, peers, replica, .. } = &*inner;
             if let Err(reason) = connect(*credentials, peers, replica, voter, &address).await {
-                tracing::debug!(voter, reason, "it is not reminded of this node");
+                tracing::debug!(
+                    voter,
+                    reason,
+                    "could not report this node's durable index to a voter"
+                );
             }
         }
     }

@@ -139,7 +139,7 @@ impl Inner {
         self.proposals.close();
         self.storage.close();
         if self.raft.shutdown().await.is_err() {
-            tracing::warn!("the Raft core ended badly");
+            tracing::warn!("the Raft core stopped with an error");
         }
         self.leadership.send_modify(|known| known.leads = false);
         *self.log.lock().unwrap_or_else(PoisonError::into_inner) = None;
@@ -154,7 +154,7 @@ impl Inner {
             checkpoint
         });
         if let Ok(Err(error)) = closed.await {
-            tracing::warn!(%error, "the history was not made durable; the log will repair it");
+            tracing::warn!(%error, "could not flush the history; it will be repaired from the log");
         }
     }
 }

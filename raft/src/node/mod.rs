@@ -326,10 +326,10 @@ impl Node {
         if inner.raft.is_leader() {
             let until = Instant::now() + HAND_OVER_DEADLINE;
             if let Err(error) = inner.transfer_here(None, until).await {
-                tracing::info!(%error, "leadership was not handed over");
+                tracing::info!(%error, "could not transfer leadership");
             }
         }
-        inner.stop("it was shut down".to_owned()).await;
+        inner.stop("the node was shut down".to_owned()).await;
     }
 
     /// Has the leader answer, be it this node or another; looks for one until `until`.
@@ -440,7 +440,7 @@ fn done(told: &Told) -> Result<(), ProposeError> {
 
 /// The answer to another question: no more is known than without one.
 fn unexpected(told: &Told) -> ProposeError {
-    tracing::error!(?told, "the leader answered another question");
+    tracing::error!(?told, "unexpected response type from the leader");
     ProposeError::Unknown
 }
 

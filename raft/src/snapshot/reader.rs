@@ -33,14 +33,14 @@ impl SnapshotReader {
         let mut format = [0; 4];
         file.read_exact(&mut format)?;
         if magic != MAGIC {
-            return Err(broken("it is not a snapshot"));
+            return Err(broken("not a snapshot file"));
         }
         let format = u32::from_le_bytes(format);
         if format != FORMAT {
-            return Err(broken(format!("it has format {format}: a newer version wrote it")));
+            return Err(broken(format!("unsupported format {format}: written by a newer version")));
         }
         let Section::Head(head) = read_section(&mut file)? else {
-            return Err(broken("it has no head"));
+            return Err(broken("missing header"));
         };
         let section = read_section(&mut file)?;
         Ok(Self { file, bytes, head, section, used: 0, sections: 2 })
@@ -82,7 +82,7 @@ impl SnapshotReader {
         match self.section {
             Section::End(sections) if sections + 1 == self.sections => Ok(()),
             Section::End(_) | Section::Head(_) | Section::State(_) | Section::History(_) => {
-                Err(broken("it does not end where it should"))
+                Err(broken("the end marker is missing or has the wrong section count"))
             }
         }
     }
@@ -150,7 +150,7 @@ fn read_section(file: &mut impl Read) -> io::Result<Section> {
     let mut payload = vec![0; bytes];
     file.read_exact(&mut payload)?;
     if crc32c::crc32c(&payload) != u32::from_le_bytes([c0, c1, c2, c3]) {
-        return Err(broken("the checksum of a section differs"));
+        return Err(broken("section checksum mismatch"));
     }
     codec::decode(&payload).map_err(broken)
 }

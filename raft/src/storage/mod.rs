@@ -143,7 +143,7 @@ impl Storage {
             let is_first = failed.is_none();
             if is_first {
                 let cause = cause();
-                tracing::error!(cause, "the storage failed");
+                tracing::error!(cause, "storage failed");
                 *failed = Some(cause);
             }
             is_first
@@ -177,7 +177,7 @@ impl Storage {
         let usage = match Usage::of(&self.shared.dir) {
             Ok(usage) => Usage { bytes_free: usage.bytes_free + held, ..usage },
             Err(error) => {
-                tracing::warn!(%error, "the file system does not tell how much room there is");
+                tracing::warn!(%error, "could not read the free disk space");
                 return;
             }
         };
@@ -225,7 +225,7 @@ impl Storage {
             return Err(error);
         }
         if !self.shared.is_starved.swap(true, Ordering::AcqRel) {
-            tracing::error!(%error, "a write waits: the disk is full; make room");
+            tracing::error!(%error, "write blocked: the disk is full; free some disk space");
         }
         if !self.shared.reserve.release() {
             thread::sleep(LOOK_EVERY);
@@ -240,7 +240,7 @@ impl Storage {
         if self.has_scraps() {
             return;
         }
-        tracing::error!(dir = %self.shared.dir.display(), "no start: the disk is full; make room");
+        tracing::error!(dir = %self.shared.dir.display(), "cannot start: the disk is full; free some disk space");
         while !self.has_scraps() {
             tokio::time::sleep(LOOK_EVERY).await;
         }

@@ -46,7 +46,7 @@ impl Reserve {
         match allocate(&self.path) {
             Ok(()) => *held = RESERVE_BYTES,
             Err(error) => {
-                tracing::debug!(%error, "no reserve on this file system");
+                tracing::debug!(%error, "could not reserve disk space on this file system");
                 drop(fs::remove_file(&self.path));
                 *held = 0;
             }
@@ -62,8 +62,8 @@ impl Reserve {
         *held = 0;
         let removed = fs::remove_file(&self.path);
         match &removed {
-            Ok(()) => tracing::warn!("the disk is full: the reserve is given up"),
-            Err(error) => tracing::warn!(%error, "the reserve cannot be given up"),
+            Ok(()) => tracing::warn!("disk is full; released the reserved space"),
+            Err(error) => tracing::warn!(%error, "could not release the reserved disk space"),
         }
         removed.is_ok()
     }

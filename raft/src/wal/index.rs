@@ -221,7 +221,7 @@ pub(super) fn read_place(
             Ok(entry)
         }
         _ => {
-            let what = "its checksum does not match".to_owned();
+            let what = "checksum mismatch".to_owned();
             Err(WalError::Unreadable { index: position.index, what })
         }
     }

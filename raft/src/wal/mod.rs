@@ -52,9 +52,8 @@ const QUEUE_OPERATIONS_MAX: usize = 1024;
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 /// What to do about a log that cannot be used.
-const WAY_OUT: &str = "do not delete single files of it; set the whole data directory aside and \
-                       let this machine join again as a new node, or, if it was the only node, \
-                       restore a backup";
+const WAY_OUT: &str = "do not delete individual log files; move the whole data directory aside and join the cluster \
+ as a new node, or restore a backup if this was the only node";
 
 /// How the log is kept.
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +86,7 @@ pub enum OpenError {
         source: std::io::Error,
     },
     /// A file was damaged, and not by a crash.
-    #[error("{} is broken at byte {offset}: {what}; {WAY_OUT}", path.display())]
+    #[error("{} is corrupt at byte {offset}: {what}; {WAY_OUT}", path.display())]
     Broken {
         /// The file.
         path: PathBuf,
@@ -97,15 +96,15 @@ pub enum OpenError {
         what: String,
     },
     /// A file is gone.
-    #[error("{} is missing, and entries with it; {WAY_OUT}", path.display())]
+    #[error("{} is missing, so log entries are lost; {WAY_OUT}", path.display())]
     Missing {
         /// The file.
         path: PathBuf,
     },
     /// The log is another node's.
     #[error(
-        "{} belongs to node {} of cluster {}, and this is node {} of cluster {}; \
-         put each node's data directory back where it belongs",
+        "{} belongs to node {} of cluster {}, but this is node {} of cluster {}; return each \
+         data directory to its own node",
         path.display(), found.node, found.cluster, owner.node, owner.cluster
     )]
     Foreign {
@@ -118,8 +117,8 @@ pub enum OpenError {
     },
     /// The log is of a format that came later.
     #[error(
-        "{} has format {found}, and this version knows {known} at most; \
-         start the version that wrote it, or a later one",
+        "{} has format {found}, but this version supports formats up to {known}; use the \
+         version that wrote it, or a later one",
         path.display()
     )]
     Version {
@@ -139,7 +138,7 @@ pub enum OpenError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
     /// The log takes no more; whether what was under way is on disk is unknown.
-    #[error("{0}; the node must stop, and reads back at its start what the disk has kept")]
+    #[error("{0}; the node must stop, and will recover from disk when restarted")]
     Failed(String),
     /// The entry leaves a gap, or is there already.
     #[error("entry {index} cannot follow entry {last}")]
@@ -150,7 +149,7 @@ pub enum WalError {
         last: u64,
     },
     /// The entry is too large.
-    #[error("entry {index} takes {bytes} bytes; {PAYLOAD_BYTES_MAX} is the most")]
+    #[error("entry {index} of {bytes} bytes exceeds the limit of {PAYLOAD_BYTES_MAX}")]
     TooLarge {
         /// Of the entry.
         index: u64,
@@ -158,13 +157,13 @@ pub enum WalError {
         bytes: usize,
     },
     /// The entry is committed, and so are all before it: that they stay is what Raft promises.
-    #[error("entry {index} is committed and cannot be cut off")]
+    #[error("entry {index} is committed and cannot be truncated")]
     Committed {
         /// The last one that is.
         index: u64,
     },
     /// An entry could not be read back from disk.
-    #[error("entry {index} cannot be read back: {what}")]
+    #[error("cannot read entry {index}: {what}")]
     Unreadable {
         /// Of the entry.
         index: u64,

@@ -91,7 +91,7 @@ fn read_segment(
     let state_frame = segment::frame_at(number, &bytes, HEAD_BYTES);
     match Head::decode(&bytes) {
         Ok(head) if head.number != number => {
-            Err(broken(disk, &name, 0, "this is another segment, renamed"))
+            Err(broken(disk, &name, 0, "the segment number does not match the file name"))
         }
         Ok(head) if head.owner != owner => {
             Err(OpenError::Foreign { path: disk.path(&name), found: head.owner, owner })
@@ -102,9 +102,9 @@ fn read_segment(
         }
         Ok(_) | Err(HeadFault::Unreadable) => {
             if !is_last || segment::frame_after(number, &bytes, HEAD_BYTES).is_some() {
-                return Err(broken(disk, &name, 0, "its head is damaged"));
+                return Err(broken(disk, &name, 0, "invalid segment header"));
             }
-            tracing::warn!(file = %disk.path(&name).display(), "deleting a half-made segment");
+            tracing::warn!(file = %disk.path(&name).display(), "deleting an incomplete log segment");
             let deleted = disk.delete(&name).and_then(|()| disk.sync_directory());
             deleted.map_err(|source| OpenError::io("deleting", disk.path(&name), source))?;
             Ok(None)
@@ -141,7 +141,7 @@ impl Replay<'_> {
         let limit = usize::try_from(end).unwrap_or(usize::MAX);
         let Frames { end: reached, index_max, .. } = self.frames(read, limit)?;
         if reached as u64 != end {
-            let what = format!("it should be sound up to byte {end}");
+            let what = format!("expected valid data up to byte {end}");
             return Err(broken(self.disk, &read.name, reached, &what));
         }
         self.sealed.push_back(Sealed { number: read.number, index_max });
@@ -155,13 +155,13 @@ impl Replay<'_> {
         let torn = read.bytes[end..].iter().rposition(|byte| *byte != 0);
         if let Some(torn) = torn {
             if let Some(sound) = segment::frame_after(read.number, &read.bytes, end) {
-                let what = format!("it is damaged, for at byte {sound} it is sound again");
+                let what = format!("invalid data is followed by valid data at byte {sound}");
                 return Err(broken(self.disk, &read.name, end, &what));
             }
             let path = self.disk.path(&read.name);
-            tracing::warn!(path = %path.display(), at = end, bytes = torn + 1, "cutting a torn tail");
+            tracing::warn!(path = %path.display(), at = end, bytes = torn + 1, "truncating a torn write at the end of the log");
             let cut = read.file.truncate(end as u64).and_then(|()| read.file.sync());
-            cut.map_err(|source| OpenError::io("cutting", path, source))?;
+            cut.map_err(|source| OpenError::io("truncating", path, source))?;
             length = end as u64;
         }
         settle(self.disk, &read, last..end)?;
@@ -184,7 +184,7 @@ impl Replay<'_> {
                 let cache_bytes = self.options.cache_bytes;
                 let index = self.index.get_or_insert_with(|| Index::new(state, cache_bytes));
                 if index.state != state {
-                    return Err(fault("it does not go on where the segment before it ends"));
+                    return Err(fault("the segment does not continue from the previous one"));
                 }
                 index.files.insert(read.number, Arc::clone(&read.file));
             } else {
@@ -220,8 +220,7 @@ fn settle(disk: &dyn Disk, read: &Read, last: Range<usize>) -> Result<(), OpenEr
     settled.map_err(|source| OpenError::io("rewriting the end of", disk.path(&read.name), source))
 }
 
-const UNKNOWN_RECORD: &str = "it holds a record that this version does not know; \
-                              start the version that wrote it, or a later one";
+const UNKNOWN_RECORD: &str = "unknown record type; use the version that wrote it, or a later one";
 
 /// The state that the records of a state frame add up to.
 fn head_state(mut records: &[u8]) -> Option<LogState> {

@@ -62,7 +62,7 @@ impl Sessions {
         };
         let Some(order) = order else { return };
         if session.outgoing.try_send(order).is_err() {
-            warn!(worker = %dispatch.worker, "worker is too far behind; cut off to begin anew");
+            warn!(worker = %dispatch.worker, "worker is too far behind; disconnecting it to resynchronize");
             session.end.cancel();
         }
     }
@@ -75,10 +75,10 @@ impl Sessions {
     ) -> Result<Secrets, String> {
         let open = |(name, sealed): (Name, Option<Sealed>)| {
             let gone =
-                || format!("the secret {name} was deleted; `quorate secret set {name}` sets it");
+                || format!("secret {name} was deleted; set it with `quorate secret set {name}`");
             let opened = self.keyring.open(&name, &sealed.ok_or_else(gone)?);
             let value = opened.map_err(|error| {
-                format!("the secret {name} cannot be had from node {}: {error}", self.node.id())
+                format!("cannot read secret {name} on node {}: {error}", self.node.id())
             })?;
             Ok((name, value))
         };

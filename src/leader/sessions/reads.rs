@@ -28,12 +28,14 @@ impl Sessions {
         let request = {
             let mut open = self.open();
             let Some(session) = open.sessions.get(&worker).cloned() else {
-                let reason = format!("worker {worker}, which has it, is not connected");
+                let reason = format!("worker {worker}, which stores the file, is not connected");
                 return Err(unavailable(reason));
             };
             open.reads.retain(|_, waiting| !waiting.is_closed());
             if open.reads.len() >= READS_MAX {
-                return Err(unavailable(format!("{READS_MAX} reads are under way; try again")));
+                return Err(unavailable(format!(
+                    "{READS_MAX} log or artifact reads are already in progress; try again"
+                )));
             }
             open.serial += 1;
             let request = open.serial;
@@ -49,7 +51,7 @@ impl Sessions {
             Ok(Err(_)) => Err(unavailable("the leader changed; try again".to_owned())),
             Err(_) => {
                 self.open().reads.remove(&request);
-                Err(unavailable(format!("worker {worker} did not answer in time")))
+                Err(unavailable(format!("worker {worker} did not respond in time")))
             }
         }
     }

@@ -41,7 +41,7 @@ impl Sessions {
         if !mutant::is("M5")
             && let Err(error) = self.node.confirm_leadership(term, DEADLINE).await
         {
-            debug!(worker = %from.worker, %error, "no renewal without a quorum");
+            debug!(worker = %from.worker, %error, "cannot renew a lease without a quorum");
             return;
         }
         let Admitted { worker, epoch, .. } = from;
@@ -99,10 +99,12 @@ impl Sessions {
         let judge = JudgeClock { worker, epoch, drift_ppm, is_sound };
         let request = Command::JudgeClock(judge).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
-            Ok(_) if is_sound => info!(%worker, drift_ppm, "its clock runs right again"),
-            Ok(_) => warn!(%worker, drift_ppm, "its clock is off; it is given nothing more"),
+            Ok(_) if is_sound => info!(%worker, drift_ppm, "worker clock is back to normal"),
+            Ok(_) => {
+                warn!(%worker, drift_ppm, "worker clock is drifting; assigning it no new tasks")
+            }
             // Found again with the next renewal.
-            Err(error) => debug!(%worker, %error, "what its clock does is not in the log"),
+            Err(error) => debug!(%worker, %error, "could not record worker clock drift"),
         }
     }
 
@@ -111,9 +113,9 @@ impl Sessions {
         let Admitted { worker, epoch, .. } = from;
         let request = Command::WithdrawWorker(WithdrawWorker { worker, epoch }).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
-            Ok(_) => info!(%worker, %epoch, "worker is stopping; it is given nothing more"),
+            Ok(_) => info!(%worker, %epoch, "worker is stopping; assigning it no new tasks"),
             // It hands back what it is given, and tells the next leader.
-            Err(error) => debug!(%worker, %error, "that it is stopping is not in the log"),
+            Err(error) => debug!(%worker, %error, "could not record that the worker is stopping"),
         }
     }
 
@@ -123,9 +125,9 @@ impl Sessions {
         let Admitted { worker, epoch, .. } = from;
         let request = Command::ReturnWorker(ReturnWorker { worker, epoch }).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
-            Ok(_) => info!(%worker, %epoch, "worker did not stop; it is given tasks again"),
+            Ok(_) => info!(%worker, %epoch, "worker did not stop; assigning it tasks again"),
             // Seen again with the next renewal.
-            Err(error) => debug!(%worker, %error, "that it did not stop is not in the log"),
+            Err(error) => debug!(%worker, %error, "could not record that the worker did not stop"),
         }
     }
 
@@ -154,7 +156,7 @@ impl Sessions {
                 true
             }
             Err(error) => {
-                debug!(%worker, %error, "the end of the lease is not in the log");
+                debug!(%worker, %error, "could not record the end of the lease");
                 false
             }
         }

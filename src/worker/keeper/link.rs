@@ -73,7 +73,7 @@ impl Keeper {
         }
         match sys::connect(dir, SOCKET) {
             Ok(socket) => {
-                tracing::info!("found the keeper of an earlier agent");
+                tracing::info!("found the keeper of a previous worker process");
                 Self::over(socket)
             }
             Err(error) if is_absence(&error) => Self::start(program, dir),
@@ -95,7 +95,7 @@ impl Keeper {
         tracing::debug!(pid = child.id(), "started a keeper");
         // It may outlive this process; if not, somebody has to reap it, and nobody waits for that.
         if let Err(error) = thread::Builder::new().spawn(move || child.wait()) {
-            tracing::warn!(%error, "the keeper will leave a zombie");
+            tracing::warn!(%error, "cannot wait for the keeper; it will leave a zombie process");
         }
         Self::over(ours)
     }
@@ -150,14 +150,14 @@ impl Keeper {
     pub(super) fn kill(&self) -> io::Result<()> {
         let pid = self.socket.peer_cred()?.pid().and_then(|pid| u32::try_from(pid).ok());
         let pid = pid.filter(|pid| *pid > 1 && *pid != std::process::id());
-        let pid = pid.ok_or_else(|| io::Error::other("nobody knows which process it is"))?;
+        let pid = pid.ok_or_else(|| io::Error::other("the keeper's process id is unknown"))?;
         sys::signal_process(pid, libc::SIGKILL).map(drop)
     }
 
     /// Has it kill everything and end, and returns when it has.
     pub(crate) async fn end(mut self) {
         if let Err(error) = self.send(&Order::End, &[]).await {
-            tracing::debug!(%error, "the keeper is gone before it was told to go");
+            tracing::debug!(%error, "the keeper exited before the shutdown request");
         }
         while let Ok(Some(_)) = self.next().await {}
     }

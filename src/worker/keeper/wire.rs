@@ -220,7 +220,7 @@ pub(crate) fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
     if bytes.len() > MESSAGE_BYTES_MAX {
         let (bytes, kib_max) = (bytes.len(), MESSAGE_BYTES_MAX / 1024);
         let reason =
-            format!("arguments and environment take {bytes} bytes; {kib_max} KiB is the most");
+            format!("arguments and environment total {bytes} bytes; the limit is {kib_max} KiB");
         return Err(io::Error::new(io::ErrorKind::ArgumentListTooLong, reason));
     }
     Ok(bytes)
