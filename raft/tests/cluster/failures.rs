@@ -174,7 +174,7 @@ async fn stops_when_a_snapshot_cannot_be_written() {
 async fn stops_when_the_history_cannot_be_made_durable() {
     let away = |dir: &Path| std::fs::rename(dir.join("history"), dir.join("away"));
     let back = |dir: &Path| std::fs::rename(dir.join("away"), dir.join("history"));
-    stops_and_says("making the history durable failed", away, back).await;
+    stops_and_says("flushing the history failed", away, back).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

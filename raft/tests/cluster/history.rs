@@ -239,7 +239,7 @@ async fn a_node_that_cannot_write_the_snapshot_that_it_is_sent_stops() {
         cluster.restart(number).await;
     }
     let said = tokio::time::timeout(SOON, cluster.node(2).stopped()).await.unwrap();
-    assert!(said.contains("writing a snapshot of another node failed"), "{said}");
+    assert!(said.contains("writing a received snapshot failed"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -49,7 +49,10 @@ async fn a_removal_that_leaves_no_quorum_is_refused() {
     cluster.kill(dead);
     let id = cluster.node(alive).id();
     let refused = cluster.node(leader).remove(id, SOON).await.unwrap_err().to_string();
-    assert!(refused.contains("1 answer") && refused.contains("start the others"), "{refused}");
+    assert!(
+        refused.contains("only 1 reachable") && refused.contains("start the unreachable voters"),
+        "{refused}"
+    );
     propose(cluster.node(leader), put("still")).await;
 
     cluster.restart(dead).await;
@@ -94,7 +97,7 @@ async fn a_removed_node_is_told_and_stops() {
 async fn assert_hears_that_it_was_removed(cluster: &Cluster, number: usize) {
     let stopped = tokio::time::timeout(SOON, cluster.node(number).stopped()).await;
     let reason = stopped.expect("it stops by itself");
-    assert!(reason.contains("was removed") && reason.contains("--join"), "{reason}");
+    assert!(reason.contains("was permanently removed") && reason.contains("--join"), "{reason}");
 }
 
 /// A member that is behind does not know of the newest, and must not send them away.
@@ -197,7 +200,7 @@ async fn directory_of_a_node_takes_no_other() {
     let start = Start::Join { node_id: joined.node, cluster_id: joined.cluster };
     for start in [start, Start::Bootstrap] {
         let refused = cluster.refusal(0, start).await;
-        assert!(refused.contains("a node lives here already"), "{refused}");
+        assert!(refused.contains("already contains a node"), "{refused}");
     }
     cluster.restart(0).await;
     cluster.leader().await;

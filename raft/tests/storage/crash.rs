@@ -214,7 +214,7 @@ fn refuses_a_log_with_a_segment_missing() {
         image.remove(name);
         let error = open(&SimDisk::new(image)).unwrap_err();
         assert!(matches!(error, OpenError::Missing { .. }), "{error}");
-        assert!(error.to_string().contains("set the whole data directory aside"), "{error}");
+        assert!(error.to_string().contains("move the whole data directory aside"), "{error}");
     }
 }
 
@@ -225,5 +225,5 @@ fn refuses_segments_that_changed_places() {
     let mut swapped = image.clone();
     swapped.insert(names[0].clone(), image[&names[1]].clone());
     let error = open(&SimDisk::new(swapped)).unwrap_err();
-    assert!(error.to_string().contains("another segment, renamed"), "{error}");
+    assert!(error.to_string().contains("does not match the file name"), "{error}");
 }

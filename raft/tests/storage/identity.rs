@@ -48,7 +48,7 @@ fn start(dir: &Path) -> Result<LogStore, OpenError> {
 fn refused(dir: &Path, reason: &str) {
     let error = start(dir).expect_err(reason).to_string();
     assert!(error.contains(reason), "{error}");
-    assert!(error.contains("join again as a new node") || error.contains("put"), "{error}");
+    assert!(error.contains("join the cluster as a new node") || error.contains("put"), "{error}");
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -144,7 +144,10 @@ async fn refuses_a_log_of_an_earlier_start() {
     }
     fs::remove_dir_all(dir.path().join("wal")).unwrap();
     fs::rename(old, dir.path().join("wal")).unwrap();
-    refused(dir.path(), "the log is of start 1 of this node, and its last start was 3");
+    refused(
+        dir.path(),
+        "the log is from start number 1 of this node, but the last start was number 3",
+    );
 }
 
 #[tokio::test]
@@ -170,7 +173,10 @@ async fn refuses_an_identity_of_an_earlier_start() {
         drop(start(dir.path()).unwrap());
     }
     fs::write(dir.path().join("identity"), old).unwrap();
-    refused(dir.path(), "the identity is of start 1 of this node, but the log is of start 3");
+    refused(
+        dir.path(),
+        "the identity file is from start number 1 of this node, but the log is from start number 3",
+    );
 }
 
 #[tokio::test]
@@ -180,7 +186,7 @@ async fn refuses_a_log_without_an_identity() {
     let error = Identity::open(dir.path()).unwrap_err();
     assert!(error.to_string().contains("identity is missing, but"), "{error}");
     let error = Identity::create(dir.path(), CLUSTER, 2).unwrap_err();
-    assert!(error.to_string().contains("join again as a new node"), "{error}");
+    assert!(error.to_string().contains("join the cluster as a new node"), "{error}");
 }
 
 #[tokio::test]
@@ -202,7 +208,7 @@ async fn refuses_a_damaged_identity() {
     let path = dir.path().join("identity");
     let text = fs::read_to_string(&path).unwrap();
     fs::write(&path, text.replace("node 1", "node 2")).unwrap();
-    refused(dir.path(), "identity is damaged: its checksum does not match");
+    refused(dir.path(), "identity is corrupt: checksum mismatch");
     fs::write(&path, "").unwrap();
-    refused(dir.path(), "identity is damaged");
+    refused(dir.path(), "identity is corrupt");
 }
