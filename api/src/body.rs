@@ -33,7 +33,7 @@ where
 fn refuse_unknown(fields: &Map<String, Value>, known: &[&str]) -> Result<(), Failure> {
     let unknown = fields.keys().filter(|name| !known.contains(&name.as_str()));
     let fault = |name: &String| {
-        let message = format!("no field {name:?} here{}", nearest(name, known));
+        let message = format!("unknown field {name:?}{}", nearest(name, known));
         Fault::at(pointer(name), message)
     };
     let faults: Vec<Fault> = unknown.map(fault).collect();
@@ -104,7 +104,7 @@ impl de::Error for Refused {
     }
 
     fn missing_field(name: &'static str) -> Self {
-        Self(invalid(name, "it is missing"))
+        Self(invalid(name, "a value is required"))
     }
 }
 

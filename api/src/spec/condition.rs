@@ -15,10 +15,10 @@ pub(super) fn signs(expression: &str) -> Vec<String> {
     let is_twice = |sign| words.windows(2).any(|pair| pair == [Word::Sign(sign), Word::Sign(sign)]);
     let mut ways = Vec::new();
     if is_twice('&') || is_twice('|') || words.contains(&Word::Sign('!')) {
-        ways.push("say `and`, `or` and `not`".to_owned());
+        ways.push("use `and`, `or` and `not`".to_owned());
     }
     if words.contains(&Word::Sign('?')) {
-        ways.push("say `A if CONDITION else B`".to_owned());
+        ways.push("use `A if CONDITION else B`".to_owned());
     }
     ways
 }
@@ -31,14 +31,16 @@ pub(super) fn ways_out(condition: &str) -> Vec<String> {
     let mut ways = Vec::new();
     if inner.contains("{{") {
         let dollar = if inner.contains("${{") { "$" } else { "" };
-        ways.push(format!("leave out `{dollar}{{{{ }}}}`: all of a condition is an expression"));
+        ways.push(format!("remove `{dollar}{{{{ }}}}`: a condition is already an expression"));
     }
     if inner.contains(".outputs.result") {
-        ways.push("what a task prints is `outputs.stdout`, with `capture: stdout`".to_owned());
+        ways.push(
+            "to read what a task prints, set `capture: stdout` and use `outputs.stdout`".to_owned(),
+        );
     }
     if let Some(name) = variable_of_shell(&words) {
         let lower = name.to_lowercase();
-        ways.push(format!("say `params.{lower}` or `vars.{lower}` for `${name}`"));
+        ways.push(format!("use `params.{lower}` or `vars.{lower}` instead of `${name}`"));
     }
     // Within brackets it may name what a filter is given.
     if words
@@ -46,7 +48,7 @@ pub(super) fn ways_out(condition: &str) -> Vec<String> {
         .take_while(|word| **word != Word::Sign('('))
         .any(|word| *word == Word::Sign('='))
     {
-        ways.push("say `==`".to_owned());
+        ways.push("use `==` to compare".to_owned());
     }
     ways.extend(unquoted(inner).next().map(quote));
     ways.extend(signs(inner));
@@ -75,7 +77,7 @@ pub(super) fn unquoted(expression: &str) -> impl Iterator<Item = &str> {
 
 /// What to say of an [`unquoted`] text.
 pub(super) fn quote(text: &str) -> String {
-    format!("a text goes between quotes: `\"{text}\"`")
+    format!("put strings in quotes: `\"{text}\"`")
 }
 
 /// What to ask of a parameter that is no condition by itself.
@@ -97,12 +99,12 @@ mod tests {
     #[test]
     fn tells_each_habit_by_itself() {
         for (condition, expected) in [
-            ("${{ params.a }} == 'x'", "leave out `${{ }}`: all of a condition is an expression"),
-            ("{{params.a}} == 'x'", "leave out `{{ }}`: all of a condition is an expression"),
-            ("params.a = 1", "say `==`"),
-            ("$REGION == 'eu'", "say `params.region` or `vars.region` for `$REGION`"),
-            ("${REGION} == 'eu'", "say `params.region` or `vars.region` for `$REGION`"),
-            ("${{ params.a && 1 }}", "say `and`, `or` and `not`"),
+            ("${{ params.a }} == 'x'", "remove `${{ }}`: a condition is already an expression"),
+            ("{{params.a}} == 'x'", "remove `{{ }}`: a condition is already an expression"),
+            ("params.a = 1", "use `==` to compare"),
+            ("$REGION == 'eu'", "use `params.region` or `vars.region` instead of `$REGION`"),
+            ("${REGION} == 'eu'", "use `params.region` or `vars.region` instead of `$REGION`"),
+            ("${{ params.a && 1 }}", "use `and`, `or` and `not`"),
             ("params.a | map(attribute='b'", ""),
         ] {
             assert_eq!(ways_out(condition).join("; "), expected, "{condition}");

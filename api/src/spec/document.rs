@@ -124,7 +124,7 @@ fn number(text: &str) -> Option<serde_json::Number> {
 pub(super) fn read(text: &str) -> Result<Node<'_>, Diagnostic> {
     if text.len() > DOCUMENT_BYTES_MAX {
         let bytes = text.len();
-        let message = format!("it takes {bytes} bytes; {DOCUMENT_BYTES_MAX} is the most");
+        let message = format!("the file is too large: {bytes} bytes, limit {DOCUMENT_BYTES_MAX}");
         return Err(refusal(Code::Limit, message, Span::default()));
     }
     let mut options = yaml::Options::default();
@@ -184,9 +184,10 @@ fn malformed(text: &str, error: &ScanError) -> Diagnostic {
     ) {
         found.with_help("indent with spaces")
     } else if line.contains("${{") {
-        found.with_help("put the template into quotes: \"${{ ... }}\"")
+        found.with_help("put the template in quotes: \"${{ ... }}\"")
     } else if matches!(error.kind(), ErrorKind::MappingValueNotAllowed) {
-        found.with_help("put a text with a colon into quotes, or on a line of its own behind `|`")
+        found
+            .with_help("put a string that contains a colon in quotes, or on its own line after `|`")
     } else {
         found
     }
@@ -249,9 +250,9 @@ impl<'t> Builder<'t> {
             Event::DocumentStart(..) => {
                 self.documents += 1;
                 if self.documents > 1 {
-                    let message = "a second document begins here";
+                    let message = "the file contains a second YAML document";
                     return Err(refusal(Code::Syntax, message, place.span)
-                        .with_help("put each workflow into a file of its own"));
+                        .with_help("put each workflow in its own file"));
                 }
                 Ok(())
             }
@@ -283,11 +284,11 @@ impl<'t> Builder<'t> {
 
     fn open(&mut self, open: Open<'t>) -> Result<(), Diagnostic> {
         if self.open.len() >= DEPTH_MAX {
-            let message = format!("it is nested deeper than {DEPTH_MAX} levels");
+            let message = format!("the document is nested more than {DEPTH_MAX} levels deep");
             return Err(refusal(Code::Limit, message, open.place.span));
         }
         if let Some(Open { content: Content::Map(_, None), .. }) = self.open.last() {
-            return Err(refusal(Code::Syntax, "a key must be a text", open.place.span));
+            return Err(refusal(Code::Syntax, "a key must be a string", open.place.span));
         }
         self.open.push(open);
         Ok(())
@@ -313,7 +314,11 @@ impl<'t> Builder<'t> {
     /// Puts a copy of what the alias stands for in its place.
     fn alias(&mut self, anchor: usize, place: Place) -> Result<(), Diagnostic> {
         let Some(found) = self.anchors.get(&anchor) else {
-            return Err(refusal(Code::Syntax, "an alias within what it stands for", place.span));
+            return Err(refusal(
+                Code::Syntax,
+                "an alias cannot be used inside its own anchor",
+                place.span,
+            ));
         };
         let node = Node { value: found.value.clone(), place };
         weigh(&node, self.open.len(), &mut self.nodes, &mut self.aliased_bytes, place.span)?;
@@ -337,7 +342,7 @@ impl<'t> Builder<'t> {
             }
             Some(Content::Map(_, key @ None)) => {
                 let Node { value: Value::Scalar(Scalar { text, style }), place } = node else {
-                    return Err(refusal(Code::Syntax, "a key must be a text", node.place.span));
+                    return Err(refusal(Code::Syntax, "a key must be a string", node.place.span));
                 };
                 if text == "<<" && style == Style::Plain {
                     let message = "merge keys are not part of YAML 1.2";
@@ -382,14 +387,14 @@ fn weigh(
         }
     }
     if *bytes > ALIASED_BYTES_MAX {
-        let message = format!("aliases stand for more than {ALIASED_BYTES_MAX} bytes");
+        let message = format!("aliases expand to more than {ALIASED_BYTES_MAX} bytes");
         return Err(refusal(Code::Limit, message, at));
     }
     Ok(())
 }
 
 fn too_many_nodes(at: Span) -> Diagnostic {
-    let message = format!("it has more than {NODES_MAX} values, aliases counted in full");
+    let message = format!("the document has more than {NODES_MAX} values after expanding aliases");
     refusal(Code::Limit, message, at)
 }
 
@@ -400,7 +405,7 @@ fn check_tag(tag: Option<&Tag>, place: Place) -> Result<bool, Diagnostic> {
         ("tag:yaml.org,2002:", "str") | ("!" | "", "" | "!") => Ok(true),
         ("tag:yaml.org,2002:", "map" | "seq" | "int" | "float" | "bool" | "null") => Ok(false),
         (handle, suffix) => {
-            let message = format!("tags such as {handle}{suffix} mean nothing here");
+            let message = format!("YAML tags such as {handle}{suffix} are not supported");
             Err(refusal(Code::Syntax, message, place.span))
         }
     }

@@ -137,8 +137,8 @@ pub(super) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
 }
 
 fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &Fault<'_>) {
-    let what = if template.is_condition() { "a condition" } else { "a template" };
-    let message = format!("not {what}: {}", fault.error.reason);
+    let what = if template.is_condition() { "condition" } else { "template" };
+    let message = format!("invalid {what}: {}", fault.error.reason);
     let place = template.node.place;
     let first = fault.block.and_then(|block| block.lines().next());
     let span = first.map(|line| reader.report.locate(place, line));
@@ -155,8 +155,8 @@ fn check_formats(reader: &mut Reader<'_>, template: &Template<'_>, formats: &[&s
         let found = match check_format(format) {
             Ok(None) => continue,
             Ok(Some(meant)) => {
-                let message = "`YYYY` is the year of the week, and `DD` the day of the year";
-                let help = format!("say {meant:?}");
+                let message = "`YYYY` is the week-based year, and `DD` is the day of the year";
+                let help = format!("use {meant:?}");
                 Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help)
             }
             Err(reason) => Diagnostic::new(Severity::Error, Code::TemplateSyntax, reason),
@@ -179,7 +179,7 @@ fn check_disabled(
     let is_disabled = task.is_some_and(|task| task.disabled) && field == "outputs";
     let is_provided_for = |word: &&str| template.text.contains(*word);
     if is_disabled && !["default", "defined", ".state"].iter().any(is_provided_for) {
-        let message = format!("`{id}` is disabled, and puts nothing out");
+        let message = format!("`{id}` is disabled, so it has no outputs");
         let found = Diagnostic::new(Severity::Warning, Code::UnknownReference, message);
         template.report(reader, found.with_help("add `| default(\"\")`"), &reference.text);
     }
@@ -193,9 +193,13 @@ fn check_question(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Templat
     let Some(param) = text.strip_prefix("params.") else { return };
     let kind = scope.kind_of(param).filter(|_| template.is_condition());
     if let Some(question) = kind.and_then(|kind| condition::question(param, kind)) {
-        let message = format!("`{text}` is neither true nor false");
+        let message = format!("`{text}` is not a boolean");
         let found = Diagnostic::new(Severity::Error, Code::WrongType, message);
-        template.report(reader, found.with_help(format!("say `{question}`, for example")), text);
+        template.report(
+            reader,
+            found.with_help(format!("use a comparison such as `{question}`")),
+            text,
+        );
     }
 }
 
@@ -214,7 +218,7 @@ fn note_judged(reader: &mut Reader<'_>, scope: &Scope<'_>, role: Role, reference
 /// Reports conditions that ask for a state that no task is ever in.
 fn check_states(reader: &mut Reader<'_>, template: &Template<'_>) {
     for (text, meant) in state::unknown(template.text) {
-        let message = format!("no task is ever {text:?}");
+        let message = format!("unknown task state {text:?}");
         let found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
         template.report(reader, found.with_help(meant), text);
     }
@@ -222,7 +226,7 @@ fn check_states(reader: &mut Reader<'_>, template: &Template<'_>) {
 
 fn check_filters(reader: &mut Reader<'_>, template: &Template<'_>, filters: &[&str]) {
     for filter in filters.iter().copied().filter(|filter| !FILTERS.contains(filter)) {
-        let message = format!("there is no filter `{filter}`");
+        let message = format!("unknown filter `{filter}`");
         let mut found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
         found.help = name::nearest(filter, FILTERS.iter().copied())
             .map(|near| format!("did you mean `{near}`?"));
@@ -286,8 +290,9 @@ fn check_one(
         ("tasks", [id, rest @ ..]) => check_task(scope, template.role, id, rest),
         ("env", [variable, ..]) => check_variable(scope, template.role, variable),
         ("vars", _) if template.role == Role::Output => {
-            let message = "`vars` cannot be known in the outputs of a run: they are read later";
-            let help = "have a task put it out".to_owned();
+            let message =
+                "`vars` is not available in the outputs of a run, which are evaluated later";
+            let help = "write the value to a task output".to_owned();
             Err(Wrong::new(message.to_owned(), Some(help)))
         }
         ("env" | "params" | "tasks", []) | ("vars", _) => Ok(()),
@@ -303,18 +308,17 @@ fn check_one(
         (root, _) if AIRFLOW_WORDS.contains(&root) => Ok(()),
         (root, _) if is_of_item(scope, template.role, root) => Ok(()),
         ("secrets", _) => {
-            let message = "nothing can be done with a secret: its place stays open until a worker \
-                           has the task";
-            let help = "have it stand alone: `${{ secrets.NAME }}`".to_owned();
+            let message = "a secret cannot be used in an expression: only the worker has its value";
+            let help = "use the secret on its own: `${{ secrets.NAME }}`".to_owned();
             Err(Wrong::new(message.to_owned(), Some(help)))
         }
         ("needs" | "steps", [_, ..]) => {
-            let message = format!("what tasks come to is under `tasks`, not `{}`", reference.root);
-            Err(Wrong::new(message, Some(format!("say `{}`", foreign::of_task(&fields)))))
+            let message = format!("task results are under `tasks`, not `{}`", reference.root);
+            Err(Wrong::new(message, Some(format!("use `{}`", foreign::of_task(&fields)))))
         }
         ("inputs", [_, ..]) => {
-            let message = "the parameters of a run are under `params`, not `inputs`".to_owned();
-            Err(Wrong::new(message, Some(format!("say `params.{}`", fields.join(".")))))
+            let message = "run parameters are under `params`, not `inputs`".to_owned();
+            Err(Wrong::new(message, Some(format!("use `params.{}`", fields.join(".")))))
         }
         (root, _) => check_root(scope, template, root),
     };
@@ -380,26 +384,29 @@ fn check_param(scope: &Scope<'_>, param: &str) -> Result<(), Wrong> {
 
 fn check_variable(scope: &Scope<'_>, role: Role, variable: &str) -> Result<(), Wrong> {
     if matches!(role, Role::WorkflowEnv | Role::Default) {
-        let message = format!("`env.{variable}` is not known yet here");
-        return Err(Wrong::new(message, Some("put what both need under `params`".to_owned())));
+        let message = format!("`env.{variable}` is not available here yet");
+        return Err(Wrong::new(message, Some("put the shared value under `params`".to_owned())));
     }
     if let Some(text) = scope.env.get(variable) {
         if quorate_expression::secrets(text).next().is_none() {
             return Ok(());
         }
-        let message = format!("`env.{variable}` has a secret in it, and cannot be looked up");
-        return Err(Wrong::new(message, Some("the task has it in its environment".to_owned())));
+        let message = format!("`env.{variable}` contains a secret, so a template cannot read it");
+        return Err(Wrong::new(
+            message,
+            Some("read it from the environment of the task".to_owned()),
+        ));
     }
     let help = match name::nearest(variable, scope.env.keys().map(String::as_str)) {
         Some(near) => format!("did you mean `env.{near}`?"),
-        None => format!("say `env: {{{variable}: ...}}` at the top of the file"),
+        None => format!("add `env: {{{variable}: ...}}` at the top of the file"),
     };
-    Err(Wrong::new(format!("`env.{variable}` is not set for all tasks"), Some(help)))
+    Err(Wrong::new(format!("`env.{variable}` is not set in the workflow's `env`"), Some(help)))
 }
 
 fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<(), Wrong> {
     let Some(&position) = scope.positions.get(id) else {
-        return Err(Wrong::new(format!("there is no task `{id}`"), Some(near_task(scope, id))));
+        return Err(Wrong::new(format!("unknown task `{id}`"), Some(near_task(scope, id))));
     };
     if let [field, ..] = rest {
         check_fields("tasks.ID", &[field], &TASK_FIELDS)?;
@@ -410,16 +417,22 @@ fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<
     let reader = match role {
         Role::Output => return Ok(()),
         Role::WorkflowEnv => {
-            let message = format!("`tasks.{id}` cannot be known in the `env` of all tasks");
-            return Err(Wrong::new(message, Some("set it in the `env` of one task".to_owned())));
+            let message = format!("`tasks.{id}` is not available in the workflow's `env`");
+            return Err(Wrong::new(
+                message,
+                Some("set the variable in the `env` of a task".to_owned()),
+            ));
         }
         Role::Default => {
-            let message = format!("`tasks.{id}` cannot be known when the run starts");
-            return Err(Wrong::new(message, Some("a default is set before any task".to_owned())));
+            let message = format!("`tasks.{id}` is not available when the run starts");
+            return Err(Wrong::new(
+                message,
+                Some("defaults are evaluated before any task runs".to_owned()),
+            ));
         }
         Role::ConcurrencyKey => {
-            let message = format!("`tasks.{id}` cannot be known before the run begins");
-            let help = "the key is evaluated when it is submitted: use `params`".to_owned();
+            let message = format!("`tasks.{id}` is not available before the run starts");
+            let help = "the key is evaluated when the run is submitted; use `params`".to_owned();
             return Err(Wrong::new(message, Some(help)));
         }
         Role::Env(task)
@@ -432,7 +445,7 @@ fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<
         return Ok(());
     }
     let of = scope.tasks[reader].id.as_str();
-    let message = format!("`{of}` refers to `{id}`, but does not come after it");
+    let message = format!("`{of}` refers to `{id}`, but does not depend on it");
     Err(Wrong::new(message, Some(format!("add `{id}` to its `needs`"))))
 }
 
@@ -442,12 +455,9 @@ fn check_output(task: &TaskDefinition, output: Option<&str>) -> Result<(), Wrong
         _ if task.for_each.is_some() => {
             let is_name = |output: &&str| !output.starts_with(|c: char| c.is_ascii_digit());
             let Some(output) = output.filter(is_name) else { return Ok(()) };
-            let message = format!(
-                "`{}` is done for each item of a list, and its outputs are a list, too",
-                task.id
-            );
+            let message = format!("`{}` uses `for_each`, so its outputs are a list", task.id);
             let help = format!(
-                "say `outputs[0].{output}`, or `outputs | map(attribute=\"{output}\") | list`"
+                "use `outputs[0].{output}` or `outputs | map(attribute=\"{output}\") | list`"
             );
             return Err(Wrong::new(message, Some(help)));
         }
@@ -467,15 +477,15 @@ fn check_output(task: &TaskDefinition, output: Option<&str>) -> Result<(), Wrong
         Action::Noop | Action::Switch(_) | Action::Wait(_) => Vec::new(),
     };
     if known.is_empty() {
-        return Err(Wrong::new(format!("`{}` puts nothing out", task.id), None));
+        return Err(Wrong::new(format!("`{}` has no outputs", task.id), None));
     }
     let is_known = |output: &&str| known.iter().any(|name| name == output);
     let Some(output) = output.filter(|output| !is_known(output)) else { return Ok(()) };
     let help = match name::nearest(output, known.iter().map(String::as_str)) {
         Some(near) => format!("did you mean `{near}`?"),
-        None => format!("it puts out {}", known.join(", ")),
+        None => format!("available outputs: {}", known.join(", ")),
     };
-    Err(Wrong::new(format!("`{}` puts out no `{output}`", task.id), Some(help)))
+    Err(Wrong::new(format!("`{}` has no output `{output}`", task.id), Some(help)))
 }
 
 fn near_task(scope: &Scope<'_>, id: &str) -> String {
@@ -484,11 +494,11 @@ fn near_task(scope: &Scope<'_>, id: &str) -> String {
     if let Some(dashed) =
         ids.clone().find(|other| other.strip_prefix(id).is_some_and(|rest| rest.starts_with('-')))
     {
-        return format!("an id with a dash is written `tasks[\"{dashed}\"]`");
+        return format!("write an id with a dash as `tasks[\"{dashed}\"]`");
     }
     match name::nearest(id, ids.by_ref()) {
         Some(near) => format!("did you mean `{near}`?"),
-        None => "tasks are named by their `id`".to_owned(),
+        None => "refer to a task by its `id`".to_owned(),
     }
 }
 
@@ -496,7 +506,7 @@ fn check_fields(of: &str, fields: &[&str], known: &[&'static str]) -> Result<(),
     match fields {
         [field, ..] if !known.contains(field) => {
             let message = format!("`{of}` has no field `{field}`");
-            Err(Wrong::new(message, Some(format!("it has {}", known.join(", ")))))
+            Err(Wrong::new(message, Some(format!("available fields: {}", known.join(", ")))))
         }
         _ => Ok(()),
     }
@@ -516,15 +526,16 @@ fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<
     if let Role::Condition(task) = template.role
         && scope.tasks.get(task).is_some_and(|task| nested::is_of_item(task, root))
     {
-        let message =
-            format!("`{root}` is not known here: a condition is asked once, for all items");
+        let message = format!(
+            "`{root}` is not available here: the condition is evaluated once for all items"
+        );
         let help =
-            "leave items out of the list: `for_each: \"${{ params.list | reject('eq', 'b') }}\"`";
+            "filter the list instead: `for_each: \"${{ params.list | reject('eq', 'b') }}\"`";
         return Err(Wrong::new(message, Some(help.to_owned())));
     }
     if root == "item" || root == nested::INDEX {
-        let message = format!("`{root}` is known in what a task does `for_each` item alone");
-        let help = "say `for_each: [a, b]` beside what it does; `as` gives the item another name";
+        let message = format!("`{root}` is only available in a task with `for_each`");
+        let help = "add `for_each: [a, b]` to the task; `as` renames the item";
         return Err(Wrong::new(message, Some(help.to_owned())));
     }
     let mut unquoted = condition::unquoted(text);
@@ -535,9 +546,9 @@ fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<
         (None, Some(text), _) => condition::quote(text),
         (None, None, Some(near)) => format!("did you mean `{near}`?"),
         (None, None, None) => format!(
-            "a template can look up {}; and with `for_each` item and index",
+            "available names: {}; with `for_each` also item and index",
             [&ROOTS[..], &AIRFLOW_WORDS].concat().join(", ")
         ),
     };
-    Err(Wrong::new(format!("`{root}` is not known in a template"), Some(help)))
+    Err(Wrong::new(format!("unknown name `{root}` in a template"), Some(help)))
 }

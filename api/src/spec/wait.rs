@@ -54,11 +54,11 @@ pub(super) const WAIT: Schema = Schema {
         ("or", "any"),
     ],
     later: &[],
-    hints: &[("params", "what it waits for is there, or is not: it takes none")],
+    hints: &[("params", "a `wait` does not take parameters")],
 };
 
 pub(super) const TERM: Schema = Schema {
-    what: "a part of `wait`",
+    what: "a `wait` condition",
     keys: &[
         "for",
         "until",
@@ -80,7 +80,10 @@ pub(super) const TERM: Schema = Schema {
         ("or", "any"),
     ],
     later: &[],
-    hints: &[("timeout", "it stands beside the outermost `all` or `any`, and is for all of it")],
+    hints: &[(
+        "timeout",
+        "set `timeout` next to the outermost `all` or `any`; it covers the whole wait",
+    )],
 };
 
 /// What there may be one of, in the order in which it is asked for.
@@ -95,9 +98,8 @@ pub(super) fn read<'n>(
 ) -> (Action, Option<Poll>) {
     for key in ["retry", "timeout", "deadline", "on_lost", "on_master_loss", "shell", "capture"] {
         if let Some(item) = task.get(key) {
-            let message = format!("`{key}` means nothing to a `wait`");
-            let help =
-                "it goes on until it is over, or its own time is: `wait: {timeout: 3h, ...}`";
+            let message = format!("`{key}` does not apply to a `wait`");
+            let help = "to limit how long the task waits, use `wait: {timeout: 3h, ...}`";
             let place = item.key.map_or(item.node.place, |key| key.place);
             reader.report.error_with_help(Code::Conflict, place, &item.path, message, help);
         }
@@ -121,7 +123,7 @@ pub(super) fn read<'n>(
     if let Some(item) = fields.get("on_timeout") {
         const CHOICES: [(&str, OnOverdue); 2] =
             [("fail", OnOverdue::Fail), ("skip", OnOverdue::Skip)];
-        wait.on_timeout = reader.one_of(item, &CHOICES, "choice for `on_timeout`");
+        wait.on_timeout = reader.one_of(item, &CHOICES, "value for `on_timeout`");
     }
     let outputs = task.get("outputs");
     let looked_for = kind.filter(|kind| matches!(*kind, "file" | "http" | "sql"));
@@ -137,7 +139,8 @@ pub(super) fn read<'n>(
                 return (Action::Wait(wait), None);
             }
             if let Some(item) = outputs {
-                let message = "joined looks put out by themselves what they have found";
+                let message =
+                    "remove `outputs`: combined sensors output their results automatically";
                 reader.bad_value(item, Code::Conflict, message.to_owned());
             }
             Action::Wait(wait.clone())
@@ -159,16 +162,17 @@ fn check<'n>(
     wait: &mut Wait,
 ) {
     if wait.terms().count() > TERMS_MAX {
-        let message = format!("it waits for more than {TERMS_MAX} things");
+        let message = format!("too many wait conditions (limit {TERMS_MAX})");
         reader.bad_value(item, Code::Limit, message);
     }
     let looks = wait.looks();
     if looks > LOOKS_MAX {
-        let message = format!("it looks for more than {LOOKS_MAX} things at once");
+        let message = format!("too many sensors in one wait (limit {LOOKS_MAX})");
         reader.bad_value(item, Code::Limit, message);
     }
     if let Some(item) = fields.get("poll").filter(|_| looks == 0) {
-        let message = "`poll` means nothing here: nobody has to look, the cluster knows";
+        let message =
+            "`poll` has no effect here: the cluster detects this condition without polling";
         let found = Diagnostic::new(Severity::Note, Code::Conflict, message);
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
@@ -183,7 +187,7 @@ fn check<'n>(
     const CHOICES: [(&str, bool); 2] = [("fail", false), ("wait", true)];
     let patience = fields.get("on_failure");
     wait.is_patient =
-        patience.is_some_and(|item| reader.one_of(item, &CHOICES, "choice for `on_failure`"));
+        patience.is_some_and(|item| reader.one_of(item, &CHOICES, "value for `on_failure`"));
 }
 
 /// The key that says what is waited for: there must be one.
@@ -196,13 +200,13 @@ fn kind_of(
     let (first, second) = (found.next(), found.next());
     let (place, path) = (fields.place, &item.path);
     if let (Some(first), Some(second)) = (first, second) {
-        let message = format!("`{first}` and `{second}` exclude each other");
-        let help = "to wait for both, say `all: [{...}, {...}]`; for one of them, `any`";
+        let message = format!("`{first}` and `{second}` cannot be used together");
+        let help = "to wait for both, use `all: [{...}, {...}]`; for either, use `any`";
         reader.report.error_with_help(Code::Conflict, place, path, message, help);
     }
     if first.is_none() && !fields.is_refused {
-        let message = "it says nothing to wait for".to_owned();
-        let help = format!("say one of {}", KINDS.join(", "));
+        let message = "the wait has no condition".to_owned();
+        let help = format!("add one of: {}", KINDS.join(", "));
         reader.report.error_with_help(Code::MissingKey, place, path, message, help);
     }
     if first != Some("workflow") {
@@ -216,7 +220,7 @@ fn kind_of(
 /// Reports a key that says something of another that is not there.
 fn refuse(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, key: &str, of: &str) {
     if let Some(item) = fields.get(key) {
-        let message = format!("`{key}` says something of a {of}, and there is none");
+        let message = format!("`{key}` requires {of}");
         reader.bad_value(item, Code::Conflict, message);
     }
 }
@@ -240,7 +244,7 @@ fn condition<'n>(
         "workflow" => nodes.extend(runs(reader, found, fields).map(Node::Term)),
         "file" | "http" | "sql" => nodes.push(Node::Term(look::term(reader, found, index, kind))),
         _ => {
-            let Some(parts) = reader.list(found, "a list of what to wait for") else { return };
+            let Some(parts) = reader.list(found, "a list of conditions") else { return };
             let mut count = 0;
             for (at, node) in parts.iter().enumerate() {
                 let part = Item { node, key: None, path: Path::Index(&found.path, at) };
@@ -249,7 +253,7 @@ fn condition<'n>(
                 count += u32::from(nodes.len() > before);
             }
             if count == 0 {
-                let message = format!("`{kind}` has nothing to wait for");
+                let message = format!("`{kind}` has no conditions");
                 reader.bad_value(item, Code::BadValue, message);
                 return;
             }
@@ -282,8 +286,8 @@ fn until<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Optio
     let zone = Zone::default();
     let is_time = || zone.time_of_day(text, 0).or_else(|| zone.unix_ms(text)).is_some();
     if !text.contains("${{") && !is_time() {
-        let message = format!("{text:?} is neither a time span nor a point in time");
-        let help = "say 10m, 06:00, 2026-11-20 or 2026-11-20T09:30";
+        let message = format!("{text:?} is not a duration or a time");
+        let help = "use 10m, 06:00, 2026-11-20 or 2026-11-20T09:30";
         let place = item.node.place;
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
         return None;
@@ -325,9 +329,9 @@ fn window<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
     let known = Window::read(&ours).map(|_| ours.as_str());
     let help = match known.or_else(|| name::nearest(text, WINDOWS)) {
         Some(near) => format!("did you mean `{near}`?"),
-        None => format!("known are {}", WINDOWS.join(", ")),
+        None => format!("valid values: {}", WINDOWS.join(", ")),
     };
-    let message = format!("{text:?} means no hours or days");
+    let message = format!("unknown time window {text:?}");
     reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
     None
 }
@@ -367,9 +371,9 @@ pub(super) fn check_own(
             of.workflow.as_str() == workflow && of.task.is_none() && has_itself(&of.window)
         };
         if dependencies.any(is_own) {
-            let message = format!("task `{}` waits for the run that it is a part of", draft.id);
-            let help = "say which run before it is meant, as `logical_time: yesterday`; for a task \
-                        of the same run, say `needs`";
+            let message = format!("task `{}` waits for its own run", draft.id);
+            let help =
+                "select an earlier run (`logical_time: yesterday`), or use `needs` in one run";
             let found = Diagnostic::new(Severity::Error, Code::Conflict, message);
             let found = found.at(draft.place.span, format!("/tasks/{at}/wait"));
             reader.report.add(found.with_help(help));

@@ -170,7 +170,7 @@ mod tests {
                 "assigned_at": at(number * 10), "ended_at": at(number * 10 + 1),
             })
         };
-        let vain = Some("what it waits for is not there yet");
+        let vain = Some("the condition is not met yet");
         let task = json!({
             "id": "file", "position": 0, "title": "file", "kind": "file", "state": "succeeded",
             "stopping": false, "needs": [], "trigger_rule": "all_success", "attempts_begun": 3,

@@ -27,7 +27,7 @@ const WAITS_FOR_MAX: usize = 3;
 const FOUND_NOTHING: i32 = 75;
 
 /// The `reason` of such a poll.
-const NOT_THERE: &str = "what it waits for is not there yet";
+const NOT_THERE: &str = "the condition is not met yet";
 
 /// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

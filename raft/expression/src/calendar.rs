@@ -91,8 +91,9 @@ fn date(
     options.assert_all_used()?;
     let from = zone(state);
     let zone = match name {
-        Some(name) => Zone::named(name)
-            .ok_or_else(|| invalid(format!("date: there is no time zone {name:?}")))?,
+        Some(name) => {
+            Zone::named(name).ok_or_else(|| invalid(format!("date: unknown time zone {name:?}")))?
+        }
         None => from.clone(),
     };
     let instant = moment("date", text, &from)?.within(&from, &zone);
@@ -151,7 +152,7 @@ fn week(start: Option<&str>) -> Result<Period, Error> {
     let Some(start) = start else { return Ok(Period::Week(1)) };
     let mut days = (1..).zip(DAYS);
     days.find(|(_, day)| *day == start).map(|(number, _)| Period::Week(number)).ok_or_else(|| {
-        invalid(format!("{start:?} is no day of the week; they are {}", DAYS.join(", ")))
+        invalid(format!("unknown weekday {start:?}; valid values: {}", DAYS.join(", ")))
     })
 }
 
@@ -171,12 +172,12 @@ fn moment(filter: &str, value: &Item, zone: &Zone) -> Result<Moment, Error> {
             Some(text) => format!("{:?}", text.chars().take(40).collect::<String>()),
             None => format!("a {}", value.kind()),
         };
-        invalid(format!("{filter}: {shown} is neither a date nor a date-time"))
+        invalid(format!("{filter}: {shown} is not a date or a date-time"))
     })
 }
 
 fn out_of_range(filter: &str) -> Error {
-    invalid(format!("{filter}: beyond the calendar"))
+    invalid(format!("{filter}: the date is out of range"))
 }
 
 fn invalid(reason: String) -> Error {
@@ -273,7 +274,7 @@ mod tests {
         assert_eq!(day("ds | weekday"), "7");
         assert_eq!(day("ds | quarter"), "1");
         assert_eq!(day("'2028-12-31' | day_of_year"), "366");
-        assert!(day("ds | first_day_of_week('sun')").contains("\"sun\" is no day of the week"));
+        assert!(day("ds | first_day_of_week('sun')").contains("unknown weekday \"sun\""));
     }
 
     #[test]
@@ -285,17 +286,13 @@ mod tests {
         assert_eq!(day("'2026-07-01' | add_hours(1)"), "2026-07-01T01:00:00+02:00");
         assert_eq!(day("'2026-03-29' | timestamp"), "1774738800");
         for wrong in ["'2027-02-29' | date", "'soon' | add_days(1)", "7 | date", "none | week"] {
-            assert!(
-                day(wrong).contains("neither a date nor a date-time"),
-                "{wrong}: {}",
-                day(wrong)
-            );
+            assert!(day(wrong).contains("is not a date or a date-time"), "{wrong}: {}", day(wrong));
         }
         assert_eq!(day("gone | date"), "error: undefined value among gone");
-        assert!(day("ds | date(zone='Mars/Phobos')").contains("no time zone \"Mars/Phobos\""));
-        assert!(day("ds | date('nope')").contains("stands for nothing"));
+        assert!(day("ds | date(zone='Mars/Phobos')").contains("unknown time zone \"Mars/Phobos\""));
+        assert!(day("ds | date('nope')").contains("unknown field"));
         assert!(day("ds | add_days(99999999999)").starts_with("error: add_days"));
-        assert!(day("ds | add_years(9000)").contains("beyond the calendar"));
+        assert!(day("ds | add_years(9000)").contains("the date is out of range"));
         assert!(day("ds | add_days('1.5')").starts_with("error"));
     }
 

@@ -38,7 +38,8 @@ fn beside(value: &Item, other: &Item, is_order: bool) -> Result<Item, Error> {
         // It is not the same, and neither is more than the other.
         None if is_order => {
             let shown: String = text.chars().take(TEXT_SHOWN_MAX).collect();
-            let reason = format!("the text {shown:?} is compared with {other}, and is no number");
+            let reason =
+                format!("cannot compare the string {shown:?} with {other}: it is not a number");
             Err(Error::new(ErrorKind::InvalidOperation, reason))
         }
         None => Ok(value.clone()),
@@ -266,7 +267,7 @@ mod tests {
     #[test]
     fn a_word_is_neither_more_nor_less_than_a_number() {
         let told = |text: &str| evaluate_condition(text, &context()).unwrap_err().to_string();
-        let reason = "the text \"ten\" is compared with 10, and is no number";
+        let reason = "cannot compare the string \"ten\" with 10: it is not a number";
         assert_eq!(told("n.word > 10"), reason);
         assert_eq!(told("n.ten <= n.word"), reason);
         assert_eq!(told("t.gone > 10"), "undefined value among t.gone");

@@ -57,15 +57,15 @@ pub enum Repeated {
 pub enum CronError {
     /// It has too few fields, or too many.
     #[error(
-        "a cron pattern has 5 fields (minute, hour, day, month, weekday), or 6 with the seconds \
-         first, or 7 with the year last; this one has {count}"
+        "a cron pattern must have 5 fields (minute, hour, day, month, weekday), 6 with \
+         seconds first, or 7 with the year last; found {count}"
     )]
     Count {
         /// How many.
         count: usize,
     },
     /// A field makes no sense.
-    #[error("the {field} {text:?} makes no sense: {reason}")]
+    #[error("invalid {field} {text:?}: {reason}")]
     Field {
         /// Which.
         field: &'static str,
@@ -103,11 +103,11 @@ impl Cron {
                 FIELDS.iter().map(|other| if other == field { *text } else { "*" }).collect();
             let reason = match parse(&line.join(" "), dialect) {
                 Ok(_) if text.split(',').any(counts_back) => {
-                    "days are not counted back from the last one".to_owned()
+                    "offsets from the last day are not supported".to_owned()
                 }
                 // The parser takes it for nothing at all, and looks for that to the end of time.
                 Ok(_) if text.split(',').any(str::is_empty) => {
-                    "something is missing beside a comma".to_owned()
+                    "the list has an empty item".to_owned()
                 }
                 Ok(_) => continue,
                 Err(reason) => reason,
@@ -274,12 +274,12 @@ mod tests {
     #[test]
     fn says_which_field_makes_no_sense() {
         for text in ["", "* * * *", "* * * * * * * *"] {
-            assert!(refusal(text).starts_with("a cron pattern has 5 fields"), "{text}");
+            assert!(refusal(text).starts_with("a cron pattern must have 5 fields"), "{text}");
         }
-        assert!(refusal("61 * * * *").starts_with("the minute \"61\" makes no sense: "));
-        assert!(refusal("0 0 2 L-3 * *").starts_with("the day \"L-3\" makes no sense: "));
-        assert!(refusal("30 , * * *").starts_with("the hour \",\" makes no sense: "));
-        assert!(refusal("0 2 * * TOD").starts_with("the weekday \"TOD\" makes no sense: "));
+        assert!(refusal("61 * * * *").starts_with("invalid minute \"61\": "));
+        assert!(refusal("0 0 2 L-3 * *").starts_with("invalid day \"L-3\": "));
+        assert!(refusal("30 , * * *").starts_with("invalid hour \",\": "));
+        assert!(refusal("0 2 * * TOD").starts_with("invalid weekday \"TOD\": "));
         assert!(Cron::read("0 2 * * *", Dialect::Quartz).is_err(), "it has no seconds");
         assert!(Cron::read("0 2 * JUL-SEP *", Dialect::Posix).is_ok());
     }

@@ -28,7 +28,7 @@ pub struct DaySet(Vec<Days>);
 /// Why a text speaks of no days.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} means no days; write MON-FRI, 12-25 for every year, 2026-12-24, or \
+    "invalid days {0:?}; use MON-FRI, 12-25 for every year, 2026-12-24, or \
      2026-12-24..2027-01-02"
 )]
 pub struct DaysError(String);

@@ -92,8 +92,9 @@ pub fn evaluate(text: &str, context: &Context) -> Result<Value, ExpressionError>
     let value = value_of(expression, context)?;
     let text = filter::json(&value).map_err(|error| failed(&error, context, BTreeSet::new))?;
     // Deeper than JSON may be nested, it can be written and not be read.
-    serde_json::from_str(&text)
-        .map_err(|error| ExpressionError::Failed { reason: format!("comes to no value: {error}") })
+    serde_json::from_str(&text).map_err(|error| ExpressionError::Failed {
+        reason: format!("the result is not a valid value: {error}"),
+    })
 }
 
 /// Whether a condition holds: an expression, with or without `${{ }}` around it, that comes to
@@ -112,9 +113,9 @@ pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, Express
         return Ok(holds);
     }
     let mut shown = if value.is_none() {
-        "nothing".to_owned()
+        "none".to_owned()
     } else if value.kind() == ValueKind::String {
-        format!("the text {:?}", value.to_string())
+        format!("the string {:?}", value.to_string())
     } else if value.is_number() {
         format!("the number {value}")
     } else {
@@ -220,7 +221,7 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
 
 fn too_long(expression: &str) -> String {
     let bytes = expression.len();
-    format!("the expression takes {bytes} bytes; {EXPRESSION_BYTES_MAX} is the most")
+    format!("the expression is too long: {bytes} bytes, limit {EXPRESSION_BYTES_MAX}")
 }
 
 fn too_deep(refusal: Refusal) -> ExpressionError {
@@ -288,7 +289,7 @@ fn without_outputs(name: &str, context: &Context) -> Option<String> {
     let task = context.item().get_attr("tasks").ok()?.get_attr(id).ok()?;
     let state = task.get_attr("state").ok()?;
     let state = state.as_str().filter(|state| *state != "succeeded")?;
-    Some(format!("; `{id}` is {state}, and puts nothing out then: add `| default(\"\")`"))
+    Some(format!("; `{id}` is {state}, so it has no outputs: add `| default(\"\")`"))
 }
 
 fn engine() -> Environment<'static> {
@@ -439,7 +440,7 @@ mod tests {
         assert!(evaluate_condition(&deep, &context()).is_err());
         let long = format!("true{}", " ".repeat(EXPRESSION_BYTES_MAX));
         assert!(evaluate_condition(&long[..EXPRESSION_BYTES_MAX], &context()).unwrap());
-        let told = "the expression takes 16388 bytes; 16384 is the most";
+        let told = "the expression is too long: 16388 bytes, limit 16384";
         assert_eq!(evaluate_condition(&long, &context()).unwrap_err().to_string(), told);
         assert_eq!(references_of_condition(&long).unwrap_err().reason, told);
     }
@@ -477,12 +478,21 @@ mod tests {
         assert_eq!(holds("params.text"), Ok(false), "it is the text `false`");
         assert_eq!(holds("'True'"), Ok(true));
 
-        let other = "which is neither true nor false; compare it with something";
-        assert_eq!(holds("'no'"), Err(format!("comes to the text \"no\", {other}")));
-        assert_eq!(holds("params.n"), Err(format!("comes to the number 3, {other}")));
-        assert_eq!(holds("params.none"), Err(format!("comes to nothing, {other}")));
+        let other = "not true or false; use a comparison";
+        assert_eq!(
+            holds("'no'"),
+            Err(format!("the condition evaluates to the string \"no\", {other}"))
+        );
+        assert_eq!(
+            holds("params.n"),
+            Err(format!("the condition evaluates to the number 3, {other}"))
+        );
+        assert_eq!(holds("params.none"), Err(format!("the condition evaluates to none, {other}")));
         assert!(holds("params.long").unwrap_err().len() < 200);
-        assert_eq!(holds("params.list"), Err(format!("comes to a sequence, {other}")));
+        assert_eq!(
+            holds("params.list"),
+            Err(format!("the condition evaluates to a sequence, {other}"))
+        );
         assert_eq!(holds("params.gone"), Err("undefined value among params.gone".to_owned()));
         assert_eq!(holds("params.gone > 1"), Err("undefined value among params.gone".to_owned()));
         assert!(holds("params.n = 3").is_err() && holds("").is_err() && holds("1 2").is_err());
@@ -491,7 +501,8 @@ mod tests {
 
     #[test]
     fn the_outcome_is_known_only_where_it_is_given() {
-        let told = "success() and failure() are about what a task comes after: not known here";
+        let told = "success() and failure() are not available here: they test the dependencies of \
+            a task";
         let error = evaluate_condition("success()", &Context::default()).unwrap_err();
         assert_eq!(error.to_string(), told);
         assert!(evaluate_condition("always()", &Context::default()).unwrap());

@@ -100,7 +100,10 @@ pub(crate) fn add(engine: &mut Environment<'static>) {
 /// Whether no predecessor failed.
 fn outcome(state: &State<'_, '_>) -> Result<bool, Error> {
     state.lookup(OUTCOME).map(|good| good.is_true()).ok_or_else(|| {
-        invalid("success() and failure() are about what a task comes after: not known here")
+        invalid(
+            "success() and failure() are not available here: they test the dependencies of \
+             a task",
+        )
     })
 }
 
@@ -109,7 +112,7 @@ fn outcome(state: &State<'_, '_>) -> Result<bool, Error> {
 pub(crate) fn json(value: &Item) -> Result<String, Error> {
     let mut bounded = Bounded(Vec::new());
     serde_json::to_writer(&mut bounded, value)
-        .map_err(|error| invalid(format!("no JSON: {error}")))?;
+        .map_err(|error| invalid(format!("cannot convert to JSON: {error}")))?;
     Ok(String::from_utf8(bounded.0).expect("JSON is text"))
 }
 
@@ -119,7 +122,7 @@ struct Bounded(Vec<u8>);
 impl io::Write for Bounded {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0.len() + bytes.len() > RENDERED_BYTES_MAX {
-            let told = format!("it takes more than {RENDERED_BYTES_MAX} bytes");
+            let told = format!("the result exceeds the limit of {RENDERED_BYTES_MAX} bytes");
             return Err(io::Error::other(told));
         }
         self.0.extend_from_slice(bytes);
@@ -155,7 +158,7 @@ fn is_tree(value: &Item) -> bool {
 /// What a JSON text says.
 fn from_json(text: &str) -> Result<Item, Error> {
     let value: serde_json::Value = serde_json::from_str(text)
-        .map_err(|error| invalid(format!("from_json: not JSON: {error}")))?;
+        .map_err(|error| invalid(format!("from_json: invalid JSON: {error}")))?;
     Ok(Item::from(minijinja::value::Serde(value)))
 }
 
@@ -167,7 +170,7 @@ fn shell_quote(value: &Item) -> Result<String, Error> {
     let is_plain = !is_tree(value) && value.kind() != ValueKind::Bool;
     let text = if is_plain { value.to_string() } else { json(value)? };
     if text.contains('\0') {
-        return Err(invalid("shell_quote: no word of a shell can hold a zero byte"));
+        return Err(invalid("shell_quote: a shell argument cannot contain a NUL byte"));
     }
     // Within single quotes a shell reads nothing but the next single quote.
     Ok(format!("'{}'", text.replace('\'', r"'\''")))

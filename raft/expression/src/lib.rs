@@ -52,13 +52,13 @@ pub enum ExpressionError {
         reason: String,
     },
     /// It comes to more than [`RENDERED_BYTES_MAX`].
-    #[error("comes to {bytes} bytes; {RENDERED_BYTES_MAX} is the most")]
+    #[error("the result is too large: {bytes} bytes, limit {RENDERED_BYTES_MAX}")]
     TooLarge {
         /// How many.
         bytes: usize,
     },
     /// A condition that comes to something other than true or false.
-    #[error("comes to {value}, which is neither true nor false; compare it with something")]
+    #[error("the condition evaluates to {value}, not true or false; use a comparison")]
     NotACondition {
         /// What it comes to, shortened.
         value: String,

@@ -14,7 +14,7 @@ const FORMAT_BYTES_MAX: usize = 256;
 pub(crate) fn format(instant: &Zoned, format: &str) -> Result<String, String> {
     if format.len() > FORMAT_BYTES_MAX {
         return Err(format!(
-            "the format takes {} bytes; {FORMAT_BYTES_MAX} is the most",
+            "the format is too long: {} bytes, limit {FORMAT_BYTES_MAX}",
             format.len()
         ));
     }
@@ -61,7 +61,8 @@ pub fn check_format(text: &str) -> Result<Option<String>, String> {
 
 fn unknown(letters: &str, format: &str) -> String {
     format!(
-        "format {format:?}: `{letters}` stands for nothing; yyyy MM dd HH mm ss do, and so do %Y %m %d %H %M %S; text goes between single quotes"
+        "format {format:?}: unknown field `{letters}`; use yyyy MM dd HH mm ss or %Y \
+         %m %d %H %M %S, and put literal text in single quotes"
     )
 }
 
@@ -74,7 +75,7 @@ fn literal<'f>(rest: &'f str, text: &mut String) -> Result<&'f str, String> {
     let mut parts = rest;
     loop {
         let Some((part, behind)) = parts.split_once('\'') else {
-            return Err("a quote in the format is never closed".to_owned());
+            return Err("the format has an unclosed quote".to_owned());
         };
         text.push_str(part);
         match behind.strip_prefix('\'') {
@@ -173,16 +174,16 @@ mod tests {
         for fine in ["yyyy-MM-dd", "YYYY-'W'ww", "yyyy-DDD", "%Y-%m-%d", "yyyyMM'DD'"] {
             assert_eq!(check(fine), Ok(None), "{fine}");
         }
-        assert!(check("QQQ").unwrap_err().contains("`QQQ` stands for nothing"));
+        assert!(check("QQQ").unwrap_err().contains("unknown field `QQQ`"));
     }
 
     #[test]
     fn refuses_what_stands_for_nothing() {
-        assert!(format("yyyy-mm-dd at").unwrap_err().contains("`t` stands for nothing"));
+        assert!(format("yyyy-mm-dd at").unwrap_err().contains("unknown field `t`"));
         assert!(format("yyyyy-MMMMM").unwrap_err().contains("`MMMMM`"));
         assert!(format("'open").unwrap_err().contains("never closed"));
         assert!(format("%J").is_err());
         assert!(format(&"%Y".repeat(128)).is_ok());
-        assert!(format(&format!("{}-", "%Y".repeat(128))).unwrap_err().contains("256 is the most"));
+        assert!(format(&format!("{}-", "%Y".repeat(128))).unwrap_err().contains("limit 256"));
     }
 }

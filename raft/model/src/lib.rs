@@ -36,6 +36,7 @@ mod secret;
 mod setting;
 mod settle;
 mod state;
+mod stored_text;
 mod task;
 mod token;
 mod trigger;

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::workflow::{Demand, Resources};
 use crate::{Flight, Name, State, TaskId, Worker, WorkerId};
 
-/// The reason a ready or running task is blocked. Its `Display` text completes "waits for ...".
+/// The reason a ready or running task is blocked. Its `Display` text completes "waiting for ...".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// The task's pool does not exist.
@@ -149,34 +149,39 @@ fn is_last_slot(worker: &Worker, wanted: Resources) -> bool {
     worker.slots_free() > 0 && wanted.fit_in(free) && fits_once
 }
 
-// `AdvanceClock` copies this text into the note of a task that reaches its dispatch timeout.
-// Stored text: part of format 1, do not reword.
+// Apply must not store this text; it uses `stored_text::obstacle`.
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoSuchPool { pool } => write!(f, "the pool {pool}, which does not exist"),
+            Self::NoSuchPool { pool } => write!(f, "pool {pool}, which does not exist"),
             Self::PoolTooSmall { pool, slots: 0, .. } => {
-                write!(f, "a slot of the pool {pool}, which is closed: it has none")
+                write!(f, "a slot in pool {pool}, which is closed (0 slots)")
             }
             Self::PoolTooSmall { pool, wanted, slots } => {
-                write!(f, "{wanted} slots of the pool {pool}, which has {slots}")
+                write!(f, "{wanted} slots in pool {pool}, which has only {slots}")
             }
             Self::PoolTaken { pool, taken, slots } => {
-                write!(f, "a slot of the pool {pool}; {taken} of {slots} are taken")
+                write!(f, "a slot in pool {pool} ({taken} of {slots} in use)")
             }
-            Self::NoWorker => f.write_str("a worker; none is live"),
-            Self::NoLabels { labels } => write!(f, "a worker with {labels}; there is none"),
-            Self::TooLarge { wanted } => write!(f, "a worker with {wanted}; there is none"),
-            Self::Barred => {
-                f.write_str("a worker that takes tasks; those that suit are drained or leaving")
+            Self::NoWorker => f.write_str("a worker; no worker is live"),
+            Self::NoLabels { labels } => {
+                write!(f, "a worker with {labels}; no live worker matches")
             }
+            Self::TooLarge { wanted } => {
+                write!(f, "a worker with {wanted}; no live worker is large enough")
+            }
+            Self::Barred => f.write_str(
+                "an eligible worker; all matching workers are drained, shutting down or \
+                 quarantined",
+            ),
             Self::Away { worker, name } => write!(
                 f,
-                "the worker {name}, which cannot be reached: it goes on there, and begins nowhere \
-                 else. If that machine is off for good: quorate worker forget {worker}"
+                "worker {name}, which is unreachable; the task continues there and will not \
+                 start elsewhere. If that machine is permanently down, run: quorate worker \
+                 forget {worker}"
             ),
             Self::Spared => {
-                f.write_str("room beside what is kept free for what comes due meanwhile")
+                f.write_str("free capacity; the remainder is reserved for higher-priority runs")
             }
             Self::Full { labels, resources } => {
                 f.write_str("a free slot")?;

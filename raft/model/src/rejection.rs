@@ -1,8 +1,8 @@
 //! Reasons for rejecting a command.
 //!
-//! The fields of a [`Rejection`] are stored under idempotency keys. Its message is stored too when
-//! a schedule, backfill, trigger or sub-workflow task fails to start a run. Every rejection that
-//! starting a run can return is therefore marked as stored text.
+//! The fields of a [`Rejection`] are stored under idempotency keys. When a schedule, backfill,
+//! trigger or sub-workflow task fails to start a run, apply stores a message too. That message
+//! comes from the `stored_text` module, so the `Display` texts here are free to change.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,14 +19,12 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     /// The workflow does not exist.
-    // Stored text: part of format 1, do not reword.
-    #[error("no workflow {workflow}")]
+    #[error("workflow {workflow} not found")]
     NoSuchWorkflow {
         /// The workflow name.
         workflow: Name,
     },
     /// The workflow version does not exist, or is no longer kept.
-    // Stored text: part of format 1, do not reword.
     #[error("workflow {workflow} has no version {version}")]
     NoSuchVersion {
         /// The workflow name.
@@ -48,12 +46,13 @@ pub enum Rejection {
         current: u32,
     },
     /// The workflow definition is invalid.
-    // Stored text: part of format 1, do not reword.
-    #[error("the workflow is not valid: {0}")]
+    #[error("invalid workflow: {0}")]
     BadDefinition(DefinitionError),
     /// The parameters, variables and labels are too large.
-    // Stored text: part of format 1, do not reword.
-    #[error("the parameters, variables and labels take {bytes} bytes; {bytes_max} is the most")]
+    #[error(
+        "the parameters, variables and labels are too large: {bytes} bytes, limit \
+         {bytes_max}"
+    )]
     ParamsTooLarge {
         /// Their total size in bytes.
         bytes: u64,
@@ -61,8 +60,7 @@ pub enum Rejection {
         bytes_max: u64,
     },
     /// A run with this id already exists.
-    // Stored text: part of format 1, do not reword.
-    #[error("run {run} exists already")]
+    #[error("run {run} already exists")]
     RunExists {
         /// The run id.
         run: RunId,
@@ -205,10 +203,9 @@ pub enum Rejection {
         bytes_max: u32,
     },
     /// The workflow is at its concurrency limit and is configured to skip new runs.
-    // Stored text: part of format 1, do not reword.
     #[error(
-        "run {run} of workflow {workflow} is under way, and {limit} at once is the most: wait for \
-         it, or cancel it"
+        "workflow {workflow} is at its concurrency limit of {limit}; wait for run \
+         {run} or cancel it"
     )]
     RunSkipped {
         /// The workflow name.
@@ -242,8 +239,10 @@ pub enum Rejection {
         schedule: ScheduleId,
     },
     /// The queue already holds [`QUEUED_RUNS_MAX`](crate::QUEUED_RUNS_MAX) runs.
-    // Stored text: part of format 1, do not reword.
-    #[error("{queued_max} runs of workflow {workflow} wait already, the most: cancel some")]
+    #[error(
+        "the queue of workflow {workflow} is full (limit {queued_max}); cancel some \
+         queued runs"
+    )]
     QueueFull {
         /// The workflow name.
         workflow: Name,
@@ -293,8 +292,7 @@ pub enum Rejection {
         status: String,
     },
     /// The task cannot be marked as already finished in a new run, or be its first task.
-    // Stored text: part of format 1, do not reword.
-    #[error("the task at position {position} cannot be what the run has behind it or begins with")]
+    #[error("the task at position {position} cannot be reused or be the first task of the run")]
     BadHeadStart {
         /// The task's position in the definition.
         position: u32,

@@ -18,21 +18,21 @@ const FORGET_AFTER: DurationMs = DurationMs(24 * 3_600_000);
 /// and only their end is an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Worker {
-    /// For people; not unique.
+    /// Display name; not unique.
     pub name: Name,
     /// Matched against those that tasks ask for.
     pub labels: BTreeMap<Name, String>,
     /// How many tasks it runs at once. At least 1.
     pub slots: u32,
-    /// What it has for tasks that say how much they take.
+    /// Total CPU and memory available to tasks that request resources.
     pub resources: Resources,
-    /// How much of that is taken up.
+    /// Resources in use.
     pub taken: Resources,
-    /// How it holds the processes of a task together.
+    /// How the worker contains the processes of a task.
     pub containment: Containment,
     /// How long it may go unheard before its lease can end.
     pub lease: DurationMs,
-    /// Its present registration.
+    /// The epoch of the current registration.
     pub epoch: Epoch,
     /// When it last registered, and by which entry.
     pub registered: Mark,
@@ -64,7 +64,7 @@ pub struct Drain {
 /// A clock that runs too fast or too slow beside the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Quarantine {
-    /// By how many millionths it was found to be too fast; negative if it is too slow.
+    /// Clock drift in parts per million: positive if the clock is fast, negative if it is slow.
     pub drift_ppm: i32,
     /// Since when, and by which entry.
     pub mark: Mark,
@@ -79,16 +79,16 @@ pub struct Registration {
     pub epoch: Epoch,
 }
 
-/// How a worker makes sure that a task dies with all its processes.
+/// How a worker ensures that all processes of a task are killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Containment {
-    /// A PID namespace for each task: the kernel ends all of it at once, and nothing gets out.
+    /// One PID namespace per task. The kernel kills all its processes at once, and none can escape.
     Pidns,
-    /// A control group for each task, ended as a whole; nothing gets out.
+    /// One cgroup per task, killed as a whole. No process can escape.
     Cgroup,
-    /// A process group, and a sweep for what left it. What hides from the sweep can outlive
-    /// the lease, so two attempts of a task may overlap.
+    /// A process group, plus a scan for processes that left it. A process that evades the scan can
+    /// outlive the lease, so two attempts of a task may overlap.
     Pgroup,
 }
 
@@ -112,14 +112,19 @@ impl FromStr for Containment {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|containment| containment.text() == text);
-        found.ok_or_else(|| format!("{text:?} is none of {}", Self::ALL.map(Self::text).join(", ")))
+        found.ok_or_else(|| {
+            format!(
+                "unknown containment {text:?}; use one of: {}",
+                Self::ALL.map(Self::text).join(", ")
+            )
+        })
     }
 }
 
-/// Whether a worker may be given work.
+/// Whether a worker holds a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum WorkerStatus {
-    /// It holds a lease.
+    /// The worker holds a lease.
     Live,
     /// Its lease ended. It must register again.
     Gone {
@@ -130,18 +135,18 @@ pub enum WorkerStatus {
     },
 }
 
-/// Why a lease ended.
+/// The reason a lease ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeaseEnd {
-    /// It was not heard for longer than the lease and its margins.
+    /// The worker was unreachable for longer than the lease and its safety margins.
     Expired,
-    /// It said that it stops, and that it runs nothing.
+    /// The worker shut down with no running tasks and released the lease.
     Released,
 }
 
 impl Worker {
-    /// Its present registration.
+    /// Returns the current registration.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch

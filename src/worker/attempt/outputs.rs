@@ -44,7 +44,7 @@ impl Outputs {
     /// Takes in what follows [`LINE_PREFIX`] on a line.
     pub(crate) fn line(&mut self, text: &[u8]) {
         let taken = str::from_utf8(text)
-            .map_err(|_| "an output on stdout is not UTF-8".to_owned())
+            .map_err(|_| "an output on stdout is not valid UTF-8".to_owned())
             .and_then(|text| {
                 let (key, value) = text.split_once('=').ok_or_else(|| no_key(text))?;
                 self.insert(key.trim(), value.trim_end_matches('\r').into())
@@ -58,7 +58,7 @@ impl Outputs {
     pub(super) fn take_printed(&mut self, printed: Printed, log: &Path) {
         let taken = printed::read(log, FILE_BYTES_MAX).and_then(|text| match printed {
             Printed::Stdout => self.insert("stdout", text.trim_end_matches(['\r', '\n']).into()),
-            Printed::Json => self.parse_object("what it printed", &text),
+            Printed::Json => self.parse_object("the task's stdout", &text),
         });
         if let Err(reason) = taken {
             self.fault(reason);
@@ -98,8 +98,9 @@ impl Outputs {
         while let Some(line) = lines.next() {
             let heredoc = line.split_once("<<").filter(|(key, _)| !key.contains('='));
             if let Some((key, end)) = heredoc {
-                let value = until(&mut lines, end.trim())
-                    .ok_or_else(|| format!("the output {key:?} does not end with {end:?}"))?;
+                let value = until(&mut lines, end.trim()).ok_or_else(|| {
+                    format!("output {key:?} is missing its closing delimiter {end:?}")
+                })?;
                 self.insert(key.trim(), value.into())?;
             } else if let Some((key, value)) = line.split_once('=') {
                 self.insert(key.trim(), value.into())?;
@@ -117,7 +118,7 @@ impl Outputs {
     }
 
     fn insert(&mut self, key: &str, value: Value) -> Result<(), String> {
-        key.parse::<Name>().map_err(|error| format!("an output has a bad name: {error}"))?;
+        key.parse::<Name>().map_err(|error| format!("invalid output name: {error}"))?;
         if depth(&value) > OUTPUT_DEPTH_MAX {
             return Err(format!(
                 "output {key:?} exceeds the nesting limit of {OUTPUT_DEPTH_MAX} levels; use an \
@@ -158,7 +159,7 @@ fn until(lines: &mut std::str::Lines<'_>, end: &str) -> Option<String> {
 }
 
 fn read(path: &Path) -> Result<Option<String>, String> {
-    let failed = |error: io::Error| format!("$QUORATE_OUTPUT cannot be read: {error}");
+    let failed = |error: io::Error| format!("cannot read $QUORATE_OUTPUT: {error}");
     let file = match open_plain(File::options().read(true), path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -172,12 +173,15 @@ fn read(path: &Path) -> Result<Option<String>, String> {
 
 fn too_large(bytes: usize) -> String {
     let kib_max = OUTPUT_BYTES_MAX / 1024;
-    format!("the outputs take {bytes} bytes or more; {kib_max} KiB is the most: use an artifact")
+    format!(
+        "the outputs are too large: at least {bytes} bytes, limit {kib_max} KiB; use \
+         an artifact"
+    )
 }
 
 fn no_key(line: &str) -> String {
     let shown: String = line.chars().take(80).collect();
-    format!("an output is written key=value, key<<END or as a JSON object, not {shown:?}")
+    format!("invalid output {shown:?}; use key=value, key<<END or a JSON object")
 }
 
 #[cfg(test)]
@@ -233,10 +237,10 @@ mod tests {
     fn says_what_is_malformed() {
         for (text, word) in [
             ("no equals sign\n", "key=value"),
-            ("a b=1\n", "bad name"),
-            ("x<<END\nnever ends\n", "does not end with \"END\""),
+            ("a b=1\n", "invalid output name"),
+            ("x<<END\nnever ends\n", "missing its closing delimiter \"END\""),
             ("{\"a\": ", "not a JSON object"),
-            ("{\"\": 1}", "bad name"),
+            ("{\"\": 1}", "invalid output name"),
         ] {
             let reason = of_file(text).unwrap_err();
             assert!(reason.contains(word), "{text:?}: {reason}");
@@ -259,7 +263,7 @@ mod tests {
         assert_eq!(printed(Printed::Stdout, text), Ok(Some(whole.to_owned())));
         assert_eq!(printed(Printed::Json, text), Ok(Some(r#"{"a":[1,2]}"#.to_owned())));
         assert!(
-            printed(Printed::Json, "t stdout F [1]\n").unwrap_err().contains("what it printed")
+            printed(Printed::Json, "t stdout F [1]\n").unwrap_err().contains("the task's stdout")
         );
         let line = format!("t stdout F {}\n", "x".repeat(1_000));
         assert!(printed(Printed::Stdout, &line.repeat(200)).unwrap_err().contains("64 KiB"));

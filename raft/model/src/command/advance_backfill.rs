@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Given, Rejection, Reply, StartRun, WorkflowSource};
 use crate::state::{Output, State};
 use crate::workflow::PRIORITY_MAX;
-use crate::{BackfillId, Trigger};
+use crate::{BackfillId, Trigger, stored_text};
 
 /// Starts the next run of a backfill. Proposed by the leader, which evaluates the parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,8 +50,7 @@ impl AdvanceBackfill {
                 priority: Some(-PRIORITY_MAX),
                 ..StartRun::new(run, source)
             };
-            // Stored text: part of format 1, do not reword.
-            start.apply(state, output).map_err(|rejection| rejection.to_string())
+            start.apply(state, output).map_err(|rejection| stored_text::rejection(&rejection))
         });
         // The run has already finished if none of its tasks does any work.
         let has_ended = state.runs.get(&run).is_some_and(|run| run.has_ended());

@@ -7,7 +7,7 @@ use crate::state::{Output, State, Timer};
 use crate::workflow::{Action, OnTimeout};
 use crate::{
     AlertKind, Dispatch, Effect, Event, RunStop, StopReason, TaskEnd, TaskId, TaskStatus, alert,
-    settle, wait,
+    settle, stored_text, wait,
 };
 
 /// Maximum number of timers that one entry fires, so that no entry blocks apply for long. Remaining
@@ -72,6 +72,7 @@ fn fire(state: &mut State, output: &mut Output, timer: Timer) {
 fn give_up(state: &mut State, output: &mut Output, task: TaskId) {
     let Some(obstacle) = state.obstacle(task) else { return };
     state.unmark_ready(task);
+    let obstacle = stored_text::obstacle(&obstacle);
     // Stored text: part of format 1, do not reword.
     state.task_mut(task).note = Some(format!("not begun in time: it waited for {obstacle}"));
     settle::end_task(state, output, task, TaskEnd::Failed);

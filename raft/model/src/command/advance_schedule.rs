@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Given, Rejection, Reply, StartRun, WorkflowSource};
 use crate::schedule::{ON_TIME_WITHIN, Pass, ScheduleId, Tick, TickEnd, Upcoming};
 use crate::state::{Output, State};
-use crate::{AlertKind, DurationMs, Trigger, UnixMs, alert, mutant};
+use crate::{AlertKind, DurationMs, Trigger, UnixMs, alert, mutant, stored_text};
 
 /// Processes the next due times of a schedule and records the following one. Proposed by the
 /// leader, which interprets calendars and clocks.
@@ -150,8 +150,7 @@ fn fire(
     match start.apply(state, output) {
         Ok(_) => TickEnd::Fired { run },
         Err(rejection) => {
-            // Stored text: part of format 1, do not reword.
-            let why = Pass::Refused { reason: rejection.to_string() };
+            let why = Pass::Refused { reason: stored_text::rejection(&rejection) };
             if !rejection.is_meant() {
                 tell(state, schedule, (at, 1), &why);
             }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{RefuseEvent, Rejection, Reply, StartRun};
 use crate::state::{Output, State};
-use crate::{Name, RunId};
+use crate::{Name, RunId, stored_text};
 
 /// Fires a trigger for a finished run. Proposed by the leader, which evaluates the parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,8 +29,7 @@ impl FireTrigger {
         // This entry consumes the event, whether or not the run starts.
         let (reason, is_meant) = match start.map(|start| start.apply(state, output)) {
             Ok(Ok(_)) => return Ok(Reply::Done),
-            // Stored text: part of format 1, do not reword.
-            Ok(Err(rejection)) => (rejection.to_string(), rejection.is_meant()),
+            Ok(Err(rejection)) => (stored_text::rejection(&rejection), rejection.is_meant()),
             Err(reason) => (reason, false),
         };
         RefuseEvent { workflow, trigger, reason, is_meant }.apply(state, output)

@@ -11,7 +11,7 @@ use crate::workflow::{
 };
 use crate::{
     Attempt, Carried, HeadStart, Items, Json, NESTING_MAX, Name, Parent, Run, RunId, TaskEnd,
-    TaskId, Trigger, Turn, child, fate, lane,
+    TaskId, Trigger, Turn, child, fate, lane, stored_text,
 };
 
 /// Starts a child run as the next attempt of a sub-workflow or `for_each` task. Proposed by the
@@ -140,8 +140,7 @@ fn check_turn(
     concurrency: Option<&Concurrency>,
 ) -> Result<(), String> {
     lane::admit(state, (workflow, &turn.key), turn.gives_way, concurrency)
-        // Stored text: part of format 1, do not reword.
-        .map_err(|refused| refused.to_string())?;
+        .map_err(|refused| stored_text::rejection(&refused))?;
     let lane = (workflow.clone(), turn.key.clone());
     let first =
         around.and_then(|run| lane::closed_by(state, run, &lane, concurrency, turn.gives_way));

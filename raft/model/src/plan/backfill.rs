@@ -92,7 +92,7 @@ pub fn steps(
         let next = (*begun..).zip(instants.iter().skip(*begun as usize)).take(room);
         next.take_while(|_| budget.has_fuel()).map(move |(position, &instant)| {
             let run = one.backfill.run(one.id, position);
-            let gone = || format!("version {} is kept no longer", one.backfill.version);
+            let gone = || format!("version {} is no longer kept", one.backfill.version);
             let definition = one.definition.as_deref().ok_or_else(gone);
             let given = definition
                 .and_then(|definition| complete(&Step { due: one, definition, run, instant }));

@@ -38,7 +38,7 @@ pub(super) fn start(
     let of = state.runs().get(&task.run).and_then(|run| run.parent.as_ref());
     if of.is_some_and(|parent| parent.depth >= NESTING_MAX) {
         let reason = format!(
-            "it would begin a run within {NESTING_MAX} others, which is the most; does a workflow \
+            "the run would be nested more than {NESTING_MAX} levels deep; does a workflow \
              call itself?"
         );
         return Err(failed("workflow", reason));
@@ -60,19 +60,21 @@ fn workflow(
 ) -> Result<ChildWork, TemplateError> {
     let Some(Action::Workflow(call)) = Scope::of(state, task).map(|scope| &scope.task.action)
     else {
-        return Err(failed("workflow", "it names none".to_owned()));
+        return Err(failed("workflow", "the task does not name a workflow".to_owned()));
     };
     let Call { workflow, version, params, .. } = call;
     let Some(found) = state.workflows().get(workflow) else {
         let reason = format!(
-            "there is no workflow {workflow}; put it first: quorate apply -f {workflow}.quorate.yaml"
+            "workflow {workflow} not found; create it first: quorate apply -f \
+             {workflow}.quorate.yaml"
         );
         return Err(failed("workflow", reason));
     };
     let version = version.unwrap_or_else(|| found.latest().0);
     if !found.versions.contains_key(&version) {
         let latest = found.latest().0;
-        let reason = format!("{workflow} has no version {version}; the newest is {latest}");
+        let reason =
+            format!("workflow {workflow} has no version {version}; the latest is {latest}");
         return Err(failed("workflow", reason));
     }
     let params = Json::new(&rendering.value(state, task, "workflow.params", params.value())?);
@@ -107,19 +109,20 @@ fn items(
             shown.truncate(shown.floor_char_boundary(TEXT_SHOWN_MAX));
             shown.push('…');
         }
-        let reason =
-            format!("comes to {shown}, which is no list; write it as JSON: [\"a\", \"b\"]");
+        let reason = format!("expected a list, got {shown}; write it as JSON: [\"a\", \"b\"]");
         return Err(failed(place, reason));
     };
     let items: Vec<Json> = items.iter().map(Json::new).collect();
     let bytes = items.iter().map(|item| item.as_str().len()).sum::<usize>();
     if items.len() > ITEMS_MAX {
-        let reason = format!("{} items; {ITEMS_MAX} is the most: group them", items.len());
+        let reason =
+            format!("too many items: {}, limit {ITEMS_MAX}; group them into batches", items.len());
         return Err(failed(place, reason));
     }
     if bytes > ITEMS_BYTES_MAX {
-        let way_out = "let an item say where its data is";
-        let reason = format!("takes {bytes} bytes; {ITEMS_BYTES_MAX} is the most: {way_out}");
+        let way_out = "pass references to the data instead";
+        let reason =
+            format!("the list is too large: {bytes} bytes, limit {ITEMS_BYTES_MAX}; {way_out}");
         return Err(failed(place, reason));
     }
     Ok(items)

@@ -60,7 +60,7 @@ pub(super) fn decide(
         && !rendering.condition(state, task, "when", when)?
     {
         let shown = &when[..when.floor_char_boundary(CONDITION_SHOWN_MAX)];
-        let because = format!("its condition does not hold: {shown}");
+        let because = format!("condition is false: {shown}");
         return Ok(Command::SkipTask(SkipTask { task, because }));
     }
     if said.is_nested() {

@@ -303,7 +303,7 @@ impl Renderer {
         let zone = Zone::named(name).ok_or_else(|| TemplateError {
             place: "timezone".to_owned(),
             reason: ExpressionError::Failed {
-                reason: format!("this node knows no time zone {name:?}"),
+                reason: format!("time zone {name:?} is unknown on this node"),
             },
         })?;
         let tasks =
@@ -401,9 +401,8 @@ impl Pass {
                     let at = u32::try_from(told.len()).unwrap_or(u32::MAX);
                     let settings = state.settings(SettingKind::Secret);
                     let (secret, _) = settings.get_key_value(secret).ok_or_else(|| {
-                        let reason = format!(
-                            "there is no secret {secret}; `quorate secret set {secret}` sets it"
-                        );
+                        let reason =
+                            format!("secret {secret} not found; run `quorate secret set {secret}`");
                         let reason = ExpressionError::Failed { reason };
                         TemplateError { place: place.to_owned(), reason }
                     })?;
@@ -446,7 +445,8 @@ impl Pass {
         let name = self.text(place, name)?;
         state.environment(&name).ok_or_else(|| {
             let reason = format!(
-                "there is none called {name:?}; `quorate environment set {name} NAME=VALUE` makes it"
+                "environment {name:?} not found; create it with `quorate environment set \
+                 {name} NAME=VALUE`"
             );
             TemplateError { place: place.to_owned(), reason: ExpressionError::Failed { reason } }
         })

@@ -136,7 +136,9 @@ impl DueSchedule {
     ///
     /// If what it says makes no sense to this node.
     pub fn ticks(&self) -> Result<Ticks<'_>, String> {
-        let said = self.said().ok_or_else(|| format!("{} has none", self.id.workflow))?;
+        let said = self
+            .said()
+            .ok_or_else(|| format!("workflow {} has no such schedule", self.id.workflow))?;
         self.ticks_of(said)
     }
 
@@ -161,7 +163,7 @@ impl DueSchedule {
         let calendar = self.said()?.calendar.as_ref()?;
         if self.calendar(calendar).is_none() {
             let reason = format!(
-                "there is no calendar {calendar}; `quorate calendar set {calendar}` makes it"
+                "calendar {calendar} not found; create it with `quorate calendar set {calendar}`"
             );
             return Some(Pass::Refused { reason });
         }
@@ -423,8 +425,11 @@ impl Policy {
     /// Why not all instants are made up for.
     fn bounds(&self) -> String {
         let CatchUp { window, limit, .. } = self.catch_up;
-        let window = window.map(|window| format!(" of the last {} s", window.0 / 1_000));
+        let window = window.map(|window| format!(" in the last {} s", window.0 / 1_000));
         let window = window.unwrap_or_default();
-        format!("catchup makes up for {limit} instants{window} at most; a backfill does for others")
+        format!(
+            "catch-up is limited to {limit} scheduled times{window}; use a backfill for \
+             the rest"
+        )
     }
 }

@@ -45,7 +45,7 @@ impl<'a> Ticks<'a> {
     /// If its pattern makes no sense, or there is no such time zone.
     pub fn of(said: &'a ScheduleDefinition, calendar: Option<&Calendar>) -> Result<Self, String> {
         let name = said.timezone.as_deref().unwrap_or(ZONE_DEFAULT);
-        let zone = Zone::named(name).ok_or_else(|| format!("there is no time zone {name:?}"))?;
+        let zone = Zone::named(name).ok_or_else(|| format!("unknown time zone {name:?}"))?;
         let days = calendar.map(days).transpose()?;
         let Timing::Cron { pattern, is_quartz } = &said.timing else {
             return Ok(Self { said, zone, clock: None, days });

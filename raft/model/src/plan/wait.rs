@@ -43,21 +43,21 @@ fn progress(
             let text = rendering.text(state, task, "wait.until", text)?;
             let at = zone.time_of_day(&text, about.0).or_else(|| zone.unix_ms(&text));
             let at = at.ok_or_else(|| {
-                failed(format!("{text:?} is no point in time; say 06:00 or 2026-11-20T09:30"))
+                failed(format!("invalid time {text:?}; use 06:00 or 2026-11-20T09:30"))
             })?;
             Ok(Progress::Time(UnixMs(at)))
         }
         Term::Runs(Dependency { workflow, window, .. }) => {
             if !state.workflows().contains_key(workflow) {
                 return Err(failed(format!(
-                    "there is no workflow {workflow}; put it first: quorate apply -f \
+                    "workflow {workflow} not found; create it first: quorate apply -f \
                      {workflow}.quorate.yaml"
                 )));
             }
             let words = Window::read(window);
             let found = words.map(|words| words.stretches(about.0, &zone)).unwrap_or_default();
             if found.is_empty() {
-                return Err(failed(format!("{window:?} means no time near {about}")));
+                return Err(failed(format!("{window:?} matches no time range near {about}")));
             }
             let stretch = |(from, to)| Stretch { from: UnixMs(from), to: UnixMs(to), latest: None };
             Ok(Progress::Runs(found.into_iter().map(stretch).collect()))

@@ -83,20 +83,20 @@ impl Workflow {
 pub struct Version {
     /// What it says.
     pub definition: DefinitionId,
-    /// When it was put.
+    /// When the version was created.
     pub created_at: UnixMs,
-    /// The entry that put it.
+    /// The log entry that created the version.
     pub created_index: LogIndex,
 }
 
 /// What a workflow does, checked and with its references resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Definition {
-    /// For people.
+    /// Human-readable description.
     pub description: String,
-    /// For filters.
+    /// Labels for filtering.
     pub labels: BTreeMap<Name, String>,
-    /// What a run may be given.
+    /// The parameters that a run accepts.
     pub params: BTreeMap<Name, Param>,
     /// What `vars.NAME` comes to in it, unless a run says otherwise.
     pub vars: BTreeMap<Name, Json>,
@@ -110,13 +110,13 @@ pub struct Definition {
     pub timeout: Option<DurationMs>,
     /// How long a run may take before it is said to be late. Nothing is killed then.
     pub deadline: Option<DurationMs>,
-    /// What a failure means for the tasks that it does not concern.
+    /// How a task failure affects tasks that do not depend on it.
     pub on_failure: OnFailure,
     /// How many runs go at once; any number if `None`.
     pub concurrency: Option<Concurrency>,
     /// Ready tasks of a run with a greater one come first. A run may have another.
     pub priority: i32,
-    /// When its runs begin by themselves.
+    /// The schedules that start runs.
     pub schedules: Vec<ScheduleDefinition>,
     /// Who is told of what. `None`: whatever each channel asks for by itself.
     pub alerts: Option<Vec<AlertRule>>,
@@ -167,14 +167,14 @@ impl Definition {
 /// A parameter that a run may be given.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Param {
-    /// What values it takes.
+    /// The parameter type.
     pub kind: ParamKind,
     /// Its value where the run gives none. Without one, a run must.
     /// Strings in it may be templates over the run and other parameters.
     pub default: Option<Json>,
     /// What a value must keep besides. Checked before the log, like the type.
     pub rules: Rules,
-    /// For people.
+    /// Human-readable description.
     pub description: String,
 }
 
@@ -183,15 +183,15 @@ pub struct Param {
 pub struct Rules {
     /// The values that it takes; any, if empty.
     pub choices: Vec<Json>,
-    /// A regular expression that a whole text must match.
+    /// A regular expression that the whole string must match.
     pub pattern: Option<String>,
-    /// The least number, or the earliest time.
+    /// The minimum number, or the earliest time.
     pub min: Option<Json>,
-    /// The greatest number, or the latest time.
+    /// The maximum number, or the latest time.
     pub max: Option<Json>,
-    /// The least number of characters, items or entries.
+    /// The minimum number of characters, items or entries.
     pub length_min: Option<u32>,
-    /// The greatest number of characters, items or entries.
+    /// The maximum number of characters, items or entries.
     pub length_max: Option<u32>,
 }
 
@@ -199,23 +199,23 @@ pub struct Rules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ParamKind {
-    /// Text.
+    /// A string.
     String,
-    /// A whole number.
+    /// An integer.
     Int,
     /// A number.
     Float,
     /// `true` or `false`.
     Bool,
-    /// A day, as `2026-02-28`.
+    /// A date, such as `2026-02-28`.
     Date,
-    /// A point in time, as `2026-02-28T02:30:00+01:00`.
+    /// A date and time, such as `2026-02-28T02:30:00+01:00`.
     Datetime,
-    /// A list of anything.
+    /// A list of values of any type.
     List,
-    /// A mapping of names to anything.
+    /// A map from names to values of any type.
     Map,
-    /// The name of a secret. Where a task may have one, it has its value.
+    /// The name of a secret. The task receives its value wherever secrets are allowed.
     Secret,
 }
 
@@ -226,7 +226,7 @@ pub struct TaskDefinition {
     pub id: Name,
     /// For people; the id where it is empty.
     pub title: String,
-    /// At which moment of the run it comes, if it is no part of the DAG.
+    /// The run event that starts this task, if it is a hook outside the DAG.
     pub hook: Option<Hook>,
     /// The positions of its predecessors, ascending.
     pub needs: Vec<u32>,
@@ -252,7 +252,7 @@ pub struct TaskDefinition {
     pub env: BTreeMap<String, String>,
     /// How long it waits once its turn has come.
     pub delay: DurationMs,
-    /// What happens after a failure.
+    /// The retry policy.
     pub retry: Retry,
     /// What happens when nobody knows how an attempt ended.
     pub on_lost: OnLost,
@@ -327,43 +327,44 @@ impl TaskDefinition {
     }
 }
 
-/// When a task becomes ready, in terms of how its predecessors ended.
+/// When a task becomes ready, based on the results of its dependencies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TriggerRule {
-    /// All ended, and all succeeded.
+    /// All dependencies succeeded.
     #[default]
     AllSuccess,
-    /// All ended, however.
+    /// All dependencies finished, with any result.
     AllDone,
-    /// One succeeded. Does not wait for the others.
+    /// At least one dependency succeeded. Does not wait for the others.
     OneSuccess,
-    /// One failed. Does not wait for the others.
+    /// At least one dependency failed. Does not wait for the others.
     OneFailed,
-    /// All failed.
+    /// All dependencies failed.
     AllFailed,
-    /// All ended, and none failed; skipped ones do not count as failed.
+    /// All dependencies finished and none failed. A skipped task does not count as failed.
     NoneFailed,
-    /// As [`NoneFailed`](Self::NoneFailed), and one succeeded: for a join behind a switch.
+    /// No dependency failed and at least one succeeded, after all finished. Use it to join the
+    /// branches of a switch.
     NoneFailedMinOneSuccess,
-    /// At once: predecessors are not waited for.
+    /// The task starts immediately, without waiting for its dependencies.
     Always,
 }
 
-/// A moment of a run at which a task comes that is no part of the DAG. What becomes of it
-/// changes nothing of what the run comes to.
+/// A run event that starts a task outside the DAG. The result of that task does not affect the
+/// result of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hook {
-    /// With the first tasks. Nothing waits for it but the end of the run.
+    /// The run starts. Other tasks do not wait for this hook, but the end of the run does.
     Start,
-    /// When the run has succeeded.
+    /// The run succeeded.
     Success,
-    /// When it has failed, or ran out of time.
+    /// The run failed or timed out.
     Failure,
-    /// When it was cancelled.
+    /// The run was cancelled.
     Cancel,
-    /// However it came out.
+    /// The run finished, with any result.
     Finally,
 }
 
@@ -384,43 +385,42 @@ impl Hook {
     }
 }
 
-/// What a failure that is not handled means for the other tasks of its run.
+/// How an unhandled failure affects the other tasks of the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnFailure {
-    /// They go on as far as they can.
+    /// Other tasks continue as far as their dependencies allow.
     #[default]
     Continue,
-    /// What runs is killed, nothing else begins, and the run has failed.
+    /// Running tasks are killed, no more tasks start, and the run fails.
     Stop,
 }
 
-/// What happens when an attempt was interrupted together with its worker, so that nobody
-/// knows how far it came.
+/// What happens when an attempt is lost with its worker, so that its outcome is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnLost {
-    /// It is tried again: the task begins at least once.
+    /// Retry the task. It starts at least once.
     #[default]
     Retry,
-    /// The task ends as lost, which counts as a failure: it begins at most once.
+    /// End the task as lost, which counts as a failure. It starts at most once.
     Fail,
-    /// The task waits until a person says what is to become of it: it begins at most once
-    /// unless they say so.
+    /// Hold the task until an operator decides. It starts at most once unless the operator retries
+    /// it.
     Hold,
 }
 
-/// What becomes of an attempt when its worker hears no leader for longer than its lease.
+/// What happens to an attempt when its worker cannot reach a leader before its lease expires.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum OnMasterLoss {
-    /// It is killed, and the task may begin elsewhere.
+    /// Kill the attempt. The task may start on another worker.
     #[default]
     Stop,
-    /// It goes on. The task begins nowhere else before its worker is back without it, or a
-    /// person has said that the worker will not come back.
+    /// Keep the attempt running. The task does not start elsewhere until the worker returns without
+    /// it, or an operator forgets the worker.
     Continue,
 }
 

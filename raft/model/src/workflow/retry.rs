@@ -152,8 +152,8 @@ mod tests {
         let (shorter, longer) = (waits.iter().min().unwrap(), waits.iter().max().unwrap());
         assert!(*shorter < 850 && *longer > 1_150, "{shorter} to {longer}");
         let task = TaskId { run: RunId(Uuid::from_u128(7)), index: 3 };
-        // The jitter must be deterministic, because all nodes must agree on it.
-        assert_eq!(retry.wait(task, 1), retry.wait(task, 1));
+        // The value is pinned, because nodes of all releases must agree on it.
+        assert_eq!(retry.wait(task, 1), DurationMs(1157));
         assert_ne!(retry.wait(task, 1), retry.wait(task, 2));
     }
 

@@ -3,8 +3,8 @@
 //! Apply checks these rules, because an invalid definition would harm every node. `quorate-api`
 //! checks the workflow file against the same rules first, and reports source positions.
 //!
-//! The error messages are stored text: `FireTrigger` accepts an inline definition, and stores the
-//! message as the trigger's refusal if that definition is invalid.
+//! The fields of a [`DefinitionError`] are stored data, including `path` and `why`. The `Display`
+//! texts are free to change: apply stores the messages of the `stored_text` module instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,55 +59,47 @@ const CYCLE_SHOWN_MAX: usize = 20;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum DefinitionError {
     /// The workflow has no tasks.
-    // Stored text: part of format 1, do not reword.
-    #[error("it has no tasks; add at least one")]
+    #[error("the workflow has no tasks; add at least one")]
     Empty,
     /// The workflow has more than [`TASKS_MAX`] tasks.
-    // Stored text: part of format 1, do not reword.
-    #[error("it has {tasks} tasks; {TASKS_MAX} is the most: split it into several workflows")]
+    #[error("too many tasks: {tasks}, limit {TASKS_MAX}; split the workflow")]
     TooManyTasks {
         /// The number of tasks.
         tasks: u64,
     },
     /// The workflow has more than [`EDGES_MAX`] dependencies.
-    // Stored text: part of format 1, do not reword.
-    #[error("it has {edges} dependencies; {EDGES_MAX} is the most: let tasks join in between")]
+    #[error("too many dependencies: {edges}, limit {EDGES_MAX}; add intermediate join tasks")]
     TooManyEdges {
         /// The number of dependencies.
         edges: u64,
     },
     /// Two tasks have the same id.
-    // Stored text: part of format 1, do not reword.
-    #[error("two tasks have the id {id}")]
+    #[error("duplicate task id {id}")]
     DuplicateTask {
         /// The duplicate id.
         id: Name,
     },
     /// A position in `needs` is out of range.
-    // Stored text: part of format 1, do not reword.
     #[error("task {id} needs a task that does not exist")]
     NoSuchNeed {
         /// The task with the invalid dependency.
         id: Name,
     },
     /// A task's dependencies contain a duplicate or are not sorted.
-    // Stored text: part of format 1, do not reword.
     #[error("task {id} lists a dependency twice or out of order")]
     UnorderedNeeds {
         /// The task.
         id: Name,
     },
     /// The dependencies form a cycle.
-    // Stored text: part of format 1, do not reword.
-    #[error("tasks wait for each other: {path}")]
+    #[error("dependency cycle: {path}")]
     Cycle {
         /// The task ids joined by arrows. Each task is needed by the next, and the first is
         /// repeated at the end.
         path: String,
     },
     /// A task's environment is larger than [`ENV_BYTES_MAX`].
-    // Stored text: part of format 1, do not reword.
-    #[error("the environment of task {id} takes {bytes} bytes; {ENV_BYTES_MAX} is the most")]
+    #[error("the environment of task {id} is too large: {bytes} bytes, limit {ENV_BYTES_MAX}")]
     EnvTooLarge {
         /// The task.
         id: Name,
@@ -115,57 +107,54 @@ pub enum DefinitionError {
         bytes: u64,
     },
     /// A switch names a target that does not depend on it, or its targets are not sorted.
-    // Stored text: part of format 1, do not reword.
-    #[error("the switch {id} names a task that does not need it, or one twice")]
+    #[error("switch {id} lists a target twice, or a target that does not depend on it")]
     BadTarget {
         /// The switch.
         id: Name,
     },
     /// A hook is part of the DAG, is defined twice, or is listed before a task of the DAG.
-    // Stored text: part of format 1, do not reword.
-    #[error("the hook {id} must be work or a workflow, by itself, behind all tasks, and once")]
+    #[error(
+        "hook {id} must be a worker task or sub-workflow, defined once after all \
+         tasks, with no dependencies, `when` or `for_each`"
+    )]
     BadHook {
         /// The task id.
         id: Name,
     },
     /// A target of a switch has the trigger rule `always`, so it would not wait for the switch.
-    // Stored text: part of format 1, do not reword.
-    #[error("task {id} is chosen by a switch, so its trigger rule cannot be always")]
+    #[error("task {id} is the target of a switch, so its trigger rule cannot be `always`")]
     ImpatientTarget {
         /// The task.
         id: Name,
     },
     /// A task has more than [`ARMS_MAX`] arms, or a condition longer than [`CONDITION_BYTES_MAX`].
-    // Stored text: part of format 1, do not reword.
     #[error(
-        "task {id} has too many conditions, or one that is too long; \
-         {ARMS_MAX} of {CONDITION_BYTES_MAX} bytes is the most"
+        "task {id} exceeds the limit of {ARMS_MAX} conditions of {CONDITION_BYTES_MAX} \
+         bytes each"
     )]
     TooManyConditions {
         /// The task.
         id: Name,
     },
     /// The workflow has more than [`SCHEDULES_MAX`] schedules.
-    // Stored text: part of format 1, do not reword.
-    #[error("it has {schedules} schedules; {SCHEDULES_MAX} is the most")]
+    #[error("too many schedules: {schedules}, limit {SCHEDULES_MAX}")]
     TooManySchedules {
         /// The number of schedules.
         schedules: u64,
     },
     /// A schedule has a duplicate name or exceeds a limit.
-    // Stored text: part of format 1, do not reword.
     #[error(
-        "schedule {name} must have a name of its own, a pattern of at most {PATTERN_BYTES_MAX} \
-         bytes, a period of a second or more, or 1 to {INSTANTS_MAX} instants in their order; and \
-         catches up with at most {CATCH_UP_MAX} runs"
+        "schedule {name} must have a unique name, a catch-up limit of at most \
+         {CATCH_UP_MAX}, and one of: a cron pattern of at most {PATTERN_BYTES_MAX} \
+         bytes, an interval of at least 1 second, or 1 to {INSTANTS_MAX} times in \
+         ascending order"
     )]
     BadSchedule {
         /// The schedule.
         name: Name,
     },
     /// A task has more than [`RETRIES_MAX`] retries.
-    // Stored text: part of format 1, do not reword.
-    #[error("task {id} asks for {limit} retries; {RETRIES_MAX} is the most")]
+    #[error("task {id} has too many retries: {limit}, limit {RETRIES_MAX}")]
     TooManyRetries {
         /// The task.
         id: Name,
@@ -173,12 +162,13 @@ pub enum DefinitionError {
         limit: u32,
     },
     /// The limit is not 1 to [`LIMIT_MAX`], or the key is longer than [`CONDITION_BYTES_MAX`].
-    // Stored text: part of format 1, do not reword.
-    #[error("`concurrency` takes a limit of 1 to {LIMIT_MAX}, and a key of a few words")]
+    #[error(
+        "`concurrency` must have a limit of 1 to {LIMIT_MAX} and a key of at most \
+         {CONDITION_BYTES_MAX} bytes"
+    )]
     BadConcurrency,
     /// A task requests no pool slots, or more than [`POOL_SLOTS_MAX`].
-    // Stored text: part of format 1, do not reword.
-    #[error("task {id} takes {slots} slots of its pool; say 1 to {POOL_SLOTS_MAX}")]
+    #[error("task {id} must use 1 to {POOL_SLOTS_MAX} pool slots, not {slots}")]
     BadPoolShare {
         /// The task.
         id: Name,
@@ -186,8 +176,7 @@ pub enum DefinitionError {
         slots: u32,
     },
     /// A task's `for_each` is invalid.
-    // Stored text: part of format 1, do not reword.
-    #[error("task {id} cannot be done for each item: {why}")]
+    #[error("invalid `for_each` in task {id}: {why}")]
     BadItems {
         /// The task.
         id: Name,
@@ -195,25 +184,22 @@ pub enum DefinitionError {
         why: String,
     },
     /// The workflow has more than [`TRIGGERS_MAX`] triggers.
-    // Stored text: part of format 1, do not reword.
-    #[error("it has {triggers} triggers; {TRIGGERS_MAX} is the most")]
+    #[error("too many triggers: {triggers}, limit {TRIGGERS_MAX}")]
     TooManyTriggers {
         /// The number of triggers.
         triggers: u64,
     },
     /// A trigger has a duplicate name or exceeds a limit.
-    // Stored text: part of format 1, do not reword.
     #[error(
-        "trigger {name} must have a name of its own, a path of at most {PATTERN_BYTES_MAX} bytes, \
-         and look at it every second at the most"
+        "trigger {name} must have a unique name, a path of at most {PATTERN_BYTES_MAX} \
+         bytes, and a poll interval of at least 1 second"
     )]
     BadTrigger {
         /// The trigger.
         name: Name,
     },
     /// A task's wait condition or polling settings are invalid.
-    // Stored text: part of format 1, do not reword.
-    #[error("task {id} cannot wait: {why}")]
+    #[error("invalid wait in task {id}: {why}")]
     BadWait {
         /// The task.
         id: Name,

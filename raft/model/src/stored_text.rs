@@ -1,0 +1,306 @@
+//! Frozen messages that [`State::apply`](crate::State::apply) writes into the state.
+//!
+//! Every node must store the same bytes for the same log entry, whichever release it runs. These
+//! texts, and the limits they quote, are therefore part of format 1: do not reword them. Apply must
+//! format a [`Rejection`], [`DefinitionError`] or [`Obstacle`] with this module and never with
+//! `Display`, whose text is for users and may change.
+
+use crate::workflow::validate::{
+    ARMS_MAX, CATCH_UP_MAX, CONDITION_BYTES_MAX, DefinitionError, EDGES_MAX, ENV_BYTES_MAX,
+    INSTANTS_MAX, PATTERN_BYTES_MAX, RETRIES_MAX, SCHEDULES_MAX, TASKS_MAX, TRIGGERS_MAX,
+};
+use crate::workflow::{LIMIT_MAX, POOL_SLOTS_MAX, Resources};
+use crate::{Obstacle, Rejection};
+
+/// Returns the stored reason why a run could not start.
+///
+/// Every rejection that `StartRun::apply` can return needs an arm here. Any other rejection gets a
+/// fixed text, so that a missing arm cannot make nodes diverge.
+#[expect(clippy::wildcard_enum_match_arm, reason = "starting a run returns no other rejection")]
+pub(crate) fn rejection(rejection: &Rejection) -> String {
+    match rejection {
+        Rejection::NoSuchWorkflow { workflow } => format!("no workflow {workflow}"),
+        Rejection::NoSuchVersion { workflow, version } => {
+            format!("workflow {workflow} has no version {version}")
+        }
+        Rejection::ParamsTooLarge { bytes, bytes_max } => format!(
+            "the parameters, variables and labels take {bytes} bytes; {bytes_max} is the most"
+        ),
+        Rejection::RunExists { run } => format!("run {run} exists already"),
+        Rejection::RunSkipped { workflow, run, limit } => format!(
+            "run {run} of workflow {workflow} is under way, and {limit} at once is the \
+             most: wait for it, or cancel it"
+        ),
+        Rejection::QueueFull { workflow, queued_max } => {
+            format!("{queued_max} runs of workflow {workflow} wait already, the most: cancel some")
+        }
+        Rejection::BadHeadStart { position } => format!(
+            "the task at position {position} cannot be what the run has behind it or \
+             begins with"
+        ),
+        Rejection::BadDefinition(error) => {
+            format!("the workflow is not valid: {}", definition_error(error))
+        }
+        _ => "the run was rejected".to_owned(),
+    }
+}
+
+fn definition_error(error: &DefinitionError) -> String {
+    use DefinitionError as E;
+    match error {
+        E::Empty => "it has no tasks; add at least one".to_owned(),
+        E::TooManyTasks { tasks } => format!(
+            "it has {tasks} tasks; {TASKS_MAX} is the most: split it into several workflows"
+        ),
+        E::TooManyEdges { edges } => format!(
+            "it has {edges} dependencies; {EDGES_MAX} is the most: let tasks join in between"
+        ),
+        E::DuplicateTask { id } => format!("two tasks have the id {id}"),
+        E::NoSuchNeed { id } => format!("task {id} needs a task that does not exist"),
+        E::UnorderedNeeds { id } => format!("task {id} lists a dependency twice or out of order"),
+        E::Cycle { path } => format!("tasks wait for each other: {path}"),
+        E::EnvTooLarge { id, bytes } => {
+            format!("the environment of task {id} takes {bytes} bytes; {ENV_BYTES_MAX} is the most")
+        }
+        E::BadTarget { id } => {
+            format!("the switch {id} names a task that does not need it, or one twice")
+        }
+        E::BadHook { id } => format!(
+            "the hook {id} must be work or a workflow, by itself, behind all tasks, and once"
+        ),
+        E::ImpatientTarget { id } => {
+            format!("task {id} is chosen by a switch, so its trigger rule cannot be always")
+        }
+        E::TooManyConditions { id } => format!(
+            "task {id} has too many conditions, or one that is too long; {ARMS_MAX} of \
+             {CONDITION_BYTES_MAX} bytes is the most"
+        ),
+        E::TooManySchedules { schedules } => {
+            format!("it has {schedules} schedules; {SCHEDULES_MAX} is the most")
+        }
+        E::BadSchedule { name } => format!(
+            "schedule {name} must have a name of its own, a pattern of at most \
+             {PATTERN_BYTES_MAX} bytes, a period of a second or more, or 1 to \
+             {INSTANTS_MAX} instants in their order; and catches up with at most \
+             {CATCH_UP_MAX} runs"
+        ),
+        E::TooManyRetries { id, limit } => {
+            format!("task {id} asks for {limit} retries; {RETRIES_MAX} is the most")
+        }
+        E::BadConcurrency => {
+            format!("`concurrency` takes a limit of 1 to {LIMIT_MAX}, and a key of a few words")
+        }
+        E::BadPoolShare { id, slots } => {
+            format!("task {id} takes {slots} slots of its pool; say 1 to {POOL_SLOTS_MAX}")
+        }
+        E::BadItems { id, why } => format!("task {id} cannot be done for each item: {why}"),
+        E::TooManyTriggers { triggers } => {
+            format!("it has {triggers} triggers; {TRIGGERS_MAX} is the most")
+        }
+        E::BadTrigger { name } => format!(
+            "trigger {name} must have a name of its own, a path of at most \
+             {PATTERN_BYTES_MAX} bytes, and look at it every second at the most"
+        ),
+        E::BadWait { id, why } => format!("task {id} cannot wait: {why}"),
+    }
+}
+
+/// Returns the stored description of what a task waited for until its dispatch timeout.
+pub(crate) fn obstacle(obstacle: &Obstacle) -> String {
+    match obstacle {
+        Obstacle::NoSuchPool { pool } => format!("the pool {pool}, which does not exist"),
+        Obstacle::PoolTooSmall { pool, slots: 0, .. } => {
+            format!("a slot of the pool {pool}, which is closed: it has none")
+        }
+        Obstacle::PoolTooSmall { pool, wanted, slots } => {
+            format!("{wanted} slots of the pool {pool}, which has {slots}")
+        }
+        Obstacle::PoolTaken { pool, taken, slots } => {
+            format!("a slot of the pool {pool}; {taken} of {slots} are taken")
+        }
+        Obstacle::NoWorker => "a worker; none is live".to_owned(),
+        Obstacle::NoLabels { labels } => format!("a worker with {labels}; there is none"),
+        Obstacle::TooLarge { wanted } => format!("a worker with {wanted}; there is none"),
+        Obstacle::Barred => {
+            "a worker that takes tasks; those that suit are drained or leaving".to_owned()
+        }
+        Obstacle::Away { worker, name } => format!(
+            "the worker {name}, which cannot be reached: it goes on there, and begins nowhere \
+             else. If that machine is off for good: quorate worker forget {worker}"
+        ),
+        Obstacle::Spared => "room beside what is kept free for what comes due meanwhile".to_owned(),
+        Obstacle::Full { labels, resources } => {
+            let slot = if *resources == Resources::default() {
+                "a free slot".to_owned()
+            } else {
+                format!("a free slot and {resources}")
+            };
+            if labels.is_empty() { slot } else { format!("{slot} on a worker with {labels}") }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::{Name, RunId, WorkerId};
+
+    const RUN: RunId = RunId(Uuid::from_u128(7));
+
+    fn name() -> Name {
+        "etl".parse().unwrap()
+    }
+
+    #[test]
+    fn rejection_texts_are_frozen() {
+        let pin = |found: &Rejection, text: &str| assert_eq!(rejection(found), text);
+        pin(&Rejection::NoSuchWorkflow { workflow: name() }, "no workflow etl");
+        pin(
+            &Rejection::NoSuchVersion { workflow: name(), version: 3 },
+            "workflow etl has no version 3",
+        );
+        pin(
+            &Rejection::ParamsTooLarge { bytes: 2, bytes_max: 3 },
+            "the parameters, variables and labels take 2 bytes; 3 is the most",
+        );
+        pin(
+            &Rejection::RunExists { run: RUN },
+            "run 00000000-0000-0000-0000-000000000007 exists already",
+        );
+        pin(
+            &Rejection::RunSkipped { workflow: name(), run: RUN, limit: 4 },
+            "run 00000000-0000-0000-0000-000000000007 of workflow etl is under way, and 4 \
+             at once is the most: wait for it, or cancel it",
+        );
+        pin(
+            &Rejection::QueueFull { workflow: name(), queued_max: 3 },
+            "3 runs of workflow etl wait already, the most: cancel some",
+        );
+        pin(
+            &Rejection::BadHeadStart { position: 2 },
+            "the task at position 2 cannot be what the run has behind it or begins with",
+        );
+        pin(
+            &Rejection::BadDefinition(DefinitionError::Empty),
+            "the workflow is not valid: it has no tasks; add at least one",
+        );
+        pin(&Rejection::TooManyTokens, "the run was rejected");
+    }
+
+    #[test]
+    fn workflow_error_texts_are_frozen() {
+        use DefinitionError as E;
+        let pin = |found: &E, text: &str| assert_eq!(definition_error(found), text);
+        pin(&E::Empty, "it has no tasks; add at least one");
+        pin(
+            &E::TooManyTasks { tasks: 2 },
+            "it has 2 tasks; 10000 is the most: split it into several workflows",
+        );
+        pin(
+            &E::TooManyEdges { edges: 2 },
+            "it has 2 dependencies; 50000 is the most: let tasks join in between",
+        );
+        pin(&E::Cycle { path: "x".to_owned() }, "tasks wait for each other: x");
+        pin(&E::TooManySchedules { schedules: 2 }, "it has 2 schedules; 32 is the most");
+        pin(
+            &E::BadSchedule { name: name() },
+            "schedule etl must have a name of its own, a pattern of at most 512 bytes, a \
+             period of a second or more, or 1 to 1000 instants in their order; and catches \
+             up with at most 1000 runs",
+        );
+        pin(
+            &E::BadConcurrency,
+            "`concurrency` takes a limit of 1 to 10000, and a key of a few words",
+        );
+        pin(&E::TooManyTriggers { triggers: 2 }, "it has 2 triggers; 32 is the most");
+        pin(
+            &E::BadTrigger { name: name() },
+            "trigger etl must have a name of its own, a path of at most 512 bytes, and \
+             look at it every second at the most",
+        );
+    }
+
+    #[test]
+    fn task_error_texts_are_frozen() {
+        use DefinitionError as E;
+        let pin = |found: &E, text: &str| assert_eq!(definition_error(found), text);
+        pin(&E::DuplicateTask { id: name() }, "two tasks have the id etl");
+        pin(&E::NoSuchNeed { id: name() }, "task etl needs a task that does not exist");
+        pin(&E::UnorderedNeeds { id: name() }, "task etl lists a dependency twice or out of order");
+        pin(
+            &E::EnvTooLarge { id: name(), bytes: 3 },
+            "the environment of task etl takes 3 bytes; 65536 is the most",
+        );
+        pin(
+            &E::BadTarget { id: name() },
+            "the switch etl names a task that does not need it, or one twice",
+        );
+        pin(
+            &E::BadHook { id: name() },
+            "the hook etl must be work or a workflow, by itself, behind all tasks, and once",
+        );
+        pin(
+            &E::ImpatientTarget { id: name() },
+            "task etl is chosen by a switch, so its trigger rule cannot be always",
+        );
+        pin(
+            &E::TooManyConditions { id: name() },
+            "task etl has too many conditions, or one that is too long; 256 of 16384 bytes \
+             is the most",
+        );
+        pin(
+            &E::TooManyRetries { id: name(), limit: 3 },
+            "task etl asks for 3 retries; 1000 is the most",
+        );
+        pin(
+            &E::BadPoolShare { id: name(), slots: 3 },
+            "task etl takes 3 slots of its pool; say 1 to 1000000",
+        );
+        pin(
+            &E::BadItems { id: name(), why: "x".to_owned() },
+            "task etl cannot be done for each item: x",
+        );
+        pin(&E::BadWait { id: name(), why: "x".to_owned() }, "task etl cannot wait: x");
+    }
+
+    #[test]
+    fn obstacle_texts_are_frozen() {
+        let pin = |found: &Obstacle, text: &str| assert_eq!(obstacle(found), text);
+        let (none, some) =
+            (Resources::default(), Resources { cpu_millis: 1_500, memory_bytes: 64 << 20 });
+        let full =
+            |labels: &str, resources| Obstacle::Full { labels: labels.to_owned(), resources };
+        pin(&Obstacle::NoSuchPool { pool: name() }, "the pool etl, which does not exist");
+        pin(
+            &Obstacle::PoolTooSmall { pool: name(), wanted: 1, slots: 0 },
+            "a slot of the pool etl, which is closed: it has none",
+        );
+        pin(
+            &Obstacle::PoolTooSmall { pool: name(), wanted: 3, slots: 2 },
+            "3 slots of the pool etl, which has 2",
+        );
+        pin(
+            &Obstacle::PoolTaken { pool: name(), taken: 2, slots: 3 },
+            "a slot of the pool etl; 2 of 3 are taken",
+        );
+        pin(&Obstacle::NoWorker, "a worker; none is live");
+        pin(&Obstacle::NoLabels { labels: "a=b".to_owned() }, "a worker with a=b; there is none");
+        pin(
+            &Obstacle::TooLarge { wanted: some },
+            "a worker with 1.5 cores and 64 MiB; there is none",
+        );
+        pin(&Obstacle::Barred, "a worker that takes tasks; those that suit are drained or leaving");
+        pin(
+            &Obstacle::Away { worker: WorkerId(7), name: name() },
+            "the worker etl, which cannot be reached: it goes on there, and begins nowhere \
+             else. If that machine is off for good: quorate worker forget w7",
+        );
+        pin(&Obstacle::Spared, "room beside what is kept free for what comes due meanwhile");
+        pin(&full("", none), "a free slot");
+        pin(&full("", some), "a free slot and 1.5 cores and 64 MiB");
+        pin(&full("a=b", none), "a free slot on a worker with a=b");
+        pin(&full("a=b", some), "a free slot and 1.5 cores and 64 MiB on a worker with a=b");
+    }
+}
