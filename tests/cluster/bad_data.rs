@@ -10,7 +10,7 @@ use crate::harness::{Cluster, Options};
 use crate::tasks::SHORT;
 
 /// The way out that every refusal of lost data names.
-const ASIDE: &str = "join again as a new node";
+const ASIDE: &str = "join the cluster as a new node";
 
 /// Who has heard of a node's last start tells it on the next occasion, which comes each minute.
 const REMINDED: Duration = Duration::from_secs(90);
@@ -123,7 +123,7 @@ fn refuses_a_log_with_a_flipped_bit_in_the_middle() {
     let written = bytes.iter().rposition(|&byte| byte != 0).expect("something is written");
     bytes[written / 2] ^= 0x10;
     fs::write(&file, bytes).expect("a segment is writable");
-    assert_refused(&mut cluster, &["is broken at byte", ASIDE]);
+    assert_refused(&mut cluster, &["is corrupt at byte", ASIDE]);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn refuses_a_log_of_another_node() {
     let (ours, theirs) = (home(&cluster).join("wal"), home(&other).join("wal"));
     fs::remove_dir_all(&ours).expect("the log can be removed");
     copy_folder(&theirs, &ours);
-    assert_refused(&mut cluster, &["belongs to node 1 of cluster", "put each"]);
+    assert_refused(&mut cluster, &["belongs to node 1 of cluster", "return each data directory"]);
 }
 
 /// Another process with the folder of the node.
@@ -206,7 +206,7 @@ fn refuses_to_take_a_node_to_another_cluster() {
     cluster.nodes[0].setup.flags = flags;
     assert_refused(&mut cluster, &["cluster.key", "foreign", "omit --cluster-key"]);
     cluster.nodes[0].setup.join(other.address().to_string());
-    let ways_out = ["leave out --join", "an empty folder"];
+    let ways_out = ["omit --join", "an empty data directory"];
     assert_refused(&mut cluster, &["belongs to another cluster", ways_out[0], ways_out[1]]);
     assert!(is_untouched());
 }

@@ -80,7 +80,7 @@ fn break_leader(cluster: &mut Cluster, number: usize) -> Result<(), String> {
     let status = cluster.nodes[victim].exited(SOON).expect("the node stops by itself");
     assert_eq!(status.code(), Some(STORAGE_FAILED), "{status}");
     let said = cluster.nodes[victim].log().split_off(before);
-    assert!(said.contains("the storage failed") && said.contains("wal failed"), "{said}");
+    assert!(said.contains(": storage failed") && said.contains("wal failed"), "{said}");
 
     let after = tracer.after_the_failure();
     let is_retry = |line: &&String| line.contains("sync(") && line.contains(".wal");

@@ -101,7 +101,11 @@ impl Site {
         let refused = self.cluster.client.submit_once(to, SHORT).expect("the node answers");
         assert_eq!((refused.status, refused.code().as_str()), (503, "disk-full"));
         assert_eq!(refused.header("retry-after"), Some("10"));
-        assert!(refused.text().contains("free some"), "it names a way out: {}", refused.text());
+        assert!(
+            refused.text().contains("free disk space"),
+            "it names a way out: {}",
+            refused.text()
+        );
     }
 
     /// How many runs a node shows that is asked itself.
@@ -203,7 +207,7 @@ fn a_follower_without_room_takes_nobody_down_not_even_itself() {
     });
     site.cluster.nodes[follower].restart();
     making_room.join().expect("there was something to remove");
-    assert!(site.cluster.nodes[follower].log().contains("no start: the disk is full"));
+    assert!(site.cluster.nodes[follower].log().contains("cannot start: the disk is full"));
     until(SOON, "the node catches up", || {
         (site.applied(follower) >= site.applied(leader)).then_some(())
     });

@@ -128,7 +128,10 @@ fn a_removed_node_stops_and_says_how_to_come_back() {
     let status = cluster.nodes[removed].exited(SOON).expect("it stops by itself");
     assert!(!status.success(), "{status}");
     let said = cluster.nodes[removed].log();
-    assert!(said.contains(&format!("node {id} was removed")) && said.contains("--join"), "{said}");
+    assert!(
+        said.contains(&format!("node {id} was permanently removed")) && said.contains("--join"),
+        "{said}"
+    );
     cluster.await_voters(2);
     let run = cluster.client.submit(SHORT);
     assert_eq!(cluster.client.await_end(&run), "succeeded");

@@ -100,7 +100,7 @@ fn a_task_that_goes_on_without_a_leader_begins_nowhere_else() {
         (view["stuck"] == true).then_some(view)
     });
     let waits_for = view["waits_for"].as_str().unwrap_or_default();
-    assert!(waits_for.contains(&format!("worker w{host}, which cannot be reached")), "{view}");
+    assert!(waits_for.contains(&format!("worker w{host}, which is unreachable")), "{view}");
     assert_eq!((&view["state"], &view["attempts_begun"]), (&"running".into(), &1.into()));
     // It ends there, and the result comes once it can.
     cluster.ledger.release("go");

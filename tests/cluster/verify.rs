@@ -133,5 +133,5 @@ fn a_log_that_was_damaged_proves_nothing() {
     std::fs::write(&segment, bytes).expect("it is writable");
     let output = of_folder(&home, &[]);
     assert_eq!(output.status.code(), Some(2), "{}", text(&output));
-    assert!(text(&output).contains("broken at byte"), "{}", text(&output));
+    assert!(text(&output).contains("corrupt at byte"), "{}", text(&output));
 }

@@ -214,7 +214,7 @@ fn people_are_told_of_a_certificate_while_they_can_be() {
         until("it is told", || {
             let told = site.asked().iter().any(|asked| {
                 asked.body.contains("certificate that expires soon")
-                    && asked.body.contains(&format!("that of channel {channel}, at "))
+                    && asked.body.contains(&format!("certificate of channel {channel} expires at "))
             });
             told.then_some(())
         });

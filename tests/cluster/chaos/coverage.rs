@@ -43,7 +43,7 @@ pub(super) struct Sights {
 
 /// How many snapshots the nodes say that they were sent.
 pub(super) fn snapshots_installed(cluster: &Cluster) -> usize {
-    cluster.nodes.iter().map(|node| node.log().matches("a snapshot is installed").count()).sum()
+    cluster.nodes.iter().map(|node| node.log().matches("snapshot installed").count()).sum()
 }
 
 /// What was seen, and how much of it is needed.
