@@ -51,7 +51,7 @@ fn tasks() {
     accepted(&chain(TASKS_MAX));
     let found = only(&chain(TASKS_MAX + 1));
     assert_eq!(found.code, Code::Limit);
-    assert_eq!(found.message, "10001 tasks; 10000 is the most: split the workflow into several");
+    assert_eq!(found.message, "too many tasks (10001); the limit is 10000, so split the workflow");
     assert_eq!(found.pointer, "/tasks");
 }
 
@@ -303,7 +303,10 @@ fn bytes() {
     };
     accepted(&file(DOCUMENT_BYTES_MAX));
     assert_eq!(only(&file(DOCUMENT_BYTES_MAX + 1)).code, Code::Limit);
-    assert_eq!(only(&file(5_000_000)).message, "it takes 5000000 bytes; 4194304 is the most");
+    assert_eq!(
+        only(&file(5_000_000)).message,
+        "the file is too large: 5000000 bytes, limit 4194304"
+    );
 }
 
 #[test]

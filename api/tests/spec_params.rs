@@ -59,14 +59,14 @@ fn everything_wrong_is_said_at_once() {
     let found =
         resolve(&json!({"regoin": "us", "count": "5", "dry": 1, "options": []})).unwrap_err();
     let expected = "\
-params: error: the parameter `count` must be of type int
-  = help: say, for example, -p count=3
-params: error: the parameter `dry` must be of type bool
-  = help: say, for example, -p dry=true
-params: error: the parameter `lockfile` is missing
+params: error: parameter `count` must be of type int
+  = help: for example: -p count=3
+params: error: parameter `dry` must be of type bool
+  = help: for example: -p dry=true
+params: error: missing required parameter `lockfile`
   = help: add -p lockfile=...: the file to look at
-params: error: the parameter `options` must be of type map
-  = help: say, for example, -p options='{\"a\": 1}'
+params: error: parameter `options` must be of type map
+  = help: for example: -p options='{\"a\": 1}'
 params: error: the workflow has no parameter `regoin`
   = help: did you mean `region`?
 ";
@@ -109,7 +109,7 @@ fn parameters_are_limited_in_size() {
     let rest = bytes("").unwrap();
     let longest = "x".repeat(PARAMS_BYTES_MAX - rest);
     assert_eq!(bytes(&longest), Ok(PARAMS_BYTES_MAX));
-    assert!(bytes(&format!("{longest}x")).unwrap_err().contains("262144 is the most"));
+    assert!(bytes(&format!("{longest}x")).unwrap_err().contains("the limit is 262144"));
 }
 
 #[test]
@@ -196,9 +196,9 @@ fn a_default_that_does_not_evaluate_is_named() {
         "  n: {type: int, default: \"${{ ds }}\"}\n  day: {type: date, default: \"${{ '2027-02-29' | date }}\"}",
     );
     let expected = "\
-params: error: the default of the parameter `day`: date: \"2027-02-29\" is neither a date nor a date-time
-params: error: the parameter `n` must be of type int
-  = help: say, for example, -p n=3
+params: error: cannot evaluate the default of parameter `day`: date: \"2027-02-29\" is not a date or a date-time
+params: error: parameter `n` must be of type int
+  = help: for example: -p n=3
 ";
     assert_eq!(given(&definition, &json!({})).unwrap_err(), expected);
 }
@@ -238,13 +238,13 @@ fn every_rule_that_is_broken_is_told_at_once() {
         "at": "2025-12-31T23:59:59+08:00", "list": [],
     });
     let expected = "\
-params: error: the parameter `at` must be 2026-01-01T00:00:00+08:00 or later
-params: error: the parameter `code` must match [a-z]{2}[0-9]+ as a whole
-params: error: the parameter `day` must be 2026-12-31 or earlier
-params: error: the parameter `list` must have at least 1 items, not 0
-params: error: the parameter `n` must be 1 or more
-params: error: the parameter `region` must be one of eu, us
-params: error: the parameter `share` must be 1.5 or less
+params: error: parameter `at` must be 2026-01-01T00:00:00+08:00 or later
+params: error: parameter `code` must fully match [a-z]{2}[0-9]+
+params: error: parameter `day` must be 2026-12-31 or earlier
+params: error: parameter `list` must have at least 1 items, not 0
+params: error: parameter `n` must be 1 or more
+params: error: parameter `region` must be one of eu, us
+params: error: parameter `share` must be 1.5 or less
 ";
     assert_eq!(given(&definition, &wrong).unwrap_err(), expected);
     for (name, value, rule) in [
@@ -264,33 +264,45 @@ params: error: the parameter `share` must be 1.5 or less
 #[test]
 fn rules_that_make_no_sense_are_refused() {
     for (param, told) in [
-        ("  a: {type: enum, default: x}", "a parameter of type enum needs its values"),
-        ("  a: {enum: [], default: x}", "`enum` has 0 values; give 1 to 256"),
+        ("  a: {type: enum, default: x}", "a parameter of type enum needs a list of values"),
+        ("  a: {enum: [], default: x}", "`enum` has 0 values; it must have 1 to 256"),
         ("  a: {enum: [x, y], default: z}", "the default must be one of x, y"),
-        ("  a: {type: int, enum: [1, x], default: 1}", "`enum[1]` must be of type int, not a text"),
-        ("  a: {type: int, pattern: x, default: 1}", "`pattern` is for texts, not for type int"),
+        (
+            "  a: {type: int, enum: [1, x], default: 1}",
+            "`enum[1]` must be of type int, not a string",
+        ),
+        (
+            "  a: {type: int, pattern: x, default: 1}",
+            "`pattern` applies to strings, not to type int",
+        ),
         (
             "  a: {pattern: \"[a-\", default: x}",
-            "`pattern` is no regular expression: unclosed character class",
+            "`pattern` is not a valid regular expression: unclosed character class",
         ),
-        ("  a: {min: 3, default: x}", "`min` is for numbers and times, not for type string"),
-        ("  a: {type: int, min: 3, max: 2, required: true}", "no value is between these limits"),
+        ("  a: {min: 3, default: x}", "`min` applies to numbers and dates, not to type string"),
+        (
+            "  a: {type: int, min: 3, max: 2, required: true}",
+            "the minimum is greater than the maximum",
+        ),
         (
             "  a: {type: string, min_length: 3, max_length: 2, required: true}",
-            "no value is between these limits",
+            "the minimum is greater than the maximum",
         ),
         ("  a: {type: date, default: 2027-02-29}", "the default must be of type date"),
-        ("  a: {type: date, min: soon, required: true}", "`min` must be of type date, not a text"),
+        (
+            "  a: {type: date, min: soon, required: true}",
+            "`min` must be of type date, not a string",
+        ),
         (
             "  a: {type: bool, enum: [true], default: true}",
-            "`enum` is for texts, numbers and times, not for type bool",
+            "`enum` applies to strings, numbers and dates, not to type bool",
         ),
         (
             "  a: \"${{ params.b }}\"\n  b: \"${{ params['c'] }}\"\n  c: \"${{ params.a }}\"\n  d: 1",
-            "defaults that wait for each other: a, b, c",
+            "parameter defaults form a cycle: a, b, c",
         ),
-        ("  a: \"${{ params.a }}\"", "defaults that wait for each other: a"),
-        ("  a: \"${{ tasks.main.state }}\"", "`tasks.main` cannot be known when the run starts"),
+        ("  a: \"${{ params.a }}\"", "parameter defaults form a cycle: a"),
+        ("  a: \"${{ tasks.main.state }}\"", "`tasks.main` is not available when the run starts"),
         ("  a: \"${{ workflow.version }}\"", "`workflow` has no field `version`"),
         ("  a: \"${{ params.b }}\"", "`params.b` is not declared"),
     ] {
@@ -307,12 +319,12 @@ fn a_command_line_is_told_of_all_its_mistakes_at_once() {
     let given = given.map(|(name, text)| (name.to_owned(), text.to_owned()));
     let found = spec::coerce_all(&definition, &given).unwrap_err();
     let expected = "\
-params: error: the parameter `n` must be 1 or more
-params: error: \"x\" is no value of the parameter `count`
-  = help: say -p count=3
+params: error: parameter `n` must be 1 or more
+params: error: \"x\" is not a valid value for parameter `count`
+  = help: for example: -p count=3
 params: error: the workflow has no parameter `m`
-  = help: it has count, day, n
-params: error: the parameter `day` is missing
+  = help: declared parameters: count, day, n
+params: error: missing required parameter `day`
   = help: add -p day=2026-02-28
 ";
     assert_eq!(spec::render_text(&found, "params", ""), expected);

@@ -105,11 +105,11 @@ fn who_has_signed_in_goes_on_at_another_node_of_the_host() {
     });
     browser.open(&format!("{}/cluster", server.url));
     browser.types("input[name='token']", &format!("{token}\u{e007}"));
-    browser.until("document.body.innerText.includes('All 3 voters answer')");
+    browser.until("document.body.innerText.includes('All 3 voters are reachable')");
     let url = server.url.clone();
     drop(server);
     browser.until(&format!("location.origin != '{url}' && document.readyState == 'complete'"));
-    browser.until("document.body.innerText.includes('2 of 3 voters answer')");
+    browser.until("document.body.innerText.includes('2 of 3 voters are reachable')");
 }
 
 /// A second press comes before the answer to the first.
@@ -152,7 +152,7 @@ fn leadership_is_handed_on_and_without_a_quorum_no_button_can_be_pressed() {
     for path in PAGES {
         browser.open(&format!("{}{path}", server.url));
         let is_said = browser.value("document.querySelector('#unled').innerText");
-        assert!(is_said.as_str().unwrap().contains("Nothing can be changed"), "{path}: {is_said}");
+        assert!(is_said.as_str().unwrap().contains("Changes are disabled"), "{path}: {is_said}");
         let free = "document.querySelectorAll('#main form[method=post] button:enabled:not([value=check])').length";
         assert_eq!(browser.value(free), 0, "{path} has a button that cannot do what it says");
     }

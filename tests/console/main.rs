@@ -248,7 +248,7 @@ fn a_log_grows_while_it_is_read() {
     let text = format!("name: talks\ntasks:\n  - {{id: t, run: \"{script}\"}}\n");
     let run = user.types(&format!("quorate submit {}", user.file("talks.yaml", &text))).word();
     browser.open(&format!("{}/runs/{run}/logs", server.url));
-    browser.until("document.body.innerText.includes('nothing written yet')");
+    browser.until("document.body.innerText.includes('no output yet')");
     fs::write(&file, "").unwrap();
     browser.until("document.body.innerText.includes('later')");
 }
@@ -285,7 +285,7 @@ fn two_more(browser: &Browser, user: &User, server: &Server) -> [Running; 2] {
         user.begins(&format!("{line} --join {address} --data {folder}"))
     });
     browser.open(&format!("{}/cluster", server.url));
-    browser.until("document.body.innerText.includes('All 3 voters answer')");
+    browser.until("document.body.innerText.includes('All 3 voters are reachable')");
     others
 }
 
@@ -296,8 +296,7 @@ fn a_page_goes_on_at_another_node_when_its_own_is_killed() {
     browser.open(&format!("{}/runs?state=failed", server.url));
     let url = server.url.clone();
     drop(server);
-    browser
-        .until("document.querySelector('#away').innerText.includes('This page goes on at node')");
+    browser.until("document.querySelector('#away').innerText.includes('Switching to node')");
     browser.until(&format!("location.origin != '{url}' && document.readyState == 'complete'"));
     assert!(browser.url().ends_with("/runs?state=failed"), "{}", browser.url());
     assert_eq!(browser.text("h1"), "Runs");
@@ -311,11 +310,12 @@ fn a_killed_leader_is_replaced_on_the_page_without_a_reload() {
         "[...document.querySelectorAll('.row')].find(row => row.innerText != 'node 1').href";
     browser.open(browser.value(other).as_str().unwrap());
     browser.value("window.isTheSame = true");
-    browser.until(&format!("{SAID} == 'node 1 leads'"));
+    browser.until(&format!("{SAID} == 'node 1 is leader'"));
     drop(server);
-    browser.until(&format!("!['node 1 leads', 'no leader'].includes({SAID})"));
-    browser.until("/^Now node [0-9]+ leads.$/.test(document.querySelector('#news').innerText)");
-    browser.until("document.body.innerText.includes('2 of 3 voters answer; node 1 does not.')");
+    browser.until(&format!("!['node 1 is leader', 'no leader'].includes({SAID})"));
+    browser.until("/^Leader changed: node [0-9]+ is leader.$/.test(document.querySelector('#news').innerText)");
+    browser
+        .until("document.body.innerText.includes('2 of 3 voters are reachable; node 1 is not.')");
     assert_eq!(browser.value("window.isTheSame"), true, "the page was not loaded again");
 }
 
@@ -349,7 +349,7 @@ fn a_task_is_done_again_by_tab_and_enter_alone() {
     let run = user.types("quorate ls -q").exits(0).word();
     browser.open(&server.url);
     browser.presses(TAB);
-    assert_eq!(browser.value("document.activeElement.innerText"), "Skip to the content");
+    assert_eq!(browser.value("document.activeElement.innerText"), "Skip to content");
     browser.presses(ENTER);
     browser.tabs_to("a.row");
     browser.presses(ENTER);
@@ -376,7 +376,7 @@ fn a_person_approves_and_the_keyboard_is_enough() {
     browser.until("document.body.innerText.includes('Print the report on sales?')");
     browser.types("input[name='by']", "ann");
     browser.types("input[name='inputs.copies']", "0\u{e007}");
-    browser.until("document.body.innerText.includes('Nobody waits for you')");
+    browser.until("document.body.innerText.includes('No pending approvals')");
     browser.types("body", "gr");
     browser.until("location.pathname == '/runs'");
     browser.types("body", "j\u{e007}");
@@ -391,7 +391,7 @@ fn a_person_approves_and_the_keyboard_is_enough() {
     let ground = "getComputedStyle(document.querySelector('dialog'))";
     browser.until(&format!("{chosen}.backgroundColor != {ground}.backgroundColor"));
     browser.types("dialog input", "x");
-    browser.until("document.querySelector('dialog').innerText.includes('Nothing is called that.')");
+    browser.until("document.querySelector('dialog').innerText.includes('No results.')");
     browser.types("dialog input", "\u{e00c}");
     browser.types("body", "/");
     browser.until("!!document.querySelector('dialog input')");

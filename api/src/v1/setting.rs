@@ -28,8 +28,7 @@ const SECRET_BYTES_MIN: usize = 4;
 /// Maximum length of a secret: half of the size limit for a task's environment.
 const SECRET_BYTES_MAX: usize = 32 * 1024;
 
-/// `GET /v1/variables`, `/v1/environments`, `/v1/secrets`, `/v1/calendars`: list the settings of
-/// this kind.
+/// `GET /v1/variables`, `/v1/environments`, `/v1/secrets`, `/v1/calendars`: list settings.
 pub(super) async fn list<T: Content>(call: Call) -> Answered {
     let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
     let (limit, position) = (query.limit()?, query.page_position()?);

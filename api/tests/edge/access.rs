@@ -97,7 +97,10 @@ async fn a_refusal_names_the_way_out() {
     let ask = async |token: &str| site.with(token, Method::GET, "/v1/tokens", &Value::Null).await;
     let viewer = site.token("ann", Role::Viewer, None);
     let refused = detail(&ask(&viewer).await, 403, "forbidden");
-    assert!(refused.contains("role admin") && refused.contains("ann has viewer"), "{refused}");
+    assert!(
+        refused.contains("admin role") && refused.contains("ann has the viewer role"),
+        "{refused}"
+    );
     assert!(detail(&ask(&viewer[..20]).await, 401, "unauthorized").contains("copy it again"));
     assert!(detail(&ask(&token::mint()).await, 401, "unauthorized").contains("revoked"));
     ask(OWN).await.is(200);

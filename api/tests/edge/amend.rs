@@ -169,7 +169,7 @@ async fn the_tag_of_what_was_deleted_holds_for_nothing_that_came_after_it() {
         site.delete(path).await.is(204);
         let new = put(&[]).await.header("etag").unwrap().to_owned();
         let refused = put(&[("if-match", &old)]).await.refused(412, "version-mismatch");
-        assert!(refused["detail"].to_string().contains("was deleted"), "{refused}");
+        assert!(refused["detail"].to_string().contains("of a deleted object"), "{refused}");
         let delete =
             async |tag| site.send(Method::DELETE, path, &[("if-match", tag)], Body::empty()).await;
         delete(&old).await.refused(412, "version-mismatch");

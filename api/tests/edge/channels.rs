@@ -20,7 +20,7 @@ async fn a_channel_takes_what_its_kind_takes() {
         (json!({}), "kind"),
         (json!({"kind": "slak"}), "slack"),
         (json!({"kind": "slack"}), "url="),
-        (json!({"kind": "log", "options": {"url": "x"}}), "no \"url\""),
+        (json!({"kind": "log", "options": {"url": "x"}}), "no option \"url\""),
         (json!({"kind": "log", "when": ["failed"]}), "failed"),
         (json!({"kind": "log", "every": "5"}), "unit"),
         (json!({"kind": "log", "every": "25h"}), "24h"),
@@ -93,7 +93,7 @@ async fn a_run_says_who_was_told_of_what() {
     assert_eq!((&told["event"], &told["channel"]), (&json!("success"), &json!("ops")));
     assert_eq!(told["pending"], true);
     assert_eq!(site.get("/v1/channels/ops").await.is(200)["pending"], 1);
-    assert!(site.get(&format!("/runs/{run}")).await.text.contains("not taken yet"));
+    assert!(site.get(&format!("/runs/{run}")).await.text.contains("</a> (pending)"));
 
     site.bare.pass(DurationMs(1_000));
     let message = site.bare.going();

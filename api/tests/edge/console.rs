@@ -103,7 +103,7 @@ async fn every_page_is_whole_with_and_without_something_to_show() {
     }
     assert_eq!(site.get("/runs").await.header("cache-control"), Some("no-store"));
     assert_eq!(site.get("/assets/live.js").await.header("cache-control"), Some("no-cache"));
-    assert!(site.page("/").await.contains("Nothing has run yet"));
+    assert!(site.page("/").await.contains("No runs yet"));
     let run = failed(&site).await;
     asking(&site).await;
     let of_run =
@@ -167,7 +167,7 @@ async fn forms_do_what_the_api_does() {
     assert_eq!(run["interventions"][0]["by"], "ann");
     let again = site.fill_in(&format!("{path}/cancel"), "").await;
     assert_eq!(again.status, 409);
-    assert!(again.text.contains("has ended already"), "{}", again.text);
+    assert!(again.text.contains("has already finished"), "{}", again.text);
 
     let asks = asking(&site).await;
     let page = site.page("/approvals").await;
@@ -176,12 +176,12 @@ async fn forms_do_what_the_api_does() {
     let wrong = "inputs.copies=many&by=ann&comment=why+not";
     let wrong = site.fill_in(&format!("{task}/approve"), wrong).await;
     assert_eq!(wrong.status, 200, "{}", wrong.text);
-    for kept in ["Not answered.", "value=\"many\"", "value=\"ann\"", "value=\"why not\""] {
+    for kept in ["Not approved.", "value=\"many\"", "value=\"ann\"", "value=\"why not\""] {
         assert!(wrong.text.contains(kept), "{kept}: {}", wrong.text);
     }
     assert_eq!(site.fill_in(&format!("{task}/approve"), "inputs.copies=2").await.status, 303);
     assert_eq!(site.get(&format!("/v1{task}")).await.is(200)["outputs"]["copies"], 2);
-    assert!(site.page("/approvals").await.contains("Nobody waits for you"));
+    assert!(site.page("/approvals").await.contains("No pending approvals"));
 }
 
 #[tokio::test]
@@ -209,7 +209,7 @@ async fn a_schedule_that_rests_with_its_workflow_goes_on_with_it() {
     site.put_yaml("/v1/workflows/etl", &[], hourly).await;
     assert_eq!(site.fill_in("/workflows/etl/pause", "").await.status, 303);
     let page = site.page("/schedules/etl").await;
-    let (path, told) = ("/workflows/etl/resume", "o resume it now starts 1 run at once");
+    let (path, told) = ("/workflows/etl/resume", "esuming now starts 1 run immediately");
     assert!(page.contains(&format!("action=\"{path}\"")) && page.contains(told), "{page}");
     let page = site.page("/workflows/etl").await;
     assert!(page.contains(told), "{page}");
@@ -225,7 +225,7 @@ async fn what_is_new_of_a_version_and_what_a_run_waited_for_is_marked() {
         site.put_yaml("/v1/workflows/chain", &[], source).await;
     }
     let versions = site.page("/workflows/chain/versions").await;
-    assert!(versions.contains("What version 2 does that 1 did not"), "{versions}");
+    assert!(versions.contains("Changes from version 1 to 2"), "{versions}");
     assert!(versions.contains("<ins>") && versions.contains("0 2 * * *"), "{versions}");
 
     let beside =
@@ -239,7 +239,7 @@ async fn what_is_new_of_a_version_and_what_a_run_waited_for_is_marked() {
     }
     assert_eq!(page().await.matches("class=\"critical\"").count(), 2);
     site.bare.lead();
-    assert!(site.page("/").await.contains("Begins next"));
+    assert!(site.page("/").await.contains("Upcoming runs"));
 }
 
 #[tokio::test]
@@ -257,28 +257,28 @@ async fn who_does_a_run_again_is_led_to_the_new_one() {
 #[tokio::test]
 async fn a_schedule_tells_what_comes_and_begins_at_once_if_asked() {
     let site = Site::new();
-    assert!(site.page("/schedules").await.contains("Nothing begins by itself"));
+    assert!(site.page("/schedules").await.contains("No schedules yet"));
     let nightly = "{name: nightly, schedule: '30 2 * * *', tasks: [{id: a, run: 'true'}]}";
     site.put_yaml("/v1/workflows/nightly", &[], nightly).await.is(201);
     assert!(site.page("/schedules").await.contains("30 2 * * *"));
     let page = site.page("/schedules/nightly").await;
-    assert!(page.contains("To come") && page.contains("nobody led the cluster"), "{page}");
-    assert!(!page.contains("Clocks change"), "{page}");
+    assert!(page.contains("Upcoming runs") && page.contains("the cluster had no leader"), "{page}");
+    assert!(!page.contains("Daylight saving change"), "{page}");
     // Whichever change comes next: one has it come later, the other twice.
     let paris = "{name: paris, timezone: Europe/Paris, schedule: {cron: '30 2 * * *', dst: both}, \
                  tasks: [{id: a, run: 'true'}]}";
     site.put_yaml("/v1/workflows/paris", &[], paris).await.is(201);
     let page = site.page("/schedules/paris").await;
-    assert!(page.contains("Clocks change: <time") && page.contains("+02:00</small>"), "{page}");
+    assert!(
+        page.contains("Daylight saving change: <time") && page.contains("+02:00</small>"),
+        "{page}"
+    );
     let morning = paris.replace("30 2", "0 9").replace("paris,", "morning,");
     site.put_yaml("/v1/workflows/morning", &[], morning.as_str()).await.is(201);
-    assert!(!site.page("/schedules/morning").await.contains("Clocks change"));
+    assert!(!site.page("/schedules/morning").await.contains("Daylight saving change"));
     let source = format!("source={}", nightly.replace(' ', "+"));
     let checked = site.fill_in("/check", &source).await.text;
-    assert!(
-        checked.contains("Begins by itself") && checked.contains(", 02:30</time>"),
-        "{checked}"
-    );
+    assert!(checked.contains("Upcoming runs") && checked.contains(", 02:30</time>"), "{checked}");
     let begun = site.fill_in("/schedules/nightly/trigger", "").await;
     assert!(begun.header("location").unwrap().starts_with("/runs/"), "{}", begun.text);
 }
@@ -295,7 +295,7 @@ async fn a_backfill_is_looked_at_before_it_is_started() {
     let page = site.page("/backfills").await;
     assert!(page.contains("/cancel\""), "{page}");
     let wrong = site.page("/backfills?schedule=daily&from=soon").await;
-    assert!(wrong.contains("Not like that"), "{wrong}");
+    assert!(wrong.contains("Cannot preview the backfill."), "{wrong}");
 }
 
 #[tokio::test]
@@ -323,7 +323,7 @@ async fn the_text_of_a_token_is_on_one_page_and_no_other() {
     let page = site.page("/tokens").await;
     assert!(page.contains("/tokens/ci/revoke") && !page.contains("<code>qr_"), "{page}");
     let again = site.fill_in("/tokens", "name=ci&role=viewer").await;
-    assert!(again.text.contains("revoke it, or take another name"), "{}", again.text);
+    assert!(again.text.contains("revoke it or choose another name"), "{}", again.text);
     assert_eq!(site.fill_in("/tokens/ci/revoke", "").await.status, 303);
     let audit = site.page("/audit?subject=token").await;
     assert!(audit.contains("revoke") && audit.contains("token/ci"), "{audit}");
@@ -336,7 +336,7 @@ async fn a_pool_is_made_changed_and_deleted() {
     assert!(site.page("/pools").await.contains("0 of 3"));
     assert_eq!(site.fill_in("/pools", "name=reports&slots=many").await.status, 422);
     assert_eq!(site.fill_in("/pools", "name=a%2Fb&slots=1").await.status, 422);
-    assert!(site.page("/pools/reports").await.contains("Nobody."));
+    assert!(site.page("/pools/reports").await.contains("None."));
     assert_eq!(site.fill_in("/pools/reports/delete", "by=&reason=").await.status, 303);
     assert_eq!(site.get("/pools/reports").await.status, 404);
 }
@@ -362,7 +362,7 @@ async fn what_cannot_be_saved_or_started_stays_in_its_form() {
     let mine = "version=1&source=tasks%3A+%5B%7Bid%3A+a%2C+run%3A+mine%7D%5D";
     site.put_yaml("/v1/workflows/typed", &[], ONE.replace("one", "typed").as_str()).await.is(200);
     let page = site.fill_in("/workflows/typed/edit", mine).await.text;
-    assert!(page.contains("changed meanwhile") && page.contains("run: mine"), "{page}");
+    assert!(page.contains("Review the newer changes") && page.contains("run: mine"), "{page}");
     let over = site.fill_in("/workflows/typed/edit", &mine.replace("version=1", "version=2")).await;
     assert_eq!(over.status, 303, "{}", over.text);
 }
@@ -418,7 +418,7 @@ async fn what_is_nowhere_is_told_in_a_page() {
             site.send(Method::GET, path, &[("accept", "text/html,*/*")], Body::empty()).await;
         assert_eq!(page.status, 404, "{path}");
         assert_whole(path, &page.text);
-        assert!(page.text.contains("there is no page"), "{path}");
+        assert!(page.text.contains(&format!("page {path} not found")), "{path}");
     }
 }
 
@@ -444,7 +444,7 @@ async fn who_loads_the_address_of_a_button_is_taken_to_where_it_is() {
 async fn a_year_of_runs_is_a_picture_and_a_table() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
-    assert!(site.page("/workflows/chain/trend").await.contains("Nothing to look back at"));
+    assert!(site.page("/workflows/chain/trend").await.contains("No run history"));
     for _ in 0..2 {
         failed(&site).await;
     }
@@ -457,7 +457,7 @@ async fn a_year_of_runs_is_a_picture_and_a_table() {
     assert_eq!(site.get("/v1/workflows/chain/trend").await.is(200), trend);
     let page = site.page("/workflows/chain/trend").await;
     assert!(page.contains("title=\"2 runs, 2 failed\"") && page.contains("<table"), "{page}");
-    assert!(page.contains("How long runs take") && page.contains("nine of ten"), "{page}");
+    assert!(page.contains("Run duration") && page.contains("light: p90"), "{page}");
     site.get("/v1/workflows/none/trend").await.refused(404, "no-such-workflow");
 }
 
@@ -477,13 +477,15 @@ async fn how_a_node_did_lately_is_drawn_where_it_matters() {
     {
         assert!(page.contains(said), "{said}: {page}");
     }
-    assert!(site.page("/pools").await.contains("09:30:20 UTC, 1m30s, quorate"));
+    assert!(site.page("/pools").await.contains("09:30:20 UTC, 1m30s, quorum OK"));
     let (late_max, lease_min) = (DurationMs(90_000), Some(DurationMs(120_000)));
     site.bare.did(vec![Vital { late_max, lease_min, ..well }]);
     site.bare.worker();
     site.put_yaml("/v1/workflows/nightly", &[], "schedule: '0 2 * * *'\ntasks: [{id: a, run: x}]")
         .await;
-    for (path, said) in [("/schedules", "UTC, 1m30s, quorate"), ("/workers", "UTC, 2m, quorate")] {
+    for (path, said) in
+        [("/schedules", "UTC, 1m30s, quorum OK"), ("/workers", "UTC, 2m, quorum OK")]
+    {
         let page = site.page(path).await;
         assert!(page.contains(said), "{path}: {page}");
     }

@@ -76,7 +76,10 @@ tasks:
     let started = site.post(&format!("/v1/runs/{run}/retry"), &wish).await.is(201);
     let warnings = started["warnings"].as_array().unwrap();
     assert_eq!(warnings.len(), 1, "{warnings:?}");
-    assert_eq!(warnings[0]["message"], "load was done with another day, and is not done again");
+    assert_eq!(
+        warnings[0]["message"],
+        "task load ran with a different value of day and is not rerun"
+    );
 }
 
 #[tokio::test]
@@ -113,7 +116,10 @@ async fn a_part_of_a_workflow_is_done_or_only_shown() {
         (&json!(1), &json!("monday"))
     );
     let tasks = &shown["tasks"];
-    assert_eq!((&tasks[0]["state"], &tasks[0]["note"]), (&json!("skipped"), &json!("left out")));
+    assert_eq!(
+        (&tasks[0]["state"], &tasks[0]["note"]),
+        (&json!("skipped"), &json!("not selected"))
+    );
     assert_eq!(tasks[1]["state"], "queued");
     let inline = json!({ "workflow": ONE, "dry_run": true });
     assert_eq!(site.post("/v1/runs", &inline).await.is(200)["tasks"][0]["state"], "queued");
@@ -128,7 +134,7 @@ async fn a_part_of_a_workflow_is_done_or_only_shown() {
     assert_eq!(states(&site, started["id"].as_str().unwrap()).await, ["queued", "skipped"]);
     let wrong = json!({ "from": "second", "until": "first" });
     let problem = site.post(path, &wrong).await.refused(422, "validation");
-    assert!(problem["detail"].as_str().unwrap().contains("does not come after"), "{problem}");
+    assert!(problem["detail"].as_str().unwrap().contains("is not downstream of"), "{problem}");
 }
 
 #[tokio::test]
@@ -156,7 +162,7 @@ async fn a_task_ends_by_the_word_of_a_person() {
     assert_eq!(site.get(&format!("/v1/runs/{run}")).await.is(200)["state"], "failed");
     let problem = site.post(&format!("{tasks}/second/skip"), &json!({})).await;
     let problem = problem.refused(409, "conflict");
-    assert_eq!(problem["detail"], "task second has ended already: cancelled");
+    assert_eq!(problem["detail"], "task second has already finished: cancelled");
 }
 
 #[tokio::test]

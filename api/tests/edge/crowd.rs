@@ -53,6 +53,9 @@ async fn runs_that_wait_for_their_turn_say_for_what() {
     for path in ["/pools", "/runs?state=queued"] {
         let page = site.page(path).await;
         let (_, row) = page.split_once(&format!("<tr id=\"run-{second}\">")).unwrap();
-        assert!(row.split_once("</tr>").unwrap().0.contains("<small>for "), "{path}: {row}");
+        assert!(
+            row.split_once("</tr>").unwrap().0.contains("<small>waiting for "),
+            "{path}: {row}"
+        );
     }
 }

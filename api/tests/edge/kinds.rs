@@ -127,13 +127,13 @@ fn says_what_is_wrong_with_a_channel() {
         Kind::named(kind).unwrap().check(&options(pairs)).unwrap_err()
     };
     assert!(refused("slack", &[]).contains("url="));
-    assert!(refused("slack", &[("url", "x"), ("chanel", "y")]).contains("no \"chanel\""));
+    assert!(refused("slack", &[("url", "x"), ("chanel", "y")]).contains("no option \"chanel\""));
     assert!(refused("slack", &[("url", "${{ vars.url }}")]).contains("secrets.NAME"));
     assert!(refused("webhook", &[("url", "x"), ("body", "${{ run.id }}")]).contains("run.id"));
     let misspelt = [("url", "http://x"), ("body", "${{ message.titel }}")];
     assert!(refused("webhook", &misspelt).contains("did you mean \"title\""));
-    assert!(refused("slack", &[("url", "notaurl")]).contains("no address"));
-    assert!(refused("slack", &[("url", "ftp://x")]).contains("no address"));
+    assert!(refused("slack", &[("url", "notaurl")]).contains("invalid URL"));
+    assert!(refused("slack", &[("url", "ftp://x")]).contains("invalid URL"));
     assert!(refused("log", &[("header.a", "x")]).contains("header.a"));
     let given = options(&[("url", "https://x/${{ secrets.HOOK }}/${{ secrets.B }}")]);
     assert_eq!(secrets_of(&given), ["B", "HOOK"].into());

@@ -20,11 +20,11 @@ async fn a_run_waits_for_those_with_its_key_and_names_them() {
     let path = format!("/v1/runs/{second}");
     let view = site.get(&path).await.is(200);
     assert_eq!((&view["state"], &view["started_at"]), (&json!("queued"), &Value::Null));
-    assert_eq!(view["waits_for"], format!("run {first} to end"));
+    assert_eq!(view["waits_for"], format!("run {first} to finish"));
     let task = site.get(&format!("{path}/tasks/only")).await.is(200);
     assert_eq!(
         (&task["state"], &task["waits_for"]),
-        (&json!("waiting"), &json!("its run to begin"))
+        (&json!("waiting"), &json!("its run to start"))
     );
     let listed = site.get("/v1/runs?state=queued").await.is(200);
     assert_eq!(listed["items"][0]["id"], json!(second));

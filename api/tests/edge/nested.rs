@@ -51,7 +51,7 @@ async fn a_run_and_those_within_it_know_each_other() {
     site.bare.decide();
     let call = site.get(&format!("{path}/tasks/call")).await.is(200);
     let inner = id(&call["runs"][0]["run"]);
-    assert_eq!(call["waits_for"], format!("its run {inner}"));
+    assert_eq!(call["waits_for"], format!("child run {inner}"));
     site.bare.succeed(worker, inner, 0, "{}");
     let happened = site.get(&format!("{path}/events")).await.is(200);
     let of = |event: &str| {

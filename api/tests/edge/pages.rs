@@ -40,7 +40,7 @@ async fn pages_look_as_written_down() {
         ("home", "/".to_owned()),
         ("a run", format!("/runs/{run}")),
         ("a run that failed", format!("/runs/{bad}")),
-        ("what it wrote", format!("/runs/{bad}/logs")),
+        ("its logs", format!("/runs/{bad}/logs")),
         ("approvals", "/approvals".to_owned()),
         ("a workflow", "/workflows/chain".to_owned()),
         ("workflows", "/workflows".to_owned()),
@@ -126,8 +126,8 @@ run: 'true'
         "<select name=\"params.full\"><option>true</option><option selected>false</option>",
         "<select name=\"params.zone\"><option>eu</option><option selected>us</option>",
         "<textarea name=\"params.hosts\"",
-        "whole number, at least 1",
-        "point in time, as 2026-02-28T02:30",
+        "integer, at least 1",
+        "timestamp, such as 2026-02-28T02:30",
     ] {
         assert!(page.contains(field), "{field}: {page}");
     }
@@ -144,7 +144,8 @@ async fn how_far_a_follower_is_behind_and_how_old_a_snapshot_is_can_be_seen() {
     let last = site.get("/v1/cluster").await.is(200)["last_index"].clone();
     let page = site.page("/cluster").await;
     assert!(page.contains(&format!("data-name=\"behind\">{last}</td>")), "{last}: {page}");
-    let (_, newest) = page.split_once("<dt>Newest snapshot</dt>").expect("it is told");
+    let (_, newest) =
+        page.split_once("<dt>Latest snapshot</dt>").expect("the page shows the latest snapshot");
     assert!(
         newest.starts_with("<dd><time class=\"ago\" datetime=\"2026-11-20T07:30:00"),
         "{newest}"

@@ -23,7 +23,7 @@ async fn a_paused_run_tells_so_and_goes_on_when_resumed() {
     assert_eq!((&pause["scope"], &pause["by"]), (&json!("run"), &json!("ann")));
     assert_eq!(pause["reason"], "look first");
     let second = site.get(&format!("{path}/tasks/second")).await.is(200);
-    assert_eq!(second["waits_for"], "its run to be resumed; ann paused it");
+    assert_eq!(second["waits_for"], "its run to be resumed (paused by ann)");
     let listed = site.get("/v1/runs?state=paused").await.is(200);
     assert_eq!(listed["items"][0]["id"], json!(run));
 

@@ -37,7 +37,7 @@ async fn a_pool_is_made_held_and_deleted() {
     assert_eq!(pool["held_by"], json!([{ "run": run, "task": "one", "slots": 1 }]));
     assert_eq!(site.get("/v1/pools").await.is(200)["items"][0]["name"], "printer");
     let two = site.get(&format!("/v1/runs/{run}/tasks/two")).await.is(200);
-    assert_eq!(two["waits_for"], "a slot of the pool printer; 1 of 2 are taken");
+    assert_eq!(two["waits_for"], "a slot in pool printer (1 of 2 in use)");
     assert_eq!(two["stuck"], Value::Null, "it will come by itself");
     let queue = site.get("/v1/queue").await.is(200);
     let [queued] = &queue["items"].as_array().unwrap()[..] else { panic!("{queue}") };
@@ -49,8 +49,8 @@ async fn a_pool_is_made_held_and_deleted() {
     }
     let stuck = site.get("/v1/queue?stuck=true&count=true").await.is(200);
     assert_eq!((&stuck["total"], &stuck["items"][0]["task"]), (&json!(1), &json!("far")));
-    assert!(site.page("/").await.contains("Cannot begin"));
-    assert!(site.page("/pools").await.contains("for a slot of the pool printer; 1 of 2 are taken"));
+    assert!(site.page("/").await.contains("Blocked tasks"));
+    assert!(site.page("/pools").await.contains("for a slot in pool printer (1 of 2 in use)"));
 
     let delete = || site.send(Method::DELETE, "/v1/pools/printer", &[], Body::empty());
     delete().await.refused(409, "pool-in-use");
@@ -82,17 +82,26 @@ async fn a_task_that_no_worker_suits_says_what_lacks() {
         let view = site.get(&format!("/v1/runs/{run}/tasks/{task}")).await.is(200);
         (view["waits_for"].as_str().unwrap().to_owned(), view["stuck"] == true)
     };
-    assert_eq!(waits("c").await, ("a worker; none is live".to_owned(), false));
+    assert_eq!(waits("c").await, ("a worker; no worker is live".to_owned(), false));
     site.bare.worker();
-    let group = "a worker with group=etl; there is none".to_owned();
+    let group = "a worker with group=etl; no live worker matches".to_owned();
     assert_eq!(waits("a").await, (group, true));
-    assert_eq!(waits("b").await, ("a worker with 3 cores; there is none".to_owned(), true));
+    assert_eq!(
+        waits("b").await,
+        ("a worker with 3 cores; no live worker is large enough".to_owned(), true)
+    );
     assert_eq!(waits("c").await, ("a free slot".to_owned(), false));
     let listed = site.get(&format!("/v1/runs/{run}/tasks")).await.is(200);
-    assert_eq!(listed["items"][1]["waits_for"], "a worker with 3 cores; there is none");
+    assert_eq!(
+        listed["items"][1]["waits_for"],
+        "a worker with 3 cores; no live worker is large enough"
+    );
     // The queue says it of all, the first page of what waiting does not help.
     let (queue, home) = (site.page("/pools").await, site.page("/").await);
-    for lack in ["a worker with group=etl; there is none", "a worker with 3 cores; there is none"] {
+    for lack in [
+        "a worker with group=etl; no live worker matches",
+        "a worker with 3 cores; no live worker is large enough",
+    ] {
         assert!(queue.contains(lack) && home.contains(lack), "{lack}: {queue}\n{home}");
     }
     assert!(queue.contains("for a free slot") && !home.contains("for a free slot"), "{queue}");

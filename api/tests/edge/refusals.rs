@@ -43,7 +43,7 @@ async fn refuses_a_parameter_that_no_route_knows() {
         answer.refused(400, "unknown-parameter");
     }
     let problem = site.get("/v1/runs?stat=failed").await.refused(400, "unknown-parameter");
-    assert_eq!(problem["detail"], "no parameter \"stat\" here; did you mean \"state\"?");
+    assert_eq!(problem["detail"], "unknown query parameter \"stat\"; did you mean \"state\"?");
     let writes = [
         (Method::POST, "/v1/workflows"),
         (Method::PUT, "/v1/workflows/chain"),

@@ -132,7 +132,7 @@ async fn a_held_task_waits_for_a_person_and_says_so() {
     let view = site.get(&path).await.is(200);
     assert_eq!((&view["state"], &view["held"]), (&json!("lost"), &json!(true)));
     assert_eq!((&view["on_lost"], &view["ended_at"]), (&json!("hold"), &Value::Null));
-    assert_eq!(view["waits_for"], "a person to decide what becomes of it");
+    assert_eq!(view["waits_for"], "a manual decision");
     let counts = &site.get(&format!("/v1/runs/{run}")).await.is(200)["tasks"];
     assert_eq!((&counts["lost"], &counts["held"]), (&json!(1), &json!(1)));
 
@@ -389,7 +389,7 @@ async fn a_worker_that_can_begin_nothing_is_seen_to() {
     let one = site.get(&format!("/v1/workers/{}", worker.0)).await.is(200);
     for view in [&all["items"][0], &one] {
         assert_eq!((&view["lease_left_ms"], &view["slots_free"]), (&json!(7_000), &json!(0)));
-        assert!(view["ineligible"].as_str().unwrap().starts_with("its disk is full, or"), "{view}");
+        assert!(view["ineligible"].as_str().unwrap().starts_with("disk full or"), "{view}");
     }
 }
 

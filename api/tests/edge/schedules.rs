@@ -78,9 +78,12 @@ async fn a_paused_schedule_tells_what_it_would_make_up_for() {
     let instant = async |at: &str| site.get(&format!("/v1/schedules/etl/instants/{at}")).await;
     let past = instant("2026-11-20T11:00").await.is(200);
     assert_eq!(past["outcome"], "paused");
-    assert!(past["reason"].as_str().unwrap().contains("leaves it out"), "{past}");
+    assert!(past["reason"].as_str().unwrap().contains("skips it"), "{past}");
     let coming = instant("2030-01-01T00:00").await.is(200);
-    assert!(coming["reason"].as_str().unwrap().contains("until it is resumed"), "{coming}");
+    assert!(
+        coming["reason"].as_str().unwrap().contains("until the schedule is resumed"),
+        "{coming}"
+    );
     let view = site.get("/v1/schedules/etl").await.is(200);
     assert_eq!((&view["state"], &view["pause"]["reason"]), (&json!("paused"), &json!("lunch")));
     assert_eq!((&view["fired"], &view["backlog"]["starts"]), (&json!(0), &json!(0)));
@@ -177,7 +180,7 @@ async fn a_calendar_leaves_days_out() {
     let history = site.get("/v1/schedules/w/history").await.is(200);
     let tick = &history["items"][0];
     assert_eq!(tick["outcome"], "skipped", "{history}");
-    assert!(tick.to_string().contains("the calendar office leaves it out"), "{tick}");
+    assert!(tick.to_string().contains("calendar office excludes it"), "{tick}");
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ async fn what_cannot_be_used_is_refused_when_it_is_set() {
         ("/v1/variables/a", json!({}), "missing"),
         ("/v1/environments/e", json!({"env": {"A B": "1"}}), "environment variable"),
         ("/v1/environments/e", json!({"env": {"LD_PRELOAD": "1"}}), "reserved"),
-        ("/v1/environments/e", json!({"env": {"A": "${{ vars. }}"}}), "not a template"),
+        ("/v1/environments/e", json!({"env": {"A": "${{ vars. }}"}}), "not a valid template"),
     ] {
         let problem = put(&site, path, &[], body).await.refused(422, "validation");
         assert!(problem["detail"].as_str().unwrap().contains(word), "{problem}");

@@ -25,6 +25,16 @@ of a new token is returned only once, so repeating that request returns 409.
 * **Consistency.** Reads reflect every acknowledged write, unless you pass `stale=true`.
 * **Watching.** Use `index` and `wait` to block until a change, or stream `/v1/events`.";
 
+/// The kinds of setting that share handlers: the path prefix, and the words that replace
+/// "settings" and "a setting" in a summary.
+const SETTINGS: [(&str, &str, &str); 5] = [
+    ("/v1/variables", "variables", "a variable"),
+    ("/v1/environments", "environments", "an environment"),
+    ("/v1/secrets", "secrets", "a secret"),
+    ("/v1/calendars", "calendars", "a calendar"),
+    ("/v1/channels", "notification channels", "a notification channel"),
+];
+
 /// Returns the media type and description of a response format that has no Rust type.
 fn form(name: &str) -> Option<(&'static str, &'static str)> {
     Some(match name {
@@ -117,21 +127,23 @@ impl Writer {
             parameters.push(self.parameter(path, &known));
         }
         parameters.extend(headers(route));
+        let (summary, mut details) = handler.summary_and_details(path);
+        details.extend(role.map(|role| format!("Requires the `{role}` role or higher.")));
         let mut operation = json!({
             "operationId": name,
             "tags": [path.split('/').nth(2).unwrap_or("probes")],
-            "summary": handler.summary(path),
+            "summary": summary,
             "parameters": parameters,
             "responses": self.responses(route),
         });
         if method != "get" && !body.is_empty() {
             operation["requestBody"] = self.body(body);
         }
-        match role {
-            Some(role) => {
-                operation["description"] = json!(format!("Requires the `{role}` role or higher."))
-            }
-            None => operation["security"] = json!([]),
+        if !details.is_empty() {
+            operation["description"] = json!(details.join("\n\n"));
+        }
+        if role.is_none() {
+            operation["security"] = json!([]);
         }
         operation
     }
@@ -325,15 +337,31 @@ impl Handler {
         Self { found, file }
     }
 
-    /// Returns the doc comment after its leading list of routes, which must include `path`.
-    fn summary(&self, path: &str) -> String {
+    /// Splits the doc comment into its first sentence and the remaining paragraphs. The comment
+    /// must start with a list of routes that includes `path`.
+    fn summary_and_details(&self, path: &str) -> (String, Vec<String>) {
         let (name, said) = (&self.found.sig.ident, comment(&self.found.attrs));
         let (routes, text) = said.split_once("`: ").unwrap_or_else(|| {
             panic!("start the doc comment of {name} with `METHOD /path`: and a verb plus object")
         });
         assert!(routes.contains(path), "the comment of {name} does not name {path}");
-        let mut letters = text.chars();
-        letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
+        let mut paragraphs = text.split("\n\n");
+        let first = paragraphs.next().unwrap();
+        let (summary, rest) = first.split_once(". ").unwrap_or((first.trim_end_matches('.'), ""));
+        let details = [rest].into_iter().chain(paragraphs).filter(|text| !text.is_empty());
+        let mut details: Vec<String> = details.map(str::to_owned).collect();
+        let mut summary = summary.to_owned();
+        if let Some((_, plural, singular)) = SETTINGS.iter().find(|kind| path.starts_with(kind.0))
+            && summary.contains("setting")
+        {
+            summary = summary.replace("settings", plural).replace("a setting", singular);
+            // The handler is shared, so drop remarks that are about another kind of setting.
+            let is_other = |text: &str, kind: &str| text.contains(kind) && kind != *singular;
+            details.retain(|text| !SETTINGS.iter().any(|kind| is_other(text, kind.2)));
+        }
+        let mut letters = summary.chars();
+        let summary = letters.next().into_iter().flat_map(char::to_uppercase).chain(letters);
+        (summary.collect(), details)
     }
 
     /// Returns the types of the path parameters, from an argument such as `At<(RunId, String)>` or
