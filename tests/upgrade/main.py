@@ -1,0 +1,373 @@
+"""Tests a rolling upgrade from the last release. Run it with `scripts/upgrade-test`.
+
+`Scenario.run` lists the steps. `cluster.py` manages the processes, and `workload.py` generates
+the load and checks it.
+"""
+
+import json
+import lzma
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from cluster import SNAPSHOT_AFTER, Binary, Cluster, Failure, Process, Server, expect, require
+from workload import Workload
+
+OLD_CLUSTER_VERSION = 1
+NEW_CLUSTER_VERSION = 2
+
+# Without a hold, the leader finalizes this many seconds after the last member is upgraded.
+FINALIZE_AFTER = 30
+
+# Nodes compare state digests at multiples of this log index.
+DIGEST_EVERY = 4096
+
+
+class Scenario:
+    """Upgrades three servers and a separate worker, with a rollback on the way."""
+
+    def __init__(self, cluster: Cluster, old: Binary, new: Binary) -> None:
+        self.cluster = cluster
+        self.old = old
+        self.new = new
+        self.started = time.monotonic()
+        self.step("start three servers and a worker on the old binary")
+        cluster.add_server("server-1", old)
+        # Writes are cheapest now. The mixed cluster then soon reaches a digest comparison.
+        cluster.grow_log(DIGEST_EVERY - 1200)
+        cluster.add_server("server-2", old)
+        cluster.add_server("server-3", old)
+        self.worker = cluster.add_worker("worker", old)
+        self.load = Workload(cluster, old, new)
+
+    def step(self, title: str) -> None:
+        print(f"{time.monotonic() - self.started:4.0f}s  {title}", flush=True)
+
+    def run(self) -> str:
+        cluster, old, new = self.cluster, self.old, self.new
+        first, second, third = cluster.servers
+        self.load.start()
+
+        self.step("use the new CLI against the old cluster, and hold the upgrade")
+        self.check_cli(new, first)
+        self.check_versions(held=False)
+        self.upgrade_command("hold", held=True)
+        self.check_versions(held=True)
+
+        self.step("upgrade server-1 while it leads")
+        cluster.make_leader(first)
+        self.restart(first, new)
+        self.lead_mixed_cluster(second)
+        self.lead_mixed_cluster(first)
+
+        self.step("upgrade server-2, which catches up from a snapshot of the old leader")
+        self.restart_from_snapshot(second, new, leader=third)
+        self.check_digests([first, second])
+        self.lead_mixed_cluster(second)
+
+        self.step("upgrade server-3, and check that only a cluster without a hold finalizes")
+        self.restart(third, new)
+        self.check_hold()
+
+        self.step("roll server-1 back after it has written a snapshot")
+        self.wait_for_own_snapshot(first)
+        self.restart(first, old)
+        self.lead_mixed_cluster(first)
+
+        self.step("send the old server-1 a snapshot of a new leader, then upgrade it again")
+        self.restart_from_snapshot(first, old, leader=second)
+        self.restart(first, new)
+
+        self.step("finalize, and run tasks on the old worker")
+        self.check_versions(held=True)
+        self.upgrade_command("finalize", held=False, version=NEW_CLUSTER_VERSION)
+        self.check_versions(held=False, version=NEW_CLUSTER_VERSION)
+        self.load.check_progress(self.worker)
+        self.check_cli(old, third)
+
+        self.step("check that old servers are refused")
+        self.check_rollback_refused(third)
+        self.check_join_refused()
+
+        self.step("upgrade the worker")
+        self.restart(self.worker, new)
+        self.check_versions(held=False, version=NEW_CLUSTER_VERSION)
+
+        self.step("check the runs, the ledger, the schedule, the logs and the replicas")
+        summary = self.load.finish()
+        self.check_replicas()
+        return summary
+
+    def restart(self, process: Process, binary: Binary) -> None:
+        process.stop()
+        self.resume(process, binary)
+
+    def resume(self, process: Process, binary: Binary) -> None:
+        """Starts a stopped process, and waits until it works again."""
+        process.start(binary)
+        self.cluster.wait_until_caught_up()
+        self.load.check_progress(process)
+
+    def restart_from_snapshot(self, server: Server, binary: Binary, leader: Server) -> None:
+        """Keeps a server down until the leader has purged the log entries that it lacks."""
+        self.cluster.make_leader(leader)
+        server.stop()
+        stopped_at = self.cluster.last_index()
+        # The log reaches back to the oldest snapshot file. One more snapshot lets the purge finish.
+        while min(snapshots(leader), default=0) <= stopped_at + SNAPSHOT_AFTER:
+            index = self.cluster.last_index()
+            require(index < stopped_at + 50 * SNAPSHOT_AFTER, f"{leader} keeps old snapshots")
+            self.cluster.grow_log(index + SNAPSHOT_AFTER)
+        self.resume(server, binary)
+        installed = re.search("snapshot.*installed|installed.*snapshot", server.output())
+        require(installed, f"{server} caught up without a snapshot from {leader}")
+
+    def wait_for_own_snapshot(self, server: Server) -> None:
+        index = self.cluster.last_index()
+        self.cluster.grow_log(index + 2 * SNAPSHOT_AFTER)
+        self.cluster.wait(
+            f"{server} to write a snapshot after entry {index}",
+            lambda: expect(max(snapshots(server), default=0) > index, f"{snapshots(server)}"),
+        )
+
+    def lead_mixed_cluster(self, leader: Server) -> None:
+        """Checks that all workers run tasks under this leader, and that finalizing fails."""
+        self.cluster.make_leader(leader)
+        self.load.check_progress(*self.load.workers)
+        self.check_versions(held=True)
+        done = self.cluster.try_cli(self.new, "cluster", "upgrade", "finalize", via=leader)
+        require(done.returncode != 0, f"finalize succeeded with old members, led by {leader}")
+        for server in self.cluster.servers:
+            if server.binary == self.old:
+                require(
+                    re.search(rf"\bnode {server.id}\b", done.stderr),
+                    f"finalize on {leader} does not name old node {server.id}: {done.stderr}",
+                )
+
+    def upgrade_command(self, verb: str, held: bool, version: int = OLD_CLUSTER_VERSION) -> None:
+        view = json.loads(self.cluster.cli(self.new, "cluster", "upgrade", verb, "-o", "json"))
+        require(
+            (view["cluster_version"], view["held"]) == (version, held),
+            f"`cluster upgrade {verb}` printed {view}; expected version {version}, held {held}",
+        )
+
+    def check_versions(self, held: bool, version: int = OLD_CLUSTER_VERSION) -> None:
+        """Checks the upgrade status through every server."""
+        cluster = self.cluster
+        members = [
+            {
+                "id": server.id,
+                "address": server.address,
+                "version": server.binary.version,
+                "supported_version": server.binary.supported_version,
+            }
+            for server in cluster.servers
+        ]
+        expected = {"cluster_version": version, "held": held, "members": members}
+
+        def check() -> None:
+            for server in cluster.servers:
+                args = ["cluster", "upgrade", "status", "-o", "json"]
+                views = [json.loads(cluster.cli(self.new, *args, via=server))]
+                if server.binary == self.new:
+                    views.append(cluster.get("/v1/cluster/upgrade", server))
+                for view in views:
+                    problem = f"{server} reports {view}; expected {expected}"
+                    require(view["cluster_version"] <= version, problem)
+                    expect({key: view[key] for key in expected} == expected, problem)
+                if server.binary == self.new:
+                    supported = views[-1]["supported_version"]
+                    require(supported == NEW_CLUSTER_VERSION, f"{server} supports {supported}")
+                    text = cluster.cli(self.new, "cluster", "status", via=server)
+                    shown = all(member.binary.version in text for member in cluster.servers)
+                    expect(shown, f"`cluster status` on {server} omits a version:\n{text}")
+
+        cluster.wait("the upgrade status", check)
+
+    def check_hold(self) -> None:
+        """Checks that the hold prevents automatic finalization.
+
+        The control is a one-node cluster without a hold. It is upgraded later than the main
+        cluster, so it must finalize by itself while the main cluster does not.
+        """
+        self.check_versions(held=True)
+        control = Cluster(self.cluster.root / "no-hold")
+        control.root.mkdir()
+        server = control.add_server("server", self.old)
+        server.stop()
+        upgraded_at = time.monotonic()
+        server.start(self.new)
+        self.check_cli(self.old, self.cluster.servers[0])
+
+        def check() -> None:
+            view = control.get("/v1/cluster/upgrade")
+            expect(view["cluster_version"] == NEW_CLUSTER_VERSION, f"it reports {view}")
+
+        control.wait("a cluster without a hold to finalize", check)
+        delay = time.monotonic() - upgraded_at
+        require(delay >= FINALIZE_AFTER, f"a cluster without a hold finalized after {delay:.0f} s")
+        server.stop()
+        self.load.check_progress(*self.load.workers)
+        self.check_versions(held=True)
+
+    def check_cli(self, binary: Binary, server: Server) -> None:
+        """Runs common commands of one version against a server of the other version."""
+        run = self.load.submit(binary, "short", via=server)
+        commands = [
+            (["wait", run], ""),
+            (["describe", run], "succeeded"),
+            (["logs", run], f"end {run} last"),
+            (["ls", "tasks", run], "right"),
+            (["ls", "runs", "--workflow", "long"], "running"),
+            (["ls", "workflows"], "scheduled"),
+            (["ls", "workers"], "server-3"),
+            (["apply", "-f", str(self.cluster.root / "short.json")], "v1"),
+            (["schedule", "history", "scheduled"], ""),
+            (["variable", "set", "written_by", binary.label], ""),
+            (["variable", "ls"], "written_by"),
+            (["cluster", "status"], server.address),
+            (["cluster", "health"], server.address),
+        ]
+        for args, wanted in commands:
+            output = self.cluster.cli(binary, *args, via=server)
+            require(
+                wanted in output,
+                f"{binary.label} CLI against {server}: `{' '.join(args)}` did not print "
+                f"{wanted!r}:\n{output}",
+            )
+
+    def check_digests(self, quorum: list[Server]) -> None:
+        """Makes the mixed cluster compare digests. `Cluster.status` fails on a difference."""
+        index = (self.cluster.last_index() // DIGEST_EVERY + 1) * DIGEST_EVERY
+        self.cluster.grow_log(index)
+
+        def check() -> None:
+            for server in self.cluster.servers:
+                agreement = self.cluster.status(server)["agreement"]
+                agreed = agreement["index"] >= index
+                expect(agreed or server not in quorum, f"{server} reports {agreement}")
+
+        self.cluster.wait(f"the digests at entry {index} to be compared", check)
+
+    def check_rollback_refused(self, server: Server) -> None:
+        cluster = self.cluster
+        # Short tasks would write to the data folder while the server is down.
+        cluster.cli(self.new, "worker", "drain", server.name)
+        cluster.wait(
+            f"the short tasks on {server} to end",
+            lambda: expect(cluster.worker(server)["running"] == 1, "some are still running"),
+        )
+        server.stop()
+
+        def settled_checksums() -> dict[str, str]:
+            checksums = server.checksums()
+            time.sleep(0.5)
+            expect(checksums == server.checksums(), "files are still changing")
+            return checksums
+
+        before = cluster.wait(f"the data folder of {server.name} to settle", settled_checksums)
+        code = server.run_to_exit(self.old, "on finalized data")
+        require(code > 0, f"{server} exited with {code} on finalized data:\n{server.log_tail()}")
+        after = server.checksums()
+        changed = sorted({name for name, _ in before.items() ^ after.items()} - {"lock"})
+        require(not changed, f"{server} changed finalized data: {changed}")
+        cluster.cli(self.new, "worker", "eligible", server.name)
+        self.resume(server, self.new)
+
+    def check_join_refused(self) -> None:
+        server = self.cluster.new_server("late-server", self.old)
+        code = server.run_to_exit(self.old, "when joining a finalized cluster")
+        require(
+            code > 0 and "version" in server.output(),
+            f"{server} exited with {code}; expected a version error:\n{server.log_tail()}",
+        )
+        self.check_versions(held=False, version=NEW_CLUSTER_VERSION)
+
+    def check_replicas(self) -> None:
+        """Compares the final state of all nodes, and looks for earlier trouble in their logs."""
+
+        def check() -> None:
+            done = self.cluster.try_cli(self.new, "verify", "-o", "json")
+            expect(done.stdout, f"`verify` failed: {done.stderr}")
+            replicas = json.loads(done.stdout)["replicas"]
+            require(not replicas["faults"], f"the replicas differ: {replicas['faults']}")
+            expect(replicas["agreed"] == len(self.cluster.servers), f"`verify` found {replicas}")
+
+        self.cluster.wait("all nodes to report the same state", check)
+        for server in self.cluster.servers:
+            self.cluster.status(server)
+        for process in self.cluster.processes:
+            for line in process.log.read_text(errors="replace").splitlines():
+                trouble = re.search("panicked at|ERROR quorate_raft::agreement", line)
+                require(not trouble, f"{process.name} logged: {line}")
+
+
+def snapshots(server: Server) -> list[int]:
+    """Lists the log indexes of a server's snapshot files."""
+    return [int(file.name.split("-")[0]) for file in server.data.glob("snapshots/*.snapshot")]
+
+
+def install(source: Path, root: Path, label: str, supported_version: int) -> Binary:
+    """Copies or unpacks a binary, so that a rebuild during the test cannot replace it."""
+    path = root / f"quorate-{label}"
+    try:
+        opener = lzma.open if source.suffix == ".xz" else open
+        with opener(source, "rb") as original, path.open("wb") as copy:
+            shutil.copyfileobj(original, copy)
+        path.chmod(0o755)
+        output = subprocess.check_output([path, "--version"], text=True, stdin=subprocess.DEVNULL)
+    except (OSError, EOFError, lzma.LZMAError, subprocess.CalledProcessError) as error:
+        raise Failure(f"cannot run {source} as the {label} binary: {error}") from None
+    require(output.startswith("quorate "), f"{source} is not a quorate binary")
+    return Binary(label, path, output.split()[1], supported_version)
+
+
+def isolate_environment(root: Path) -> None:
+    """Keeps the user's contexts, settings and proxies away from the processes of the test."""
+    for name in list(os.environ):
+        if name.startswith(("QUORATE_", "XDG_")) or name.lower().endswith("_proxy"):
+            del os.environ[name]
+    os.environ.update(HOME=str(root), NO_COLOR="1")
+
+
+def main() -> int:
+    old_path, new_path = map(Path, sys.argv[1:])
+    # SIGTERM and SIGHUP clean up in the same way as Ctrl-C.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    root = Path(tempfile.mkdtemp(prefix="quorate-upgrade-"))
+    isolate_environment(root)
+    cluster = Cluster(root)
+    passed = False
+    try:
+        old = install(old_path, root, "old", OLD_CLUSTER_VERSION)
+        new = install(new_path, root, "new", NEW_CLUSTER_VERSION)
+        require(old.version != new.version, f"both binaries have version {old.version}")
+        scenario = Scenario(cluster, old, new)
+        summary = scenario.run()
+        elapsed = time.monotonic() - scenario.started
+        print(f"passed: upgraded {old.version} to {new.version} in {elapsed:.0f} s\n{summary}")
+        passed = True
+    except Failure as failure:
+        print(f"FAILED: {failure}", file=sys.stderr)
+    except KeyboardInterrupt:
+        print("interrupted", file=sys.stderr)
+    finally:
+        cluster.close()
+        if passed:
+            shutil.rmtree(root)
+        else:
+            for binary in root.glob("quorate-*"):
+                binary.unlink()
+            print(f"logs, data folders and the ledger are in {root}", file=sys.stderr)
+    return 0 if passed else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,214 @@
+"""The work that runs during the upgrade, and the checks that it ran exactly once.
+
+Each task appends a start line and an end line to a ledger file. The ledger shows what really ran,
+independently of what the cluster reports.
+"""
+
+import itertools
+import json
+import shlex
+import threading
+import time
+from collections import Counter, defaultdict
+from datetime import datetime
+from typing import Any
+
+from cluster import Binary, Cluster, Failure, Process, Server, expect, require
+
+# The interval of the schedule and the pause between submitted runs, in seconds.
+SCHEDULE_EVERY = 2
+SUBMIT_EVERY = 0.7
+
+# The tasks of each workflow that is not pinned to a worker, with their dependencies.
+GRAPHS: dict[str, dict[str, list[str]]] = {
+    "short": {"first": [], "left": ["first"], "right": ["first"], "last": ["left", "right"]},
+    "scheduled": {"only": []},
+}
+
+
+def seconds(timestamp: str) -> float:
+    return datetime.fromisoformat(timestamp).timestamp()
+
+
+class Workload:
+    """Short runs, a schedule, and one long task on each worker."""
+
+    def __init__(self, cluster: Cluster, old: Binary, new: Binary) -> None:
+        self.cluster = cluster
+        self.old = old
+        self.new = new
+        self.workers = list(cluster.processes)
+        self.ledger = cluster.root / "ledger"
+        # The long tasks end when this file exists.
+        self.release = cluster.root / "release"
+        self.tasks: dict[str, list[str]] = {}
+        self.acknowledged: list[str] = []
+        self.long_run = ""
+        self.keys = itertools.count()
+        self.stopping = threading.Event()
+        self.submitter = threading.Thread(target=self.submit_steadily, daemon=True)
+        self.submitter_error: Exception | None = None
+        self.schedule_start = 0.0
+
+    def task(self, name: str, body: str, **options: object) -> dict[str, object]:
+        def record(event: str) -> str:
+            line = f"{event} $QUORATE_RUN_ID $QUORATE_TASK"
+            return f'echo "{line}" | tee -a {shlex.quote(str(self.ledger))}'
+
+        return {"id": name, "run": f"{record('start')}\n{body}\n{record('end')}", **options}
+
+    def apply(self, name: str, tasks: list[dict[str, object]], **options: object) -> None:
+        self.tasks[name] = [str(task["id"]) for task in tasks]
+        file = self.cluster.root / f"{name}.json"
+        file.write_text(json.dumps({"name": name, "tasks": tasks, **options}))
+        self.cluster.cli(self.old, "apply", "-f", str(file))
+
+    def start(self) -> None:
+        """Stores the workflows and starts the load. Returns once the long tasks are running."""
+        self.ledger.touch()
+        wait = f"until [ -e {shlex.quote(str(self.release))} ]; do sleep 0.5; done"
+        names = [worker.name for worker in self.workers]
+        self.apply("long", [self.task(name, wait, runs_on={"name": name}) for name in names])
+        for name in names:
+            self.apply(f"on-{name}", [self.task("only", "true", runs_on={"name": name})])
+        tasks = {
+            workflow: [self.task(name, "sleep 0.3", needs=needs) for name, needs in graph.items()]
+            for workflow, graph in GRAPHS.items()
+        }
+        self.apply("short", tasks["short"])
+        self.apply("scheduled", tasks["scheduled"], schedule={"every": f"{SCHEDULE_EVERY}s"})
+        self.schedule_start = time.time()
+        self.long_run = self.submit(self.old, "long")
+
+        def check() -> None:
+            events = self.events()
+            waiting = [name for name in names if not events[self.long_run, name]]
+            expect(not waiting, f"no task has started on {waiting}")
+
+        self.cluster.wait("the long tasks to start", check)
+        self.submitter.start()
+
+    def submit(self, binary: Binary, workflow: str, via: Server | None = None) -> str:
+        """Starts a run. Retries use the same idempotency key, so they must not add a run."""
+        args = ["submit", workflow, "--idempotency-key", f"key-{next(self.keys)}", "-o", "json"]
+        output = self.cluster.wait(
+            "a run to be accepted", lambda: self.cluster.cli(binary, *args, via=via)
+        )
+        run = str(json.loads(output)["id"])
+        self.acknowledged.append(run)
+        return run
+
+    def submit_steadily(self) -> None:
+        try:
+            for binary in itertools.cycle([self.old, self.new]):
+                if self.stopping.wait(SUBMIT_EVERY):
+                    return
+                self.submit(binary, "short")
+        except (Failure, OSError, ValueError, KeyError) as error:
+            self.submitter_error = error
+
+    def check_progress(self, *workers: Process) -> None:
+        """Runs a task on each of the workers, and checks that the long tasks are unharmed."""
+        require(self.submitter.is_alive(), f"the load stopped: {self.submitter_error}")
+        for run in [self.submit(self.old, f"on-{worker.name}") for worker in workers]:
+            self.wait_for_success(run)
+        for task in self.cluster.get(f"/v1/runs/{self.long_run}/tasks")["items"]:
+            unharmed = task["state"] == "running" and task["attempts_begun"] == 1
+            require(unharmed, f"the long task on {task['id']} was interrupted: {task}")
+
+    def wait_for_success(self, run: str) -> None:
+        def check() -> None:
+            view = self.cluster.get(f"/v1/runs/{run}")
+            problem = f"run {run} of {view['workflow']} is {view['state']}"
+            expect(view.get("ended_at"), problem)
+            require(view["state"] == "succeeded", problem)
+
+        self.cluster.wait("a run to end", check)
+
+    def events(self) -> defaultdict[tuple[str, str], list[str]]:
+        """Returns the events in the ledger, by run and task."""
+        events = defaultdict(list)
+        # The last element is empty, or a line that a task is still writing.
+        for line in self.ledger.read_text().split("\n")[:-1]:
+            event, run, task = line.split()
+            events[run, task].append(event)
+        return events
+
+    def runs(self) -> list[Any]:
+        page = self.cluster.get("/v1/runs?limit=1000")
+        runs = list(page["items"])
+        while token := page.get("next_page_token"):
+            page = self.cluster.get(f"/v1/runs?limit=1000&page_token={token}")
+            runs += page["items"]
+        return runs
+
+    def finish(self) -> str:
+        """Ends the load, checks all of it, and returns a summary."""
+        self.stopping.set()
+        self.submitter.join()
+        require(self.submitter_error is None, f"the load stopped: {self.submitter_error}")
+        schedule_end = time.time()
+
+        def check_decided() -> None:
+            decided_to = self.cluster.get("/v1/schedules/scheduled")["decided_to"]
+            expect(seconds(decided_to) >= schedule_end, f"it is decided up to {decided_to}")
+
+        self.cluster.wait("the schedule to fire", check_decided)
+        self.cluster.cli(self.new, "schedule", "pause", "scheduled")
+        self.release.touch()
+        runs = self.runs()
+        for run in runs:
+            if run["state"] != "succeeded":
+                self.wait_for_success(run["id"])
+        self.check_runs(runs)
+        tasks = self.check_ledger(runs)
+        times = self.check_schedule(runs, schedule_end)
+        self.check_logs(runs)
+        return (
+            f"{len(runs)} runs succeeded; {tasks} tasks ran exactly once, {len(self.workers)} of "
+            f"them through the whole upgrade; {times} scheduled times fired exactly once"
+        )
+
+    def check_runs(self, runs: list[Any]) -> None:
+        stored = Counter(run["id"] for run in runs if run["workflow"] != "scheduled")
+        acknowledged = Counter(self.acknowledged)
+        lost, extra = list(acknowledged - stored), list(stored - acknowledged)
+        require(not lost, f"acknowledged runs are missing: {lost}")
+        require(not extra, f"runs exist that were never acknowledged: {extra}")
+
+    def check_ledger(self, runs: list[Any]) -> int:
+        events = self.events()
+        expected = {(run["id"], task) for run in runs for task in self.tasks[run["workflow"]]}
+        unknown = sorted(events.keys() - expected)
+        require(not unknown, f"tasks ran that the cluster does not know: {unknown}")
+        for run, task in sorted(expected):
+            found = events[run, task]
+            require(
+                found == ["start", "end"],
+                f"task {task} of run {run} did not run exactly once; the ledger has {found}",
+            )
+        return len(expected)
+
+    def check_schedule(self, runs: list[Any], end: float) -> int:
+        fired = Counter(
+            seconds(run["logical_time"]) for run in runs if run["workflow"] == "scheduled"
+        )
+        every_second = range(int(self.schedule_start) + 1, int(end) + 1)
+        missed = [at for at in every_second if at % SCHEDULE_EVERY == 0 and at not in fired]
+        repeated = [at for at, count in fired.items() if count > 1]
+        require(not missed, f"scheduled times were missed (Unix time): {missed}")
+        require(not repeated, f"scheduled times fired more than once (Unix time): {repeated}")
+        return len(fired)
+
+    def check_logs(self, runs: list[Any]) -> None:
+        """Reads the logs of the long run and of a sample of runs from all stages."""
+        sample = [run for run in runs if run["id"] == self.long_run] + runs[:: len(runs) // 12 + 1]
+        readers = itertools.cycle(itertools.product([self.old, self.new], self.cluster.servers))
+        for run, (binary, server) in zip(sample, readers, strict=False):
+            log = self.cluster.cli(binary, "logs", run["id"], via=server)
+            for task, event in itertools.product(self.tasks[run["workflow"]], ["start", "end"]):
+                line = f"{event} {run['id']} {task}\n"
+                require(
+                    log.count(line) == 1,
+                    f"{binary.label} CLI against {server}: expected {line!r} once in {log!r}",
+                )
