@@ -1,5 +1,8 @@
 """Submits a workflow with the client that was generated from the description, and waits for it."""
 
+# scripts/api generates quorate_client at run time, so mypy cannot find it.
+# mypy: disable-error-code="import-not-found"
+
 import sys
 
 from quorate_client import Client

@@ -141,7 +141,8 @@ def made_up_for(version, calendars, at):
 def came(schedule, calendars, end):
     """When a schedule came up to the end, by whichever version it had; and whether that was left
     out."""
-    versions, found = schedule["versions"], {}
+    versions = schedule["versions"]
+    found: dict[float, bool] = {}
     for version, following in zip(versions, versions[1:] + [{"at": end}]):
         found |= instants(version, calendars, version["at"], following["at"])
     return found
@@ -163,7 +164,7 @@ def fates(schedule, calendars, gaps, end):
         most = {"none": 0, "last": 1, "all": version["limit"]}[version["mode"]]
         # The version that decides starts nothing that it does not have, or leaves out.
         own = instants(version, calendars, begin, decided)
-        possible = {}
+        possible: dict[float, set[str]] = {}
         # What came while somebody was to lead may have been looked at when that was decided, or not.
         for seen_to in (decided - ELECTION, decided):
             gone_by = known[bisect_right(known, begin) : bisect_right(known, seen_to)]
@@ -208,7 +209,8 @@ def latest(schedule, gaps, at):
 def differences(schedule, calendars, gaps, end):
     """What is wrong with the decisions about a schedule."""
     fate = fates(schedule, calendars, gaps, max(end, schedule["decided_to"]))
-    known, seen = sorted(fate), {}
+    known = sorted(fate)
+    seen: dict[float, str] = {}
     for tick in schedule["ticks"]:
         first, last, outcome = tick["first"], tick["last"], tick["outcome"]
         meant = known[bisect_left(known, first) : bisect_right(known, last)]

@@ -41,6 +41,7 @@ for name in ZONES:
     while at < END:
         local = at.astimezone(zone)
         offset = local.utcoffset()
+        assert offset is not None and before is not None
         if offset != before:
             changes.append(at)
             wall = local.replace(tzinfo=None) - (offset - before)
