@@ -15,17 +15,19 @@ fn tokens_grant_access_and_actions_are_audited() {
     let own = user.home.path().join("strict/admin.token");
     let create = format!("quorate --token @{} token create ci --role author", own.display());
     let ci = user.types(&format!("{create} --workflow hel* --expires 90d")).exits(0).word();
-    user.types(&create).exits(7).says("revoke it, or take another name");
+    user.types(&create).exits(7).says("revoke it or choose another name");
     let apply = format!("quorate --token {ci} apply -f examples");
     user.types(&format!("{apply}/hello.quorate.yaml")).exits(0);
-    user.types(&format!("{apply}/etl.quorate.yaml")).exits(8).says("changes hel* and nothing else");
-    user.types(&format!("quorate --token {ci} token ls")).exits(8).says("asks for the role admin");
+    user.types(&format!("{apply}/etl.quorate.yaml"))
+        .exits(8)
+        .says("may change only workflows matching hel*");
+    user.types(&format!("quorate --token {ci} token ls")).exits(8).says("requires the admin role");
     let tokens = user.types(&format!("quorate --token {admin} token ls")).exits(0);
     tokens.prints("hel*").prints("author");
     let audit = user.types(&format!("quorate --token {admin} audit")).exits(0);
     audit.prints("workflow/hello").prints("@node").prints("127.0.0.1");
     user.types(&format!("quorate --token {admin} token revoke ci")).exits(0);
-    user.types(&format!("quorate --token {ci} ls")).exits(8).says("no such token");
+    user.types(&format!("quorate --token {ci} ls")).exits(8).says("unknown token");
 }
 
 #[test]
@@ -34,13 +36,13 @@ fn login_saves_the_token() {
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     let login = format!("quorate login prod {}", std::mem::take(&mut user.address));
-    user.hears(&login, "qr_nonsense\n").exits(8).says("that is no token");
+    user.hears(&login, "qr_nonsense\n").exits(8).says("the token is malformed");
     user.types("quorate ls --context prod").exits(6);
-    user.hears(&login, &format!("{admin}\n")).exits(0).says("with the role admin");
+    user.hears(&login, &format!("{admin}\n")).exits(0).says("with role admin");
     user.types("quorate ls").exits(0);
     user.hears("quorate login prod", &admin).exits(0);
     user.hears("quorate login", "").exits(2).says("quorate login prod < FILE");
-    user.types(&format!("quorate --token {admin} login prod")).exits(2).says("leave them out");
+    user.types(&format!("quorate --token {admin} login prod")).exits(2).says("remove --token");
     user.types("quorate login test").exits(6).says("quorate config set test");
 }
 

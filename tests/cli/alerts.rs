@@ -36,9 +36,9 @@ fn channels_deliver_alerts_and_report_failures() {
         user.types(&format!("quorate channel set {name} {kind} url={url} --every 0s")).exits(0);
         user.types(&format!("quorate channel test {name}"))
     };
-    set("good", "dingtalk", "/good").exits(0).says("good has taken it");
+    set("good", "dingtalk", "/good").exits(0).says("sent a test notification to channel good");
     set("broken", "slack", "/broken").exits(1).says("500");
-    set("moved", "webhook", "/moved").exits(1).says("set the channel to where that leads");
+    set("moved", "webhook", "/moved").exits(1).says("set the channel's URL to the redirect target");
     set("lies", "wecom", "/lies").exits(1).says("keywords not in content");
     assert_eq!(site.count("GET", "/good"), 0, "a redirect is not followed");
     set("signed", "dingtalk", "/?access_token=t secret=SEC1").exits(0);
@@ -86,7 +86,7 @@ fn channels_deliver_alerts_and_report_failures() {
         set(name, "slack", &format!("/{name}")).exits(0);
     }
     the_example_tells_who_is_to_know(&user, &site);
-    user.types("quorate channel rm good").exits(7).says("workflow told names the channel good");
+    user.types("quorate channel rm good").exits(7).says("channel good is used by workflow told");
 }
 
 #[test]

@@ -88,7 +88,7 @@ outputs: {{rows: "${{{{ tasks.tell.outputs.rows }}}}"}}
     std::fs::write(mended, "").unwrap();
     user.types("quorate retry @last --dry-run")
         .exits(0)
-        .prints("done by run")
+        .prints("reused from run")
         .says("would run 2 of 3 tasks");
     user.types("quorate retry @last --wait").exits(0);
     assert_eq!(run(&user, "@last")["outputs"]["rows"], "7");
@@ -99,7 +99,7 @@ outputs: {{rows: "${{{{ tasks.tell.outputs.rows }}}}"}}
     user.types(&format!("quorate describe {earlier}")).exits(0).prints("Retried");
     user.types("quorate retry @last").exits(7).says("--all");
     user.types("quorate retry @last --only tell --wait").exits(0);
-    user.types("quorate retry @last --from nothing").exits(1).says("there is no task");
+    user.types("quorate retry @last --from nothing").exits(1).says("unknown task");
     user.types("quorate retry @last tell --dry-run").exits(2).says("--only tell --dry-run");
 }
 
@@ -112,10 +112,12 @@ fn all_parameter_errors_are_reported_together() {
     let file = user.file("given.yaml", text);
     user.types(&format!("quorate submit {file} -p day=2026-02-30 -p n=x -p zz=1"))
         .exits(2)
-        .says("\"2026-02-30\" is no value")
-        .says("\"x\" is no value")
+        .says("\"2026-02-30\" is not a valid value")
+        .says("\"x\" is not a valid value")
         .says("no parameter `zz`");
-    user.types(&format!("quorate submit {file} -p day=x")).exits(2).says("say -p day=2026-02-28");
+    user.types(&format!("quorate submit {file} -p day=x"))
+        .exits(2)
+        .says("for example: -p day=2026-02-28");
 }
 
 #[test]
@@ -126,8 +128,8 @@ fn a_task_that_never_started_suggests_why_instead_of_logs() {
     let text = "tasks: [{id: far, run: 'true', group: nowhere, dispatch_timeout: 100ms}]\n";
     let file = user.file("far.yaml", text);
     user.types(&format!("quorate submit {file} --wait")).exits(3).says("quorate why").says("/far");
-    user.types("quorate logs @last far").exits(6).says("never began").says("quorate why");
-    user.types("quorate logs @last").exits(6).says("no task ever began");
+    user.types("quorate logs @last far").exits(6).says("never started").says("quorate why");
+    user.types("quorate logs @last").exits(6).says("the run finished without starting any task");
 }
 
 #[test]

@@ -185,7 +185,7 @@ impl Reader {
         let lines = blocks(OPERATIONS, "## Back up").concat();
         let [save, inspect] = &lines[..] else { panic!("expected a save and a check: {lines:?}") };
         let file = self.types(save).exits(0).word();
-        self.types(&filled(inspect, &[("FILE", &file)])).exits(0).prints("whole");
+        self.types(&filled(inspect, &[("FILE", &file)])).exits(0).prints("verified");
         self.started.clear();
         let own = self.address(9);
         self.exports.push_str(&format!("export QUORATE_ADDR=http://{own}\n"));

@@ -94,7 +94,7 @@ fn branches_follow_task_outputs() {
         "count succeeded, route succeeded, load_in_parts skipped, load succeeded, say_so skipped, \
          report succeeded, alarm skipped",
     );
-    user.types("quorate ls tasks @last").exits(0).prints("took load");
+    user.types("quorate ls tasks @last").exits(0).prints("selected load");
     user.types("quorate ls tasks @last").exits(0).prints("params.rows > 100000");
     ends(
         &user,
@@ -148,7 +148,7 @@ fn an_approval_is_approved_or_rejected() {
     asks(&user);
     let asking = |user: &User| user.types("quorate ls --asking -q").exits(0).out.lines().count();
     assert_eq!(asking(&user), 1);
-    user.types("quorate approve @last print").exits(7).says("asks nobody");
+    user.types("quorate approve @last print").exits(7).says("is not an approval task");
     user.types("quorate approve @last sign_off -i copies=many").exits(1).says("copies");
     user.types("quorate approve @last sign_off -i copies=2 -m fine").exits(0);
     user.types("quorate wait @last").exits(0);
@@ -202,7 +202,7 @@ fn a_trigger_loop_is_stopped() {
     user.types("quorate submit ping").exits(0);
     let is_told = |name: &&str| {
         let view = user.types(&format!("quorate get workflow/{name} -o json")).exits(0).out;
-        view.contains("do workflows begin each other?")
+        view.contains("check for workflows that trigger each other")
     };
     until("the loop is stopped", || ["ping", "pong"].iter().any(is_told).then_some(()));
 }
@@ -242,7 +242,7 @@ fn runs_with_the_same_concurrency_key_are_serialized() {
     let other = submit("-p seconds=0 -p region=us");
     user.types(&format!("quorate describe {second}")).exits(0).prints("queued").prints(&first);
     user.types(&format!("quorate wait {other}")).exits(0);
-    user.types(&format!("quorate wait {second}")).exits(0).says("waits for");
+    user.types(&format!("quorate wait {second}")).exits(0).says("waiting for run");
     let run = |id: &str| -> Value {
         let got = user.types(&format!("quorate get run/{id} -o json")).exits(0).out;
         serde_json::from_str(&got).unwrap()
@@ -324,7 +324,7 @@ fn sensors_continue_once_their_condition_holds() {
     user.types("quorate apply -f examples/etl.quorate.yaml").exits(0);
     let waiting = user.types(&submit).exits(0).word();
     let tasks = || user.types(&format!("quorate ls tasks {waiting}")).exits(0).out;
-    until("the sensor has polled", || tasks().contains("the next look").then_some(()));
+    until("the sensor has polled", || tasks().contains("next poll at").then_some(()));
     assert!(tasks().contains("etl to succeed"), "{}", tasks());
     std::fs::create_dir(&inbox).unwrap();
     std::fs::write(inbox.join("a.csv"), "1").unwrap();
@@ -406,7 +406,8 @@ fn days_are_left_out(user: &User) {
     user.types("quorate schedule trigger opening").exits(0);
     user.types("quorate wait @last").exits(0);
     user.types("quorate calendar set business-days --include FIR").exits(1).says("FIR");
-    user.types("quorate calendar rm business-days").says("workflow opening names the calendar");
+    user.types("quorate calendar rm business-days")
+        .says("calendar business-days is used by workflow opening");
     user.types("quorate delete workflow/opening --yes").exits(0);
     user.types("quorate calendar rm business-days").exits(0);
     user.types("quorate calendar get business-days").exits(6);

@@ -15,7 +15,7 @@ fn init_creates_a_runnable_file() {
     let text = fs::read_to_string(&file).unwrap();
     assert!(text.starts_with("# yaml-language-server: $schema="), "{text}");
     assert!(text.contains("\nname: words\n"), "{text}");
-    user.types(&line).exits(7).says("is there already");
+    user.types(&line).exits(7).says("already exists");
     user.types(&format!("quorate validate {}", file.display())).exits(0).prints("words, 2 tasks");
     user.types(&format!("quorate fmt --check {}", file.display())).exits(0);
     user.types(&format!("quorate run {}", file.display())).exits(0).prints("words=3\n");
@@ -76,7 +76,7 @@ fn formats_in_place_and_says_what_it_changed() {
     user.types(&format!("quorate fmt --check {file}")).exits(0);
 
     let broken = user.file("broken.yaml", "tasks:\n- id: a\n");
-    user.types(&format!("quorate fmt {broken}")).exits(1).says("left as it is");
+    user.types(&format!("quorate fmt {broken}")).exits(1).says("left unchanged");
     assert_eq!(fs::read_to_string(&broken).unwrap(), "tasks:\n- id: a\n");
 }
 
@@ -89,7 +89,7 @@ fn graph_supports_every_format() {
     user.types(&format!("quorate graph {etl} -o mermaid")).exits(0).prints("flowchart TB\n");
     let all = "quorate graph api/testdata/spec/complete.yaml";
     user.types(all).exits(0).prints("id=\"per_region\"");
-    user.types("quorate graph tests/cli/bad.yaml").exits(1).says("no valid workflow");
+    user.types("quorate graph tests/cli/bad.yaml").exits(1).says("is not a valid workflow");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn diff_compares_semantically_and_sets_the_exit_code() {
     let json = user.types(&format!("quorate diff twice {file} -o json")).exits(1).out;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!(json["items"][0]["path"], "tasks.a.timeout");
-    user.types("quorate diff tests/cli/bad.yaml").exits(2).says("no valid workflow");
+    user.types("quorate diff tests/cli/bad.yaml").exits(2).says("is not a valid workflow");
     user.types("quorate diff nothing twice").exits(6);
     user.types("quorate graph twice@1 -o dot").exits(0).prints("\"a\";");
 }

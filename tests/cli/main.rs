@@ -173,7 +173,7 @@ fn checks_files_without_a_server() {
     assert_eq!(results[0]["ruleId"], "unknown_key");
     let region = &results[0]["locations"][0]["physicalLocation"]["region"];
     assert_eq!((&region["startLine"], &region["startColumn"]), (&4.into(), &5.into()));
-    assert_eq!(results[3]["relatedLocations"][0]["message"]["text"], "first here");
+    assert_eq!(results[3]["relatedLocations"][0]["message"]["text"], "first defined here");
     user.types(&format!("quorate run {bad}")).exits(1).says("bad.yaml:");
 }
 
@@ -232,13 +232,13 @@ fn logical_time_sets_the_dates_of_a_run() {
         .prints("day=2027/01/01\n");
     user.types("quorate run examples/dates.quorate.yaml -p region=uk")
         .exits(2)
-        .says("the parameter `region` must be one of eu, us");
+        .says("parameter `region` must be one of eu, us");
     user.types("quorate run examples/dates.quorate.yaml -p day=2027-02-29")
         .exits(2)
         .says("-p day=2026-02-28");
     user.types("quorate run examples/dates.quorate.yaml --logical-time soon")
         .exits(1)
-        .says("write 2026-11-20");
+        .says("use a format like 2026-11-20");
 }
 
 /// Checks the precedence table in `docs/expressions.md`.
@@ -390,7 +390,7 @@ fn server_errors_have_exit_codes_and_hints() {
     user.types(apply).exits(0).prints("hello     v1       no");
     user.types("quorate submit nothing").exits(6).says("quorate ls workflows");
     user.types("quorate trigger hello --wait").exits(0);
-    user.types("quorate stop @last").exits(7).says("has ended");
+    user.types("quorate stop @last").exits(7).says("has already finished");
     user.types("quorate get run/ffff").exits(6).says("quorate ls");
     user.types("quorate logs @last nobody").exits(6).says("quorate ls tasks");
     user.types("quorate cluster remove 7").exits(2).says("--yes");
@@ -432,7 +432,7 @@ fn the_demo_holds_and_leaves_nothing_behind() {
     let user = User::new();
     let demo = user.types("quorate demo").exits(0);
     let demo = demo.says("kill -9 ").says("ms after the kill").says("crates succeeded");
-    let demo = demo.prints("# Crates").prints("✓ nothing lost: all 16 tasks succeeded");
+    let demo = demo.prints("# Crates").prints("✓ all 16 tasks succeeded");
     assert!(!demo.out.contains('✗'), "{demo:#?}");
     assert_eq!(user.leftovers(), Vec::<PathBuf>::new());
 }

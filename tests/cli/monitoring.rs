@@ -57,10 +57,12 @@ fn doctor_checks_the_machine_and_its_node() {
     let address = server.url.trim_start_matches("http://");
     user.types(&format!("{line} {address}"))
         .exits(0)
-        .prints("a node listens")
-        .prints("node 1 leads");
+        .prints("a node is listening")
+        .prints("node 1 is the leader");
     user.address = "http://127.0.0.1:1".to_owned();
-    user.types(&format!("{line} {address}")).exits(1).prints("choose another with --listen");
+    user.types(&format!("{line} {address}"))
+        .exits(1)
+        .prints("choose another address with --listen");
 }
 
 #[test]

@@ -83,17 +83,23 @@ fn output_formats_past_state_and_contexts() {
     let started = log.lines().find(|line| line.contains("StartRun")).unwrap();
     let entry: u64 = started.split(' ').next().unwrap()[1..].parse().unwrap();
     user.types(&format!("quorate log @{entry} -n 1 -o json")).exits(0).prints("\"StartRun\"");
-    user.types(&format!("quorate at {} ls -q", entry - 1)).exits(0).prints("");
+    assert_eq!(user.types(&format!("quorate at {} ls -q", entry - 1)).exits(0).out, "");
     let then = user.types(&format!("quorate at @{entry} get run/{run} -o json")).exits(0).out;
     let then: serde_json::Value = serde_json::from_str(&then).unwrap();
     assert_eq!((&then["id"], &then["state"]), (&run.clone().into(), &"running".into()), "{then}");
-    user.types(&format!("quorate at {entry} cancel {run}")).exits(2).says("only be looked at");
-    user.types(&format!("quorate at {entry} pool set p 1")).exits(7).says("this is the past");
-    user.types("quorate at 99999 ls").exits(6).says("not kept");
-    user.types("quorate top").exits(0).prints("node 1 leads");
+    user.types(&format!("quorate at {entry} cancel {run}"))
+        .exits(2)
+        .says("supports only read-only commands");
+    user.types(&format!("quorate at {entry} pool set p 1"))
+        .exits(7)
+        .says("read-only view of past state");
+    user.types("quorate at 99999 ls").exits(6).says("entry 99999 is not available");
+    user.types("quorate top").exits(0).prints("leader is node 1");
     user.types(&format!("quorate graph run/{run} -o mermaid")).exits(0).prints("[\"✓ main\"]");
     user.types("quorate ls -v").exits(0).says("GET http://").says("/v1/runs?limit=50: ");
-    user.types("quorate ls -vv").exits(0).says("/v1/runs?limit=50 begins");
+    user.types("quorate ls -vv")
+        .exits(0)
+        .says(&format!("sending GET {}/v1/runs?limit=50", user.address));
 
     user.types("quorate api /v1/runs?limit=1").exits(0).prints(&run);
     user.types("quorate api post /v1/workflows/validate -d run:true").exits(0).prints("\"valid\"");

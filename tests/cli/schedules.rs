@@ -20,11 +20,11 @@ fn previews_a_cron_expression_without_a_server() {
         next("0 30 2 * * *").exits(0).out,
         "2027-03-27T02:30:00+01:00\n2027-03-28T03:30:00+02:00\n2027-03-29T02:30:00+02:00\n"
     );
-    next("0 0 31 2 *").exits(2).says("never comes");
-    next("every 10m").exits(2).says("say @every 10m");
-    next("@reboot").exits(2).says("names no time");
+    next("0 0 31 2 *").exits(2).says("never fires");
+    next("every 10m").exits(2).says("use @every 10m");
+    next("@reboot").exits(2).says("it is not a time");
     assert_eq!(next("@midnight").exits(0).out, next("@daily").exits(0).out);
-    next("61 * * * *").exits(2).says("the minute \"61\" makes no sense");
+    next("61 * * * *").exits(2).says("invalid minute \"61\"");
     next("H 2 * * *").exits(2).says("--workflow NAME");
     let file = user.file("etl.yaml", "name: etl\nschedule: H 2 * * *\nrun: \"true\"\n");
     let of_file = user.types(&format!("quorate schedule next {file} --count 1 -q"));
@@ -40,7 +40,9 @@ fn previews_a_cron_expression_without_a_server() {
     // Days that the calendar excludes are not listed.
     let line = "quorate schedule next examples/calendar.quorate.yaml --count 1 -q \
                 --from 2026-12-24T12:00:00Z --address http://127.0.0.1:1";
-    user.types(line).exits(9).says("business-days, so a server has to know its days");
+    user.types(line)
+        .exits(9)
+        .says("business-days is not in any --calendar FILE and must be fetched from a server");
     let days = r#"{"name": "business-days", "exclude": ["2026-12-25..2026-12-26"]}"#;
     let days = user.file("days.json", days);
     let told = user.types(&format!("{line} --calendar {days}")).exits(0).out;
@@ -84,7 +86,7 @@ fn a_schedule_starts_runs_and_explains_them() {
     let ticks = json(&user, "quorate schedule history beat -o json");
     let instant = ticks["items"][0]["at"]["at"].as_str().unwrap();
     user.types(&format!("quorate why beat@{instant}")).exits(0).prints("fired").prints("Run");
-    user.types("quorate why beat@1999-01-01").exits(6).says("nothing is remembered");
+    user.types("quorate why beat@1999-01-01").exits(6).says("no record of");
     let edited = user.file("edited.yaml", &text.replace("every 1s", "every 2s"));
     until("apply reports the catch-up of the paused schedule", || {
         let ran = user.types(&format!("quorate apply -f {edited}")).exits(0);
@@ -161,12 +163,12 @@ fn a_backfill_runs_past_scheduled_times() {
     user.types(&format!("quorate backfill cancel {again}")).exits(7);
     user.types("quorate backfill past").exits(2).says("--from");
     user.types(&format!("{all} --parallel 0")).exits(2).says("--parallel");
-    user.types("quorate backfill past --at 2999-01-01").exits(1).says("has yet to come");
+    user.types("quorate backfill past --at 2999-01-01").exits(1).says("is in the future");
     user.types(&format!("quorate describe {first}")).exits(2).says("quorate backfill get");
     let file = user.file("plain.yaml", "name: plain\nrun: \"true\"\n");
     user.types(&format!("quorate apply -f {file}")).exits(0);
     let line = "quorate backfill plain --from 2026-01-01";
-    user.types(line).exits(6).says("plain has no schedule, so it has no instants");
+    user.types(line).exits(6).says("plain has no schedule; add one");
 }
 
 #[test]

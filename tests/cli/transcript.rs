@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use regex::Regex;
+
 use crate::assert_golden;
 use crate::gate::Gate;
 use crate::mask::mask;
@@ -44,10 +46,12 @@ tasks:
 /// depends on the contents, and counts, which change while the cluster runs.
 fn told(ran: &Ran, home: &str, hides: &str) -> String {
     let mut told = String::new();
+    let active = Regex::new(r"\b\d+ (runs? )?active\b").unwrap();
     let streams = [("", &ran.out, hides.len() < 2), ("! ", &ran.err, hides.is_empty())];
     for (sign, text, is_shown) in streams {
         for line in text.lines().filter(|_| is_shown).take(LINES_MAX) {
             let line = mask(&line.replace(home, "{home}"));
+            let line = active.replace_all(&line, "<n> active");
             let cells = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty());
             let is_count = |cell: &str| cell.bytes().all(|byte| byte.is_ascii_digit());
             let cells = cells.map(|cell| if is_count(cell) { "<n>" } else { cell });

@@ -60,7 +60,10 @@ fn what_must_not_happen_twice_is_held_when_its_worker_is_lost() {
     user.types("quorate decide @last pay retry").exits(7);
     worker.signal("KILL");
     until("it is held", || (task(&user, "pay")["held"] == true).then_some(()));
-    user.types("quorate ls tasks @last").exits(0).prints("lost").prints("waiting for a person");
+    user.types("quorate ls tasks @last")
+        .exits(0)
+        .prints("lost")
+        .prints("waiting for a manual decision");
     user.types("quorate get run/@last").exits(0).prints("running");
     user.types("quorate decide @last pay failed --output-value paid=7").exits(2);
     user.types("quorate decide @last none failed").exits(6);
@@ -135,7 +138,7 @@ fn what_is_given_to_a_worker_that_stops_goes_elsewhere_at_once() {
     assert!(page["items"].as_array().unwrap().iter().all(|task| task["losses"] == 0), "{page}");
     until("the shutdown is recorded", || {
         let all = user.types("quorate ls workers -o wide").exits(0).out;
-        all.contains("it is stopping").then_some(())
+        all.contains("shutting down").then_some(())
     });
     std::fs::write(end, "").unwrap();
     worker.ends().exits(0);
@@ -165,7 +168,7 @@ fn a_worker_whose_clock_is_off_by_two_percent_is_quarantined_and_a_good_one_is_n
         workers.lines().find(|line| line.starts_with(&format!("{name} "))).map(str::to_owned)
     };
     until("it is quarantined", || state("fast").filter(|line| line.contains("quarantined")));
-    user.types("quorate describe worker/fast").exits(0).prints("its clock is off by +");
+    user.types("quorate describe worker/fast").exits(0).prints("clock drift of +");
     assert!(state("dev").is_some_and(|line| line.contains("live")), "the embedded worker is live");
     user.types("quorate worker eligible fast").exits(0).says("is still ineligible");
     worker.signal("INT");

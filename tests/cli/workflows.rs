@@ -21,7 +21,7 @@ fn a_workflow_is_previewed_updated_restored_and_deleted() {
     user.types("quorate logs @last --since 1h").exits(0).prints("old");
     let none = user.types("quorate logs @last --since 2100-01-01T00:00:00Z").exits(0);
     assert_eq!(none.out, "");
-    user.types("quorate logs @last only --previous").exits(6).says("no try before");
+    user.types("quorate logs @last only --previous").exits(6).says("has no previous attempt");
     let mut key = user.command("quorate -- quorate logs @last o");
     let offered = Running::of(key.env("QUORATE_COMPLETE", "fish")).ends();
     assert_eq!(offered.exits(0).out, "only\tsucceeded\n");
@@ -32,7 +32,7 @@ fn a_workflow_is_previewed_updated_restored_and_deleted() {
     user.types(&format!("{others} --yes")).exits(0).says("deleted workflow w; its runs are kept");
     user.types("quorate ls workflows -q").exits(0).prints("hello");
     user.types("quorate delete hello --yes --timeout 20s").exits(0);
-    user.types("quorate ls workflows -q").exits(0).prints("");
+    assert_eq!(user.types("quorate ls workflows -q").exits(0).out, "");
     user.types("quorate ls schedules").exits(0).prints("SCHEDULE");
     user.types("quorate ls tokens").exits(0).prints("TOKEN");
 }
