@@ -522,6 +522,6 @@ mod tests {
     #[test]
     fn json_is_not_escaped_for_html() {
         assert_eq!(rendered("${{ {'a': '<&>'} | json }}").unwrap(), r#"{"a":"<&>"}"#);
-        assert!(reason("${{ 'nope' | from_json }}").starts_with("from_json: not JSON"));
+        assert!(reason("${{ 'nope' | from_json }}").starts_with("from_json: invalid JSON"));
     }
 }

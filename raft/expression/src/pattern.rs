@@ -181,7 +181,7 @@ mod tests {
     fn refuses_what_stands_for_nothing() {
         assert!(format("yyyy-mm-dd at").unwrap_err().contains("unknown field `t`"));
         assert!(format("yyyyy-MMMMM").unwrap_err().contains("`MMMMM`"));
-        assert!(format("'open").unwrap_err().contains("never closed"));
+        assert!(format("'open").unwrap_err().contains("unclosed quote"));
         assert!(format("%J").is_err());
         assert!(format(&"%Y".repeat(128)).is_ok());
         assert!(format(&format!("{}-", "%Y".repeat(128))).unwrap_err().contains("limit 256"));

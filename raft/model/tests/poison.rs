@@ -236,7 +236,7 @@ fn a_cycle_of_ten_thousand_tasks_is_named_in_short() {
     let mut definition = notation::wide(10_000, 1);
     definition.tasks[0].needs = vec![9_999];
     let error = definition.validate().unwrap_err().to_string();
-    assert!(error.starts_with("tasks wait for each other: ") && error.contains("..."), "{error}");
+    assert!(error.starts_with("dependency cycle: ") && error.contains("..."), "{error}");
     assert!(error.len() < 1_000, "{} bytes", error.len());
 }
 
