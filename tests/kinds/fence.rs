@@ -74,9 +74,9 @@ fn the_token_of_an_attempt_that_was_given_up_is_refused() {
     let (first, file) = (folder.path().join("first"), folder.path().join("revenue.yaml"));
     let text = fs::read_to_string(example()).unwrap();
     // The first attempt fails when it has its token, and something of it is still on its way.
-    let script = "    run: |\n      # The token";
+    let script = "    run: |\n      # Set the token";
     let fails = format!(
-        "    run: |\n      if [ ! -e {first} ]; then echo $QUORATE_FENCING_TOKEN > {first}; exit 1; fi\n      # The token",
+        "    run: |\n      if [ ! -e {first} ]; then echo $QUORATE_FENCING_TOKEN > {first}; exit 1; fi\n      # Set the token",
         first = first.display()
     );
     assert!(text.contains(script));

@@ -174,7 +174,7 @@ async fn says_why_a_task_cannot_be_started() {
         (json!({ "run": "a\0b" }), "NUL"),
         (json!({ "script": "true" }), "unknown field"),
         (json!({ "run": "x".repeat(1024 * 1024 + 1) }), "1 MiB"),
-        (json!({ "run": "true", "shell": ["sh", "x".repeat(250_000)] }), "KiB is the most"),
+        (json!({ "run": "true", "shell": ["sh", "x".repeat(250_000)] }), "bytes; the limit is"),
     ] {
         token += 1;
         line.start(with_params(dispatch(0, 1, token), &params)).await;

@@ -291,7 +291,7 @@ mod tests {
     fn rejects_invalid_requests() {
         for (params, word) in [
             (json!({"url": "ftp://x"}), "ftp:"),
-            (json!({"url": "x"}), "no address"),
+            (json!({"url": "x"}), "not a valid URL"),
             (json!({"url": "http://u:p@x"}), "secret"),
             (json!({"url": "http://x", "method": "G T"}), "invalid HTTP method"),
             (json!({"url": "http://x", "headers": {"a b": "1"}}), "a b"),
