@@ -1,0 +1,86 @@
+//! Replaying the format 1 log gives the same states as in the released binary, byte for byte.
+//!
+//! `State::hash` is not compared, because it may change between versions.
+
+use std::fs;
+
+use quorate_model::{LogIndex, State};
+use quorate_raft::{ENTRIES_MAX, Logged, Node, Options, Start};
+
+use crate::harness::{DEADLINE, Sandbox, fixture};
+
+/// Returns the encoded states that the released binary wrote, by index: the snapshot's, then the
+/// backup's.
+fn released_states() -> [(u64, Vec<u8>); 2] {
+    let files = fs::read_dir(fixture("states")).expect("the states folder");
+    let mut states: Vec<(u64, Vec<u8>)> = files
+        .map(|file| {
+            let path = file.expect("a directory entry").path();
+            let index = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
+            (index.expect("the name is an index"), fs::read(path).expect("a readable file"))
+        })
+        .collect();
+    states.sort();
+    states.try_into().expect("two states")
+}
+
+#[track_caller]
+fn assert_encodes_as(state: &State, (index, released): &(u64, Vec<u8>)) {
+    let encoded = bincode::serde::encode_to_vec(state, bincode::config::standard());
+    let encoded = encoded.expect("a state can be encoded");
+    let same = encoded.iter().zip(released).take_while(|(new, old)| new == old).count();
+    assert!(encoded == *released, "the state after entry {index} differs from byte {same} on");
+}
+
+async fn read_log(sandbox: &Sandbox) -> Vec<Logged> {
+    // The only node of a cluster connects to no other, and nothing listens on port 1.
+    let options = Options::new(sandbox.path("data"), "127.0.0.1:1", Start::Resume);
+    let node = Node::open(options).await.expect("the data folder opens");
+    node.catch_up(DEADLINE).await.expect("the node elects itself");
+    let log = node.entries(Some(LogIndex(0)), ENTRIES_MAX).await.expect("the log is complete");
+    node.shutdown().await;
+    log
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replay_from_the_first_entry_gives_the_released_states() {
+    let log = Box::pin(read_log(&Sandbox::with(&["data"]))).await;
+    for released in released_states() {
+        let mut state = State::default();
+        for logged in log.iter().take_while(|logged| logged.index.0 <= released.0) {
+            if let Some(entry) = logged.entry.clone() {
+                state.apply(logged.index, entry);
+            }
+        }
+        assert_encodes_as(&state, &released);
+    }
+}
+
+#[test]
+fn replay_from_the_snapshot_gives_the_released_state() {
+    let [_, last] = released_states();
+    let mut sandbox = Sandbox::with(&["data"]);
+    sandbox.start_server();
+    sandbox.run(&format!("snapshot save replayed.snapshot --at {}", last.0));
+    let unpacked =
+        quorate_raft::unpack(&sandbox.path("replayed.snapshot"), &sandbox.path("history"));
+    assert_encodes_as(&unpacked.expect("the backup is intact").state, &last);
+}
+
+#[test]
+fn released_backup_decodes_without_loss() {
+    let [_, last] = released_states();
+    let sandbox = Sandbox::with(&[]);
+    let unpacked = quorate_raft::unpack(&sandbox.path("backup.snapshot"), &sandbox.path("history"));
+    assert_encodes_as(&unpacked.expect("the backup is intact").state, &last);
+}
+
+#[test]
+fn data_folder_passes_verification() {
+    let [_, (last, _)] = released_states();
+    let audit = quorate_raft::audit(&Sandbox::with(&["data"]).path("data"), None);
+    let audit = audit.expect("the data folder opens");
+    assert_eq!(audit.faults, Vec::<String>::new());
+    assert_eq!((audit.base, audit.last, audit.snapshots), (0, last, 1), "{audit:?}");
+    assert_eq!(audit.history_runs, 10);
+}

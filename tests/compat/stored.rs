@@ -1,0 +1,184 @@
+//! Today's binary serves the released data folder and backup, and resumes the worker folder.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+
+use serde_json::{Value, json};
+
+use crate::harness::{Sandbox, fixture_json, live_run, until};
+
+/// Fields that must be present but may have another value: a sentence for people, and a countdown.
+const UNPINNED: &[&str] = &["waits_for", "lease_left_ms"];
+
+/// Lists the recorded facts that `served` lacks. Additional fields are allowed.
+fn differences(at: &str, recorded: &Value, served: &Value) -> Vec<String> {
+    match (recorded, served) {
+        (Value::Object(recorded), Value::Object(served)) => recorded
+            .iter()
+            .flat_map(|(key, value)| match served.get(key) {
+                None => vec![format!("{at}.{key} is missing")],
+                Some(_) if UNPINNED.contains(&key.as_str()) => Vec::new(),
+                Some(found) => differences(&format!("{at}.{key}"), value, found),
+            })
+            .collect(),
+        (Value::Array(recorded), Value::Array(served)) if recorded.len() == served.len() => {
+            let pairs = recorded.iter().zip(served).enumerate();
+            pairs.flat_map(|(i, (old, new))| differences(&format!("{at}[{i}]"), old, new)).collect()
+        }
+        _ if recorded == served => Vec::new(),
+        _ => vec![format!("{at} was {recorded} and is now {served}")],
+    }
+}
+
+#[track_caller]
+fn assert_serves(sandbox: &Sandbox, answers: &Value) {
+    let answers = answers.as_object().expect("responses by path");
+    assert!(answers.len() > 100, "the recorded responses are incomplete");
+    let found: Vec<String> = answers
+        .iter()
+        .flat_map(|(path, recorded)| differences(path, recorded, &sandbox.get(path)))
+        .collect();
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+/// Returns the id of the first run of `finished`, which is in the history.
+fn finished_run(sandbox: &Sandbox) -> String {
+    sandbox.run("ls -l batch=first -q").trim().to_owned()
+}
+
+/// Writes the copy's inode number into the registration, so that the worker folder counts as the
+/// original. A worker in a copied folder registers as a new worker.
+fn keep_registration(sandbox: &Sandbox) {
+    let path = sandbox.path("worker/registration");
+    let inode = fs::metadata(&path).expect("a registration").ino().to_string();
+    let text = fs::read_to_string(&path).expect("a registration");
+    let mut words: Vec<&str> = text.split(' ').collect();
+    words[2] = &inode;
+    fs::write(&path, words.join(" ")).expect("the copy is writable");
+}
+
+/// Does what each waiting run needs, and checks that it succeeds. Needs a worker of group `gpu`.
+fn finish_waiting_runs(sandbox: &Sandbox) {
+    let child = sandbox.get(&format!("/v1/runs/{}/tasks/call", live_run("parent")));
+    for line in [
+        format!("approve {} ask --input copies=2", live_run("approval")),
+        format!("approve {} ask", child["child"].as_str().expect("a child run")),
+        format!("decide {} pay succeeded", live_run("held")),
+        format!("retry {} fetch", live_run("retrying")),
+        format!("mark-success {} later", live_run("delayed")),
+        format!("resume {}", live_run("paused")),
+        "submit upstream --logical-time 2026-01-01".to_owned(),
+    ] {
+        sandbox.run(&line);
+    }
+    for name in
+        "approval parent held retrying delayed paused waiting ready serial queued".split(' ')
+    {
+        sandbox.succeeds(&live_run(name));
+    }
+    // The backfill starts its second run after the first one.
+    for _ in 0..2 {
+        let run = until("a run of the backfill", || {
+            let runs = sandbox.get("/v1/runs?workflow=monthly");
+            let asking =
+                runs["items"].as_array()?.iter().find(|run| run["tasks"]["asking"] == 1)?;
+            asking["id"].as_str().map(str::to_owned)
+        });
+        sandbox.run(&format!("approve {run} ask"));
+        sandbox.succeeds(&run);
+    }
+    let backfill = &sandbox.get("/v1/backfills")["items"][0];
+    assert_eq!((&backfill["state"], &backfill["succeeded"]), (&json!("succeeded"), &json!(2)));
+}
+
+/// Checks that a new run gets the stored secret, variable and environment.
+fn assert_settings_are_used(sandbox: &Sandbox) {
+    let run = sandbox.run("submit finished -q");
+    let run = run.trim();
+    sandbox.succeeds(run);
+    let task = sandbox.get(&format!("/v1/runs/{run}/tasks/extract"));
+    assert_eq!(task["outputs"]["secret_bytes"], "throwaway-value".len().to_string());
+    assert_eq!(sandbox.run(&format!("logs {run} extract")), "reading db1 in eu with ***\n");
+}
+
+#[test]
+fn comparison_allows_only_new_fields_and_unpinned_values() {
+    let recorded = json!({"items": [{"state": "queued", "waits_for": "a worker"}]});
+    let count = |items: Value| differences("", &recorded, &json!({ "items": items })).len();
+    assert_eq!(count(json!([{"state": "queued", "waits_for": "reworded", "new": 1}])), 0);
+    assert_eq!(count(json!([{"state": "running", "waits_for": "a worker"}])), 1);
+    assert_eq!(count(json!([{"state": "queued"}])), 1);
+    assert_eq!(count(json!([])), 1);
+}
+
+#[test]
+fn data_folder_serves_the_recorded_facts() {
+    let mut sandbox = Sandbox::with(&["data"]);
+    sandbox.start_server();
+    assert_serves(&sandbox, &fixture_json("answers.json"));
+
+    // No worker is connected, so these come from the server's copies.
+    let run = finished_run(&sandbox);
+    assert_eq!(sandbox.run(&format!("logs {run} extract")), "reading db1 in us with ***\n");
+    assert_eq!(sandbox.run(&format!("api /v1/runs/{run}/artifacts/rows.csv")), "a,b\n");
+}
+
+#[test]
+fn live_runs_in_the_data_folder_can_be_finished() {
+    let mut sandbox = Sandbox::with(&["data", "worker"]);
+    keep_registration(&sandbox);
+    sandbox.start_server();
+    sandbox.start_worker("--group gpu");
+
+    // The first attempt died with the old worker, so the task is retried.
+    let running = live_run("running");
+    sandbox.succeeds(&running);
+    let task = sandbox.get(&format!("/v1/runs/{running}/tasks/long"));
+    assert_eq!((&task["losses"], &task["attempts_begun"]), (&json!(1), &json!(2)), "{task}");
+    finish_waiting_runs(&sandbox);
+    assert_settings_are_used(&sandbox);
+}
+
+#[test]
+fn worker_folder_delivers_its_pending_report_and_serves_its_log() {
+    let mut sandbox = Sandbox::with(&["data", "worker"]);
+    keep_registration(&sandbox);
+    sandbox.start_server();
+    let run = live_run("report");
+    let path = format!("/v1/runs/{run}/tasks/count");
+    let before = sandbox.get(&path);
+    assert_eq!(before["state"], "running");
+
+    sandbox.start_worker("");
+    sandbox.succeeds(&run);
+    let task = sandbox.get(&path);
+    assert_eq!((&task["attempts_begun"], &task["outputs"]), (&json!(1), &json!({"rows": "42"})));
+    assert_eq!(sandbox.run(&format!("logs {run} count")), "counted while the server was down\n");
+    let workers = sandbox.get("/v1/workers");
+    assert_eq!(
+        workers["items"].as_array().map(Vec::len),
+        Some(1),
+        "not the same worker: {workers}"
+    );
+}
+
+#[test]
+fn backup_is_inspected() {
+    let mut recorded = fixture_json("cluster.json")["backup"].take();
+    // The digest may change between versions.
+    recorded.as_object_mut().expect("an object").remove("state_hash");
+    let found = Sandbox::with(&[]).json("snapshot inspect backup.snapshot -o json");
+    assert_eq!(differences("backup", &recorded, &found), Vec::<String>::new());
+}
+
+#[test]
+fn backup_is_restored_and_served() {
+    let mut sandbox = Sandbox::with(&[]);
+    sandbox.run("snapshot restore backup.snapshot --data data");
+    sandbox.start_server();
+    assert_serves(&sandbox, &fixture_json("answers.json"));
+
+    sandbox.start_worker("--group gpu");
+    finish_waiting_runs(&sandbox);
+    assert_settings_are_used(&sandbox);
+}

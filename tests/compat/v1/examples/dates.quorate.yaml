@@ -1,0 +1,48 @@
+# Time: a run is about a day, and says what it means by it.
+#
+#     quorate run examples/dates.quorate.yaml --logical-time 2028-02-29 -p region=us
+#
+# It shows typed parameters, defaults that are computed, dates in a zone of one's own, and a
+# value that is quoted for the shell.
+name: dates
+description: The partitions of a day, its week and its month.
+timezone: Europe/Paris
+
+params:
+  day:
+    type: date
+    default: ${{ run.logical_time | date }}
+    min: 2020-01-01
+    description: The day to load.
+  month: ${{ params.day | date("yyyyMM") }}
+  region: {type: enum, enum: [eu, us], default: eu}
+  title: {type: string, max_length: 40, default: Bob's report}
+
+tasks:
+  - id: partitions
+    env:
+      DAY: ${{ params.day | date("%Y/%m/%d") }}
+      BEFORE: ${{ params.day | add_days(-1) }}
+      WEEK: ${{ params.day | first_day_of_week }} to ${{ params.day | last_day_of_week }}
+      MONTH_END: ${{ params.day | last_day_of_month }}
+      LAST_YEAR: ${{ params.day | add_years(-1) }}
+    run: |
+      echo "day=$DAY" >> "$QUORATE_OUTPUT"
+      echo "before=$BEFORE" >> "$QUORATE_OUTPUT"
+      echo "week=$WEEK" >> "$QUORATE_OUTPUT"
+      echo "month_end=$MONTH_END" >> "$QUORATE_OUTPUT"
+      echo "last_year=$LAST_YEAR" >> "$QUORATE_OUTPUT"
+
+  - id: report
+    needs: partitions
+    # `env` is the better way; where a value must stand in the script, quote it.
+    run: |
+      echo ${{ params.title | shell_quote }} for ${{ params.region | shell_quote }}
+
+outputs:
+  day: ${{ tasks.partitions.outputs.day }}
+  before: ${{ tasks.partitions.outputs.before }}
+  week: ${{ tasks.partitions.outputs.week }}
+  month: ${{ params.month }}
+  month_end: ${{ tasks.partitions.outputs.month_end }}
+  last_year: ${{ tasks.partitions.outputs.last_year }}

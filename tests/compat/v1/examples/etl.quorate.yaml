@@ -1,0 +1,92 @@
+# Extract, transform, load: a day of orders becomes revenue by country.
+#
+#     quorate run examples/etl.quorate.yaml -p minimum=20
+#
+# It shows parameters, environment, outputs that are passed on, a retry and an artifact.
+name: etl
+description: Revenue by country, from a day of orders.
+labels: {team: sales}
+
+params:
+  day: 2026-11-23
+  minimum: {type: float, default: 10, description: Smaller orders are left out.}
+
+env:
+  DAY: ${{ params.day }}
+  LC_ALL: C
+
+defaults:
+  retry: {limit: 3, delay: 1s, backoff: 2} # after 1 s, 2 s and 4 s
+  timeout: 1m
+
+tasks:
+  # Two sources, at the same time. Yours would be a database and an HTTP call.
+  - id: orders
+    run: |
+      cat > orders.csv <<EOF
+      1001,fr,19.90
+      1002,de,5.00
+      1003,fr,120.00
+      1004,us,64.50
+      1005,de,33.10
+      1006,us,9.99
+      1007,fr,12.00
+      EOF
+      echo "orders of $DAY: $(wc -l < orders.csv)"
+      # What the file $QUORATE_OUTPUT says is known to every later task: `name=value`, or
+      # as here many lines. Up to 64 KiB; larger results are artifacts.
+      { echo "csv<<END"; cat orders.csv; echo END; } >> "$QUORATE_OUTPUT"
+
+  - id: countries
+    run: |
+      cat >> "$QUORATE_OUTPUT" <<EOF
+      names<<END
+      de Germany
+      fr France
+      us United_States
+      END
+      EOF
+
+  - id: transform
+    needs: orders
+    env: # through the environment, never pasted into the script: data must not become code
+      ORDERS: ${{ tasks.orders.outputs.csv }}
+      MINIMUM: ${{ params.minimum }}
+    run: |
+      echo "$ORDERS" | awk -F, -v minimum="$MINIMUM" '
+        $3 >= minimum { orders[$2]++; revenue[$2] += $3 }
+        END { for (land in orders) printf "%s %d %.2f\n", land, orders[land], revenue[land] }
+      ' | sort > revenue
+      cat revenue
+      { echo "revenue<<END"; cat revenue; echo END; } >> "$QUORATE_OUTPUT"
+
+  - id: check
+    name: Nothing was lost on the way
+    needs: [orders, transform]
+    env:
+      ORDERS: ${{ tasks.orders.outputs.csv }}
+      REVENUE: ${{ tasks.transform.outputs.revenue }}
+      MINIMUM: ${{ params.minimum }}
+    run: |
+      total() { awk '{ sum += $3 } END { printf "%.2f", sum }'; }
+      wanted=$(echo "$ORDERS" | tr , ' ' | awk -v minimum="$MINIMUM" '$3 >= minimum' | total)
+      found=$(echo "$REVENUE" | total)
+      echo "orders: $wanted, by country: $found"
+      [ "$wanted" = "$found" ]
+      echo "total=$found" >> "$QUORATE_OUTPUT"
+
+  - id: load
+    needs: [transform, countries, check]
+    env:
+      REVENUE: ${{ tasks.transform.outputs.revenue }}
+      COUNTRIES: ${{ tasks.countries.outputs.names }}
+    artifacts: [revenue.csv]
+    run: |
+      {
+        echo "day,country,orders,revenue"
+        join <(echo "$COUNTRIES") <(echo "$REVENUE") |
+          awk -v OFS=, -v day="$DAY" '{ gsub("_", " ", $2); print day, $2, $3, $4 }'
+      } | tee revenue.csv
+
+outputs:
+  total: ${{ tasks.check.outputs.total }}

@@ -1,0 +1,33 @@
+# A failure that is provided for does not fail the run: a switch asks how `fetch` ended, and
+# takes the mirror if it failed. `ping` may fail without any consequence, and `old_way` is left
+# out, as if it had succeeded.
+name: failures
+params:
+  exit_code: {type: int, default: 7}
+tasks:
+  - id: ping
+    continue_on_failure: true
+    run: exit 1
+  - id: fetch
+    needs: ping
+    run: exit "$EXIT_CODE"
+    env: {EXIT_CODE: "${{ params.exit_code }}"}
+  - id: fetched
+    needs: fetch
+    trigger_rule: all_done
+    switch:
+      - when: tasks.fetch.state == "succeeded"
+        then: use
+      - else: mirror
+  - id: use
+    run: echo "fetched"
+  - id: mirror
+    run: echo "took it from the mirror"
+  - id: old_way
+    needs: [use, mirror]
+    trigger_rule: one_success
+    disabled: true
+    run: exit 1
+  - id: done
+    needs: old_way
+    noop: true

@@ -1,0 +1,2 @@
+# quorate run examples/hello.quorate.yaml
+run: echo "Hello from run $QUORATE_RUN_ID"

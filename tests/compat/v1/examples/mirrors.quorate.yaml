@@ -1,0 +1,31 @@
+# Three ways to the same file: the first that has it is enough, and what comes next does not wait
+# for the others.
+#
+#     quorate run examples/mirrors.quorate.yaml
+name: mirrors
+description: Takes a file from whichever mirror has it.
+
+tasks:
+  - id: near
+    run: echo "near is down"; exit 1
+    continue_on_failure: true
+  - id: far
+    run: sleep 0.1; echo "from=far" >> "$QUORATE_OUTPUT"
+    continue_on_failure: true
+  - id: archive
+    run: sleep 0.6; echo "from=archive" >> "$QUORATE_OUTPUT"
+    continue_on_failure: true
+
+  - id: use
+    needs: [far, archive]
+    trigger_rule: one_success
+    env:
+      FROM: ${{ tasks.far.outputs.from | default(tasks.archive.outputs.from) }}
+    run: echo "took it from $FROM"
+
+  - id: report
+    needs: [near, far, archive]
+    trigger_rule: all_done
+    env: {NEAR: "${{ tasks.near.state }}", FAR: "${{ tasks.far.state }}"}
+    run: |
+      echo "near has $NEAR, far has $FAR"

@@ -1,0 +1,42 @@
+# A gate for data: what does not look right is set aside, and a file with too much of that goes no
+# further.
+#
+#     quorate run examples/quality.quorate.yaml -p bad_max=0
+name: quality
+description: Checks a day of orders before anybody relies on it.
+
+params:
+  bad_max: {type: int, default: 2, min: 0, description: Rows that may be wrong.}
+
+tasks:
+  - id: check
+    artifacts: [rejected.csv]
+    run: |
+      # Yours would come from a file or a database.
+      printf '%s\n' 1001,fr,19.90 1002,,5.00 1003,fr,-1 1004,us,64.50 1005,de,33.10 > orders.csv
+      awk -F, '$2 == "" || $3 <= 0' orders.csv > rejected.csv
+      awk -F, '$2 != "" && $3 > 0' orders.csv > good.csv
+      {
+        echo "good=$(wc -l < good.csv)"
+        echo "bad=$(wc -l < rejected.csv)"
+        echo "rows<<END"; cat good.csv; echo END
+      } >> "$QUORATE_OUTPUT"
+
+  - id: gate
+    needs: check
+    switch:
+      - when: tasks.check.outputs.bad | int <= params.bad_max
+        then: publish
+      - else: quarantine
+
+  - id: publish
+    env: {ROWS: "${{ tasks.check.outputs.rows }}"}
+    run: echo "$ROWS" | awk -F, '{ sum += $3 } END { printf "published %d rows, %.2f in all\n", NR, sum }'
+
+  - id: quarantine
+    env: {BAD: "${{ tasks.check.outputs.bad }}"}
+    run: |
+      echo "$BAD rows are wrong: see rejected.csv"
+      exit 1
+
+outputs: {good: "${{ tasks.check.outputs.good }}", bad: "${{ tasks.check.outputs.bad }}"}

@@ -1,0 +1,21 @@
+# Begins with each run of `etl` that succeeds, with a file that arrives, and with a signed request:
+#   quorate secret set ORDERS_HOOK
+#   curl -d "$BODY" "$SERVER/v1/workflows/triggers/triggers/main" -H "X-Hub-Signature-256: sha256=$(
+#     printf %s "$BODY" | openssl dgst -sha256 -hmac "$SECRET" -r | cut -d' ' -f1)"
+name: triggers
+triggers:
+  - webhook: ORDERS_HOOK
+    params: {what: "order ${{ event.body.id }}"}
+  - name: etl
+    workflow: etl
+    params: {what: "${{ event.workflow }} of ${{ event.outputs | length }} outputs"}
+  - name: inbox
+    file: /tmp/quorate-inbox/*.csv
+    poll: 1s
+    params: {what: "${{ event.path }}"}
+params:
+  what: {type: string, default: nothing}
+tasks:
+  - id: tell
+    run: echo "$WHAT"
+    env: {WHAT: "${{ params.what }}"}
