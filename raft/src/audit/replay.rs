@@ -361,7 +361,7 @@ mod tests {
         replay.compare(&Base { index: 2, ..base });
         let [ended, differs] = &replay.audit.faults[..] else { panic!("{replay:?}") };
         assert!(ended.contains("had already finished but is now "), "{ended}");
-        assert_eq!(differs, "the snapshot of entry 2 says otherwise");
+        assert_eq!(differs, "the snapshot at entry 2 differs from the replayed state");
     }
 
     #[test]

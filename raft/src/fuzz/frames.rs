@@ -132,6 +132,6 @@ fn seeds() -> Vec<Vec<u8>> {
 
 #[test]
 fn no_connection_makes_a_node_panic() {
-    let demanded = &["an end after 2", "the connection ended in the middle", "a frame is damaged"];
+    let demanded = &["an end after 2", "connection closed in the middle", "corrupt frame"];
     Fuzz { corpus: corpus("frames"), seeds: seeds(), demanded }.run(read_connection);
 }
