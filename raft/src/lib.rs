@@ -10,6 +10,8 @@ mod agreement;
 mod audit;
 mod clock;
 pub mod codec;
+#[cfg(test)]
+mod compat_tests;
 mod error;
 mod forward;
 #[cfg(test)]

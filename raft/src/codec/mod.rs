@@ -10,7 +10,7 @@
 //! each service's own affair; that bytes arrive whole, and from the right cluster, is ours.
 
 mod encoding;
-mod proof;
+pub(crate) mod proof;
 
 use std::io;
 use std::time::Duration;

@@ -82,7 +82,7 @@ pub struct Proof([u8; 32]);
 
 /// What the caller says to a challenge.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     /// Its own, for the host.
     challenge: Challenge,
     proof: Proof,

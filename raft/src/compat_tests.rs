@@ -1,0 +1,25 @@
+//! The format 1 bytes of this crate's private types: snapshots, history and peer messages.
+
+#[path = "../../tests/compat/pinned/mod.rs"]
+mod pinned;
+
+use crate::ProposeError;
+use crate::codec::proof::Answer;
+use crate::forward::{Told, What};
+use crate::history::Record;
+use crate::network::{PeerAsk, PeerTold};
+use crate::snapshot::Section;
+
+#[test]
+fn stored_types_and_peer_messages_keep_their_bytes() {
+    let mut pinned = pinned::Pinned::open("../tests/compat/v1/variants/raft.txt");
+    pinned.check::<Section>("Section");
+    pinned.check::<Record>("HistoryRecord");
+    pinned.check::<Answer>("ChallengeAnswer");
+    pinned.check::<PeerAsk>("PeerAsk");
+    pinned.check::<PeerTold>("PeerTold");
+    pinned.check::<What>("What");
+    pinned.check::<Told>("Told");
+    pinned.check::<Result<Told, ProposeError>>("ForwardResult");
+    pinned.finish();
+}
