@@ -1,6 +1,7 @@
 //! Runs today's binary on temporary copies of the fixtures.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -49,7 +50,10 @@ impl Sandbox {
     pub(crate) fn with(folders: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         for name in ["admin.token", "backup.snapshot", "secret.keys"] {
-            fs::copy(fixture(name), dir.path().join(name)).expect(name);
+            let copy = dir.path().join(name);
+            fs::copy(fixture(name), &copy).expect(name);
+            // Git does not keep this mode, and a server refuses keys that others can read.
+            fs::set_permissions(copy, fs::Permissions::from_mode(0o600)).expect(name);
         }
         for folder in folders {
             // `-m` sets the modification times to now. Otherwise retention would delete the logs.

@@ -7,17 +7,21 @@ use serde_json::{Value, json};
 
 use crate::harness::{Sandbox, fixture_json, live_run, until};
 
-/// Fields that must be present but may have another value: a sentence for people, and a countdown.
-const UNPINNED: &[&str] = &["waits_for", "lease_left_ms"];
+/// Human-readable sentences. They must be present, but may be reworded.
+const SENTENCES: &[&str] = &["waits_for"];
+
+/// A countdown, which a new leader does not show at first.
+const COUNTDOWN: &str = "lease_left_ms";
 
 /// Lists the recorded facts that `served` lacks. Additional fields are allowed.
 fn differences(at: &str, recorded: &Value, served: &Value) -> Vec<String> {
     match (recorded, served) {
         (Value::Object(recorded), Value::Object(served)) => recorded
             .iter()
+            .filter(|(key, _)| *key != COUNTDOWN)
             .flat_map(|(key, value)| match served.get(key) {
                 None => vec![format!("{at}.{key} is missing")],
-                Some(_) if UNPINNED.contains(&key.as_str()) => Vec::new(),
+                Some(_) if SENTENCES.contains(&key.as_str()) => Vec::new(),
                 Some(found) => differences(&format!("{at}.{key}"), value, found),
             })
             .collect(),
@@ -59,10 +63,10 @@ fn keep_registration(sandbox: &Sandbox) {
 
 /// Does what each waiting run needs, and checks that it succeeds. Needs a worker of group `gpu`.
 fn finish_waiting_runs(sandbox: &Sandbox) {
-    let child = sandbox.get(&format!("/v1/runs/{}/tasks/call", live_run("parent")));
+    let call = sandbox.get(&format!("/v1/runs/{}/tasks/call", live_run("parent")));
     for line in [
         format!("approve {} ask --input copies=2", live_run("approval")),
-        format!("approve {} ask", child["child"].as_str().expect("a child run")),
+        format!("approve {} ask", call["runs"][0]["run"].as_str().expect("a child run")),
         format!("decide {} pay succeeded", live_run("held")),
         format!("retry {} fetch", live_run("retrying")),
         format!("mark-success {} later", live_run("delayed")),
@@ -102,7 +106,7 @@ fn assert_settings_are_used(sandbox: &Sandbox) {
 }
 
 #[test]
-fn comparison_allows_only_new_fields_and_unpinned_values() {
+fn comparison_allows_only_new_fields_and_reworded_sentences() {
     let recorded = json!({"items": [{"state": "queued", "waits_for": "a worker"}]});
     let count = |items: Value| differences("", &recorded, &json!({ "items": items })).len();
     assert_eq!(count(json!([{"state": "queued", "waits_for": "reworded", "new": 1}])), 0);
@@ -176,7 +180,16 @@ fn backup_is_restored_and_served() {
     let mut sandbox = Sandbox::with(&[]);
     sandbox.run("snapshot restore backup.snapshot --data data");
     sandbox.start_server();
-    assert_serves(&sandbox, &fixture_json("answers.json"));
+    let mut answers = fixture_json("answers.json");
+    // An event's `leader` comes from the log, which a backup does not contain.
+    for (path, answer) in answers.as_object_mut().expect("responses by path") {
+        if path.ends_with("/events") {
+            for event in answer["items"].as_array_mut().expect("a list") {
+                event.as_object_mut().expect("an event").remove("leader");
+            }
+        }
+    }
+    assert_serves(&sandbox, &answers);
 
     sandbox.start_worker("--group gpu");
     finish_waiting_runs(&sandbox);
