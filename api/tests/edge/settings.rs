@@ -42,7 +42,7 @@ async fn what_cannot_be_used_is_refused_when_it_is_set() {
     let site = Site::new();
     for (path, body, word) in [
         ("/v1/variables/a-b", json!({"value": 1}), "letters, digits and '_'"),
-        ("/v1/variables/a", json!({}), "missing"),
+        ("/v1/variables/a", json!({}), "a value is required"),
         ("/v1/environments/e", json!({"env": {"A B": "1"}}), "environment variable"),
         ("/v1/environments/e", json!({"env": {"LD_PRELOAD": "1"}}), "reserved"),
         ("/v1/environments/e", json!({"env": {"A": "${{ vars. }}"}}), "not a valid template"),

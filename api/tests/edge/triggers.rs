@@ -105,7 +105,7 @@ async fn what_may_not_begin_now_begins_when_it_is_sent_again() {
     let first = send(&site, &hub, "{\"id\": 1}").await.is(201);
     send(&site, &hub, "{\"id\": 2}").await.refused(409, "run-skipped");
     let trigger = site.get("/v1/workflows/orders").await.is(200)["triggers"][0].clone();
-    assert!(trigger["refusal"].as_str().unwrap().contains("is under way"), "{trigger}");
+    assert!(trigger["refusal"].as_str().unwrap().contains("concurrency limit"), "{trigger}");
     let cancel = format!("/v1/runs/{}/cancel", first["id"].as_str().unwrap());
     site.post(&cancel, &json!({})).await.is(202);
     let second = send(&site, &hub, "{\"id\": 2}").await.is(201);
