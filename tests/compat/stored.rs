@@ -10,15 +10,15 @@ use crate::harness::{Sandbox, fixture_json, live_run, until};
 /// Human-readable sentences. They must be present, but may be reworded.
 const SENTENCES: &[&str] = &["waits_for"];
 
-/// A countdown, which a new leader does not show at first.
-const COUNTDOWN: &str = "lease_left_ms";
+/// Fields that depend on the time of the test: a lease's countdown, and a token's last use.
+const TIME_DEPENDENT: &[&str] = &["lease_left_ms", "used_at"];
 
 /// Lists the recorded facts that `served` lacks. Additional fields are allowed.
 fn differences(at: &str, recorded: &Value, served: &Value) -> Vec<String> {
     match (recorded, served) {
         (Value::Object(recorded), Value::Object(served)) => recorded
             .iter()
-            .filter(|(key, _)| *key != COUNTDOWN)
+            .filter(|(key, _)| !TIME_DEPENDENT.contains(&key.as_str()))
             .flat_map(|(key, value)| match served.get(key) {
                 None => vec![format!("{at}.{key} is missing")],
                 Some(_) if SENTENCES.contains(&key.as_str()) => Vec::new(),
