@@ -5,6 +5,8 @@ mod backend;
 mod capacity;
 mod cli;
 mod cluster_key;
+#[cfg(test)]
+mod compat_tests;
 mod config;
 mod copies;
 mod courier;

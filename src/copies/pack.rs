@@ -35,7 +35,7 @@ const INDEX_BYTES_MAX: usize = 8 << 20;
 
 /// A file in a pack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Entry {
+pub(crate) struct Entry {
     /// The artifact's path, or `None` for the log.
     path: Option<String>,
     size: u64,

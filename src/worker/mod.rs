@@ -17,13 +17,13 @@
 //! in the same process.
 
 mod agent;
-mod attempt;
+pub(crate) mod attempt;
 mod copier;
 mod identity;
 pub(crate) mod keeper;
 mod lease;
 mod logs;
-mod outbox;
+pub(crate) mod outbox;
 mod room;
 mod session;
 mod standing;

@@ -112,7 +112,7 @@ pub(crate) struct Attempt {
 
 /// The attempt data that the keeper stores so that a later agent can adopt the attempt.
 #[derive(Debug, Serialize, Deserialize)]
-struct Memo {
+pub(crate) struct Memo {
     dispatch: Dispatch,
     artifacts: Vec<String>,
     printed: Option<Printed>,

@@ -30,7 +30,7 @@ const KEEP_BYTES_MAX: u64 = 64 * 1024;
 const SYNC_AFTER: Duration = Duration::from_millis(25);
 
 #[derive(Serialize, Deserialize)]
-enum Record {
+pub(crate) enum Record {
     Added { sequence: u64, report: ReportTask },
     Recorded { sequence: u64 },
 }
