@@ -82,5 +82,5 @@ fn data_folder_passes_verification() {
     let audit = audit.expect("the data folder opens");
     assert_eq!(audit.faults, Vec::<String>::new());
     assert_eq!((audit.base, audit.last, audit.snapshots), (0, last, 1), "{audit:?}");
-    assert_eq!(audit.history_runs, 10);
+    assert_eq!((audit.runs_ended, audit.history_runs), (10, 8));
 }
