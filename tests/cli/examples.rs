@@ -260,7 +260,7 @@ fn tasks_share_a_pool_and_say_what_they_wait_for() {
     user.types("quorate submit examples/pools.quorate.yaml").exits(1).says("quorate pool set");
     user.types("quorate pool set reports 0").exits(0);
     user.types("quorate submit examples/pools.quorate.yaml --priority -5").exits(0);
-    user.types("quorate ls tasks @last").exits(0).prints("the pool reports, which is closed");
+    user.types("quorate ls tasks @last").exits(0).prints("pool reports, which is closed");
     user.types("quorate pool set reports 2").exits(0);
     user.types("quorate wait @last").exits(0);
     user.types("quorate pool ls").exits(0).prints("reports");
@@ -280,7 +280,7 @@ fn for_each_and_sub_workflows_run() {
     user.types("quorate logs @last report[1]").exits(0).prints("report on fr");
     user.types("quorate logs @last report").exits(0).prints("report.2 | report on us");
 
-    let missing = "there is no workflow etl; put it first: quorate apply -f etl.quorate.yaml";
+    let missing = "workflow etl not found; create it first: quorate apply -f etl.quorate.yaml";
     user.types("quorate submit examples/sub-workflow.quorate.yaml --wait").exits(3).says("day");
     user.types("quorate ls --of @last --no-headers").exits(0).prints("failed");
     user.types("quorate logs @last sum").exits(6);

@@ -93,7 +93,7 @@ fn output_formats_past_state_and_contexts() {
     user.types(&format!("quorate at {entry} pool set p 1"))
         .exits(7)
         .says("read-only view of past state");
-    user.types("quorate at 99999 ls").exits(6).says("entry 99999 is not available");
+    user.types("quorate at 99999 ls").exits(6).says("entry @99999 is not available");
     user.types("quorate top").exits(0).prints("leader is node 1");
     user.types(&format!("quorate graph run/{run} -o mermaid")).exits(0).prints("[\"✓ main\"]");
     user.types("quorate ls -v").exits(0).says("GET http://").says("/v1/runs?limit=50: ");

@@ -97,7 +97,7 @@ fn a_drained_worker_finishes_what_it_has_and_gets_no_more() {
     user.types("quorate describe worker/hand").exits(0).prints("drained: disk");
     user.types(&format!("quorate submit {short}")).exits(0);
     until("the short one waits", || (task(&user, "a")["state"] == "queued").then_some(()));
-    user.types("quorate ls queue").exits(0).prints("a worker that takes tasks; those that suit");
+    user.types("quorate ls queue").exits(0).prints("an eligible worker; all matching workers are");
     std::fs::write(end, "").unwrap();
     until("it is drained", || {
         user.types("quorate ls workers").exits(0).out.contains("drained").then_some(())
