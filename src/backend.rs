@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use quorate_api::backend::{
     Agreement, Attendance, Backend, Chunk, Cluster, Committed, FinishedQuery, Join, Joined,
-    KeyError, Logged, Member, PastError, Pieces, ProposeError, Read, ReadError, Storage,
-    StoreError, Vital,
+    KeyError, Logged, Member, MemberVersion, PastError, Pieces, ProposeError, Read, ReadError,
+    Storage, StoreError, Vital,
 };
 use quorate_api::encoding::base64;
 use quorate_model::command::RewrapSecrets;
@@ -18,7 +18,7 @@ use quorate_model::{
     AlertKind, Course, Deed, Event, KeyId, LogIndex, Name, Notice, Request, Retired, RunId, Sealed,
     SettingKind, SettingValue, State, Subject, UnixMs, WorkerId,
 };
-use quorate_raft::{History, HistoryQuery, Node};
+use quorate_raft::{History, HistoryQuery, MemberRelease, Node, Release};
 use ring::hmac;
 use tokio::sync::broadcast;
 
@@ -123,6 +123,14 @@ impl Backend for NodeBackend {
             storage: storage(status.storage),
             agreement: agreement(status.agreement),
         }
+    }
+
+    async fn member_versions(&self) -> Vec<MemberVersion> {
+        let version = |MemberRelease { id, address, release }| {
+            let release = release.map(|Release { version, format }| (version, format));
+            MemberVersion { id, address, release }
+        };
+        self.node.member_releases().await.into_iter().map(version).collect()
     }
 
     async fn add_member(&self, join: Join) -> Result<Joined, ProposeError> {
@@ -324,6 +332,7 @@ fn refused(error: quorate_raft::ProposeError) -> ProposeError {
         Refused::Overloaded => ProposeError::Overloaded,
         Refused::TooLarge { bytes, bytes_max } => ProposeError::TooLarge { bytes, bytes_max },
         Refused::Membership(reason) => ProposeError::Membership(reason),
+        Refused::UpgradeRequired(reason) => ProposeError::UpgradeRequired(reason),
         Refused::Stopping => ProposeError::Stopping,
     }
 }

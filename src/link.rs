@@ -1,5 +1,6 @@
 //! Two ends of a conversation, as channels: what is behind them is a connection, or a test.
 
+use quorate_model::FormatVersion;
 use quorate_raft::codec::Connection;
 use quorate_raft::machine;
 use serde::Serialize;
@@ -19,6 +20,8 @@ pub(crate) struct Link<I, O> {
     pub(crate) incoming: mpsc::Receiver<I>,
     /// What to say to it.
     pub(crate) outgoing: mpsc::Sender<O>,
+    /// The newest format that both ends support.
+    pub(crate) format: FormatVersion,
 }
 
 impl<I, O> Link<I, O> {
@@ -27,7 +30,11 @@ impl<I, O> Link<I, O> {
     pub(crate) fn pair() -> (Self, Link<O, I>) {
         let (outgoing, theirs) = mpsc::channel(LINK_QUEUE_MAX);
         let (their_outgoing, incoming) = mpsc::channel(LINK_QUEUE_MAX);
-        (Self { incoming, outgoing }, Link { incoming: theirs, outgoing: their_outgoing })
+        let format = FormatVersion::LATEST;
+        (
+            Self { incoming, outgoing, format },
+            Link { incoming: theirs, outgoing: their_outgoing, format },
+        )
     }
 }
 
@@ -39,7 +46,8 @@ where
     O: Serialize + Send + Sync + 'static,
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (ours, mut theirs) = Link::<I, O>::pair();
+    let (mut ours, mut theirs) = Link::<I, O>::pair();
+    ours.format = connection.format();
     let (mut reader, mut writer) = connection.split();
     machine::spawn(async move {
         while let Some(message) = theirs.incoming.recv().await {

@@ -427,8 +427,13 @@ impl Door {
     }
 
     async fn converse(&self, stream: TcpStream) -> Result<(), codec::FrameError> {
-        let (connection, hello) =
-            codec::accept(stream, self.node.credentials(), FIRST_BYTES_MAX).await?;
+        let (connection, hello) = codec::accept_for(
+            stream,
+            self.node.credentials(),
+            self.node.cluster_version(),
+            FIRST_BYTES_MAX,
+        )
+        .await?;
         match hello.service {
             Service::Raft | Service::Forward => self.node.serve(connection, hello).await,
             Service::Worker => Arc::clone(&self.sessions).serve(link::over(connection)).await,

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    Answer, Attempt, Course, Deed, DurationMs, Entry, Event, KeyId, LogIndex, Name, Request,
-    Retired, RunEnd, RunId, Sealed, State, TaskId, UnixMs, WorkerId,
+    Answer, Attempt, Course, Deed, DurationMs, Entry, Event, FormatVersion, KeyId, LogIndex, Name,
+    Request, Retired, RunEnd, RunId, Sealed, State, TaskId, UnixMs, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
@@ -75,6 +75,12 @@ pub trait Backend: Send + Sync + 'static {
 
     /// The cluster as this node sees it.
     fn cluster(&self) -> Cluster;
+
+    /// The release that each member runs right now. By default none is known.
+    async fn member_versions(&self) -> Vec<MemberVersion> {
+        let unknown = |Member { id, address, .. }| MemberVersion { id, address, release: None };
+        self.cluster().members.into_iter().map(unknown).collect()
+    }
 
     /// Has a node join: first as a learner, and as a voter once it has caught up.
     async fn add_member(&self, join: Join) -> Result<Joined, ProposeError>;
@@ -263,6 +269,9 @@ pub enum ProposeError {
     /// A read can be answered by the leader.
     #[error("{0}")]
     DiskFull(String),
+    /// The request needs a newer cluster version. Nothing happened; the message names the nodes.
+    #[error("{0}")]
+    UpgradeRequired(String),
 }
 
 /// The history could not be read.
@@ -434,4 +443,15 @@ pub enum ReadError {
     /// The worker that has it, or the leader that knows the way, cannot be reached.
     #[error("{0}")]
     Unavailable(String),
+}
+
+/// A member and the release that it runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberVersion {
+    /// The node id.
+    pub id: u64,
+    /// Where the node listens.
+    pub address: String,
+    /// Its package version and the newest format that it supports; `None` if it did not respond.
+    pub release: Option<(String, FormatVersion)>,
 }

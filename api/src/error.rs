@@ -93,6 +93,7 @@ codes! {
     SettingInUse = "setting-in-use" 409 false "Setting is used by a workflow",
     NoKey = "no-secret-key" 409 false "Encryption key for secrets is missing on this node",
     Membership = "membership" 409 false "Membership change rejected",
+    UpgradeRequired = "upgrade-required" 409 false "The request needs a newer cluster version",
     AmbiguousFile = "ambiguous-file" 409 false "Several tasks produced a file with this name",
     VersionMismatch = "version-mismatch" 412 false "Version does not match",
     BodyTooLarge = "body-too-large" 413 false "Request body too large",
@@ -381,6 +382,7 @@ impl From<ProposeError> for Failure {
             ProposeError::Membership(_) => Code::Membership,
             ProposeError::Stopping => Code::Stopping,
             ProposeError::DiskFull(_) => Code::DiskFull,
+            ProposeError::UpgradeRequired(_) => Code::UpgradeRequired,
         };
         Self::new(code, detail)
     }

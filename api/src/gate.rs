@@ -13,8 +13,9 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use quorate_model::command::{NoteTokenUse, Portion};
+use quorate_model::format::UPGRADE_HOLD;
 use quorate_model::{
-    Asker, Command, DurationMs, Gist, Name, Role, Token, TokenDigest, WorkflowPattern,
+    Asker, Command, DurationMs, Gist, Name, Role, SettingKind, Token, TokenDigest, WorkflowPattern,
 };
 
 use crate::edge::Edge;
@@ -130,6 +131,10 @@ impl Caller {
 
     /// Rejects a command that changes something outside the token's workflows.
     pub(crate) async fn may(&self, edge: &Edge, command: &Command) -> Result<(), Failure> {
+        if self.role < Role::Admin && changes_upgrade_hold(command) {
+            let detail = format!("only an admin may change the variable {UPGRADE_HOLD}");
+            return Err(Failure::new(Code::Forbidden, detail));
+        }
         if self.workflows.is_empty() {
             return Ok(());
         }
@@ -148,6 +153,18 @@ impl Caller {
             format!("token {who} may change only workflows matching {patterns}, not {subject}");
         Err(Failure::new(Code::Forbidden, detail))
     }
+}
+
+/// Removing the hold lets the cluster version rise, which cannot be undone.
+fn changes_upgrade_hold(command: &Command) -> bool {
+    let (kind, name) = if let Command::PutSetting(put) = command {
+        (put.value.kind(), &put.name)
+    } else if let Command::DeleteSetting(delete) = command {
+        (delete.kind, &delete.name)
+    } else {
+        return false;
+    };
+    kind == SettingKind::Variable && name.as_str() == UPGRADE_HOLD
 }
 
 /// Lists the objects that a command changes, each with its workflow.

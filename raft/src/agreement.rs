@@ -15,10 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use quorate_model::{LogIndex, State};
+use quorate_model::{FormatVersion, LogIndex, State};
 use tokio::time::Instant;
 
-use crate::codec;
 use crate::forward::{Forwarder, Told, What};
 use crate::identity::WAY_OUT;
 use crate::machine;
@@ -56,7 +55,7 @@ pub struct Difference {
 /// differ do not count as having answered.
 pub(crate) fn kind_of_digests() -> String {
     let (version, arch) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
-    format!("{version}, protocol {}, {arch}", codec::PROTOCOL)
+    format!("{version}, format {}, {arch}", FormatVersion::LATEST)
 }
 
 /// Digests of the state of this node.
@@ -226,7 +225,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::{Node, Options, Start, ask_to_join};
+    use crate::{Node, Options, Start, ask_to_join, codec};
 
     const SOON: Duration = Duration::from_secs(20);
     const EVERY: u64 = 16;

@@ -43,6 +43,10 @@ pub enum ProposeError {
         /// The leader of those who write, and whoever was asked of those who read.
         node: u64,
     },
+    /// The request needs a newer cluster version. Nothing happened; the message names the nodes.
+    #[error("{0}")]
+    #[serde(serialize_with = "quorate_model::format::since::<2, _, _>")]
+    UpgradeRequired(String),
 }
 
 impl ProposeError {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_model::format::since;
 use quorate_model::{LogIndex, Request};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -14,6 +15,7 @@ use crate::history::{Record, RecordId};
 use crate::link::{CallError, Link};
 use crate::membership::Joined;
 use crate::proposals::Committed;
+use crate::upgrade::Release;
 use crate::wall::Reading;
 
 /// How long the leader may take to accept a connection.
@@ -67,6 +69,9 @@ pub(crate) enum What {
         address: String,
         voter: bool,
     },
+    /// The release of the node that is asked, leader or not.
+    #[serde(serialize_with = "since::<2, _, _>")]
+    Release(()),
 }
 
 /// What the leader answers.
@@ -83,6 +88,9 @@ pub(crate) enum Told {
     Clock(Reading),
     /// As [`Records`](Self::Records), of a node that has lost runs.
     Remains(Vec<Record>),
+    /// The id and the release of the responding node.
+    #[serde(serialize_with = "since::<2, _, _>")]
+    Release((u64, Release)),
 }
 
 /// The connection to whoever is asked; opened when needed, kept while the same is asked.

@@ -19,9 +19,9 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use quorate_model::mutant;
+use quorate_model::{FormatVersion, mutant};
 use serde::{Deserialize, Serialize};
 
 use crate::machine;
@@ -33,7 +33,6 @@ const FILE: &str = "identity";
 const LOCK_FILE: &str = "lock";
 /// The directories of a node's state. With any of them filled, a missing identity is a loss.
 const STATE_DIRECTORIES: [&str; 3] = ["wal", "snapshots", "history"];
-const FORMAT_VERSION: u32 = 1;
 
 /// What to do when a node can no longer prove what it has acknowledged.
 pub(crate) const WAY_OUT: &str = "move this data directory aside and join the cluster as a new node, or restore a backup if this \
@@ -125,6 +124,18 @@ pub enum IdentityError {
         /// What is wrong.
         what: &'static str,
     },
+    /// A newer release has written to the data directory.
+    #[error(
+        "{} holds data in format {format}, but this release supports only up to format {}; start \
+         the node with a newer release (the data was not changed)",
+        path.display(), FormatVersion::LATEST
+    )]
+    Newer {
+        /// The data directory.
+        path: PathBuf,
+        /// Its format.
+        format: FormatVersion,
+    },
     /// The log is gone.
     #[error(
         "this node had a log, but {} is missing or empty; if it was moved, put it back; \
@@ -193,6 +204,8 @@ struct Shared {
 /// What the file holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Record {
+    /// The newest format in the data directory. An older release refuses to open it.
+    format: FormatVersion,
     cluster: ClusterId,
     node: u64,
     /// 0 until the log has been opened for the first time.
@@ -238,7 +251,8 @@ impl Identity {
         if let Some(beside) = filled_directory(dir)? {
             return Err(IdentityError::Missing { path, beside });
         }
-        let record = Record { cluster, node, incarnation: 0, floor: None };
+        let record =
+            Record { format: FormatVersion::V1, cluster, node, incarnation: 0, floor: None };
         write(&disk, &record)?;
         Ok(Self::new(dir, disk, lock, record))
     }
@@ -296,6 +310,11 @@ impl Identity {
         self.change(|record| record.floor = record.floor.max(Some(index)))
     }
 
+    /// A handle that records the format of the data directory without keeping it locked.
+    pub(crate) fn format_marker(&self) -> FormatMarker {
+        FormatMarker(Arc::downgrade(&self.shared))
+    }
+
     /// Notes that the log has been opened once more.
     pub(crate) fn begin_incarnation(&self) -> Result<(), IdentityError> {
         self.change(|record| record.incarnation += 1)
@@ -344,6 +363,18 @@ impl Identity {
 
     fn record(&self) -> MutexGuard<'_, Record> {
         self.shared.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Records the format of a data directory in its identity file.
+#[derive(Debug, Default)]
+pub(crate) struct FormatMarker(Weak<Shared>);
+
+impl FormatMarker {
+    /// Raises the recorded format atomically. Does nothing once the node has stopped.
+    pub(crate) fn raise(&self, format: FormatVersion) -> io::Result<()> {
+        let Some(shared) = self.0.upgrade() else { return Ok(()) };
+        Ok(Identity { shared }.change(|record| record.format = record.format.max(format))?)
     }
 }
 
@@ -402,8 +433,20 @@ fn read(disk: &dyn Disk) -> Result<Option<Record>, IdentityError> {
         Err(source) => return Err(IdentityError::Io { action: "reading", path, source }),
     };
     let text = String::from_utf8(bytes).map_err(|_| "not valid UTF-8");
+    if let Some(format) = text.as_deref().ok().and_then(newer_format) {
+        let path = path.parent().unwrap_or(&path).to_owned();
+        return Err(IdentityError::Newer { path, format });
+    }
     let record = text.and_then(|text| Record::parse(&text));
     record.map(Some).map_err(|what| IdentityError::Broken { path, what })
+}
+
+/// The format of an intact identity file from a newer release, whatever other lines it has.
+fn newer_format(text: &str) -> Option<FormatVersion> {
+    let format =
+        FormatVersion(text.lines().next()?.strip_prefix("quorate identity ")?.parse().ok()?);
+    let (body, _) = text.rsplit_once("crc32c ")?;
+    (format > FormatVersion::LATEST && seal(body.to_owned()) == text).then_some(format)
 }
 
 fn write(disk: &dyn Disk, record: &Record) -> Result<(), IdentityError> {
@@ -446,10 +489,10 @@ impl From<IdentityError> for io::Error {
 impl Record {
     /// The file's text: for people to read, not to edit.
     fn render(&self) -> String {
-        let Self { cluster, node, incarnation, floor } = self;
+        let Self { format, cluster, node, incarnation, floor } = self;
         let floor = floor.map_or_else(|| "none".to_owned(), |floor| floor.to_string());
         seal(format!(
-            "quorate identity {FORMAT_VERSION}\ncluster {cluster}\nnode {node}\n\
+            "quorate identity {format}\ncluster {cluster}\nnode {node}\n\
              incarnation {incarnation}\nfloor {floor}\n"
         ))
     }
@@ -466,7 +509,7 @@ impl Record {
     fn fields(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let mut field = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
-        field("quorate identity")?;
+        let format = FormatVersion(field("quorate identity")?.parse().ok()?);
         let cluster = field("cluster")?.parse().ok()?;
         let node = field("node")?.parse().ok()?;
         let incarnation = field("incarnation")?.parse().ok()?;
@@ -474,7 +517,7 @@ impl Record {
             "none" => None,
             floor => Some(floor.parse().ok()?),
         };
-        Some(Self { cluster, node, incarnation, floor })
+        Some(Self { format, cluster, node, incarnation, floor })
     }
 }
 

@@ -49,6 +49,7 @@ mod storage;
 mod succession;
 #[doc(hidden)] // for the tests of this crate
 pub mod types;
+mod upgrade;
 #[doc(hidden)] // for the tests of this crate
 pub mod wal;
 mod wall;
@@ -74,4 +75,5 @@ pub use state_machine::Effects;
 pub use status::{Member, Status};
 pub use storage::{Room, SYNC_BOUNDS, StorageState, StorageStatus, SyncTimes, Usage};
 pub use succession::{Remains, Successor, recover, remains, restore};
+pub use upgrade::{MemberRelease, Release};
 pub use wall::{BELIEVED_AFTER, Leap};

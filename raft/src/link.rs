@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_model::FormatVersion;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -50,6 +51,7 @@ struct Inner {
     waiting: Arc<Waiting>,
     last: AtomicU64,
     opened: Instant,
+    format: FormatVersion,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -80,6 +82,7 @@ impl Link {
         deadline: Duration,
     ) -> Result<Self, FrameError> {
         let connection = codec::connect(address, own, service, deadline).await?;
+        let format = connection.format();
         let (reader, writer) = connection.split();
         let (frames, queued) = mpsc::channel(FRAMES_QUEUED_MAX);
         let waiting = Arc::new(Waiting(Mutex::new(Questions {
@@ -91,7 +94,12 @@ impl Link {
             machine::spawn(write_frames(writer, queued)),
         ];
         let (last, opened) = (AtomicU64::new(0), Instant::now());
-        Ok(Self { inner: Arc::new(Inner { frames, waiting, last, opened, tasks }) })
+        Ok(Self { inner: Arc::new(Inner { frames, waiting, last, opened, format, tasks }) })
+    }
+
+    /// The newest format that both ends support.
+    pub(crate) fn format(&self) -> FormatVersion {
+        self.inner.format
     }
 
     /// How long ago it was opened.
@@ -120,7 +128,9 @@ impl Link {
     pub(crate) async fn ask<Q: Serialize>(&self, question: &Q) -> Result<Pending, CallError> {
         let number = self.inner.last.fetch_add(1, Ordering::Relaxed);
         let mut frame = Vec::new();
-        codec::append_frame(&mut frame, &(number, question)).map_err(CallError::NotSent)?;
+        let format = self.inner.format;
+        let encoded = format.scope(|| codec::append_frame(&mut frame, &(number, question)));
+        encoded.map_err(CallError::NotSent)?;
         let (tell, told) = oneshot::channel();
         {
             let mut waiting = self.inner.waiting.lock();
@@ -130,7 +140,7 @@ impl Link {
             open.insert(number, tell);
             waiting.unanswered_since.get_or_insert_with(Instant::now);
         }
-        let pending = Pending { number, told, waiting: Arc::clone(&self.inner.waiting) };
+        let pending = Pending { number, format, told, waiting: Arc::clone(&self.inner.waiting) };
         match self.inner.frames.send(frame).await {
             Ok(()) => Ok(pending),
             Err(_) => Err(CallError::NotSent(FrameError::Torn)),
@@ -169,6 +179,7 @@ impl Link {
 #[derive(Debug)]
 pub(crate) struct Pending {
     number: u64,
+    format: FormatVersion,
     told: oneshot::Receiver<Bytes>,
     waiting: Arc<Waiting>,
 }
@@ -182,7 +193,7 @@ impl Pending {
         let told = tokio::time::timeout(deadline, &mut self.told).await;
         let told = told.map_err(|_| CallError::Lost(FrameError::Late(deadline)))?;
         let payload = told.map_err(|_| CallError::Lost(FrameError::Torn))?;
-        codec::decode(&payload).map_err(CallError::Lost)
+        self.format.scope(|| codec::decode(&payload)).map_err(CallError::Lost)
     }
 }
 

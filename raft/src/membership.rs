@@ -96,7 +96,7 @@ impl Inner {
         until: Instant,
     ) -> Result<Joined, ProposeError> {
         let mint = Request::from(Command::MintNodeId(MintNodeId {}));
-        let minted = self.proposals.submit(&[mint], None, until).await?;
+        let minted = self.submit(&[mint], None, until).await?;
         let Some(Ok(Reply::Minted { id: node })) =
             minted.into_iter().next().map(|c| c.answer.reply)
         else {

@@ -66,8 +66,13 @@ pub(crate) async fn open(options: Options) -> Result<Node, OpenError> {
     let purged = log_state.map_err(|e| OpenError::Storage(e.to_string()))?.last_purged_log_id;
     let digests = Digests::new(options.digest_every, log.committed().unwrap_or(0));
     let dir = options.dir.clone();
-    let replica = blocking(move || Replica::open(&dir, storage, purged, digests)).await?;
-    let replica = Arc::new(replica);
+    let marker = identity.format_marker();
+    let replica = blocking(move || {
+        let mut replica = Replica::open(&dir, storage, purged, digests)?;
+        replica.track_format(marker, start == Start::Bootstrap)?;
+        Ok(replica)
+    });
+    let replica = Arc::new(replica.await?);
 
     let (id, cluster) = (identity.node(), identity.cluster());
     let peers = Arc::new(Peers::open(&identity).map_err(|error| refused(&error))?);

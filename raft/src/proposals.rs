@@ -14,7 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
-use quorate_model::{Answer, Command, LogIndex, Request, UnixMs};
+use quorate_model::command::UpgradeCluster;
+use quorate_model::{Answer, Command, FormatVersion, LogIndex, Request};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
@@ -83,6 +84,8 @@ type Outcome = Result<Vec<Committed>, ProposeError>;
 #[derive(Debug)]
 struct Group {
     requests: Vec<Vec<u8>>,
+    /// The format of `requests`. An entry has one format.
+    format: FormatVersion,
     bytes: usize,
     /// The term in which this node must lead.
     term: Option<u64>,
@@ -128,10 +131,11 @@ impl Proposals {
     pub(crate) async fn submit(
         &self,
         requests: &[Request],
+        format: FormatVersion,
         term: Option<u64>,
         until: Instant,
     ) -> Outcome {
-        let encoded: Vec<Vec<u8>> = requests.iter().map(codec::encode).collect();
+        let encoded: Vec<Vec<u8>> = format.scope(|| requests.iter().map(codec::encode).collect());
         let bytes: usize = encoded.iter().map(Vec::len).sum();
         if bytes > REQUEST_BYTES_MAX {
             let (bytes, bytes_max) = (bytes as u64, REQUEST_BYTES_MAX as u64);
@@ -139,7 +143,8 @@ impl Proposals {
         }
         let (answer, answered) = oneshot::channel();
         let taken = Arc::new(AtomicBool::new(false));
-        let group = Group { requests: encoded, bytes, term, taken: Arc::clone(&taken), answer };
+        let group =
+            Group { requests: encoded, format, bytes, term, taken: Arc::clone(&taken), answer };
         self.enqueue(group, term.is_some() || requests.iter().all(is_urgent))?;
         match tokio::time::timeout_at(until, answered).await {
             Ok(Ok(outcome)) => outcome,
@@ -281,9 +286,11 @@ struct Batch {
 
 impl Batch {
     fn has_room_for(&self, group: &Group, requests_max: usize) -> bool {
-        self.groups.is_empty()
-            || (self.requests + group.requests.len() <= requests_max
-                && self.bytes + group.bytes <= ENTRY_BYTES_MAX)
+        self.groups.first().is_none_or(|first| {
+            first.format == group.format
+                && self.requests + group.requests.len() <= requests_max
+                && self.bytes + group.bytes <= ENTRY_BYTES_MAX
+        })
     }
 }
 
@@ -325,7 +332,7 @@ async fn propose(
     if groups.is_empty() {
         return;
     }
-    let entry = entry_of(replica.log_time(), &groups);
+    let entry = entry_of(replica, &groups);
     #[cfg(mutant)]
     let groups = answer_early(replica, &entry, groups);
     let (responder, answered) = ProgressResponder::complete_only();
@@ -344,10 +351,17 @@ async fn propose(
     });
 }
 
-fn entry_of(proposed_at: UnixMs, groups: &[Group]) -> LogEntry {
-    let requests: Vec<&[u8]> =
-        groups.iter().flat_map(|group| group.requests.iter().map(Vec::as_slice)).collect();
-    codec::encode_entry(proposed_at, requests.into_iter())
+fn entry_of(replica: &Replica, groups: &[Group]) -> LogEntry {
+    let format = groups.first().map(|group| group.format).unwrap_or_default();
+    // A new cluster starts at the latest version, with its first entry. No group waits for the
+    // answer to this request, so it goes last.
+    let founding = replica.is_founding().then(|| {
+        let upgrade = Command::UpgradeCluster(UpgradeCluster { to: format, release_hold: false });
+        format.scope(|| codec::encode(&Request::from(upgrade)))
+    });
+    let requests = groups.iter().flat_map(|group| &group.requests).chain(&founding);
+    let requests: Vec<&[u8]> = requests.map(Vec::as_slice).collect();
+    codec::encode_entry(format, replica.log_time(), requests.into_iter())
 }
 
 /// Hands out what an entry came to.
@@ -369,7 +383,8 @@ fn answer(
         }
     };
     let index = LogIndex(written.log_id.index);
-    proposals.counters.committed.fetch_add(written.data.len() as u64, Ordering::Relaxed);
+    let answered: usize = groups.iter().map(|group| group.requests.len()).sum();
+    proposals.counters.committed.fetch_add(answered as u64, Ordering::Relaxed);
     hand_out(groups, index, written.data);
 }
 
@@ -415,7 +430,17 @@ mod tests {
     fn group(requests: usize, bytes: usize) -> (Group, oneshot::Receiver<Outcome>) {
         let (answer, answered) = oneshot::channel();
         let taken = Arc::default();
-        (Group { requests: vec![Vec::new(); requests], bytes, term: None, taken, answer }, answered)
+        (
+            Group {
+                requests: vec![Vec::new(); requests],
+                format: FormatVersion::V1,
+                bytes,
+                term: None,
+                taken,
+                answer,
+            },
+            answered,
+        )
     }
 
     fn sizes(batch: &[Group]) -> Vec<usize> {
@@ -433,6 +458,16 @@ mod tests {
         assert_eq!(sizes(&proposals.take_batch()), [200, 1]);
         assert!(proposals.take_batch().is_empty());
         assert_eq!(proposals.counts().queued, 0);
+    }
+
+    #[test]
+    fn requests_of_different_formats_go_into_different_entries() {
+        let proposals = Proposals::default();
+        for format in [FormatVersion::V1, FormatVersion::V1, FormatVersion::V2] {
+            proposals.enqueue(Group { format, ..group(1, 1).0 }, false).unwrap();
+        }
+        assert_eq!(sizes(&proposals.take_batch()), [1, 1]);
+        assert_eq!(sizes(&proposals.take_batch()), [1]);
     }
 
     #[test]
@@ -470,7 +505,8 @@ mod tests {
     #[tokio::test]
     async fn what_was_never_proposed_is_not_unknown() {
         let proposals = Proposals::default();
-        let outcome = proposals.submit(&[request()], None, Instant::now() + HERE).await;
+        let outcome =
+            proposals.submit(&[request()], FormatVersion::V1, None, Instant::now() + HERE).await;
         assert_eq!(outcome, Err(ProposeError::NoLeader { leader: None }));
         assert!(proposals.take_batch().is_empty(), "it was withdrawn");
     }
@@ -482,7 +518,9 @@ mod tests {
             let proposals = Arc::clone(&proposals);
             async move { proposals.next_batch().await }
         });
-        let outcome = proposals.submit(&[request()], None, Instant::now() + 10 * HERE).await;
+        let outcome = proposals
+            .submit(&[request()], FormatVersion::V1, None, Instant::now() + 10 * HERE)
+            .await;
         assert_eq!(outcome, Err(ProposeError::Unknown));
         assert_eq!(batch.await.unwrap().len(), 1);
         assert_eq!(proposals.counts().unknown, 1);
@@ -494,14 +532,15 @@ mod tests {
         let waiting = tokio::spawn({
             let proposals = Arc::clone(&proposals);
             let until = Instant::now() + Duration::from_secs(20);
-            async move { proposals.submit(&[request()], None, until).await }
+            async move { proposals.submit(&[request()], FormatVersion::V1, None, until).await }
         });
         while proposals.counts().queued == 0 {
             tokio::task::yield_now().await;
         }
         proposals.close();
         assert_eq!(waiting.await.unwrap(), Err(ProposeError::Stopping));
-        let late = proposals.submit(&[request()], None, Instant::now() + HERE).await;
+        let late =
+            proposals.submit(&[request()], FormatVersion::V1, None, Instant::now() + HERE).await;
         assert_eq!(late, Err(ProposeError::Stopping));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::raft::AppendEntriesRequest;
-use quorate_model::LogIndex;
+use quorate_model::{FormatVersion, LogIndex};
 use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, mpsc};
@@ -26,6 +26,7 @@ use crate::node::{Inner, Node};
 use crate::snapshot::{Incoming, Section, SnapshotFile};
 use crate::storage::{Room, is_full};
 use crate::types::TypeConfig;
+use crate::upgrade::Release;
 
 /// Requests of a series that wait for openraft.
 const APPENDS_QUEUED_MAX: usize = 64;
@@ -39,7 +40,12 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Bytes in one answer about the history.
 const HISTORY_PAGE_BYTES: usize = 256 * 1024;
 
-type Frames = mpsc::Sender<Vec<u8>>;
+/// The outgoing frames of a connection.
+#[derive(Clone)]
+struct Frames {
+    queue: mpsc::Sender<Vec<u8>>,
+    format: FormatVersion,
+}
 
 impl Node {
     /// Serves a connection whose [`Hello`] was welcome, until it ends or the node stops. For
@@ -68,8 +74,8 @@ impl Node {
 /// Queues an answer. If it cannot be sent, the connection is over and its reader will see.
 async fn tell<T: Serialize>(frames: &Frames, number: u64, told: &T) {
     let mut frame = Vec::new();
-    match codec::append_frame(&mut frame, &(number, told)) {
-        Ok(()) => drop(frames.send(frame).await),
+    match frames.format.scope(|| codec::append_frame(&mut frame, &(number, told))) {
+        Ok(()) => drop(frames.queue.send(frame).await),
         Err(error) => tracing::error!(%error, "could not send a response"),
     }
 }
@@ -78,8 +84,9 @@ async fn serve_peer<S>(inner: &Arc<Inner>, connection: Connection<S>) -> Result<
 where
     S: AsyncRead + AsyncWrite + Send + 'static,
 {
+    let (queue, queued) = mpsc::channel(FRAMES_QUEUED_MAX);
+    let frames = Frames { queue, format: connection.format() };
     let (mut reader, writer) = connection.split();
-    let (frames, queued) = mpsc::channel(FRAMES_QUEUED_MAX);
     let _writing =
         tokio_util::task::AbortOnDropHandle::new(machine::spawn(write_frames(writer, queued)));
     let mut session = PeerSession {
@@ -291,8 +298,9 @@ async fn serve_follower<S>(
 where
     S: AsyncRead + AsyncWrite + Send + 'static,
 {
+    let (queue, queued) = mpsc::channel(FRAMES_QUEUED_MAX);
+    let frames = Frames { queue, format: connection.format() };
     let (mut reader, writer) = connection.split();
-    let (frames, queued) = mpsc::channel(FRAMES_QUEUED_MAX);
     let _writing =
         tokio_util::task::AbortOnDropHandle::new(machine::spawn(write_frames(writer, queued)));
     let slots = Arc::new(Semaphore::new(FORWARDS_MAX));
@@ -328,7 +336,7 @@ impl Inner {
             What::Propose(request) => {
                 let requests = std::slice::from_ref(&**request);
                 self.admit(requests)?;
-                let committed = self.proposals.submit(requests, None, until).await?;
+                let committed = self.submit(requests, None, until).await?;
                 let committed = committed.into_iter().next().map(Told::Committed);
                 committed.ok_or(ProposeError::Unknown)
             }
@@ -354,6 +362,7 @@ impl Inner {
                 let digest = self.replica.digests.of(*index).filter(|_| *kind == kind_of_digests());
                 Ok(Told::Digest(digest))
             }
+            What::Release(()) => Ok(Told::Release((self.id, Release::current()))),
             What::Clock => Ok(Told::Clock(self.replica.clock.reading())),
             What::Room => self.has_room().then_some(Told::Done).ok_or_else(|| self.disk_full()),
             &What::History { after, applied } => {

@@ -17,7 +17,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_model::{LogIndex, State, mutant};
+use quorate_model::format::Since;
+use quorate_model::{FormatVersion, LogIndex, State, mutant};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
@@ -34,9 +35,6 @@ mod reader;
 pub(crate) use reader::SnapshotReader;
 
 const MAGIC: [u8; 8] = *b"QRTSNAP1";
-
-/// The version of everything in a snapshot. An older one must stay readable for ever.
-const FORMAT: u32 = 1;
 
 /// Bytes in one section: small against memory, large against the cost of a frame.
 const SECTION_BYTES: usize = 256 * 1024;
@@ -71,6 +69,9 @@ pub(crate) struct Head {
     voters: Vec<BTreeSet<u64>>,
     nodes: BTreeMap<u64, MemberNode>,
     history: Carried,
+    /// The format of the state: its cluster version. The receiver writes it into the file header.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    format: Since<2, FormatVersion>,
 }
 
 /// What a snapshot holds of the history.
@@ -99,7 +100,7 @@ struct Place {
 }
 
 impl Head {
-    fn new(meta: &SnapshotMeta, history: Carried) -> Self {
+    fn new(meta: &SnapshotMeta, state: &State, history: Carried) -> Self {
         let membership = meta.last_membership.membership();
         Self {
             applied: meta.last_log_id.map(Place::from),
@@ -107,7 +108,13 @@ impl Head {
             voters: membership.get_joint_config().clone(),
             nodes: membership.nodes().map(|(&id, node)| (id, node.clone())).collect(),
             history,
+            format: Since(state.cluster_version()),
         }
+    }
+
+    /// The bytes before the first section.
+    fn file_header(&self) -> Vec<u8> {
+        [&MAGIC[..], &u32::from(self.format.0.0).to_le_bytes()].concat()
     }
 
     fn meta(&self) -> io::Result<SnapshotMeta> {
@@ -176,7 +183,7 @@ impl SnapshotStore {
     /// Writes a snapshot of `state`; the history must be durable up to it. Blocks.
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<SnapshotFile> {
         let mut incoming = self.begin("own")?;
-        incoming.push(&Section::Head(Head::new(meta, Carried::Nothing)))?;
+        incoming.push(&Section::Head(Head::new(meta, state, Carried::Nothing)))?;
         incoming.push_state(state)?;
         incoming.end()
     }
@@ -193,11 +200,7 @@ impl SnapshotStore {
         let sequence = Sequence { file: Arc::clone(&file), offset: 0, end: u64::MAX };
         let writer = BufWriter::with_capacity(SECTION_BYTES, sequence);
         let disk = Arc::clone(&self.disk);
-        let mut incoming =
-            Incoming { disk, name, file, writer, head: None, sections: 0, ended: false };
-        incoming.writer.write_all(&MAGIC)?;
-        incoming.writer.write_all(&FORMAT.to_le_bytes())?;
-        Ok(incoming)
+        Ok(Incoming { disk, name, file, writer, head: None, sections: 0, ended: false })
     }
 
     /// Every snapshot, newest first, by its index.
@@ -251,7 +254,10 @@ impl Incoming {
     /// Adds a section. Blocks.
     pub(crate) fn push(&mut self, section: &Section) -> io::Result<()> {
         match section {
-            Section::Head(head) if self.sections == 0 => self.head = Some(head.clone()),
+            Section::Head(head) if self.sections == 0 => {
+                self.writer.write_all(&head.file_header())?;
+                self.head = Some(head.clone());
+            }
             Section::State(_) | Section::History(_) if self.head.is_some() && !self.ended => {}
             &Section::End(sections) if sections == self.sections && !self.ended => {
                 self.ended = true;
@@ -262,7 +268,8 @@ impl Incoming {
         }
         self.sections += 1;
         let mut frame = Vec::with_capacity(SECTION_BYTES + 64);
-        codec::append_frame(&mut frame, section).map_err(io::Error::other)?;
+        let format = self.head.as_ref().map(|head| *head.format).unwrap_or_default();
+        format.scope(|| codec::append_frame(&mut frame, section)).map_err(io::Error::other)?;
         self.writer.write_all(&frame)
     }
 
@@ -273,7 +280,7 @@ impl Incoming {
 
     fn push_state(&mut self, state: &State) -> io::Result<()> {
         let mut pieces = Pieces::new(Section::State, |section| self.push(&section));
-        codec::encode_into(state, &mut pieces)?;
+        state.cluster_version().scope(|| codec::encode_into(state, &mut pieces))?;
         pieces.finish()
     }
 

@@ -6,7 +6,7 @@
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{
     Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
 };
@@ -16,7 +16,8 @@ use openraft::alias::SnapshotOf;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use quorate_model::{
-    Answer, Applied, Effect, Entry, Event, LogIndex, Retired, RunId, State, UnixMs, mutant,
+    Answer, Applied, Effect, Entry, Event, FormatVersion, LogIndex, Retired, RunId, State, UnixMs,
+    mutant,
 };
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
@@ -26,6 +27,7 @@ use crate::clock::LogClock;
 use crate::codec;
 use crate::error::OpenError;
 use crate::history::History;
+use crate::identity::FormatMarker;
 use crate::machine;
 use crate::snapshot::{Carried, SnapshotFile, SnapshotReader, SnapshotStore};
 use crate::storage::Storage;
@@ -77,6 +79,11 @@ pub(crate) struct Replica {
     /// What is wrong with the current snapshot. The node takes a new one to start from, as there may
     /// be no other, and then stops.
     pub(crate) damage: OnceLock<String>,
+    /// The cluster version of the state, readable without its lock.
+    cluster_version: AtomicU8,
+    /// The version that a cluster founded by this process starts at; otherwise format 1.
+    founding_version: FormatVersion,
+    marker: FormatMarker,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -125,6 +132,9 @@ impl Replica {
             applied: watch::Sender::new(live.index()),
             applied_leader: watch::Sender::new(live.last.map(|id| id.leader_id)),
             clock: LogClock::default(),
+            cluster_version: AtomicU8::new(live.state.cluster_version().0),
+            founding_version: FormatVersion::V1,
+            marker: FormatMarker::default(),
             live: RwLock::new(live),
             history,
             snapshots,
@@ -137,6 +147,39 @@ impl Replica {
             retired: broadcast::Sender::new(RETIRED_BUFFERED),
             digests: Arc::new(digests),
         }
+    }
+
+    /// Makes the replica keep the format in the identity file up to date. Blocks.
+    pub(crate) fn track_format(&mut self, marker: FormatMarker, founds: bool) -> io::Result<()> {
+        if founds {
+            self.founding_version = FormatVersion::LATEST;
+        }
+        self.marker = marker;
+        self.marker.raise(self.cluster_version())
+    }
+
+    fn cluster_version(&self) -> FormatVersion {
+        FormatVersion(self.cluster_version.load(Ordering::Acquire))
+    }
+
+    /// The format of new entries.
+    pub(crate) fn write_format(&self) -> FormatVersion {
+        self.cluster_version().max(self.founding_version)
+    }
+
+    /// Whether this process founded the cluster and no entry has set its version yet.
+    pub(crate) fn is_founding(&self) -> bool {
+        self.cluster_version() < self.founding_version
+    }
+
+    /// Locks older releases out of the data directory before this node writes a snapshot or any
+    /// history in the new format. Blocks, once per upgrade.
+    fn note_cluster_version(&self, version: FormatVersion) -> io::Result<()> {
+        if version > self.cluster_version() {
+            self.storage.with_room(|| self.marker.raise(version))?;
+            self.cluster_version.store(version.0, Ordering::Release);
+        }
+        Ok(())
     }
 
     /// Shows the state. Holds up apply.
@@ -257,6 +300,9 @@ impl Replica {
             ))
         })?;
         self.history.stage(&applied.retired);
+        let version = live.state.cluster_version();
+        drop(live);
+        self.note_cluster_version(version)?;
         Ok(applied)
     }
 
@@ -284,6 +330,7 @@ impl Replica {
     fn install(&self, meta: &SnapshotMeta, file: &SnapshotFile) -> io::Result<()> {
         let mut reader = SnapshotReader::open(file)?;
         let state = reader.state()?;
+        self.note_cluster_version(state.cluster_version())?;
         let live = Live { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         take_history(&self.history, &live, &mut reader)?;
         reader.end()?;

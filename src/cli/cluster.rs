@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use quorate_api::backend::{Agreement, Storage};
 use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
-use quorate_api::view::{ClusterView, MemberView, SecretKeyView};
+use quorate_api::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
 
 use super::confirm::confirm;
 use super::connect::{self, now_ms};
@@ -13,6 +13,7 @@ use super::exit::{Exit, Failure};
 use super::output::{
     BOLD, GREEN, OutputArgs, PLAIN, RED, counted, print_done, print_id, print_list, size,
 };
+use super::upgrade::{self, UpgradeVerb};
 use super::{Global, health, say, stdout};
 
 /// What `quorate cluster` can do.
@@ -35,6 +36,9 @@ pub(super) enum ClusterVerb {
     Remove(NodeArgs),
     /// Show the leader, or transfer leadership
     Leader(LeaderArgs),
+    /// Show, hold or finalize a rolling upgrade
+    #[command(subcommand)]
+    Upgrade(UpgradeVerb),
 }
 
 /// What `quorate cluster add` is told.
@@ -91,7 +95,12 @@ pub(super) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
     let mut out = stdout();
     match verb {
         ClusterVerb::Status(args) => {
-            print_status(&mut out, &args, &look(&client, &args).await?)?;
+            let view = look(&client, &args).await?;
+            if args.is_for_people() {
+                print_status(&mut out, &args, &view, &client.upgrade_status().await?)?;
+            } else {
+                print_id(&mut out, &args, "cluster", &view.id, &view)?;
+            }
         }
         ClusterVerb::Members(args) => {
             let page = Page::whole(client.members().await?);
@@ -102,6 +111,7 @@ pub(super) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
             print_id(&mut out, &args.output, MEMBER, &joined.node, &joined)?;
         }
         ClusterVerb::Health(args) => return health::health(global, &args).await,
+        ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, &client, verb).await?,
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;
@@ -157,12 +167,15 @@ fn leader(view: &ClusterView) -> Result<&MemberView, Failure> {
     })
 }
 
-fn print_status(out: &mut dyn Write, args: &OutputArgs, view: &ClusterView) -> io::Result<()> {
-    if !args.is_for_people() {
-        return print_id(out, args, "cluster", &view.id, view);
-    }
+fn print_status(
+    out: &mut dyn Write,
+    args: &OutputArgs,
+    view: &ClusterView,
+    versions: &UpgradeView,
+) -> io::Result<()> {
     let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
     field("Cluster", view.id.clone())?;
+    field("Version", upgrade::summary(versions))?;
     field(
         "Quorate",
         if view.quorate { format!("{GREEN}yes{PLAIN}") } else { format!("{RED}no{PLAIN}") },
@@ -194,7 +207,8 @@ fn print_status(out: &mut dyn Write, args: &OutputArgs, view: &ClusterView) -> i
         ),
     )?;
     writeln!(out)?;
-    print_list(out, args, &view.members, &view.members, now_ms())
+    let members = upgrade::with_versions(&view.members, versions);
+    print_list(out, args, &members, &view.members, now_ms())
 }
 
 /// Whether the voters have the state of the node that answers.

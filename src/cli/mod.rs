@@ -66,6 +66,7 @@ mod span;
 mod stored;
 mod token;
 mod top;
+mod upgrade;
 mod usage;
 mod validate;
 mod verify;

@@ -15,6 +15,7 @@ mod retention;
 mod schedules;
 mod sessions;
 mod triggers;
+mod upgrade;
 mod waits;
 
 use std::sync::Arc;
@@ -97,6 +98,7 @@ fn begin(
         term,
         stop.clone(),
     )));
+    duties.spawn(machine::task(upgrade::run(node.clone(), term, stop.clone())));
     duties.spawn(machine::task(retention::run(node.clone(), term, stop.clone())));
     duties.spawn(machine::task(Arc::clone(sessions).carry_out(effects, stop.clone())));
     duties.spawn(machine::task(Arc::clone(sessions).watch_leases(term, stop.clone())));

@@ -1,10 +1,12 @@
 //! The leader's planner: decides what tasks with a condition come to, and gives ready tasks to
 //! workers with free slots.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_model::Request;
 use quorate_model::plan::Draft;
+use quorate_model::{FormatVersion, Request, RunId, State, WorkerId};
 use quorate_raft::{Node, machine};
 use tokio_util::sync::CancellationToken;
 
@@ -20,8 +22,8 @@ pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: Ca
     loop {
         applied.borrow_and_update();
         arrivals.borrow_and_update();
-        let with_room = sessions.with_room();
-        let draft = node.with_state(|state| Draft::new(state, &with_room));
+        let (with_room, outdated) = (sessions.with_room(), sessions.outdated());
+        let draft = node.with_state(|state| draft(state, &with_room, &outdated));
         let planned = evaluate(draft).await;
         let commands = waits::look_back(&node, planned).await;
         let commands = children::go_on(&node, commands).await;
@@ -43,6 +45,23 @@ pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: Ca
             return;
         }
     }
+}
+
+/// Plans a pass. A workflow that uses a field of a newer format does not go to an `outdated` worker.
+fn draft(
+    state: &State,
+    with_room: &BTreeSet<WorkerId>,
+    outdated: &BTreeMap<WorkerId, FormatVersion>,
+) -> Draft {
+    let required = RefCell::new(BTreeMap::new());
+    let can_run = |worker: WorkerId, run: RunId| {
+        // No stored definition is newer than the cluster.
+        let format = outdated.get(&worker).filter(|&&format| format < state.cluster_version());
+        let (Some(&format), Some(run)) = (format, state.runs().get(&run)) else { return true };
+        let of_run = || FormatVersion::required_by(state.definition(run.definition));
+        *required.borrow_mut().entry(run.definition).or_insert_with(of_run) <= format
+    };
+    Draft::for_mixed_workers(state, with_room, &can_run)
 }
 
 /// Evaluates the templates of a draft on a blocking thread, where they delay no heartbeat.

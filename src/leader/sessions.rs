@@ -15,8 +15,8 @@ use std::time::Duration;
 use quorate_api::backend::{Attendance, Chunk, ReadError};
 use quorate_model::command::{RegisterWorker, ReportTask};
 use quorate_model::{
-    Answer, Command, DurationMs, Epoch, IdempotencyKey, Rejection, Reply, Request, State, WorkerId,
-    mutant,
+    Answer, Command, DurationMs, Epoch, FormatVersion, IdempotencyKey, Rejection, Reply, Request,
+    State, WorkerId, mutant,
 };
 use quorate_raft::{Node, machine};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -72,6 +72,8 @@ struct Session {
     serial: u64,
     epoch: Epoch,
     outgoing: mpsc::Sender<ToWorker>,
+    /// The newest format that the worker supports.
+    format: FormatVersion,
     /// It could begin nothing: it is given nothing.
     is_lacking: bool,
     /// It stops: it is given nothing more.
@@ -123,6 +125,13 @@ impl Sessions {
         let takes_more = |session: &Session| !session.is_lacking && !session.is_leaving;
         let with_room = open.sessions.iter().filter(|(_, session)| takes_more(session));
         with_room.map(|(&worker, _)| worker).collect()
+    }
+
+    /// The connected workers that run an older release, with the newest format of each.
+    pub(super) fn outdated(&self) -> BTreeMap<WorkerId, FormatVersion> {
+        let open = self.open();
+        let formats = open.sessions.iter().map(|(&worker, session)| (worker, session.format));
+        formats.filter(|&(_, format)| format < FormatVersion::LATEST).collect()
     }
 
     /// Changes whenever a worker has come, or has room again.
@@ -263,7 +272,7 @@ impl Sessions {
         if link.outgoing.send(ToWorker::Registered { worker, epoch, lease }).await.is_err() {
             return;
         }
-        let Some(session) = self.enter(term, worker, epoch, &link.outgoing) else {
+        let Some(session) = self.enter(term, worker, epoch, &link) else {
             return self.send_on(&link).await;
         };
         let outstanding = self.node.with_state(|state| state.outstanding_of(worker));
@@ -292,7 +301,7 @@ impl Sessions {
         term: &Term,
         worker: WorkerId,
         epoch: Epoch,
-        outgoing: &mpsc::Sender<ToWorker>,
+        link: &WorkerLink,
     ) -> Option<Session> {
         let mut open = self.open();
         if open.term.as_ref().map(|now| now.number) != Some(term.number) {
@@ -300,8 +309,9 @@ impl Sessions {
         }
         open.serial += 1;
         let (serial, end) = (open.serial, term.end.child_token());
-        let (outgoing, is_lacking, is_leaving) = (outgoing.clone(), false, false);
-        let session = Session { serial, epoch, outgoing, is_lacking, is_leaving, end };
+        let (outgoing, is_lacking, is_leaving) = (link.outgoing.clone(), false, false);
+        let format = link.format;
+        let session = Session { serial, epoch, outgoing, format, is_lacking, is_leaving, end };
         if let Some(old) = open.sessions.insert(worker, session.clone()) {
             old.end.cancel();
         }

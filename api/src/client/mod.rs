@@ -16,6 +16,7 @@ mod schedule;
 mod setting;
 mod stream;
 mod token;
+mod upgrade;
 mod workflow;
 
 use std::sync::Arc;

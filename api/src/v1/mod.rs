@@ -32,6 +32,7 @@ mod task;
 mod token;
 mod trend;
 mod trigger;
+mod upgrade;
 mod worker;
 mod workflow;
 
@@ -209,6 +210,9 @@ routes! {
     "/v1/cluster/members/{member}/promote": post ADMIN cluster::promote(Nothing) => 204;
     "/v1/cluster/vitals": get VIEWER cluster::vitals => 200 Page<VitalView>;
     "/v1/cluster/leader": post ADMIN cluster::transfer(Successor) => 204;
+    "/v1/cluster/upgrade": get VIEWER upgrade::get => 200 UpgradeView;
+    "/v1/cluster/upgrade/hold": post ADMIN upgrade::hold(Nothing) => 200 UpgradeView;
+    "/v1/cluster/upgrade/finalize": post ADMIN upgrade::finalize(Nothing) => 200 UpgradeView;
     "/v1/cluster/snapshot": get ADMIN past::snapshot => 200 Bytes;
     "/v1/cluster/log": get ADMIN past::log => 200 Page<EntryView>;
     "/v1/cluster/secret-key": post ADMIN cluster::rotate(Nothing) => 200 SecretKeyView;

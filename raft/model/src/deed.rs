@@ -102,6 +102,7 @@ impl Command {
             Self::RewrapSecrets(rewrap) => Gist::new("rotate", "secret-key", &rewrap.key),
             Self::CreateToken(create) => Gist::new("create", "token", &create.name),
             Self::RevokeToken(revoke) => Gist::new("revoke", "token", &revoke.name),
+            Self::UpgradeCluster(upgrade) => Gist::new("upgrade", "cluster", &upgrade.to),
             Self::NoteDeed(note) => note.gist.clone(),
             Self::BeginDeed(begin) => begin.gist.clone(),
             Self::AssignTask(_)

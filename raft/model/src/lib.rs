@@ -14,6 +14,7 @@ mod course;
 mod deed;
 mod effect;
 mod fate;
+pub mod format;
 mod head_start;
 mod id;
 mod intervention;
@@ -57,6 +58,7 @@ pub use concern::Concern;
 pub use course::Course;
 pub use deed::{Asker, Deed, Gist};
 pub use effect::{Dispatch, Effect, Event};
+pub use format::FormatVersion;
 pub use head_start::{Carried, HeadStart, Origin};
 pub use id::{
     Attempt, BackfillId, DurationMs, Epoch, FencingToken, Json, LogIndex, MessageId,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::format::{FormatVersion, Since};
 use crate::keys::Keys;
 use crate::lane::{self, LaneName, Lanes};
 use crate::queue::Queue;
@@ -166,6 +167,8 @@ pub struct State {
     pub(crate) lost_nodes: BTreeSet<u64>,
     #[cfg_attr(mutant, serde(serialize_with = "Keys::serialize_unless_forgotten"))]
     pub(crate) keys: Keys,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) cluster_version: Since<2, FormatVersion>,
 }
 
 /// Something that falls due.

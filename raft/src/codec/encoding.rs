@@ -2,7 +2,7 @@
 
 use std::io;
 
-use quorate_model::{Entry, UnixMs};
+use quorate_model::{Entry, FormatVersion, UnixMs};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -12,9 +12,6 @@ use crate::types::LogEntry;
 /// What decoding one frame may allocate: small numbers take up to eight times the room in
 /// memory that they take in a frame.
 const DECODED_BYTES_MAX: usize = 8 * FRAME_BYTES_MAX;
-
-/// The format of a log entry, its first byte. An old one must decode for ever.
-const ENTRY_FORMAT: u8 = 1;
 
 /// The encoding of everything: bincode with variable-length numbers, and a limit on what a
 /// forged length can make us allocate.
@@ -29,6 +26,22 @@ pub(super) fn encoding() -> impl bincode::config::Config {
 /// If the value's serialization fails by itself, which none of ours does.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     bincode::serde::encode_to_vec(value, encoding()).expect("our types serialize")
+}
+
+/// Encodes a value of any size in the oldest format that can hold it, but not older than `floor`.
+///
+/// # Panics
+///
+/// If the value fails to serialize in the latest format, which none of ours does.
+pub(crate) fn encode_oldest<T: Serialize + ?Sized>(
+    floor: FormatVersion,
+    value: &T,
+) -> (FormatVersion, Vec<u8>) {
+    let attempt = |format: FormatVersion| {
+        let mut bytes = Vec::new();
+        format.scope(|| encode_into(value, &mut bytes)).ok().map(|()| (format, bytes))
+    };
+    floor.and_newer().find_map(attempt).expect("the latest format holds every value")
 }
 
 /// Decodes a value that takes up all of `bytes`.
@@ -47,12 +60,13 @@ pub(crate) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u
     Ok((value, &bytes[read..]))
 }
 
-/// Encodes a log entry of requests that are encoded already.
+/// Encodes a log entry of requests that are already encoded in `format`, its first byte.
 pub(crate) fn encode_entry<'a>(
+    format: FormatVersion,
     proposed_at: UnixMs,
     requests: impl ExactSizeIterator<Item = &'a [u8]>,
 ) -> LogEntry {
-    let mut bytes = vec![ENTRY_FORMAT];
+    let mut bytes = vec![format.0];
     // An `Entry` field by field: a sequence is its length and then its elements.
     bytes.extend(encode(&proposed_at));
     bytes.extend(encode(&(requests.len() as u64)));
@@ -67,10 +81,11 @@ pub(crate) fn decode_entry(entry: &LogEntry) -> Result<Entry, FrameError> {
     let Some((&format, body)) = entry.0.split_first() else {
         return Err(FrameError::Malformed("empty entry".into()));
     };
-    if format != ENTRY_FORMAT {
+    let format = FormatVersion(format);
+    if !format.is_supported() {
         return Err(FrameError::Malformed(format!("unsupported entry format {format}")));
     }
-    decode(body)
+    format.scope(|| decode(body))
 }
 
 /// Encodes a value of any size into `writer`.
@@ -131,7 +146,7 @@ mod tests {
 
     fn encoded(entry: &Entry) -> LogEntry {
         let requests: Vec<Vec<u8>> = entry.requests.iter().map(encode).collect();
-        encode_entry(entry.proposed_at, requests.iter().map(Vec::as_slice))
+        encode_entry(FormatVersion::V1, entry.proposed_at, requests.iter().map(Vec::as_slice))
     }
 
     #[test]
@@ -160,8 +175,8 @@ mod tests {
         }
         let longer = LogEntry([&sound[..], &[0]].concat().into());
         assert!(decode_entry(&longer).is_err());
-        let later = LogEntry([&[2], &sound[1..]].concat().into());
-        assert!(decode_entry(&later).unwrap_err().to_string().contains("format 2"));
+        let later = LogEntry([&[200], &sound[1..]].concat().into());
+        assert!(decode_entry(&later).unwrap_err().to_string().contains("format 200"));
     }
 
     #[test]

@@ -11,11 +11,13 @@
 
 mod encoding;
 pub(crate) mod proof;
+mod version;
 
 use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use quorate_model::FormatVersion;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -26,16 +28,14 @@ use crate::machine::{self, Stream};
 use encoding::encoding;
 pub(crate) use encoding::{
     decode, decode_entry, decode_from, decode_prefix, encode, encode_entry, encode_into,
+    encode_oldest,
 };
 use proof::Answer;
 pub use proof::{Challenge, ClusterKey, Credentials, Proof};
+pub use version::{PROTOCOL, PROTOCOL_MIN};
 
 /// The first bytes of every connection that speaks frames; anything else is HTTP.
 pub const MAGIC: [u8; 8] = *b"QUORATE1";
-
-/// The version of everything that goes through frames. Nodes of different versions refuse
-/// each other.
-pub const PROTOCOL: u32 = 4;
 
 /// The largest payload of a frame: twice the largest log entry.
 pub const FRAME_BYTES_MAX: usize = 24 * 1024 * 1024;
@@ -70,7 +70,7 @@ pub enum Service {
 /// The first frame of whoever connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// [`PROTOCOL`].
+    /// The protocol that the caller offers, from [`PROTOCOL_MIN`] to [`PROTOCOL`].
     pub protocol: u32,
     /// Must be the cluster of the node that accepts. [`ClusterId::NONE`] if not known yet:
     /// then a worker may come, and a node that asks to join.
@@ -181,6 +181,15 @@ impl<S: AsyncRead + AsyncWrite> Connection<S> {
         Ok(proof::judge(key, challenge, &answer, hello).ok_or_else(|| KEY_WANTED.to_owned()))
     }
 
+    /// The format of the messages on this connection: the newest that both ends support.
+    pub fn format(&self) -> FormatVersion {
+        self.reader.format
+    }
+
+    fn set_format(&mut self, format: FormatVersion) {
+        (self.reader.format, self.writer.format) = (format, format);
+    }
+
     /// The two directions, each to be used by a task of its own.
     pub fn split(self) -> (FrameReader<ReadHalf<S>>, FrameWriter<WriteHalf<S>>) {
         (self.reader, self.writer)
@@ -199,7 +208,15 @@ pub async fn connect(
     deadline: Duration,
 ) -> Result<Connection<Box<dyn Stream>>, FrameError> {
     let own = own.into();
-    let attempt = async { greet(machine::connect(address).await?, own, service).await };
+    let attempt = async {
+        let mut protocol = PROTOCOL;
+        loop {
+            let greeted = greet(machine::connect(address).await?, own, service, protocol).await;
+            let Err(FrameError::Refused(reason)) = &greeted else { return greeted };
+            let Some(older) = version::fallback(protocol, reason) else { return greeted };
+            protocol = older;
+        }
+    };
     tokio::time::timeout(deadline, attempt).await.map_err(|_| FrameError::Late(deadline))?
 }
 
@@ -207,10 +224,11 @@ async fn greet<S: AsyncRead + AsyncWrite>(
     stream: S,
     own: Credentials,
     service: Service,
+    protocol: u32,
 ) -> Result<Connection<S>, FrameError> {
     let refused = |reason: &str| FrameError::Refused(reason.to_owned());
     let mut connection = Connection::new(stream, own.cluster);
-    let hello = Hello { protocol: PROTOCOL, cluster: own.cluster, service };
+    let hello = Hello { protocol, cluster: own.cluster, service };
     connection.writer.io.write_all(&MAGIC).await?;
     connection.writer.send(&hello).await?;
     connection.reader.bytes_max = HELLO_BYTES_MAX;
@@ -244,6 +262,7 @@ async fn greet<S: AsyncRead + AsyncWrite>(
             ));
         }
     }
+    connection.set_format(version::format_of(protocol).unwrap_or_default());
     Ok(Connection { cluster, ..connection })
 }
 
@@ -259,6 +278,20 @@ pub async fn accept<S: AsyncRead + AsyncWrite>(
     own: impl Into<Credentials>,
     deadline: Duration,
 ) -> Result<(Connection<S>, Hello), FrameError> {
+    accept_for(stream, own, FormatVersion::V1, deadline).await
+}
+
+/// Like [`accept`], and refuses a member that is too old for the cluster version.
+///
+/// # Errors
+///
+/// As for [`accept`].
+pub async fn accept_for<S: AsyncRead + AsyncWrite>(
+    stream: S,
+    own: impl Into<Credentials>,
+    cluster_version: FormatVersion,
+    deadline: Duration,
+) -> Result<(Connection<S>, Hello), FrameError> {
     let own = own.into();
     let mut connection = Connection::new(stream, own.cluster);
     let greet = async {
@@ -269,7 +302,8 @@ pub async fn accept<S: AsyncRead + AsyncWrite>(
         }
         connection.reader.bytes_max = HELLO_BYTES_MAX;
         let hello = connection.reader.next::<Hello>().await?.ok_or(FrameError::Torn)?;
-        let judged = match (judge(hello), own.key) {
+        let format = version::check(hello, cluster_version);
+        let judged = match (format.clone().map(drop), own.key) {
             (Ok(()), _) if !is_at_home(hello, own.cluster) => {
                 connection.writer.send(&Greeting::Elsewhere(own.cluster)).await?;
                 let (asked, asker) = (own.cluster, hello.cluster);
@@ -283,6 +317,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite>(
             Ok(proof) => {
                 let welcome = Greeting::Welcome { cluster: own.cluster, proof };
                 connection.writer.send(&welcome).await?;
+                connection.set_format(format.unwrap_or_default());
                 Ok(hello)
             }
             Err(reason) => {
@@ -294,17 +329,6 @@ pub async fn accept<S: AsyncRead + AsyncWrite>(
     let greeted = tokio::time::timeout(deadline, greet).await;
     let hello = greeted.map_err(|_| FrameError::Late(deadline))??;
     Ok((connection, hello))
-}
-
-/// Whether a hello can be understood; if not, why.
-fn judge(hello: Hello) -> Result<(), String> {
-    let protocol = hello.protocol;
-    if protocol == PROTOCOL {
-        return Ok(());
-    }
-    Err(format!(
-        "this node speaks protocol {PROTOCOL}, the other {protocol}: run the same version on both"
-    ))
 }
 
 /// Whether a hello is from this cluster, or from a newcomer that asks for what one may.
@@ -320,12 +344,13 @@ pub struct FrameReader<R> {
     io: R,
     buffer: BytesMut,
     bytes_max: usize,
+    format: FormatVersion,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Reads frames from `io`.
     pub fn new(io: R) -> Self {
-        Self { io, buffer: BytesMut::new(), bytes_max: FRAME_BYTES_MAX }
+        Self { io, buffer: BytesMut::new(), bytes_max: FRAME_BYTES_MAX, format: FormatVersion::V1 }
     }
 
     /// The next message; `None` if the connection was closed between frames. Can be cancelled
@@ -335,7 +360,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     ///
     /// If there is no whole and sound frame. Then the connection is of no further use.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
-        self.next_payload().await?.map(|payload| decode(&payload)).transpose()
+        let payload = self.next_payload().await?;
+        payload.map(|payload| self.format.scope(|| decode(&payload))).transpose()
     }
 
     /// The next payload, its checksum verified. As [`next`](Self::next) otherwise.
@@ -382,12 +408,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 pub struct FrameWriter<W> {
     io: W,
     buffer: Vec<u8>,
+    format: FormatVersion,
 }
 
 impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     /// Writes frames to `io`.
     pub fn new(io: W) -> Self {
-        Self { io, buffer: Vec::new() }
+        Self { io, buffer: Vec::new(), format: FormatVersion::V1 }
     }
 
     /// Sends a message at once.
@@ -397,7 +424,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     /// If the connection broke, or the message is too large for a frame.
     pub async fn send<T: Serialize + ?Sized>(&mut self, message: &T) -> Result<(), FrameError> {
         self.buffer.clear();
-        append_frame(&mut self.buffer, message)?;
+        self.format.scope(|| append_frame(&mut self.buffer, message))?;
         self.flush_buffer().await
     }
 
@@ -550,7 +577,7 @@ mod tests {
             key: Some(ClusterKey::of(key)),
         });
         let (greeted, _) =
-            tokio::join!(greet(near, caller, Service::Forward), accept(far, host, SOON));
+            tokio::join!(greet(near, caller, Service::Forward, PROTOCOL), accept(far, host, SOON));
         assert!(matches!(greeted, Err(FrameError::OtherCluster { .. })), "{greeted:?}");
     }
 
@@ -568,7 +595,8 @@ mod tests {
             let cluster = ClusterId(1);
             let accepted = accept(far, Credentials { cluster, key: host }, SOON);
             let own = Credentials { cluster: ClusterId::NONE, key: caller };
-            let (greeted, accepted) = tokio::join!(greet(near, own, Service::Worker), accepted);
+            let (greeted, accepted) =
+                tokio::join!(greet(near, own, Service::Worker, PROTOCOL), accepted);
             assert_eq!(greeted.is_ok(), is_well, "{greeted:?}");
             // Who has no key to ask for cannot know that the other side will hang up.
             assert_eq!(accepted.is_ok(), is_well || host.is_none(), "{accepted:?}");

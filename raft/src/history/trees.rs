@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_model::workflow::{Definition, DefinitionId};
-use quorate_model::{Amendment, Deed, Mark, Retired, Run, RunId};
+use quorate_model::{Amendment, Deed, FormatVersion, Mark, Retired, Run, RunId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -13,9 +13,6 @@ use super::store::{ALL, Store, Tree, scan};
 use super::{Record, deeds};
 use crate::codec;
 use crate::error::HistoryError;
-
-/// The format of values, their first byte.
-const FORMAT: u8 = 1;
 
 #[derive(Debug)]
 pub(super) struct Trees {
@@ -224,9 +221,11 @@ impl Trees {
     }
 }
 
+/// Encodes a value after a format byte. The format is the oldest that can hold the value, so the
+/// history stays readable for the previous release until the cluster uses something new.
 pub(super) fn pack<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut bytes = vec![FORMAT];
-    codec::encode_into(value, &mut bytes).expect("our types serialize, and memory takes it");
+    let (format, mut bytes) = codec::encode_oldest(FormatVersion::V1, value);
+    bytes.insert(0, format.0);
     bytes
 }
 
@@ -234,11 +233,14 @@ pub(super) fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HistoryErro
     let Some((&format, mut body)) = bytes.split_first() else {
         return Err(HistoryError("empty value".into()));
     };
-    if format != FORMAT {
+    let format = FormatVersion(format);
+    if !format.is_supported() {
         return Err(HistoryError(format!(
             "unsupported value format {format}: written by a newer version"
         )));
     }
     let length = body.len() as u64;
-    codec::decode_from(&mut body, length).map_err(|error| HistoryError(error.to_string()))
+    format
+        .scope(|| codec::decode_from(&mut body, length))
+        .map_err(|error| HistoryError(error.to_string()))
 }

@@ -7,7 +7,9 @@ const CHANGES: u64 = 5;
 
 fn record(incarnation: u64) -> Record {
     let floor = incarnation.checked_sub(1);
-    Record { cluster: ClusterId(0xfeed), node: 3, incarnation, floor }
+    // The third change is an upgrade, so every cut and failure below also hits one.
+    let format = if incarnation < 3 { FormatVersion::V1 } else { FormatVersion::V2 };
+    Record { format, cluster: ClusterId(0xfeed), node: 3, incarnation, floor }
 }
 
 /// The incarnation that a disk holds; 0 if there is no identity.

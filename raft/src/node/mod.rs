@@ -86,6 +86,7 @@ impl Node {
         deadline: Duration,
     ) -> Result<Committed, ProposeError> {
         let until = Instant::now() + deadline;
+        self.check_format(&request, deadline).await?;
         let told = self.ask_leader(&What::Propose(Box::new(request)), until).await?;
         let Told::Committed(committed) = told else { return Err(unexpected(&told)) };
         // Late or not, this is the answer.
@@ -109,7 +110,7 @@ impl Node {
             return Ok(Vec::new());
         }
         self.inner.admit(requests)?;
-        self.inner.proposals.submit(requests, Some(term), Instant::now() + deadline).await
+        self.inner.submit(requests, Some(term), Instant::now() + deadline).await
     }
 
     /// Waits until this node has applied everything that was committed when this was called,
@@ -395,6 +396,7 @@ impl What {
             | Self::History { .. }
             | Self::Room
             | Self::Clock
+            | Self::Release(())
             | Self::Digest { .. }
             | Self::Move { .. }
             | Self::Promote { .. } => true,

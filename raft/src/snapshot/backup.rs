@@ -11,12 +11,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_model::{State, UnixMs};
+use quorate_model::{FormatVersion, State, UnixMs};
 use serde::Serialize;
 
 use super::{
-    Carried, FORMAT, Head, MAGIC, Pieces, Section, SnapshotFile, SnapshotReader, SnapshotStore,
-    give_history,
+    Carried, Head, Pieces, Section, SnapshotFile, SnapshotReader, SnapshotStore, give_history,
 };
 use crate::codec;
 use crate::history::{History, Record};
@@ -115,12 +114,13 @@ pub(crate) fn write(
     history: &History,
     give: &mut dyn FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<()> {
-    give([&MAGIC[..], &FORMAT.to_le_bytes()].concat().into())?;
-    let mut outgoing = Outgoing { give, sections: 0 };
     let carried = Carried::of(history)?;
-    outgoing.push(&Section::Head(Head::new(meta, carried)))?;
+    let (head, format) = (Head::new(meta, state, carried), state.cluster_version());
+    give(head.file_header().into())?;
+    let mut outgoing = Outgoing { give, format, sections: 0 };
+    outgoing.push(&Section::Head(head))?;
     let mut pieces = Pieces::new(Section::State, |section| outgoing.push(&section));
-    codec::encode_into(state, &mut pieces)?;
+    format.scope(|| codec::encode_into(state, &mut pieces))?;
     pieces.finish()?;
     let is_wanted = |record: &Record| is_known(state, record);
     give_history(history, carried, is_wanted, |section| outgoing.push(&section))?;
@@ -130,6 +130,7 @@ pub(crate) fn write(
 /// A backup on its way out.
 struct Outgoing<'a> {
     give: &'a mut dyn FnMut(Bytes) -> io::Result<()>,
+    format: FormatVersion,
     sections: u64,
 }
 
@@ -137,7 +138,7 @@ impl Outgoing<'_> {
     fn push(&mut self, section: &Section) -> io::Result<()> {
         self.sections += 1;
         let mut frame = Vec::new();
-        codec::append_frame(&mut frame, section).map_err(io::Error::other)?;
+        self.format.scope(|| codec::append_frame(&mut frame, section)).map_err(io::Error::other)?;
         (self.give)(frame.into())
     }
 }
@@ -166,7 +167,7 @@ impl SnapshotStore {
         mut backup: SnapshotReader,
     ) -> io::Result<()> {
         let mut incoming = self.begin("restored")?;
-        incoming.push(&Section::Head(Head::new(meta, Carried::Whole)))?;
+        incoming.push(&Section::Head(Head::new(meta, state, Carried::Whole)))?;
         incoming.push_state(state)?;
         while matches!(backup.section, Section::History(_)) {
             incoming.push(&backup.section)?;

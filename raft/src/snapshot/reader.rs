@@ -3,9 +3,9 @@
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
 
-use quorate_model::State;
+use quorate_model::{FormatVersion, State};
 
-use super::{Carried, FORMAT, Head, MAGIC, SECTION_BYTES, Section, Sequence, SnapshotFile, broken};
+use super::{Carried, Head, MAGIC, SECTION_BYTES, Section, Sequence, SnapshotFile, broken};
 use crate::codec;
 use crate::history::Record;
 use crate::types::SnapshotMeta;
@@ -36,13 +36,17 @@ impl SnapshotReader {
             return Err(broken("not a snapshot file"));
         }
         let format = u32::from_le_bytes(format);
-        if format != FORMAT {
-            return Err(broken(format!("unsupported format {format}: written by a newer version")));
-        }
-        let Section::Head(head) = read_section(&mut file)? else {
+        let supported = u8::try_from(format).map(FormatVersion).ok().filter(|it| it.is_supported());
+        let Some(format) = supported else {
+            return Err(broken(format!(
+                "it has format {format}, and this release supports up to {}: use a newer version",
+                FormatVersion::LATEST
+            )));
+        };
+        let Section::Head(head) = read_section(&mut file, format)? else {
             return Err(broken("missing header"));
         };
-        let section = read_section(&mut file)?;
+        let section = read_section(&mut file, format)?;
         Ok(Self { file, bytes, head, section, used: 0, sections: 2 })
     }
 
@@ -56,8 +60,9 @@ impl SnapshotReader {
 
     /// The state. First.
     pub(crate) fn state(&mut self) -> io::Result<State> {
-        let bytes = self.bytes;
-        let state = codec::decode_from(&mut Stream { reader: self, history: false }, bytes)?;
+        let (bytes, format) = (self.bytes, *self.head.format);
+        let mut stream = Stream { reader: self, history: false };
+        let state = format.scope(|| codec::decode_from(&mut stream, bytes))?;
         while matches!(&self.section, Section::State(piece) if self.used == piece.len()) {
             self.advance()?;
         }
@@ -88,7 +93,7 @@ impl SnapshotReader {
     }
 
     pub(super) fn advance(&mut self) -> io::Result<()> {
-        self.section = read_section(&mut self.file)?;
+        self.section = read_section(&mut self.file, *self.head.format)?;
         self.used = 0;
         self.sections += 1;
         Ok(())
@@ -139,7 +144,7 @@ impl Read for Stream<'_> {
     }
 }
 
-fn read_section(file: &mut impl Read) -> io::Result<Section> {
+fn read_section(file: &mut impl Read, format: FormatVersion) -> io::Result<Section> {
     let mut header = [0; 8];
     file.read_exact(&mut header)?;
     let [l0, l1, l2, l3, c0, c1, c2, c3] = header;
@@ -152,5 +157,5 @@ fn read_section(file: &mut impl Read) -> io::Result<Section> {
     if crc32c::crc32c(&payload) != u32::from_le_bytes([c0, c1, c2, c3]) {
         return Err(broken("section checksum mismatch"));
     }
-    codec::decode(&payload).map_err(broken)
+    format.scope(|| codec::decode(&payload)).map_err(broken)
 }

@@ -11,3 +11,4 @@ mod refusals;
 mod single;
 mod succession;
 mod three;
+mod upgrade;

@@ -53,6 +53,13 @@ impl Journal {
     pub(super) fn open(dir: &Path) -> io::Result<(Self, BTreeMap<u64, ReportTask>)> {
         let path = dir.join(FILE);
         let pending = match fs::read(&path) {
+            Ok(bytes) if is_newer(&bytes) => {
+                return Err(io::Error::other(format!(
+                    "{} was written by a newer release and was not changed; start the worker \
+                     with that release",
+                    path.display()
+                )));
+            }
             Ok(bytes) => read(&bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
             Err(error) => return Err(error),
@@ -208,6 +215,13 @@ fn read(bytes: &[u8]) -> BTreeMap<u64, ReportTask> {
     pending
 }
 
+/// Whether the magic has a later version digit. Rewriting such a file would lose its reports.
+fn is_newer(bytes: &[u8]) -> bool {
+    let [name @ .., ours] = MAGIC;
+    let version = bytes.strip_prefix(name).and_then(<[u8]>::first);
+    version.is_some_and(|version| version.is_ascii_digit() && version > ours)
+}
+
 fn decode(bytes: &[u8]) -> Option<(Record, &[u8])> {
     let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
     let (length, crc) = head.split_at(4);
@@ -248,6 +262,15 @@ mod tests {
     fn tokens(outbox: &Outbox) -> Vec<u64> {
         outbox.send_all_again();
         std::iter::from_fn(|| outbox.next_to_send()).map(|(_, report)| report.token.0).collect()
+    }
+
+    #[test]
+    fn outbox_of_a_newer_release_is_refused_and_left_unchanged() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(FILE), b"QOUTBOX2 reports").unwrap();
+        let error = Journal::open(dir.path()).unwrap_err();
+        assert!(error.to_string().contains("newer release"), "{error}");
+        assert_eq!(fs::read(dir.path().join(FILE)).unwrap(), b"QOUTBOX2 reports");
     }
 
     #[test]

@@ -52,6 +52,7 @@ mod start_run;
 mod steer_backfill;
 mod take_branch;
 mod take_outputs;
+mod upgrade_cluster;
 mod withdraw_worker;
 
 use serde::{Deserialize, Serialize};
@@ -108,6 +109,7 @@ pub use start_run::{Given, PARAMS_BYTES_MAX, StartRun, WorkflowSource};
 pub use steer_backfill::SteerBackfill;
 pub use take_branch::TakeBranch;
 pub use take_outputs::TakeOutputs;
+pub use upgrade_cluster::UpgradeCluster;
 pub use withdraw_worker::WithdrawWorker;
 
 use crate::state::{Output, State};
@@ -228,6 +230,9 @@ pub enum Command {
     EndDeed(EndDeed),
     /// See [`PreemptTask`].
     PreemptTask(PreemptTask),
+    /// See [`UpgradeCluster`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    UpgradeCluster(UpgradeCluster),
 }
 
 /// The longest reason that is kept, in bytes; what is beyond is cut off. It is for people,
@@ -327,6 +332,7 @@ impl Command {
             Self::BeginDeed(c) => c.apply(state),
             Self::EndDeed(c) => c.apply(state),
             Self::PreemptTask(c) => c.apply(state, output),
+            Self::UpgradeCluster(c) => c.apply(state, output),
         }
     }
 }

@@ -31,8 +31,19 @@ impl Draft {
     /// Picks the tasks to decide, to assign to the `connected` workers and to preempt.
     #[must_use]
     pub fn new(state: &State, connected: &BTreeSet<WorkerId>) -> Self {
+        Self::for_mixed_workers(state, connected, &|_, _| true)
+    }
+
+    /// Like [`new`](Self::new), for workers of different releases: a task goes only to a worker
+    /// for which `can_run` accepts the task's run.
+    #[must_use]
+    pub fn for_mixed_workers(
+        state: &State,
+        connected: &BTreeSet<WorkerId>,
+        can_run: &dyn Fn(WorkerId, RunId) -> bool,
+    ) -> Self {
         let deciding: Vec<TaskId> = state.deciding().take(DECISIONS_MAX).collect();
-        let assigned = assignments(state, connected);
+        let assigned = assignments(state, connected, can_run);
         let preempted = preemptions(state, connected, &assigned);
         let mut needed = Needed::default();
         deciding.iter().for_each(|&task| needed.add_deciding(state, task));

@@ -7,7 +7,10 @@ use super::expression::Unrendered;
 use super::preemption::is_making_room;
 use crate::command::AssignTask;
 use crate::workflow::{Action, Demand, PoolShare, Resources};
-use crate::{Command, Name, Place, Rendered, State, TaskId, Worker, WorkerId, mutant};
+use crate::{Command, Name, Place, Rendered, RunId, State, TaskId, Worker, WorkerId, mutant};
+
+/// Whether a worker runs a release that is new enough for the tasks of a run.
+pub(super) type CanRun<'a> = &'a dyn Fn(WorkerId, RunId) -> bool;
 
 /// Assignments decided at once: what fits into one entry with room for their templates.
 pub const ASSIGNMENTS_MAX: usize = 500;
@@ -21,7 +24,14 @@ const LINES_MAX: usize = 10_000;
 /// their lease may still run, but they could not be told. Backfills leave a slot free wherever there
 /// are several, and of several workers with a single one a whole worker, so that what comes due
 /// meanwhile need not wait for the past.
-pub(super) fn assignments(state: &State, connected: &BTreeSet<WorkerId>) -> Vec<Command> {
+///
+/// A task goes only to a worker that `can_run` its run.
+pub(super) fn assignments(
+    state: &State,
+    connected: &BTreeSet<WorkerId>,
+    can_run: CanRun<'_>,
+) -> Vec<Command> {
+    let mut skipped = 0;
     let mut free = Free::new(state, connected);
     let mut commands = Vec::new();
     let makes_room = is_making_room(state);
@@ -38,7 +48,16 @@ pub(super) fn assignments(state: &State, connected: &BTreeSet<WorkerId>) -> Vec<
         let spared = u32::from(gives_way);
         // Room only shrinks: where there is none for the first of a line, there is none for it. And
         // behind the least urgent that there are come no others.
-        let Some((worker, holder)) = free.pick(state, demand, spared) else { continue };
+        let picked = free.pick(state, demand, spared, &|worker| can_run(worker, task.run));
+        let Some((worker, holder)) = picked else {
+            // The next task of the line may be one that the older workers can run.
+            let has_older = free.workers.keys().any(|&worker| !can_run(worker, task.run));
+            if has_older && skipped < LINES_MAX {
+                skipped += 1;
+                heads.go_on(demand, line);
+            }
+            continue;
+        };
         // The clock says in a moment that there is nothing to look for any more.
         if !is_wait(state, task) || Unrendered::of(state, task).is_some() {
             free.take(worker, demand);
@@ -126,6 +145,7 @@ impl<'s> Free<'s> {
         state: &'a State,
         demand: &Demand,
         spared: u32,
+        can_run: &dyn Fn(WorkerId) -> bool,
     ) -> Option<(WorkerId, &'a Worker)> {
         let spares_single = spared > 0 && self.is_last_to_suit(state, demand);
         let holders = self.workers.iter().filter_map(|(&id, &(slots, resources))| {
@@ -134,7 +154,7 @@ impl<'s> Free<'s> {
         // Of equals the one with the least load, then the oldest: the order is the same every
         // time.
         let (_, _, id, holder) = holders
-            .filter(|(slots, free, _, holder)| {
+            .filter(|(slots, free, id, holder)| {
                 let is_spared = match holder.slots {
                     1 => spares_single,
                     _ => *slots <= spared as usize,
@@ -142,6 +162,7 @@ impl<'s> Free<'s> {
                 holder.has_labels(&demand.labels)
                     && demand.resources.fit_in(*free)
                     && !is_spared
+                    && can_run(*id)
                     && (spared == 0 || leaves_as_much(demand.resources, *free, holder.resources))
             })
             .max_by_key(|&(slots, _, id, holder)| {

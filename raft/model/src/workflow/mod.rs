@@ -34,8 +34,8 @@ pub use trigger::{EventSource, TriggerDefinition};
 pub use wait::{Dependency, LOOK, Node, OnOverdue, Poll, TERMS_MAX, Term, Wait, Wanted};
 
 use crate::{
-    AlertRule, DurationMs, Json, LogIndex, Name, Pause, RunEnd, Schedule, TriggerState, UnixMs,
-    VersionTag,
+    AlertRule, DurationMs, FormatVersion, Json, LogIndex, Name, Pause, RunEnd, Schedule,
+    TriggerState, UnixMs, VersionTag,
 };
 
 /// Identifies a definition by its content: the first 128 bits of its SHA-256.
@@ -144,7 +144,9 @@ impl Definition {
         // JSON: the one encoding that is self-describing, ordered and here to stay. With room for all
         // of it from the start: a log of many workflows is gone through at each start of a node.
         let mut text = Vec::with_capacity(self.source.len() + ID_BYTES * (1 + self.tasks.len()));
-        serde_json::to_writer(&mut text, self).expect("a definition has string keys only");
+        // In format 1 a field that was added later appears only if it is set, so ids never change.
+        let written = FormatVersion::V1.scope(|| serde_json::to_writer(&mut text, self));
+        written.expect("a definition has string keys only");
         let digest = Sha256::digest(&text);
         let mut head = [0; 16];
         head.copy_from_slice(&digest[..16]);

@@ -38,9 +38,11 @@ fn apply_entries(input: &[u8]) -> String {
         }
     }
     assert_eq!(state.hash(), again.hash(), "a replay comes to something else");
-    let written = bincode::serde::encode_to_vec(&state, bincode::config::standard());
+    let (format, plain) = (quorate_model::FormatVersion::LATEST, bincode::config::standard());
+    let written = format.scope(|| bincode::serde::encode_to_vec(&state, plain));
     let written = written.expect("a state can be written");
-    let (read, _) = bincode::serde::decode_from_slice(&written, bincode::config::standard())
+    let (read, _) = format
+        .scope(|| bincode::serde::decode_from_slice(&written, plain))
         .expect("what was written can be read");
     assert_eq!(state, read, "the state does not survive a snapshot");
     let some = |count| if count == 0 { "no" } else { "some" };

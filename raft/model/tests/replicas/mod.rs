@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Applied, Entry, Event, LogIndex, Request, State, UnixMs};
+use quorate_model::{Applied, Entry, Event, FormatVersion, LogIndex, Request, State, UnixMs};
 
 /// A state, its log, and what is demanded of both after each entry:
 /// the invariants hold; a twin that got the entry over the wire is in the same state; and
@@ -95,8 +95,10 @@ fn variant(value: &impl std::fmt::Debug) -> String {
 /// What arrives at the other end of a wire or a file.
 fn carry<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
     let config = bincode::config::standard();
-    let bytes = bincode::serde::encode_to_vec(value, config).expect("it encodes");
-    let (read, length) = bincode::serde::decode_from_slice(&bytes, config).expect("it decodes");
-    assert_eq!(length, bytes.len(), "nothing is left over");
-    read
+    FormatVersion::LATEST.scope(|| {
+        let bytes = bincode::serde::encode_to_vec(value, config).expect("it encodes");
+        let (read, length) = bincode::serde::decode_from_slice(&bytes, config).expect("it decodes");
+        assert_eq!(length, bytes.len(), "nothing is left over");
+        read
+    })
 }

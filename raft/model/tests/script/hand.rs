@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_model::Amendment;
-use quorate_model::command::{AmendRun, DeleteRun, SetEligibility, SetPool};
+use quorate_model::command::{AmendRun, DeleteRun, SetEligibility, SetPool, UpgradeCluster};
+use quorate_model::{FormatVersion, State};
 
 use super::propose::{Args, expected, next, required, take};
 use super::{Outcome, names};
@@ -35,4 +36,17 @@ pub(super) fn delete_run(args: &mut Args<'_>) -> Outcome<DeleteRun> {
 pub(super) fn set_pool(args: &mut Args<'_>) -> Outcome<SetPool> {
     let (name, slots) = (next(args, "pool")?, next(args, "slots")?);
     Ok(SetPool { name, slots, expected: expected(args)? })
+}
+
+/// Parses `upgrade VERSION [release_hold=true]`.
+pub(super) fn upgrade(args: &mut ArgumentConsumer<'_>) -> Outcome<UpgradeCluster> {
+    let to = FormatVersion(args.next_pos().ok_or("which version?")?.parse()?);
+    let release_hold = args.take_key("release_hold").is_some_and(|value| value == "true");
+    Ok(UpgradeCluster { to, release_hold })
+}
+
+/// Shows the cluster version and its hold.
+pub(super) fn show_version(state: &State) -> String {
+    let held = if state.is_upgrade_held() { ", held" } else { "" };
+    format!("version {}{held}\n", state.cluster_version())
 }

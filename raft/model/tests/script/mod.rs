@@ -37,6 +37,8 @@
 //!                                          one that is done once for a key, and what came of it
 //! lease_ends WORKER [released] [epoch=N]
 //! pool NAME SLOTS [expect=VERSION] · unpool NAME [expect=VERSION]
+//! upgrade VERSION [release_hold=true] · version      raises the cluster version; shows it
+//! plan_mixed WORKER RUN                    the plan if that worker is too old for that run
 //! tick · prune RUN... · mint
 //! advance SCHEDULE fire|pass|wait [AT] [after=MS] [version=N] [next=MS]
 //! pause_schedule SCHEDULE [BY] [REASON] · resume_schedule SCHEDULE
@@ -141,6 +143,8 @@ impl goldenscript::Runner for Script {
             }
             "plan" => self.show_plan(&self.workers_named(&mut args)?),
             "interventions" => self.show_interventions(args.next_pos())?,
+            "version" => hand::show_version(&self.replicas.state),
+            "plan_mixed" => self.show_mixed_plan(&mut args)?,
             "hash" => self.compare_hashes(),
             "status" => {
                 self.statuses.push(matrix::case(&mut args)?);
@@ -224,6 +228,21 @@ impl Script {
                 self.names.add_fired(turn.schedule.run(turn.version, at));
             }
         }
+    }
+
+    /// Shows the assignments if one worker is too old for one run.
+    fn show_mixed_plan(&self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Outcome<String> {
+        let old: WorkerId = args.next_pos().ok_or("which worker?")?.parse()?;
+        let new = names::run(args.next_pos().ok_or("which run?")?)?;
+        let state = &self.replicas.state;
+        let connected = state.workers().keys().copied().collect();
+        let can_run = |worker, run| (worker, run) != (old, new);
+        let draft = plan::Draft::for_mixed_workers(state, &connected, &can_run);
+        let shown = draft.evaluate(|_, command| (command, ())).into_iter().map(|(command, ())| {
+            let Command::AssignTask(assign) = command else { return format!("{command:?}\n") };
+            format!("assign {} to {}\n", assign.task, assign.worker)
+        });
+        Ok(shown.collect())
     }
 
     /// The workers that a line names; all of them if it names none.

@@ -24,7 +24,7 @@ use quorate_model::{
 use serde_json::json;
 
 use super::answer::{answer_line, consequences};
-use super::hand::{amend, delete_run, eligibility, set_pool};
+use super::hand::{amend, delete_run, eligibility, set_pool, upgrade};
 use super::schedule::{refuse_event, steer};
 use super::{Outcome, Script, alert, names, setting, token};
 use crate::{notation, timetable};
@@ -153,6 +153,7 @@ impl Script {
             "amend" => Command::AmendRun(amend(args)?),
             "forget" => Command::ForgetWorker(ForgetWorker { worker: next(args, "worker")? }),
             "delete_run" => Command::DeleteRun(delete_run(args)?),
+            "upgrade" => Command::UpgradeCluster(upgrade(args)?),
             "mint" => Command::MintNodeId(MintNodeId {}),
             "advance" => Command::AdvanceSchedule(Box::new(self.advance(args)?)),
             "backfill" => Command::StartBackfill(Box::new(self.backfill(args)?)),

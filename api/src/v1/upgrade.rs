@@ -1,0 +1,49 @@
+//! Rolling upgrades: the cluster version, and the hold that keeps a rollback possible.
+
+use axum::Json;
+use axum::response::IntoResponse;
+use quorate_model::command::{PutSetting, UpgradeCluster};
+use quorate_model::format::UPGRADE_HOLD;
+use quorate_model::{Command, FormatVersion, SettingValue};
+
+use crate::answer::Answered;
+use crate::body::Nothing;
+use crate::edge::Edge;
+use crate::request::{Call, Write};
+use crate::view::UpgradeView;
+
+/// `GET /v1/cluster/upgrade`: get the cluster version and the release of each member.
+pub(super) async fn get(call: Call) -> Answered {
+    call.query(&[])?;
+    Ok(Json(view(&call.edge).await).into_response())
+}
+
+/// `POST /v1/cluster/upgrade/hold`: hold the cluster version. Nodes can then be rolled back until
+/// the upgrade is finalized.
+pub(super) async fn hold(write: Write) -> Answered {
+    let Nothing {} = write.read()?;
+    let name = UPGRADE_HOLD.parse().expect("the constant is a valid name");
+    let value = SettingValue::Variable(quorate_model::Json::new(&true.into()));
+    let hold = Command::PutSetting(PutSetting { name, value, expected: None });
+    let done = write.commit(Ok(hold)).await?;
+    // Report an upgrade that the leader proposed just before it saw the hold.
+    write.call.edge.backend.catch_up().await?;
+    Ok(done.on(Json(view(&write.call.edge).await)))
+}
+
+/// `POST /v1/cluster/upgrade/finalize`: finalize an upgrade. This raises the cluster version and
+/// removes the hold. It cannot be undone, and fails while a member is older or does not respond.
+pub(super) async fn finalize(write: Write) -> Answered {
+    let Nothing {} = write.read()?;
+    let upgrade = UpgradeCluster { to: FormatVersion::LATEST, release_hold: true };
+    let done = write.commit(Ok(Command::UpgradeCluster(upgrade))).await?;
+    Ok(done.on(Json(view(&write.call.edge).await)))
+}
+
+async fn view(edge: &Edge) -> UpgradeView {
+    let members = edge.backend.member_versions().await;
+    let members = members.into_iter().map(Into::into).collect();
+    let (version, held) = edge.look(|state| (state.cluster_version(), state.is_upgrade_held()));
+    let supported_version = FormatVersion::LATEST.0.into();
+    UpgradeView { cluster_version: version.0.into(), supported_version, held, members }
+}

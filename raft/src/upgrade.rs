@@ -1,0 +1,215 @@
+//! Rolling upgrades: which format a proposal is written in, and when the cluster version may rise.
+//!
+//! Invariant: no entry in format N is proposed before every member, learners included, has
+//! confirmed that it supports N. The first such entry raises the cluster version. Until then the
+//! log, snapshots and history stay readable for the previous release, so a node can be rolled back.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_model::{Command, FormatVersion, Request};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::codec::{self, Service};
+use crate::error::ProposeError;
+use crate::forward::{Told, What};
+use crate::link::Link;
+use crate::node::{Inner, Node};
+use crate::proposals::Committed;
+
+/// How long a member may take to accept a connection, and then to report its release.
+const PROBE_DEADLINE: Duration = Duration::from_secs(1);
+
+/// What a node runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release {
+    /// The package version, such as `0.2.0`.
+    pub version: String,
+    /// The newest format that it supports.
+    pub format: FormatVersion,
+}
+
+impl Release {
+    /// This build.
+    #[must_use]
+    pub fn current() -> Self {
+        Self { version: env!("CARGO_PKG_VERSION").to_owned(), format: FormatVersion::LATEST }
+    }
+
+    /// The only release with format 1. It cannot be asked, and is recognized by its protocol.
+    fn first() -> Self {
+        Self { version: "0.1.0".to_owned(), format: FormatVersion::V1 }
+    }
+}
+
+/// A member and the release that it runs right now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberRelease {
+    /// The node id.
+    pub id: u64,
+    /// Where the node listens.
+    pub address: String,
+    /// `None` if the node did not respond.
+    pub release: Option<Release>,
+}
+
+impl MemberRelease {
+    /// Whether the node has confirmed that it supports `format`.
+    #[must_use]
+    pub fn supports(&self, format: FormatVersion) -> bool {
+        self.release.as_ref().is_some_and(|release| release.format >= format)
+    }
+}
+
+impl Node {
+    /// The newest format that this node may write. Members must support it to connect.
+    #[must_use]
+    pub fn cluster_version(&self) -> FormatVersion {
+        self.inner.replica.write_format()
+    }
+
+    /// Asks every member which release it runs. Takes at most two seconds.
+    pub async fn member_releases(&self) -> Vec<MemberRelease> {
+        self.inner.member_releases().await
+    }
+
+    /// Refuses a request that needs a newer cluster, before it is forwarded to a leader that may
+    /// be too old to decode it.
+    pub(crate) async fn check_format(
+        &self,
+        request: &Request,
+        deadline: Duration,
+    ) -> Result<(), ProposeError> {
+        let requests = std::slice::from_ref(request);
+        if self.inner.missing_format(requests).is_none() {
+            return Ok(());
+        }
+        // This node may not have applied the upgrade yet.
+        self.catch_up(deadline).await?;
+        self.inner.format_for(requests).await.map(drop)
+    }
+}
+
+impl Inner {
+    /// Proposes requests as one entry on this node, in a format that every member can read.
+    pub(crate) async fn submit(
+        &self,
+        requests: &[Request],
+        term: Option<u64>,
+        until: Instant,
+    ) -> Result<Vec<Committed>, ProposeError> {
+        let format = self.format_for(requests).await?;
+        self.proposals.submit(requests, format, term, until).await
+    }
+
+    /// The format that `requests` need, if it is newer than the cluster version.
+    fn missing_format(&self, requests: &[Request]) -> Option<FormatVersion> {
+        let current = self.replica.write_format();
+        let needed = |request: &Request| match upgrade_target(request) {
+            Some(to) => to.max(FormatVersion::V2),
+            // The usual case, which must not pay for encoding twice.
+            None if current == FormatVersion::LATEST => current,
+            None => codec::encode_oldest(current, request).0,
+        };
+        requests.iter().map(needed).max().filter(|&needed| needed > current)
+    }
+
+    async fn format_for(&self, requests: &[Request]) -> Result<FormatVersion, ProposeError> {
+        let Some(needed) = self.missing_format(requests) else {
+            return Ok(self.replica.write_format());
+        };
+        let members = self.member_releases().await;
+        let is_upgrade = requests.iter().all(|request| upgrade_target(request).is_some());
+        if !is_upgrade || !members.iter().all(|member| member.supports(needed)) {
+            let current = self.replica.write_format();
+            return Err(ProposeError::UpgradeRequired(refusal(current, needed, &members)));
+        }
+        // A node that joined during the probe has not been asked.
+        let is_asked = |(id, _): &(u64, String)| members.iter().any(|member| member.id == *id);
+        if self.member_addresses().iter().all(is_asked) {
+            Ok(needed)
+        } else {
+            Err(ProposeError::Overloaded)
+        }
+    }
+
+    fn member_addresses(&self) -> Vec<(u64, String)> {
+        self.status().members.into_iter().map(|member| (member.id, member.address)).collect()
+    }
+
+    async fn member_releases(&self) -> Vec<MemberRelease> {
+        let ask = |(id, address): (u64, String)| async move {
+            let release = if id == self.id {
+                Some(Release::current())
+            } else {
+                self.probe(id, &address).await
+            };
+            MemberRelease { id, address, release }
+        };
+        join_all(self.member_addresses().into_iter().map(ask)).await
+    }
+
+    /// Uses a new connection, so that the result describes the process that runs there now.
+    async fn probe(&self, id: u64, address: &str) -> Option<Release> {
+        let link = Link::open(address, self.credentials, Service::Forward, PROBE_DEADLINE).await;
+        let link = link.ok()?;
+        if link.format() == FormatVersion::V1 {
+            return Some(Release::first());
+        }
+        let question = (0_u64, What::Release(()));
+        let told = link.call::<_, Result<Told, ProposeError>>(&question, PROBE_DEADLINE).await;
+        // Another node may have taken over the address of a dead member.
+        if let Ok(Ok(Told::Release((node, release)))) = told
+            && node == id
+        {
+            return Some(release);
+        }
+        None
+    }
+}
+
+fn upgrade_target(request: &Request) -> Option<FormatVersion> {
+    if let Command::UpgradeCluster(upgrade) = &request.command { Some(upgrade.to) } else { None }
+}
+
+/// Explains why a request has to wait for an upgrade, and names the nodes that are in the way.
+fn refusal(current: FormatVersion, needed: FormatVersion, members: &[MemberRelease]) -> String {
+    let describe = |MemberRelease { id, address, release }: &MemberRelease| match release {
+        Some(Release { version, .. }) => format!("node {id} ({address}) runs {version}"),
+        None => format!("node {id} ({address}) does not respond"),
+    };
+    let behind = members.iter().filter(|member| !member.supports(needed));
+    let behind: Vec<String> = behind.map(describe).collect();
+    let cause =
+        format!("this request needs cluster version {needed}, but the cluster is at {current}");
+    if behind.is_empty() {
+        return format!("{cause}; run `quorate cluster upgrade finalize`");
+    }
+    format!("{cause}: {}; upgrade or remove these nodes first", behind.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u64, release: Option<Release>) -> MemberRelease {
+        MemberRelease { id, address: format!("host{id}:7700"), release }
+    }
+
+    #[test]
+    fn refusal_names_old_and_unreachable_nodes_only() {
+        let members = [
+            member(1, Some(Release::current())),
+            member(2, Some(Release::first())),
+            member(3, None),
+        ];
+        assert_eq!(
+            refusal(FormatVersion::V1, FormatVersion::V2, &members),
+            "this request needs cluster version 2, but the cluster is at 1: node 2 (host2:7700) \
+             runs 0.1.0, node 3 (host3:7700) does not respond; upgrade or remove these nodes first"
+        );
+        let ready = refusal(FormatVersion::V1, FormatVersion::V2, &members[..1]);
+        assert!(ready.ends_with("run `quorate cluster upgrade finalize`"), "{ready}");
+    }
+}

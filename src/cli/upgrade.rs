@@ -1,0 +1,146 @@
+//! `quorate cluster upgrade`: the progress of a rolling upgrade, its hold and its end.
+
+use std::io::Write;
+
+use quorate_api::client::Client;
+use quorate_api::error::Code;
+use quorate_api::view::{MemberVersionView, MemberView, UpgradeView};
+
+use super::connect::now_ms;
+use super::exit::{Exit, Failure};
+use super::output::{Cell, Item, OutputArgs, print_id, print_list};
+
+/// Subcommands of `quorate cluster upgrade`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(super) enum UpgradeVerb {
+    /// Show the cluster version and the release of each node
+    Status(OutputArgs),
+    /// Keep the cluster version unchanged, so that nodes can be rolled back
+    Hold(OutputArgs),
+    /// Raise the cluster version and remove the hold; this cannot be undone
+    Finalize(OutputArgs),
+}
+
+/// Runs a subcommand and prints the resulting status.
+///
+/// # Errors
+///
+/// If the cluster does not respond, or a node is too old to finalize.
+pub(super) async fn run(
+    out: &mut dyn Write,
+    client: &Client,
+    verb: UpgradeVerb,
+) -> anyhow::Result<()> {
+    let (view, args) = match verb {
+        UpgradeVerb::Status(args) => (client.upgrade_status().await?, args),
+        UpgradeVerb::Hold(args) => (client.hold_upgrade().await?, args),
+        UpgradeVerb::Finalize(args) => (finalize(client).await?, args),
+    };
+    if !args.is_for_people() {
+        return Ok(print_id(out, &args, "cluster-version", &view.cluster_version, &view)?);
+    }
+    writeln!(out, "Cluster version {}\n", summary(&view))?;
+    Ok(print_list(out, &args, &view.members, &view.members, now_ms())?)
+}
+
+async fn finalize(client: &Client) -> anyhow::Result<UpgradeView> {
+    match client.finalize_upgrade().await {
+        Err(error) if error.code() == Some(Code::NoSuchRoute.text()) => {
+            let node = client.cluster().await?.node;
+            let failure = Failure::new(Exit::Error, format!("node {node} still runs 0.1.0"));
+            Err(failure.hint("upgrade every node first").into())
+        }
+        finalized => Ok(finalized?),
+    }
+}
+
+/// The cluster version, and what happens to it next.
+pub(super) fn summary(view: &UpgradeView) -> String {
+    let UpgradeView { cluster_version: current, supported_version, held, members } = view;
+    let newest = members.iter().filter_map(|member| member.supported_version);
+    let newest = newest.fold(*supported_version, u32::max);
+    let is_behind = |member: &&MemberVersionView| member.supported_version != Some(newest);
+    let behind = members.iter().filter(is_behind).map(|member| format!("node {}", member.id));
+    let behind = behind.collect::<Vec<_>>().join(", ");
+    if *held {
+        format!("{current} (held until `quorate cluster upgrade finalize`)")
+    } else if newest <= *current {
+        current.to_string()
+    } else if behind.is_empty() {
+        format!("{current} (rises to {newest} within a minute)")
+    } else {
+        format!("{current} (version {newest} is waiting for {behind})")
+    }
+}
+
+impl Item for MemberVersionView {
+    const KIND: &'static str = "member";
+    const HEADINGS: &'static [&'static str] = &["NODE", "ADDRESS", "VERSION", "SUPPORTS"];
+    const WIDE: usize = 0;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn cells(&self, _: u64) -> Vec<Cell> {
+        let supports = Cell::maybe(self.supported_version.map(|version| version.to_string()));
+        vec![self.id().into(), self.address.clone().into(), version(Some(self)), supports]
+    }
+}
+
+/// A row of `cluster status`: a member and its release.
+pub(super) struct VersionedMember<'a>(&'a MemberView, Option<&'a MemberVersionView>);
+
+/// Pairs each member with its release.
+pub(super) fn with_versions<'a>(
+    members: &'a [MemberView],
+    versions: &'a UpgradeView,
+) -> Vec<VersionedMember<'a>> {
+    let release = |id| versions.members.iter().find(|known| known.id == id);
+    members.iter().map(|member| VersionedMember(member, release(member.id))).collect()
+}
+
+impl Item for VersionedMember<'_> {
+    const KIND: &'static str = "member";
+    const HEADINGS: &'static [&'static str] = &["NODE", "ADDRESS", "ROLE", "MATCHED", "VERSION"];
+    const WIDE: usize = 0;
+
+    fn id(&self) -> String {
+        self.0.id()
+    }
+
+    fn cells(&self, now_ms: u64) -> Vec<Cell> {
+        self.0.cells(now_ms).into_iter().chain([version(self.1)]).collect()
+    }
+}
+
+fn version(member: Option<&MemberVersionView>) -> Cell {
+    member.and_then(|member| member.version.as_deref()).unwrap_or("unknown").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn summary_of(cluster_version: u32, held: bool, supported: &[Option<u32>]) -> String {
+        let members = (1..).zip(supported).map(|(id, &supported_version)| MemberVersionView {
+            id,
+            address: String::new(),
+            version: None,
+            supported_version,
+        });
+        let members = members.collect();
+        summary(&UpgradeView { cluster_version, supported_version: 2, held, members })
+    }
+
+    #[test]
+    fn summary_explains_what_the_upgrade_waits_for() {
+        assert_eq!(summary_of(2, false, &[Some(2), None]), "2");
+        assert_eq!(summary_of(1, false, &[Some(2)]), "1 (rises to 2 within a minute)");
+        assert_eq!(
+            summary_of(1, false, &[Some(2), Some(1), None]),
+            "1 (version 2 is waiting for node 2, node 3)"
+        );
+        assert!(summary_of(1, true, &[Some(2)]).starts_with("1 (held until"));
+    }
+}
