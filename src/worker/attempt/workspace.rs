@@ -200,14 +200,41 @@ impl Workspace {
 
 /// Removes a directory tree if it exists.
 pub(super) fn remove_all(directory: &Path) -> io::Result<()> {
+    flatten(directory);
     let mut removed = fs::remove_dir_all(directory);
     if removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
         open_up(directory);
+        flatten(directory);
         removed = fs::remove_dir_all(directory);
     }
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Moves deeply nested directories to the top of a tree that is about to be removed.
+///
+/// `remove_dir_all` takes a stack frame and a file descriptor for each level, so a task could
+/// otherwise exhaust both for the whole server.
+fn flatten(top: &Path) {
+    /// Each level adds at least two bytes to a path, so this also bounds the depth.
+    const NESTED_BYTES_MAX: usize = 512;
+    let is_directory = fs::symlink_metadata(top).is_ok_and(|found| found.is_dir());
+    let mut left = Vec::from_iter(is_directory.then(|| top.to_owned()));
+    let mut free_names = (0_u64..).map(|number| top.join(format!("deep-{number}")));
+    while let Some(folder) = left.pop() {
+        let entries = fs::read_dir(&folder).into_iter().flatten().flatten();
+        let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        for nested in folders.map(|entry| entry.path()) {
+            if nested.as_os_str().len() <= top.as_os_str().len() + NESTED_BYTES_MAX {
+                left.push(nested);
+            } else if let Some(moved) = free_names.find(|name| fs::symlink_metadata(name).is_err())
+                && fs::rename(&nested, &moved).is_ok()
+            {
+                left.push(moved);
+            }
+        }
     }
 }
 
@@ -234,6 +261,22 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let workspaces = Arc::new(Workspaces::new(dir.path().to_owned()));
         (dir, workspaces)
+    }
+
+    #[test]
+    fn very_deep_tree_is_removed_on_a_small_stack() {
+        let dir = tempfile::tempdir().unwrap();
+        let (tree, outer) = (dir.path().join("tree"), dir.path().join("outer"));
+        fs::create_dir(&tree).unwrap();
+        // Built from the inside out, because no path may be this long.
+        for _ in 0..5_000 {
+            fs::create_dir(&outer).unwrap();
+            fs::rename(&tree, outer.join("d")).unwrap();
+            fs::rename(&outer, &tree).unwrap();
+        }
+        let small = std::thread::Builder::new().stack_size(256 * 1024);
+        small.spawn(move || remove_all(&tree)).unwrap().join().unwrap().unwrap();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]

@@ -223,10 +223,18 @@ pub(super) fn usage(child: &Reaped, started: BootNs) -> Usage {
 /// Signals all descendants of a process. A process forked during the scan may be missed, so repeat
 /// the call to be sure.
 fn signal_below(pid: u32, signal: i32) {
-    for child in children(pid) {
-        signal_below(child, signal);
-        // This fails if the process is gone or belongs to another user.
-        let _ = sys::signal_process(child, signal);
+    // Children before their parent, without recursion: a task decides how deep its tree is.
+    let mut path = vec![(pid, children(pid).into_iter())];
+    while let Some((parent, left)) = path.last_mut() {
+        if let Some(child) = left.next() {
+            path.push((child, children(child).into_iter()));
+            continue;
+        }
+        if *parent != pid {
+            // This fails if the process is gone or belongs to another user.
+            let _ = sys::signal_process(*parent, signal);
+        }
+        path.pop();
     }
 }
 
