@@ -528,8 +528,13 @@ mod crash;
 mod tests {
     use super::*;
 
-    const RECORD: Record =
-        Record { cluster: ClusterId(0xfeed), node: 3, incarnation: 7, floor: Some(1200) };
+    const RECORD: Record = Record {
+        format: FormatVersion::V1,
+        cluster: ClusterId(0xfeed),
+        node: 3,
+        incarnation: 7,
+        floor: Some(1200),
+    };
 
     #[test]
     fn reads_what_it_writes() {

@@ -86,7 +86,7 @@ impl Node {
             return Ok(());
         }
         // This node may not have applied the upgrade yet.
-        self.catch_up(deadline).await?;
+        Box::pin(self.catch_up(deadline)).await?;
         self.inner.format_for(requests).await.map(drop)
     }
 }
@@ -119,7 +119,8 @@ impl Inner {
         let Some(needed) = self.missing_format(requests) else {
             return Ok(self.replica.write_format());
         };
-        let members = self.member_releases().await;
+        // Boxed, to keep this rare path out of the future of every proposal.
+        let members = Box::pin(self.member_releases()).await;
         let is_upgrade = requests.iter().all(|request| upgrade_target(request).is_some());
         if !is_upgrade || !members.iter().all(|member| member.supports(needed)) {
             let current = self.replica.write_format();

@@ -183,7 +183,7 @@ fn print_status(
     let nobody = if view.quorate { "none known" } else { "none (no quorum)" };
     let leader = view.leader.map_or_else(|| nobody.to_owned(), |id| id.to_string());
     field("Leader", format!("{leader}, term {}", view.term))?;
-    field("Answers", format!("node {}", view.node))?;
+    field("Asked", format!("node {}", view.node))?;
     field(
         "Log",
         format!(
@@ -191,7 +191,7 @@ fn print_status(
             view.last_index, view.committed_index, view.applied_index, view.snapshot_index
         ),
     )?;
-    field("States", states(&view.agreement))?;
+    field("Replicas", states(&view.agreement))?;
     field("Disk", disk(&view.storage))?;
     if let Some(SecretKeyView { id, held }) = &view.secret_key {
         let held = if *held { format!("{GREEN}has{PLAIN}") } else { format!("{RED}lacks{PLAIN}") };

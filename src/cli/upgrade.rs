@@ -89,6 +89,7 @@ impl Item for MemberVersionView {
 }
 
 /// A row of `cluster status`: a member and its release.
+#[derive(serde::Serialize)]
 pub(super) struct VersionedMember<'a>(&'a MemberView, Option<&'a MemberVersionView>);
 
 /// Pairs each member with its release.

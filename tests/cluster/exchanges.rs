@@ -90,7 +90,11 @@ fn node_with_keys(home: &TempDir) -> Cluster {
     assert!(made.status.success());
     let keys = keys.to_string_lossy().into_owned();
     let env = vec![("QUORATE_SECRET_KEYS".to_owned(), keys)];
-    Cluster::start(1, &Options { env, ..Options::default() })
+    let cluster = Cluster::start(1, &Options { env, ..Options::default() });
+    // The golden file shows the first entry of the log, which must be this registration.
+    let has_worker = || cluster.view(0).filter(|view| view["workers_live"] == 1);
+    crate::harness::until(crate::harness::SOON, "the worker registers", has_worker);
+    cluster
 }
 
 #[test]

@@ -386,3 +386,15 @@ async fn on_loopback_nobody_comes_by_a_name_that_others_made() {
         assert_eq!(page.status, 403, "{host}");
     }
 }
+
+#[tokio::test]
+async fn only_an_admin_changes_the_upgrade_hold() {
+    let site = site();
+    let author = site.token("ann", Role::Author, None);
+    let (hold, value) = ("/v1/variables/quorate_upgrade_hold", json!({"value": true}));
+    site.with(&author, Method::PUT, hold, &value).await.refused(403, "forbidden");
+    let held = site.with(OWN, Method::POST, "/v1/cluster/upgrade/hold", &json!({})).await.is(200);
+    assert_eq!(held["held"], true);
+    site.with(&author, Method::DELETE, hold, &Value::Null).await.refused(403, "forbidden");
+    site.with(OWN, Method::DELETE, hold, &Value::Null).await.is(204);
+}

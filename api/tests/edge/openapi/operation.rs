@@ -347,7 +347,8 @@ impl Handler {
         assert!(routes.contains(path), "the comment of {name} does not name {path}");
         let mut paragraphs = text.split("\n\n");
         let first = paragraphs.next().unwrap();
-        let (summary, rest) = first.split_once(". ").unwrap_or((first.trim_end_matches('.'), ""));
+        let (summary, rest) =
+            first.split_once(". ").unwrap_or_else(|| (first.trim_end_matches('.'), ""));
         let details = [rest].into_iter().chain(paragraphs).filter(|text| !text.is_empty());
         let mut details: Vec<String> = details.map(str::to_owned).collect();
         let mut summary = summary.to_owned();

@@ -39,7 +39,7 @@ pub(super) fn set_pool(args: &mut Args<'_>) -> Outcome<SetPool> {
 }
 
 /// Parses `upgrade VERSION [release_hold=true]`.
-pub(super) fn upgrade(args: &mut ArgumentConsumer<'_>) -> Outcome<UpgradeCluster> {
+pub(super) fn upgrade(args: &mut Args<'_>) -> Outcome<UpgradeCluster> {
     let to = FormatVersion(args.next_pos().ok_or("which version?")?.parse()?);
     let release_hold = args.take_key("release_hold").is_some_and(|value| value == "true");
     Ok(UpgradeCluster { to, release_hold })

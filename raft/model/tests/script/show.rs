@@ -308,6 +308,7 @@ fn plan_line(command: &Command) -> String {
         | Command::AdvanceClock(_)
         | Command::PruneHistory(_)
         | Command::MintNodeId(_)
+        | Command::UpgradeCluster(_)
         | Command::DecideTask(_)
         | Command::SetEligibility(_)
         | Command::WithdrawWorker(_)
