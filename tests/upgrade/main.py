@@ -25,6 +25,9 @@ NEW_CLUSTER_VERSION = 2
 # Without a hold, the leader finalizes this many seconds after the last member is upgraded.
 FINALIZE_AFTER = 30
 
+# The interval at which the leader checks the versions of the members, in seconds.
+FINALIZE_POLL = 5
+
 # Nodes compare state digests at multiples of this log index.
 DIGEST_EVERY = 4096
 
@@ -213,6 +216,8 @@ class Scenario:
         delay = time.monotonic() - upgraded_at
         require(delay >= FINALIZE_AFTER, f"a cluster without a hold finalized after {delay:.0f} s")
         server.stop()
+        # The two leaders do not poll their members at the same moments.
+        time.sleep(max(0, upgraded_at + FINALIZE_AFTER + 2 * FINALIZE_POLL - time.monotonic()))
         self.load.check_progress(*self.load.workers)
         self.check_versions(held=True)
 
