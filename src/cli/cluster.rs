@@ -97,7 +97,7 @@ pub(super) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
         ClusterVerb::Status(args) => {
             let view = look(&client, &args).await?;
             if args.is_for_people() {
-                print_status(&mut out, &args, &view, &client.upgrade_status().await?)?;
+                print_status(&mut out, &args, &view, &upgrade::status(&client).await?)?;
             } else {
                 print_id(&mut out, &args, "cluster", &view.id, &view)?;
             }

@@ -1,14 +1,20 @@
 //! `quorate cluster upgrade`: the progress of a rolling upgrade, its hold and its end.
 
 use std::io::Write;
+use std::time::Duration;
 
-use quorate_api::client::Client;
+use futures_util::future::join_all;
+use quorate_api::client::{Client, Error};
 use quorate_api::error::Code;
 use quorate_api::view::{MemberVersionView, MemberView, UpgradeView};
+use quorate_model::FormatVersion;
 
 use super::connect::now_ms;
 use super::exit::{Exit, Failure};
 use super::output::{Cell, Item, OutputArgs, print_id, print_list};
+
+/// How long a member may take to report its release.
+const ASK_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Subcommands of `quorate cluster upgrade`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -32,8 +38,8 @@ pub(super) async fn run(
     verb: UpgradeVerb,
 ) -> anyhow::Result<()> {
     let (view, args) = match verb {
-        UpgradeVerb::Status(args) => (client.upgrade_status().await?, args),
-        UpgradeVerb::Hold(args) => (client.hold_upgrade().await?, args),
+        UpgradeVerb::Status(args) => (status(client).await?, args),
+        UpgradeVerb::Hold(args) => (complete(client.hold_upgrade().await?).await, args),
         UpgradeVerb::Finalize(args) => (finalize(client).await?, args),
     };
     if !args.is_for_people() {
@@ -43,12 +49,40 @@ pub(super) async fn run(
     Ok(print_list(out, &args, &view.members, &view.members, now_ms())?)
 }
 
+/// Gets the cluster version and the release of each member, also from an old server.
+///
+/// # Errors
+///
+/// If the cluster does not respond.
+pub(super) async fn status(client: &Client) -> Result<UpgradeView, Error> {
+    Ok(complete(client.upgrade_status().await?).await)
+}
+
+/// A server of release 0.1.0 does not know what the other members run, so this asks them.
+async fn complete(mut view: UpgradeView) -> UpgradeView {
+    if view.supported_version == 1 {
+        join_all(view.members.iter_mut().filter(|it| it.version.is_none()).map(ask_release)).await;
+    }
+    view
+}
+
+async fn ask_release(member: &mut MemberVersionView) {
+    let Ok(client) = Client::new([&member.address]) else { return };
+    let Ok(reported) = client.with_deadline(ASK_DEADLINE).version().await else { return };
+    member.supported_version = match reported.version.as_str() {
+        "0.1.0" => Some(1),
+        env!("CARGO_PKG_VERSION") => Some(FormatVersion::LATEST.0.into()),
+        _ => None,
+    };
+    member.version = Some(reported.version);
+}
+
 async fn finalize(client: &Client) -> anyhow::Result<UpgradeView> {
     match client.finalize_upgrade().await {
         Err(error) if error.code() == Some(Code::NoSuchRoute.text()) => {
-            let node = client.cluster().await?.node;
-            let failure = Failure::new(Exit::Error, format!("node {node} still runs 0.1.0"));
-            Err(failure.hint("upgrade every node first").into())
+            let old = behind(&status(client).await?.members, FormatVersion::LATEST.0.into());
+            let failure = Failure::new(Exit::Error, format!("cannot finalize: waiting for {old}"));
+            Err(failure.hint("upgrade or remove these nodes first").into())
         }
         finalized => Ok(finalized?),
     }
@@ -59,9 +93,7 @@ pub(super) fn summary(view: &UpgradeView) -> String {
     let UpgradeView { cluster_version: current, supported_version, held, members } = view;
     let newest = members.iter().filter_map(|member| member.supported_version);
     let newest = newest.fold(*supported_version, u32::max);
-    let is_behind = |member: &&MemberVersionView| member.supported_version != Some(newest);
-    let behind = members.iter().filter(is_behind).map(|member| format!("node {}", member.id));
-    let behind = behind.collect::<Vec<_>>().join(", ");
+    let behind = behind(members, newest);
     if *held {
         format!("{current} (held until `quorate cluster upgrade finalize`)")
     } else if newest <= *current {
@@ -71,6 +103,12 @@ pub(super) fn summary(view: &UpgradeView) -> String {
     } else {
         format!("{current} (version {newest} is waiting for {behind})")
     }
+}
+
+/// Names the members that are not known to support a cluster version.
+fn behind(members: &[MemberVersionView], version: u32) -> String {
+    let behind = members.iter().filter(|member| member.supported_version < Some(version));
+    behind.map(|member| format!("node {}", member.id)).collect::<Vec<_>>().join(", ")
 }
 
 impl Item for MemberVersionView {

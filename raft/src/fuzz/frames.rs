@@ -5,7 +5,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::vote::RaftLeaderId as _;
 use quorate_fuzz::Fuzz;
 use quorate_model::command::CancelRun;
-use quorate_model::{Command, IdempotencyKey, LogIndex, Request, RunId};
+use quorate_model::{Command, FormatVersion, IdempotencyKey, LogIndex, Request, RunId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -30,7 +30,7 @@ fn read_connection(input: &[u8]) -> String {
     loop {
         let read = reader.next_payload().now_or_never().expect("bytes in memory are there");
         match read {
-            Ok(Some(payload)) => understood += messages(&payload),
+            Ok(Some(payload)) => understood += FormatVersion::LATEST.scope(|| messages(&payload)),
             Ok(None) => return format!("an end after {} messages", understood.min(2)),
             Err(error) => return error.to_string().replace(|c: char| c.is_ascii_digit(), ""),
         }

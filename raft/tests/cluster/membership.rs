@@ -30,7 +30,7 @@ async fn dead_node_is_replaced() {
     cluster.node(third).remove(id, SOON).await.unwrap();
     cluster.wait_for_voters(2).await;
     let again = cluster.node(third).remove(id, SOON).await;
-    assert_eq!(again, Err(ProposeError::Membership(format!("there is no node {id}"))));
+    assert_eq!(again, Err(ProposeError::Membership(format!("node {id} is not a cluster member"))));
 
     cluster.join(3).await;
     cluster.wait_for_voters(3).await;

@@ -94,7 +94,7 @@ async fn says_that_it_stops() {
         async move { node.stopped().await }
     });
     node.shutdown().await;
-    assert_eq!(stopped.await.unwrap(), "it was shut down");
+    assert_eq!(stopped.await.unwrap(), "the node was shut down");
     let refused = node.propose(put("a"), Duration::from_millis(100)).await;
     assert_eq!(refused, Err(ProposeError::Stopping));
     wait_for("end of leadership", || (!node.leadership().borrow().leads).then_some(())).await;
