@@ -161,6 +161,7 @@ fn read(node: &Node, sessions: &Sessions) -> Vec<Reading> {
 }
 
 fn read_log(status: Status) -> Vec<Reading> {
+    let usage = status.storage.usage;
     vec![
         gauge("raft_term", "Current Raft term of this node", number(status.term)),
         gauge("raft_leads", "1 if this node is the leader", f64::from(u8::from(status.leads))),
@@ -211,16 +212,8 @@ fn read_log(status: Status) -> Vec<Reading> {
             status.proposals.unknown,
         ),
         counter("proposals_entries", "Log entries proposed", status.proposals.entries),
-        gauge(
-            "disk_bytes",
-            "Total size of the data disk",
-            number(status.storage.usage.bytes_total),
-        ),
-        gauge(
-            "disk_free_bytes",
-            "Free space on the data disk",
-            number(status.storage.usage.bytes_free),
-        ),
+        gauge("disk_bytes", "Total size of the data disk", number(usage.bytes_total)),
+        gauge("disk_free_bytes", "Free space on the data disk", number(usage.bytes_free)),
         gauge(
             "storage_state",
             "Storage state: 0 ok, 1 low, 2 full, 3 failed",

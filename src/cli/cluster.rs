@@ -97,7 +97,7 @@ pub(super) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
         ClusterVerb::Status(args) => {
             let view = look(&client, &args).await?;
             if args.is_for_people() {
-                print_status(&mut out, &args, &view, &upgrade::status(&client).await?)?;
+                print_status(&mut out, &args, &view, &upgrade::status(global, &client).await?)?;
             } else {
                 print_id(&mut out, &args, "cluster", &view.id, &view)?;
             }
@@ -111,7 +111,7 @@ pub(super) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
             print_id(&mut out, &args.output, MEMBER, &joined.node, &joined)?;
         }
         ClusterVerb::Health(args) => return health::health(global, &args).await,
-        ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, &client, verb).await?,
+        ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, global, &client, verb).await?,
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;

@@ -9,7 +9,8 @@ use quorate_api::error::Code;
 use quorate_api::view::{MemberVersionView, MemberView, UpgradeView};
 use quorate_model::FormatVersion;
 
-use super::connect::now_ms;
+use super::Global;
+use super::connect::{self, now_ms};
 use super::exit::{Exit, Failure};
 use super::output::{Cell, Item, OutputArgs, print_id, print_list};
 
@@ -34,13 +35,14 @@ pub(super) enum UpgradeVerb {
 /// If the cluster does not respond, or a node is too old to finalize.
 pub(super) async fn run(
     out: &mut dyn Write,
+    global: &Global,
     client: &Client,
     verb: UpgradeVerb,
 ) -> anyhow::Result<()> {
     let (view, args) = match verb {
-        UpgradeVerb::Status(args) => (status(client).await?, args),
-        UpgradeVerb::Hold(args) => (complete(client.hold_upgrade().await?).await, args),
-        UpgradeVerb::Finalize(args) => (finalize(client).await?, args),
+        UpgradeVerb::Status(args) => (status(global, client).await?, args),
+        UpgradeVerb::Hold(args) => (complete(global, client.hold_upgrade().await?).await, args),
+        UpgradeVerb::Finalize(args) => (finalize(global, client).await?, args),
     };
     if !args.is_for_people() {
         return Ok(print_id(out, &args, "cluster-version", &view.cluster_version, &view)?);
@@ -54,20 +56,21 @@ pub(super) async fn run(
 /// # Errors
 ///
 /// If the cluster does not respond.
-pub(super) async fn status(client: &Client) -> Result<UpgradeView, Error> {
-    Ok(complete(client.upgrade_status().await?).await)
+pub(super) async fn status(global: &Global, client: &Client) -> Result<UpgradeView, Error> {
+    Ok(complete(global, client.upgrade_status().await?).await)
 }
 
 /// A server of release 0.1.0 does not know what the other members run, so this asks them.
-async fn complete(mut view: UpgradeView) -> UpgradeView {
+async fn complete(global: &Global, mut view: UpgradeView) -> UpgradeView {
     if view.supported_version == 1 {
-        join_all(view.members.iter_mut().filter(|it| it.version.is_none()).map(ask_release)).await;
+        let unknown = view.members.iter_mut().filter(|member| member.version.is_none());
+        join_all(unknown.map(|member| ask_release(global, member))).await;
     }
     view
 }
 
-async fn ask_release(member: &mut MemberVersionView) {
-    let Ok(client) = Client::new([&member.address]) else { return };
+async fn ask_release(global: &Global, member: &mut MemberVersionView) {
+    let Ok(client) = connect::to(global, vec![member.address.clone()]) else { return };
     let Ok(reported) = client.with_deadline(ASK_DEADLINE).version().await else { return };
     member.supported_version = match reported.version.as_str() {
         "0.1.0" => Some(1),
@@ -77,10 +80,11 @@ async fn ask_release(member: &mut MemberVersionView) {
     member.version = Some(reported.version);
 }
 
-async fn finalize(client: &Client) -> anyhow::Result<UpgradeView> {
+async fn finalize(global: &Global, client: &Client) -> anyhow::Result<UpgradeView> {
     match client.finalize_upgrade().await {
         Err(error) if error.code() == Some(Code::NoSuchRoute.text()) => {
-            let old = behind(&status(client).await?.members, FormatVersion::LATEST.0.into());
+            let old =
+                behind(&status(global, client).await?.members, FormatVersion::LATEST.0.into());
             let failure = Failure::new(Exit::Error, format!("cannot finalize: waiting for {old}"));
             Err(failure.hint("upgrade or remove these nodes first").into())
         }

@@ -90,7 +90,7 @@ fn one_process_at_a_time() {
     let log = LogStore::open_as(&identity, SMALL).unwrap();
     drop(identity);
     let error = Identity::open(dir.path()).unwrap_err();
-    let process = format!("another process (process {}) uses", std::process::id());
+    let process = format!("another process (process {}) is using", std::process::id());
     assert!(error.to_string().starts_with(&process), "{error}");
     drop(log);
     Identity::open(dir.path()).expect("the lock goes with the log");
