@@ -68,8 +68,8 @@ fn a_failed_task_has_no_outputs_and_the_reason_says_so() {
     let reason = |text| render(text, &context).map_err(|error| error.to_string());
     assert_eq!(
         reason("${{ tasks.load.outputs.why }}").unwrap_err(),
-        "undefined value among tasks.load.outputs.why; `load` is failed, and puts nothing out \
-         then: add `| default(\"\")`"
+        "undefined value among tasks.load.outputs.why; `load` is failed, so it has no \
+         outputs: add `| default(\"\")`"
     );
     assert_eq!(
         reason("${{ tasks.count.outputs.why }}").unwrap_err(),
