@@ -1,21 +1,21 @@
-//! Instants of schedules: each is decided once, whoever leads.
+//! Verifies that each scheduled time is decided exactly once, across leader changes.
 
 use std::collections::BTreeMap;
 
 use quorate_model::command::{AdvanceSchedule, Turn};
 use quorate_model::{Command, Next, ScheduleId, State, UnixMs};
 
-/// What is known of the instants of schedules.
+/// Tracks the scheduled times that the replay has seen decided.
 #[derive(Debug, Default)]
 pub(super) struct Instants {
-    /// Up to where those of each are decided.
+    /// The last decided time of each schedule.
     decided: BTreeMap<ScheduleId, UnixMs>,
-    /// Which is to be decided next, of the schedules that the entry is about.
+    /// The next expected time of each schedule that the current entry advances.
     next: BTreeMap<ScheduleId, UnixMs>,
 }
 
 impl Instants {
-    /// Looks up what comes next, before an entry decides it.
+    /// Records the next scheduled times. Call before applying the entry that decides them.
     pub(super) fn expect(&mut self, state: &State, commands: &[Command]) {
         self.next.clear();
         for command in commands {
@@ -28,8 +28,8 @@ impl Instants {
         }
     }
 
-    /// Notes a decision that was accepted. How many instants it is about, and what is wrong with
-    /// it.
+    /// Records an accepted decision. Returns the number of scheduled times it covers and the
+    /// violation, if any.
     pub(super) fn decide(&mut self, advance: &AdvanceSchedule) -> (u64, Option<String>) {
         let schedule = &advance.schedule;
         let expected = self.next.remove(schedule);
@@ -47,13 +47,13 @@ impl Instants {
                 "schedule {schedule} was decided at {first}, but was already decided up to {before}"
             )
         });
-        let passed_over = || {
+        let gap = || {
             let missed = expected.filter(|&expected| expected < first)?;
             Some(format!(
                 "schedule {schedule} was decided at {first}, but has no decision for {missed}"
             ))
         };
-        (count, twice.or_else(passed_over))
+        (count, twice.or_else(gap))
     }
 }
 
@@ -65,7 +65,7 @@ mod tests {
 
     fn advance(schedule: &str, turn: Turn) -> AdvanceSchedule {
         let (after, late) = (UnixMs(0), DurationMs(0));
-        let schedule = schedule.parse().expect("it is a name");
+        let schedule = schedule.parse().expect("valid name");
         AdvanceSchedule { schedule, version: 1, after, late, turn, next: None }
     }
 
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_an_instant_that_was_decided_twice() {
+    fn detects_scheduled_time_decided_twice() {
         let mut instants = Instants::default();
         let passed =
             Turn::Pass { first: UnixMs(20), last: UnixMs(40), count: 3, why: Pass::Missed };
@@ -91,7 +91,7 @@ mod tests {
         }
     }
     #[test]
-    fn finds_an_instant_that_nobody_decided() {
+    fn detects_scheduled_time_without_decision() {
         let mut instants = Instants::default();
         let then = |turn, next| {
             let next = Some(Upcoming { at: UnixMs(next), due: UnixMs(next) });
@@ -99,7 +99,7 @@ mod tests {
         };
         assert_eq!(instants.decide(&then(fire(10), 20)).1, None);
         assert_eq!(instants.decide(&then(fire(20), 30)).1, None);
-        let wrong = instants.decide(&then(fire(40), 50)).1.expect("30 is left out");
-        assert!(wrong.ends_with("has no decision for 30"), "{wrong}");
+        let fault = instants.decide(&then(fire(40), 50)).1.expect("30 was never decided");
+        assert!(fault.ends_with("has no decision for 30"), "{fault}");
     }
 }

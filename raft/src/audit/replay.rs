@@ -1,4 +1,4 @@
-//! One entry after the other, and what each did to the runs that it touched.
+//! Replays the log entry by entry and verifies each change to a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,35 +15,35 @@ use super::{Audit, at, run_faults};
 use crate::codec;
 use crate::log_store::LogStore;
 
-/// Entries between two checks of all invariants: each costs the size of the state.
+/// Entries between full invariant checks. Each check is linear in the size of the state.
 const CHECK_EVERY: u64 = 256;
 
-/// Whether something was refused because it came for an attempt or a registration that is over.
-fn is_of_the_past(refused: &Rejection) -> bool {
+/// Whether a request was rejected because its attempt or worker registration was superseded.
+fn is_stale(refused: &Rejection) -> bool {
     matches!(refused, Rejection::StaleAttempt { .. } | Rejection::StaleEpoch { .. })
 }
 
-/// Where a replay can begin.
+/// The state from which a replay starts.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Base {
-    /// The last entry in it.
+    /// The last entry included in the state.
     pub(super) index: u64,
     pub(super) state: State,
 }
 
-/// A replay under way.
+/// A replay in progress.
 #[derive(Debug)]
 pub(super) struct Replay {
     pub(super) audit: Audit,
     state: State,
-    /// Entries up to this one are replayed and not counted.
+    /// Entries up to this index are replayed but not counted.
     from: u64,
     term: u64,
-    /// The live runs, as they were after the entry before.
+    /// The live runs as of the previous entry.
     runs: BTreeMap<RunId, Arc<Run>>,
     pruned: BTreeSet<RunId>,
     instants: Instants,
-    /// Tasks of which a person decided something with this entry: a failure may be taken back.
+    /// Tasks with a manual action in the current entry. Such an action may reopen a failed task.
     decided: BTreeSet<TaskId>,
 }
 
@@ -56,7 +56,7 @@ impl Replay {
         Self { audit, state, from, term: 0, runs, pruned, instants, decided }
     }
 
-    /// Replays what the log has up to `end`, and compares with every snapshot on the way.
+    /// Replays the log up to `end` and compares the state with each snapshot it passes.
     pub(super) fn entries(&mut self, log: &LogStore, end: u64, bases: &[Base]) -> io::Result<()> {
         let mut next = if self.audit.base == 0 { 0 } else { self.audit.base + 1 };
         while next <= end {
@@ -83,14 +83,14 @@ impl Replay {
                 }
                 self.audit.last = position.index;
                 self.audit.entries += u64::from(position.index > self.from);
-                let beside = bases.iter().filter(|base| base.index == position.index);
-                beside.for_each(|base| self.compare(base));
+                let matching = bases.iter().filter(|base| base.index == position.index);
+                matching.for_each(|base| self.compare(base));
             }
         }
         Ok(())
     }
 
-    /// A snapshot and what follows it is the same as a whole replay.
+    /// Checks that a snapshot equals the replayed state at the same index.
     fn compare(&mut self, base: &Base) {
         if base.index == 0 {
             return;
@@ -130,8 +130,8 @@ impl Replay {
         }
     }
 
-    /// Each assignment that was accepted is under the index of its entry, for a task that
-    /// nobody else has.
+    /// Checks that each accepted assignment has the entry's index as its fencing token, and that no
+    /// task is assigned twice.
     fn requests(&mut self, index: LogIndex, commands: &[Command], answers: &[Answer]) {
         self.audit.requests += commands.len() as u64;
         let mut assigned = BTreeSet::new();
@@ -140,13 +140,13 @@ impl Replay {
             let (false, Ok(reply)) = (answer.replayed, &answer.reply) else {
                 self.audit.without_effect += 1;
                 let refused = answer.reply.as_ref().err();
-                self.audit.superseded += u64::from(refused.is_some_and(is_of_the_past));
+                self.audit.superseded += u64::from(refused.is_some_and(is_stale));
                 continue;
             };
             if let Command::AdvanceSchedule(advance) = command {
-                let (count, wrong) = self.instants.decide(advance);
+                let (count, fault) = self.instants.decide(advance);
                 self.audit.instants += count;
-                wrong.into_iter().for_each(|what| self.audit.fault(at(index, &what)));
+                fault.into_iter().for_each(|what| self.audit.fault(at(index, &what)));
             }
             if let Command::DecideTask(decide) = command {
                 self.decided.insert(decide.task);
@@ -168,7 +168,7 @@ impl Replay {
         }
     }
 
-    /// Compares each run that the entry touched with what it was before.
+    /// Compares each run that the entry changed with its previous version.
     fn touched(&mut self, index: LogIndex, applied: &Applied, counted: bool) {
         let mut touched: BTreeSet<RunId> = BTreeSet::new();
         for event in &applied.events {
@@ -201,7 +201,7 @@ impl Replay {
         }
     }
 
-    /// What is wrong with how a run changed.
+    /// Returns the violations in a change to a run.
     fn run(&mut self, id: RunId, before: Option<&Run>, after: &Run) -> Vec<String> {
         let mut faults = Vec::new();
         let ended = before.and_then(Run::end);
@@ -213,23 +213,23 @@ impl Replay {
             let Some(was) = before.and_then(|before| before.tasks.get(position)) else { continue };
             if was != task {
                 self.audit.changes += 1;
-                let begun = given_out(task).saturating_sub(given_out(was));
+                let begun = assigned_attempts(task).saturating_sub(assigned_attempts(was));
                 self.audit.ends += ends(was, task, begun);
-                let wrong = change(was, task, self.may_reopen(TaskId::new(id, position), was));
-                faults.extend(wrong.map(|what| format!("task {position}: {what}")));
+                let fault = change(was, task, self.may_reopen(TaskId::new(id, position), was));
+                faults.extend(fault.map(|what| format!("task {position}: {what}")));
             }
         }
         faults
     }
 
-    /// Whether a person has taken back how a task ended, or what it ended for.
+    /// Whether a manual action in this entry may have reopened the task or its upstream task.
     fn may_reopen(&self, id: TaskId, was: &Task) -> bool {
         let follows = matches!(was.end(), Some(TaskEnd::Skipped | TaskEnd::UpstreamFailed))
             && self.decided.iter().any(|decided| decided.run == id.run);
         follows || self.decided.contains(&id)
     }
 
-    /// What was found, and which runs were pruned.
+    /// Returns the report and the pruned runs.
     pub(super) fn finish(mut self) -> (Audit, BTreeSet<RunId>) {
         self.check(LogIndex(self.audit.last));
         self.audit.hash = format!("{:016x}", self.state.hash());
@@ -237,19 +237,19 @@ impl Replay {
     }
 }
 
-/// How many attempts workers were given: the others are runs.
-fn given_out(task: &Task) -> u64 {
+/// The number of attempts assigned to workers. The other attempts are sub-workflow runs.
+fn assigned_attempts(task: &Task) -> u64 {
     u64::from(task.attempts_begun.0).saturating_sub(task.children.len() as u64)
 }
 
-/// How many attempts ended by a change in which `begun` began.
+/// The number of attempts that ended in a change that started `begun` attempts.
 fn ends(was: &Task, is: &Task, begun: u64) -> u64 {
-    let flying = |task: &Task| u64::from(task.flight().is_some());
-    (flying(was) + begun).saturating_sub(flying(is))
+    let running = |task: &Task| u64::from(task.flight().is_some());
+    (running(was) + begun).saturating_sub(running(is))
 }
 
-/// What is wrong with a change of a task: ends are final unless a person takes them back, attempts are
-/// counted upwards, and what was recorded of one stays as it was.
+/// Returns the violation in a change to a task, if any. Results are final unless an operator
+/// reopens the task, the attempt count never falls, and attempt records are immutable.
 fn change(was: &Task, is: &Task, may_reopen: bool) -> Option<String> {
     let is_final = |end| matches!(end, TaskEnd::Succeeded | TaskEnd::Disabled) || !may_reopen;
     if was.end().is_some_and(is_final) {
@@ -283,7 +283,7 @@ fn change(was: &Task, is: &Task, may_reopen: bool) -> Option<String> {
     })
 }
 
-/// Whether a record says how an attempt did end that was taken for lost.
+/// Whether `now` is the late result of an attempt that was recorded as lost.
 fn completes(was: &AttemptRecord, now: &AttemptRecord) -> bool {
     let same = (was.attempt, was.token) == (now.attempt, now.token);
     same && was.outcome == Outcome::Lost && now.late
@@ -301,8 +301,8 @@ mod tests {
     use super::super::task_faults;
     use super::*;
 
-    /// In flight for the second time, by entry 20; the first attempt was lost.
-    fn flying() -> Task {
+    /// A task on its second attempt, assigned by entry 20. The first attempt was lost.
+    fn running() -> Task {
         let flight = Flight {
             attempt: Attempt(2),
             worker: WorkerId(1),
@@ -331,7 +331,7 @@ mod tests {
     }
 
     fn succeeded() -> Task {
-        let mut task = flying();
+        let mut task = running();
         let outcome = Outcome::Succeeded { outputs: None };
         task.attempts.push(AttemptRecord { outcome, ..lost(2, 20) });
         task.status = TaskStatus::Ended(TaskEnd::Succeeded);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn refutes_a_run_that_went_on_after_its_end_and_another_snapshot() {
+    fn detects_change_to_finished_run_and_snapshot_mismatch() {
         let (run, name) = (RunId::default(), "w".parse().unwrap());
         let (kind, params) = ("run".parse().unwrap(), Json::new(&serde_json::json!({})));
         let task = TaskDefinition::new("t".parse().unwrap(), Action::Work { kind, params });
@@ -365,10 +365,10 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_that_ends_is_in_order() {
-        assert_eq!(change(&flying(), &succeeded(), false), None);
-        assert_eq!(ends(&flying(), &succeeded(), 0), 1);
-        assert!(task_faults(&flying(), false).is_empty());
+    fn accepts_attempt_that_finishes() {
+        assert_eq!(change(&running(), &succeeded(), false), None);
+        assert_eq!(ends(&running(), &succeeded(), 0), 1);
+        assert!(task_faults(&running(), false).is_empty());
         assert!(task_faults(&succeeded(), true).is_empty());
     }
 
@@ -380,12 +380,12 @@ mod tests {
     }
 
     #[test]
-    fn finds_an_end_that_was_not_final() {
-        assert!(change(&succeeded(), &flying(), false).is_some());
+    fn detects_finished_task_that_runs_again() {
+        assert!(change(&succeeded(), &running(), false).is_some());
     }
 
     #[test]
-    fn lets_a_person_take_a_failure_back_and_no_success() {
+    fn operator_may_reopen_failed_task_but_not_succeeded_task() {
         let failed = Task { status: TaskStatus::Ended(TaskEnd::Failed), ..succeeded() };
         let again = Task { status: TaskStatus::Ready, ..succeeded() };
         assert_eq!(change(&failed, &again, true), None);
@@ -395,28 +395,28 @@ mod tests {
 
     #[test]
     fn finds_an_attempt_that_vanished() {
-        let ready = Task { status: TaskStatus::Ready, ..flying() };
-        assert!(change(&flying(), &ready, false).is_some());
-        let mut begun_again = flying();
+        let ready = Task { status: TaskStatus::Ready, ..running() };
+        assert!(change(&running(), &ready, false).is_some());
+        let mut begun_again = running();
         begun_again.attempts_begun = Attempt(1);
-        assert!(change(&flying(), &begun_again, false).is_some());
+        assert!(change(&running(), &begun_again, false).is_some());
     }
 
     #[test]
     fn finds_two_outcomes_of_one_attempt() {
         let mut twice = succeeded();
         twice.attempts.push(twice.attempts[1].clone());
-        assert!(change(&flying(), &twice, false).is_some());
+        assert!(change(&running(), &twice, false).is_some());
         assert!(!task_faults(&twice, true).is_empty());
     }
 
     #[test]
-    fn finds_a_record_that_was_rewritten_and_lets_a_late_word_pass() {
-        let mut rewritten = flying();
+    fn detects_rewritten_record_but_accepts_late_result() {
+        let mut rewritten = running();
         rewritten.attempts[0].outcome = Outcome::Exited { code: 1 };
-        assert!(change(&flying(), &rewritten, false).is_some());
+        assert!(change(&running(), &rewritten, false).is_some());
         rewritten.attempts[0].late = true;
-        assert_eq!(change(&flying(), &rewritten, false), None);
+        assert_eq!(change(&running(), &rewritten, false), None);
     }
 
     #[test]
@@ -424,16 +424,16 @@ mod tests {
         let mut overlapping = succeeded();
         overlapping.attempts[0].ended.index = LogIndex(21);
         assert!(!task_faults(&overlapping, true).is_empty());
-        let mut early = flying();
+        let mut early = running();
         early.attempts[0].ended.index = LogIndex(22);
         assert!(!task_faults(&early, false).is_empty());
     }
 
     #[test]
-    fn finds_an_end_before_its_beginning_and_a_task_left_open() {
+    fn detects_end_before_start_and_unfinished_task() {
         let mut backwards = succeeded();
         backwards.attempts[1].ended.index = LogIndex(19);
         assert!(!task_faults(&backwards, true).is_empty());
-        assert!(!task_faults(&flying(), true).is_empty());
+        assert!(!task_faults(&running(), true).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! The encoding of values: bincode, of which nothing shows outside.
+//! Value encoding. Bincode is an implementation detail of this module.
 
 use std::io;
 
@@ -9,12 +9,12 @@ use serde::de::DeserializeOwned;
 use super::{FRAME_BYTES_MAX, FrameError};
 use crate::types::LogEntry;
 
-/// What decoding one frame may allocate: small numbers take up to eight times the room in
-/// memory that they take in a frame.
+/// Allocation limit for decoding one frame. A small integer takes up to eight times more space in
+/// memory than in a frame.
 const DECODED_BYTES_MAX: usize = 8 * FRAME_BYTES_MAX;
 
-/// The encoding of everything: bincode with variable-length numbers, and a limit on what a
-/// forged length can make us allocate.
+/// Bincode with variable-length integers and a limit on the allocation that a forged length can
+/// cause.
 pub(super) fn encoding() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<DECODED_BYTES_MAX>()
 }
@@ -23,7 +23,7 @@ pub(super) fn encoding() -> impl bincode::config::Config {
 ///
 /// # Panics
 ///
-/// If the value's serialization fails by itself, which none of ours does.
+/// If the value's `Serialize` implementation fails, which none of ours does.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     bincode::serde::encode_to_vec(value, encoding()).expect("our types serialize")
 }
@@ -53,21 +53,21 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FrameError>
     Err(FrameError::Malformed(format!("{} trailing bytes", rest.len())))
 }
 
-/// Decodes a value at the start of `bytes`, and answers what follows it.
+/// Decodes a value at the start of `bytes` and returns it with the remaining bytes.
 pub(crate) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), FrameError> {
     let (value, read) = bincode::serde::decode_from_slice(bytes, encoding())
         .map_err(|error| FrameError::Malformed(error.to_string()))?;
     Ok((value, &bytes[read..]))
 }
 
-/// Encodes a log entry of requests that are already encoded in `format`, its first byte.
+/// Builds a log entry from requests already encoded in `format`. The format is the first byte.
 pub(crate) fn encode_entry<'a>(
     format: FormatVersion,
     proposed_at: UnixMs,
     requests: impl ExactSizeIterator<Item = &'a [u8]>,
 ) -> LogEntry {
     let mut bytes = vec![format.0];
-    // An `Entry` field by field: a sequence is its length and then its elements.
+    // Encode an `Entry` field by field. A sequence is its length followed by its elements.
     bytes.extend(encode(&proposed_at));
     bytes.extend(encode(&(requests.len() as u64)));
     for request in requests {
@@ -98,16 +98,17 @@ pub(crate) fn encode_into<T: Serialize + ?Sized>(
     Ok(())
 }
 
-/// Decodes a value of any size out of something that holds `bytes` at most. A checksum vouches
-/// for what was written, but not for who wrote it: a length that was made up must not make us
-/// allocate what is not there, since where that fails the process ends.
+/// Decodes a value of any size from a reader that holds at most `bytes` bytes.
+///
+/// A valid checksum does not make the input trustworthy. Allocation is bounded because a failed
+/// allocation, which a forged length could cause, aborts the process.
 pub(crate) fn decode_from<T: DeserializeOwned>(
     reader: &mut impl io::Read,
     bytes: u64,
 ) -> io::Result<T> {
     const MIB: usize = 1 << 20;
-    // The limit is a constant to bincode, so there are a few of them. Each allows what it is for
-    // sixteen times, as small numbers take more room in memory.
+    // Bincode needs a constant limit, so there are a few size classes. Each allows 16 times its
+    // input size, because small integers take more space in memory.
     match bytes {
         0..=0xf_ffff => decode_within::<T, { 16 * MIB }>(reader),
         0x10_0000..=0xfff_ffff => decode_within::<T, { 4_096 * MIB }>(reader),
@@ -167,20 +168,20 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_entry() {
-        let sound = encoded(&sample()).0.to_vec();
-        for length in 0..sound.len() {
-            let cut = LogEntry(sound[..length].to_vec().into());
+    fn rejects_malformed_entries() {
+        let valid = encoded(&sample()).0.to_vec();
+        for length in 0..valid.len() {
+            let cut = LogEntry(valid[..length].to_vec().into());
             assert!(decode_entry(&cut).is_err(), "{length} bytes");
         }
-        let longer = LogEntry([&sound[..], &[0]].concat().into());
+        let longer = LogEntry([&valid[..], &[0]].concat().into());
         assert!(decode_entry(&longer).is_err());
-        let later = LogEntry([&[200], &sound[1..]].concat().into());
+        let later = LogEntry([&[200], &valid[1..]].concat().into());
         assert!(decode_entry(&later).unwrap_err().to_string().contains("format 200"));
     }
 
     #[test]
-    fn allocates_nothing_for_a_length_that_was_made_up() {
+    fn rejects_forged_length_without_allocating() {
         let mut text = vec![253];
         for length in [u64::MAX, u64::MAX / 2, 1 << 46, 1 << 36] {
             text.truncate(1);

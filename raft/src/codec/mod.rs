@@ -1,13 +1,13 @@
-//! Frames on a connection, and the encoding of what stands in them.
+//! The wire protocol: handshake, checksummed frames and payload encoding.
 //!
 //! ```text
-//! connection = "QUORATE1" frame(Hello) ◄─► frame(Greeting), then frames both ways; between them,
-//!              where the cluster has a key, both prove that they have it
+//! connection = "QUORATE1" frame(Hello) ◄─► frame(Greeting), then frames both ways;
+//!              if the cluster has a key, mutual authentication precedes the final Greeting
 //! frame      = length: u32 LE | crc32c(payload): u32 LE | payload: bincode
 //! ```
 //!
-//! Used by the peers of the Raft group and by the sessions of workers alike. What is sent is
-//! each service's own affair; that bytes arrive whole, and from the right cluster, is ours.
+//! Raft peers and worker sessions both use it. This module guarantees that frames arrive intact and
+//! from the right cluster. Each service defines its own messages.
 
 mod encoding;
 pub(crate) mod proof;
@@ -34,130 +34,130 @@ use proof::Answer;
 pub use proof::{Challenge, ClusterKey, Credentials, Proof};
 pub use version::{PROTOCOL, PROTOCOL_MIN};
 
-/// The first bytes of every connection that speaks frames; anything else is HTTP.
+/// The first bytes of every framed connection. Any other connection is HTTP.
 pub const MAGIC: [u8; 8] = *b"QUORATE1";
 
 /// The largest payload of a frame: twice the largest log entry.
 pub const FRAME_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-/// The largest first frame: whoever has not said hello gets no memory.
+/// Size limit for handshake frames, so that an unauthenticated peer cannot make us allocate much.
 const HELLO_BYTES_MAX: usize = 4 * 1024;
 
 /// Bytes before the payload: length and checksum.
 const HEADER_BYTES: usize = 8;
 
-/// How much is read at once, and how far a buffer grows on a mere announcement.
+/// The read size, and the most that a buffer grows ahead of the data actually received.
 const READ_BYTES: usize = 64 * 1024;
 
 impl ClusterId {
-    /// No cluster: of whoever belongs to none yet.
+    /// The cluster id of a node or worker that has not joined a cluster yet.
     pub const NONE: Self = Self(0);
 }
 
-/// What a connection is for.
+/// The service that a connection uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Service {
     /// Between members: votes, log entries, snapshots.
     Raft,
-    /// Proposals, read indexes and changes of membership, for the leader.
+    /// Proposals, read indexes and membership changes, forwarded to the leader.
     Forward,
     /// The session of a worker.
     Worker,
-    /// Bytes that attempts wrote, between nodes.
+    /// Transfer of attempt logs and artifacts between nodes.
     Files,
 }
 
-/// The first frame of whoever connects.
+/// The first frame that the caller sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The protocol that the caller offers, from [`PROTOCOL_MIN`] to [`PROTOCOL`].
     pub protocol: u32,
-    /// Must be the cluster of the node that accepts. [`ClusterId::NONE`] if not known yet:
-    /// then a worker may come, and a node that asks to join.
+    /// Must match the accepting node's cluster. Workers and joining nodes may send
+    /// [`ClusterId::NONE`] if they do not know it yet.
     pub cluster: ClusterId,
-    /// What for.
+    /// The requested service.
     pub service: Service,
 }
 
-/// What whoever accepts says to a [`Hello`].
+/// The accepting node's response to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Greeting {
-    /// Go on.
+    /// The handshake succeeded.
     Welcome {
-        /// The cluster of the node that accepts.
+        /// The accepting node's cluster.
         cluster: ClusterId,
-        /// That it has the key, if it has asked for it.
+        /// Proof that the accepting node has the cluster key, if it sent a challenge.
         proof: Option<Proof>,
     },
-    /// The connection ends here, and why.
+    /// The connection is refused for the given reason.
     Refusal(String),
-    /// First prove that you have the key of the cluster.
+    /// The caller must prove that it has the cluster key.
     Challenge(Challenge),
-    /// The connection ends here: this is the cluster of the node that accepts, and not yours.
+    /// The connection is refused because the accepting node belongs to this other cluster.
     Elsewhere(ClusterId),
 }
 
-/// What to do where nodes differ in it.
-const KEY_WANTED: &str = "this cluster requires a key: start nodes and workers with --cluster-key FILE, a copy of \
- cluster.key from the data directory of any node";
+/// The error message for a missing or wrong cluster key.
+const KEY_REQUIRED: &str = "this cluster requires a key: start nodes and workers with \
+                            --cluster-key FILE, a copy of cluster.key from the data directory of \
+                            any node";
 
-/// Why a connection came to nothing, or broke.
+/// Why a connection could not be established or was lost.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// It broke.
+    /// An I/O error occurred.
     #[error("connection lost")]
     Io(#[from] io::Error),
-    /// It ended in the middle of a frame.
+    /// The connection closed in the middle of a frame.
     #[error("connection closed in the middle of a frame")]
     Torn,
-    /// It does not begin with [`MAGIC`].
+    /// The connection does not start with [`MAGIC`].
     #[error("the peer does not use the Quorate protocol")]
     NotQuorate,
-    /// A frame is larger than any may be.
+    /// A frame exceeds the size limit.
     #[error("frame of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
-        /// Its size, as it says.
+        /// The declared size.
         bytes: usize,
         /// The limit.
         bytes_max: usize,
     },
-    /// The checksum differs.
+    /// The checksum does not match.
     #[error("corrupt frame: checksum mismatch")]
     Damaged,
-    /// The payload is not what it should be.
+    /// The payload could not be encoded or decoded.
     #[error("malformed frame: {0}")]
     Malformed(String),
-    /// Nothing came in time.
+    /// The timeout expired.
     #[error("no data received within {0:?}")]
     Late(Duration),
-    /// It ended where the other side was to prove that it has the key: as by somebody who only
-    /// looks whether anybody is there.
+    /// The peer disconnected instead of answering the challenge, as a reachability probe does.
     #[error("the peer disconnected when asked for the cluster key")]
     Left,
-    /// The other side refuses us, or we refused it.
+    /// One side refused the handshake.
     #[error("refused: {0}")]
     Refused(String),
-    /// The two sides belong to different clusters, whatever keys they have.
+    /// The two sides belong to different clusters, regardless of their keys.
     #[error(
         "refused: the server belongs to cluster {asked}, but the connecting node or worker belongs \
      to {asker}"
     )]
     OtherCluster {
-        /// Of the node that accepts.
+        /// The accepting node's cluster.
         asked: ClusterId,
-        /// Of whoever connects.
+        /// The caller's cluster.
         asker: ClusterId,
     },
 }
 
-/// A connection after the greeting.
+/// A connection that has completed the handshake.
 #[derive(Debug)]
 pub struct Connection<S> {
-    /// Frames that come in.
+    /// Incoming frames.
     pub reader: FrameReader<ReadHalf<S>>,
-    /// Frames that go out.
+    /// Outgoing frames.
     pub writer: FrameWriter<WriteHalf<S>>,
-    /// The cluster of the node that accepted.
+    /// The accepting node's cluster.
     pub cluster: ClusterId,
 }
 
@@ -167,8 +167,8 @@ impl<S: AsyncRead + AsyncWrite> Connection<S> {
         Self { reader: FrameReader::new(read), writer: FrameWriter::new(write), cluster }
     }
 
-    /// Has the other side prove that it has the key. What to prove in turn, or why it is refused.
-    async fn ask_for(
+    /// Challenges the caller. Returns our own proof, or the reason to refuse the caller.
+    async fn authenticate(
         &mut self,
         key: &ClusterKey,
         hello: Hello,
@@ -178,7 +178,7 @@ impl<S: AsyncRead + AsyncWrite> Connection<S> {
         let Some(answer) = self.reader.next::<Answer>().await? else {
             return Err(FrameError::Left);
         };
-        Ok(proof::judge(key, challenge, &answer, hello).ok_or_else(|| KEY_WANTED.to_owned()))
+        Ok(proof::judge(key, challenge, &answer, hello).ok_or_else(|| KEY_REQUIRED.to_owned()))
     }
 
     /// The format of the messages on this connection: the newest that both ends support.
@@ -190,17 +190,17 @@ impl<S: AsyncRead + AsyncWrite> Connection<S> {
         (self.reader.format, self.writer.format) = (format, format);
     }
 
-    /// The two directions, each to be used by a task of its own.
+    /// Splits the connection, so that separate tasks can read and write.
     pub fn split(self) -> (FrameReader<ReadHalf<S>>, FrameWriter<WriteHalf<S>>) {
         (self.reader, self.writer)
     }
 }
 
-/// Connects to a node and greets it. Without delay for small frames.
+/// Connects to a node with `TCP_NODELAY` and performs the handshake.
 ///
 /// # Errors
 ///
-/// If nobody answers within `deadline`, or with a refusal, or the other side does not have the key.
+/// If `deadline` expires, the node refuses the connection, or the node does not have the key.
 pub async fn connect(
     address: &str,
     own: impl Into<Credentials>,
@@ -235,7 +235,7 @@ async fn greet<S: AsyncRead + AsyncWrite>(
     let mut greeting = connection.reader.next::<Greeting>().await?.ok_or(FrameError::Torn)?;
     let mut asked = None;
     if let Greeting::Challenge(challenge) = greeting {
-        let key = own.key.ok_or_else(|| refused(KEY_WANTED))?;
+        let key = own.key.ok_or_else(|| refused(KEY_REQUIRED))?;
         let (answer, questions) = proof::answer(&key, challenge, hello)?;
         connection.writer.send(&answer).await?;
         asked = Some(questions);
@@ -266,13 +266,13 @@ async fn greet<S: AsyncRead + AsyncWrite>(
     Ok(Connection { cluster, ..connection })
 }
 
-/// Reads the magic and the hello of a connection, and answers. The magic must not have been
-/// consumed: peek at it.
+/// Performs the accepting side of the handshake. The magic must still be unread, so callers that
+/// inspect it must peek.
 ///
 /// # Errors
 ///
-/// If it is no hello of this protocol, or of another cluster, or the other side does not have the
-/// key. It has been told why, if it is one of us, and the connection is closed.
+/// If the caller uses another protocol, belongs to another cluster, or does not have the key. A
+/// Quorate caller receives the reason before the connection closes.
 pub async fn accept<S: AsyncRead + AsyncWrite>(
     stream: S,
     own: impl Into<Credentials>,
@@ -281,7 +281,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite>(
     accept_for(stream, own, FormatVersion::V1, deadline).await
 }
 
-/// Like [`accept`], and refuses a member that is too old for the cluster version.
+/// Like [`accept`], but also refuses a member that is too old for the cluster version.
 ///
 /// # Errors
 ///
@@ -303,17 +303,17 @@ pub async fn accept_for<S: AsyncRead + AsyncWrite>(
         connection.reader.bytes_max = HELLO_BYTES_MAX;
         let hello = connection.reader.next::<Hello>().await?.ok_or(FrameError::Torn)?;
         let format = version::check(hello, cluster_version);
-        let judged = match (format.clone().map(drop), own.key) {
-            (Ok(()), _) if !is_at_home(hello, own.cluster) => {
+        let verified = match (format.clone().map(drop), own.key) {
+            (Ok(()), _) if !is_cluster_allowed(hello, own.cluster) => {
                 connection.writer.send(&Greeting::Elsewhere(own.cluster)).await?;
                 let (asked, asker) = (own.cluster, hello.cluster);
                 return Err(FrameError::OtherCluster { asked, asker });
             }
-            (Ok(()), Some(key)) => connection.ask_for(&key, hello).await?.map(Some),
-            (judged, _) => judged.map(|()| None),
+            (Ok(()), Some(key)) => connection.authenticate(&key, hello).await?.map(Some),
+            (verified, _) => verified.map(|()| None),
         };
         connection.reader.bytes_max = FRAME_BYTES_MAX;
-        match judged {
+        match verified {
             Ok(proof) => {
                 let welcome = Greeting::Welcome { cluster: own.cluster, proof };
                 connection.writer.send(&welcome).await?;
@@ -331,11 +331,11 @@ pub async fn accept_for<S: AsyncRead + AsyncWrite>(
     Ok((connection, hello))
 }
 
-/// Whether a hello is from this cluster, or from a newcomer that asks for what one may.
-fn is_at_home(hello: Hello, cluster: ClusterId) -> bool {
-    let is_for_newcomers =
+/// Whether the caller belongs to this cluster, or has none yet and uses a service that allows that.
+fn is_cluster_allowed(hello: Hello, cluster: ClusterId) -> bool {
+    let allows_no_cluster =
         matches!(hello.service, Service::Worker | Service::Forward | Service::Files);
-    hello.cluster == cluster || (hello.cluster == ClusterId::NONE && is_for_newcomers)
+    hello.cluster == cluster || (hello.cluster == ClusterId::NONE && allows_no_cluster)
 }
 
 /// The incoming direction of a connection.
@@ -353,18 +353,17 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Self { io, buffer: BytesMut::new(), bytes_max: FRAME_BYTES_MAX, format: FormatVersion::V1 }
     }
 
-    /// The next message; `None` if the connection was closed between frames. Can be cancelled
-    /// at no loss.
+    /// Returns the next message, or `None` if the connection closed between frames. Cancel safe.
     ///
     /// # Errors
     ///
-    /// If there is no whole and sound frame. Then the connection is of no further use.
+    /// If the frame is incomplete or invalid. The connection is unusable afterwards.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
         let payload = self.next_payload().await?;
         payload.map(|payload| self.format.scope(|| decode(&payload))).transpose()
     }
 
-    /// The next payload, its checksum verified. As [`next`](Self::next) otherwise.
+    /// Like [`next`](Self::next), but returns the verified payload without decoding it.
     pub(crate) async fn next_payload(&mut self) -> Result<Option<Bytes>, FrameError> {
         loop {
             if let Some(payload) = self.take_frame()? {
@@ -376,7 +375,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Takes a frame out of the buffer, or makes room to read more of it.
+    /// Takes a complete frame from the buffer, or reserves capacity to read more of it.
     fn take_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else {
             self.buffer.reserve(READ_BYTES);
@@ -417,11 +416,11 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Self { io, buffer: Vec::new(), format: FormatVersion::V1 }
     }
 
-    /// Sends a message at once.
+    /// Sends a message and flushes it.
     ///
     /// # Errors
     ///
-    /// If the connection broke, or the message is too large for a frame.
+    /// If the connection is lost or the message is too large for a frame.
     pub async fn send<T: Serialize + ?Sized>(&mut self, message: &T) -> Result<(), FrameError> {
         self.buffer.clear();
         self.format.scope(|| append_frame(&mut self.buffer, message))?;
@@ -473,7 +472,7 @@ mod tests {
 
     use super::*;
 
-    const SOON: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     fn frame(message: &impl Serialize) -> Vec<u8> {
         let mut frame = Vec::new();
@@ -491,7 +490,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reads_frames_whatever_they_are_cut_into() {
+    async fn reassembles_fragmented_frames() {
         let (near, far) = duplex(1);
         let sent = ["", "a", &"long".repeat(100)].map(str::to_owned);
         let frames = sent.iter().flat_map(frame).collect::<Vec<u8>>();
@@ -507,24 +506,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn takes_no_frame_with_a_flipped_bit() {
-        let sound = frame(&"message");
-        for bit in 0..sound.len() * 8 {
-            let mut bytes = sound.clone();
+    async fn rejects_corrupt_and_truncated_frames() {
+        let valid = frame(&"message");
+        for bit in 0..valid.len() * 8 {
+            let mut bytes = valid.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(read_all(&bytes).await.is_err(), "bit {bit}");
         }
-        for length in 1..sound.len() {
-            assert!(read_all(&sound[..length]).await.is_err(), "{length} bytes");
+        for length in 1..valid.len() {
+            assert!(read_all(&valid[..length]).await.is_err(), "{length} bytes");
         }
     }
 
     #[tokio::test]
-    async fn allocates_nothing_on_a_mere_claim() {
-        let claims_much = frame(&(u64::MAX / 2));
-        let error = read_all(&claims_much).await.unwrap_err();
+    async fn rejects_huge_lengths_without_allocating() {
+        let huge_length = frame(&(u64::MAX / 2));
+        let error = read_all(&huge_length).await.unwrap_err();
         assert!(matches!(error, FrameError::Malformed(_)), "{error}");
-        let mut reader = FrameReader::new(&claims_much[..]);
+        let mut reader = FrameReader::new(&huge_length[..]);
         assert!(reader.next::<Vec<u64>>().await.is_err());
 
         let too_large = vec![0_u8; FRAME_BYTES_MAX + 1];
@@ -532,7 +531,7 @@ mod tests {
         assert!(matches!(error, FrameError::TooLarge { .. }), "{error}");
     }
 
-    async fn say(hello: Hello, cluster: ClusterId) -> (Greeting, Result<Hello, FrameError>) {
+    async fn send_hello(hello: Hello, cluster: ClusterId) -> (Greeting, Result<Hello, FrameError>) {
         let (near, far): (DuplexStream, DuplexStream) = duplex(1024);
         let client = tokio::spawn(async move {
             let mut connection = Connection::new(near, hello.cluster);
@@ -540,12 +539,12 @@ mod tests {
             connection.writer.send(&hello).await.unwrap();
             connection.reader.next::<Greeting>().await.unwrap().unwrap()
         });
-        let accepted = accept(far, cluster, SOON).await.map(|(_, hello)| hello);
+        let accepted = accept(far, cluster, TIMEOUT).await.map(|(_, hello)| hello);
         (client.await.unwrap(), accepted)
     }
 
     #[tokio::test]
-    async fn greets_its_own_and_newcomers_only() {
+    async fn accepts_only_own_cluster_and_joining_callers() {
         let (own, other) = (ClusterId(1), ClusterId(2));
         let hello = |cluster, service| Hello { protocol: PROTOCOL, cluster, service };
         for welcome in [
@@ -554,37 +553,39 @@ mod tests {
             hello(ClusterId::NONE, Service::Worker),
             hello(ClusterId::NONE, Service::Forward),
         ] {
-            let (greeting, accepted) = say(welcome, own).await;
+            let (greeting, accepted) = send_hello(welcome, own).await;
             assert_eq!(greeting, Greeting::Welcome { cluster: own, proof: None });
             assert_eq!(accepted.unwrap(), welcome);
         }
         for unwelcome in [hello(other, Service::Raft), hello(ClusterId::NONE, Service::Raft)] {
-            let (greeting, accepted) = say(unwelcome, own).await;
+            let (greeting, accepted) = send_hello(unwelcome, own).await;
             assert_eq!(greeting, Greeting::Elsewhere(own));
             assert!(matches!(accepted, Err(FrameError::OtherCluster { .. })), "{accepted:?}");
         }
         let newer = Hello { protocol: PROTOCOL + 1, ..hello(other, Service::Raft) };
-        let (greeting, accepted) = say(newer, own).await;
+        let (greeting, accepted) = send_hello(newer, own).await;
         assert!(matches!(greeting, Greeting::Refusal(_)), "{greeting:?}");
         assert!(matches!(accepted, Err(FrameError::Refused(_))), "{accepted:?}");
     }
 
     #[tokio::test]
-    async fn another_cluster_is_no_wrong_key() {
+    async fn cluster_mismatch_is_reported_before_key_mismatch() {
         let (near, far) = duplex(1024);
         let [caller, host] = [(1, "a"), (2, "b")].map(|(id, key)| Credentials {
             cluster: ClusterId(id),
             key: Some(ClusterKey::of(key)),
         });
-        let (greeted, _) =
-            tokio::join!(greet(near, caller, Service::Forward, PROTOCOL), accept(far, host, SOON));
+        let (greeted, _) = tokio::join!(
+            greet(near, caller, Service::Forward, PROTOCOL),
+            accept(far, host, TIMEOUT)
+        );
         assert!(matches!(greeted, Err(FrameError::OtherCluster { .. })), "{greeted:?}");
     }
 
     #[tokio::test]
     async fn both_sides_have_the_key_or_neither() {
         let key = |text| Some(ClusterKey::of(text));
-        for (caller, host, is_well) in [
+        for (caller, host, succeeds) in [
             (None, None, true),
             (key("a"), key("a\n"), true),
             (key("a"), key("b"), false),
@@ -593,13 +594,13 @@ mod tests {
         ] {
             let (near, far) = duplex(1024);
             let cluster = ClusterId(1);
-            let accepted = accept(far, Credentials { cluster, key: host }, SOON);
+            let accepted = accept(far, Credentials { cluster, key: host }, TIMEOUT);
             let own = Credentials { cluster: ClusterId::NONE, key: caller };
             let (greeted, accepted) =
                 tokio::join!(greet(near, own, Service::Worker, PROTOCOL), accepted);
-            assert_eq!(greeted.is_ok(), is_well, "{greeted:?}");
-            // Who has no key to ask for cannot know that the other side will hang up.
-            assert_eq!(accepted.is_ok(), is_well || host.is_none(), "{accepted:?}");
+            assert_eq!(greeted.is_ok(), succeeds, "{greeted:?}");
+            // A host without a key cannot know that the caller will disconnect.
+            assert_eq!(accepted.is_ok(), succeeds || host.is_none(), "{accepted:?}");
             if let Err(error) = greeted {
                 assert!(error.to_string().contains("--cluster-key"), "{error}");
             }
@@ -607,7 +608,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_proof_is_good_for_one_connection() {
+    async fn proof_cannot_be_replayed() {
         let key = ClusterKey::of("a");
         let hello = Hello { protocol: PROTOCOL, cluster: ClusterId(1), service: Service::Raft };
         let asked = Challenge::draw().unwrap();
@@ -623,7 +624,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waits_for_a_hello_only_so_long() {
+    async fn handshake_times_out() {
         let (_silent, far) = duplex(1024);
         let accepted = accept(far, ClusterId(1), Duration::from_millis(1)).await;
         assert!(matches!(accepted, Err(FrameError::Late(_))));

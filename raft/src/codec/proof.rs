@@ -1,4 +1,4 @@
-//! How both ends of a connection prove that they belong to the cluster.
+//! Mutual challenge-response authentication with the cluster key.
 //!
 //! ```text
 //! caller                          host
@@ -7,8 +7,8 @@
 //!   Answer { c, HMAC(h, c) } ──►
 //!                            ◄──  Greeting::Welcome { HMAC(h, c) }
 //! ```
-//! The key itself is never sent, and a proof is good for its connection only. What is said
-//! afterwards is neither signed nor encrypted: whoever can change what others send is not kept out.
+//! The key is never sent, and a proof is valid only for its own connection. Later traffic is
+//! neither signed nor encrypted, so this does not protect against an active man-in-the-middle.
 
 use std::fmt;
 use std::io;
@@ -19,12 +19,12 @@ use serde::{Deserialize, Serialize};
 use super::{Hello, encode};
 use crate::{ClusterId, machine};
 
-/// What the nodes and the workers of a cluster share, and nobody else has.
+/// The secret shared by the nodes and workers of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ClusterKey([u8; 32]);
 
 impl ClusterKey {
-    /// The key that a text stands for. It is as hard to guess as that.
+    /// Derives the key from a string. The key is only as hard to guess as the string.
     #[must_use]
     pub fn of(text: &str) -> Self {
         let mut key = [0; 32];
@@ -32,16 +32,16 @@ impl ClusterKey {
         Self(key)
     }
 
-    /// What `side` has to say to prove that it has this key.
-    fn prove(&self, side: Side, about: &Questions, hello: Hello) -> Proof {
+    /// Computes the proof that `side` has this key.
+    fn prove(&self, side: Side, challenges: &Questions, hello: Hello) -> Proof {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
-        let tag = hmac::sign(&key, &encode(&(side, about, hello)));
+        let tag = hmac::sign(&key, &encode(&(side, challenges, hello)));
         Proof(tag.as_ref().try_into().expect("HMAC-SHA-256 has 32 bytes"))
     }
 
-    fn is_proven(&self, proof: &Proof, side: Side, about: &Questions, hello: Hello) -> bool {
+    fn is_proven(&self, proof: &Proof, side: Side, challenges: &Questions, hello: Hello) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
-        hmac::verify(&key, &encode(&(side, about, hello)), &proof.0).is_ok()
+        hmac::verify(&key, &encode(&(side, challenges, hello)), &proof.0).is_ok()
     }
 }
 
@@ -51,12 +51,12 @@ impl fmt::Debug for ClusterKey {
     }
 }
 
-/// Which cluster one belongs to, and how that is proven.
+/// A cluster id and the key that proves membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Credentials {
-    /// Which; [`ClusterId::NONE`] if it is not known yet.
+    /// The cluster, or [`ClusterId::NONE`] if it is not known yet.
     pub cluster: ClusterId,
-    /// `None` where nobody is asked for a proof.
+    /// `None` if authentication is disabled.
     pub key: Option<ClusterKey>,
 }
 
@@ -66,7 +66,7 @@ impl From<ClusterId> for Credentials {
     }
 }
 
-/// A number that was never asked before.
+/// A random nonce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Challenge([u8; 16]);
 
@@ -76,33 +76,33 @@ impl Challenge {
     }
 }
 
-/// What only who has the key can say of a challenge.
+/// An HMAC over both challenges, which proves possession of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof([u8; 32]);
 
-/// What the caller says to a challenge.
+/// The caller's response to a challenge.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Answer {
-    /// Its own, for the host.
+    /// The caller's own challenge to the host.
     challenge: Challenge,
     proof: Proof,
 }
 
-/// Who proves: neither can send back what the other has said.
+/// The proving side. It is part of the HMAC input, which prevents reflection attacks.
 #[derive(Clone, Copy, Debug, Serialize)]
 enum Side {
     Caller,
     Host,
 }
 
-/// What both have asked.
+/// The challenges of both sides.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Questions {
     by_host: Challenge,
     by_caller: Challenge,
 }
 
-/// The caller's answer, and what it expects to be proven in turn.
+/// Returns the caller's response and the challenges needed to verify the host's proof.
 pub(super) fn answer(
     key: &ClusterKey,
     by_host: Challenge,
@@ -113,7 +113,7 @@ pub(super) fn answer(
     Ok((Answer { challenge: questions.by_caller, proof }, questions))
 }
 
-/// The host's proof; `None` if the answer is not that of one who has the key.
+/// Verifies the caller's response. Returns the host's proof, or `None` if the response is invalid.
 pub(super) fn judge(
     key: &ClusterKey,
     by_host: Challenge,
@@ -125,7 +125,12 @@ pub(super) fn judge(
     is_proven.then(|| key.prove(Side::Host, &questions, hello))
 }
 
-/// Whether the host has the key, too.
-pub(super) fn is_host(key: &ClusterKey, proof: &Proof, asked: &Questions, hello: Hello) -> bool {
-    key.is_proven(proof, Side::Host, asked, hello)
+/// Verifies the host's proof.
+pub(super) fn is_host(
+    key: &ClusterKey,
+    proof: &Proof,
+    challenges: &Questions,
+    hello: Hello,
+) -> bool {
+    key.is_proven(proof, Side::Host, challenges, hello)
 }

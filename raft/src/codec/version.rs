@@ -1,4 +1,4 @@
-//! Protocol versions, and how two ends agree on one.
+//! Protocol version negotiation.
 //!
 //! The caller offers its newest protocol. If the other end is older, it refuses and names its own
 //! newest, and the caller connects again with that. Release 0.1.0 already refuses in these words,

@@ -1,4 +1,4 @@
-//! F4: a connection of another node, from its first frame on.
+//! F4: fuzzes a peer connection, starting at its first frame.
 
 use futures_util::FutureExt as _;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
@@ -18,7 +18,7 @@ use crate::peers::{Past, Standing};
 use crate::snapshot::Section;
 use crate::types::{LeaderId, LogEntry, LogId, Payload, RaftEntry, Vote};
 
-/// The first byte says whether checksums are put right; frames follow.
+/// The first byte selects whether checksums are repaired. The rest is frames.
 fn read_connection(input: &[u8]) -> String {
     let Some((&mode, bytes)) = input.split_first() else { return "nothing".to_owned() };
     let mut bytes = bytes.to_vec();
@@ -26,18 +26,18 @@ fn read_connection(input: &[u8]) -> String {
         seal_frames(&mut bytes);
     }
     let mut reader = FrameReader::new(bytes.as_slice());
-    let mut understood = 0;
+    let mut decoded = 0;
     loop {
-        let read = reader.next_payload().now_or_never().expect("bytes in memory are there");
+        let read = reader.next_payload().now_or_never().expect("in-memory reads never block");
         match read {
-            Ok(Some(payload)) => understood += FormatVersion::LATEST.scope(|| messages(&payload)),
-            Ok(None) => return format!("an end after {} messages", understood.min(2)),
+            Ok(Some(payload)) => decoded += FormatVersion::LATEST.scope(|| messages(&payload)),
+            Ok(None) => return format!("an end after {} messages", decoded.min(2)),
             Err(error) => return error.to_string().replace(|c: char| c.is_ascii_digit(), ""),
         }
     }
 }
 
-/// As how many of the things that nodes say to each other these bytes can be read.
+/// Counts the peer message types that the payload decodes as.
 fn messages(payload: &[u8]) -> usize {
     usize::from(is_stable::<Hello>(payload))
         + usize::from(is_stable::<Greeting>(payload))
@@ -45,12 +45,12 @@ fn messages(payload: &[u8]) -> usize {
         + usize::from(is_stable::<(u64, (u64, What))>(payload))
 }
 
-/// Whether the bytes are a `T`; one that says the same when it is written and read again.
+/// Whether the payload decodes as `T`. Panics if the value does not survive a round trip.
 fn is_stable<T: Serialize + DeserializeOwned>(payload: &[u8]) -> bool {
     let Ok(value) = codec::decode::<T>(payload) else { return false };
     let written = codec::encode(&value);
-    let again: T = codec::decode(&written).expect("what was written can be read");
-    assert_eq!(codec::encode(&again), written, "it says something else");
+    let again: T = codec::decode(&written).expect("an encoded value decodes");
+    assert_eq!(codec::encode(&again), written, "the round trip changed the value");
     true
 }
 
@@ -58,7 +58,7 @@ fn log_id(index: u64) -> LogId {
     LogId { leader_id: LeaderId::new(3, 1), index }
 }
 
-fn asks() -> Vec<PeerAsk> {
+fn peer_requests() -> Vec<PeerAsk> {
     let vote = Vote::new_committed(3, 1);
     let entry = |index| RaftEntry {
         log_id: log_id(index),
@@ -83,7 +83,7 @@ fn asks() -> Vec<PeerAsk> {
     ]
 }
 
-fn whats() -> Vec<What> {
+fn forward_requests() -> Vec<What> {
     let run = RunId(uuid::Uuid::from_u128(7));
     let cancel = Command::CancelRun(CancelRun {
         run,
@@ -105,7 +105,7 @@ fn whats() -> Vec<What> {
 
 fn seeds() -> Vec<Vec<u8>> {
     let hello = Hello { protocol: PROTOCOL, cluster: ClusterId(0xc1), service: Service::Raft };
-    let begun = |mode| {
+    let with_hello = |mode| {
         let mut bytes = vec![mode];
         append_frame(&mut bytes, &hello).expect("a hello is small");
         bytes
@@ -114,16 +114,17 @@ fn seeds() -> Vec<Vec<u8>> {
         message(&mut bytes);
         bytes
     };
-    let mut seeds = vec![begun(0)];
+    let mut seeds = vec![with_hello(0)];
     for mode in 0..2 {
-        for ask in asks() {
-            seeds.push(with(begun(mode), &|bytes| {
-                append_frame(bytes, &(5_u64, &ask)).expect("a question is small");
+        for request in peer_requests() {
+            seeds.push(with(with_hello(mode), &|bytes| {
+                append_frame(bytes, &(5_u64, &request)).expect("the request fits in a frame");
             }));
         }
-        for what in whats() {
-            seeds.push(with(begun(mode), &|bytes| {
-                append_frame(bytes, &(5_u64, (1_000_u64, &what))).expect("a question is small");
+        for request in forward_requests() {
+            seeds.push(with(with_hello(mode), &|bytes| {
+                append_frame(bytes, &(5_u64, (1_000_u64, &request)))
+                    .expect("the request fits in a frame");
             }));
         }
     }
@@ -131,7 +132,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn no_connection_makes_a_node_panic() {
+fn malformed_frames_never_panic() {
     let demanded = &["an end after 2", "connection closed in the middle", "corrupt frame"];
     Fuzz { corpus: corpus("frames"), seeds: seeds(), demanded }.run(read_connection);
 }

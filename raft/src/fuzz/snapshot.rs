@@ -1,4 +1,4 @@
-//! F3: a snapshot, from a disk or from another node.
+//! F3: fuzzes the reader of snapshots, which come from disk or from a peer.
 
 use std::fs;
 use std::io;
@@ -17,7 +17,7 @@ use crate::types::{LeaderId, LogId, SnapshotMeta};
 /// Bytes before the first section.
 const PREFIX_BYTES: usize = 12;
 
-/// The first byte says whether checksums are put right; a file follows.
+/// The first byte selects whether checksums are repaired. The rest is the file.
 fn read_snapshot(input: &[u8]) -> String {
     let Some((&mode, bytes)) = input.split_first() else { return "nothing".to_owned() };
     let mut bytes = bytes.to_vec();
@@ -42,7 +42,7 @@ fn read_file(dir: &Path, bytes: &[u8]) -> io::Result<usize> {
     codec::encode_into(&state, &mut written)?;
     let length = written.len() as u64;
     let again: State = codec::decode_from(&mut written.as_slice(), length)?;
-    assert_eq!(again, state, "it says something else when it is written again");
+    assert_eq!(again, state, "the round trip changed the state");
     let mut records = 0;
     while reader.next_record()?.is_some() {
         records += 1;
@@ -73,7 +73,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn no_snapshot_makes_a_node_panic() {
+fn malformed_snapshots_never_panic() {
     let demanded = &["a snapshot with", "InvalidData", "UnexpectedEof"];
     Fuzz { corpus: corpus("snapshot"), seeds: seeds(), demanded }.run(read_snapshot);
 }

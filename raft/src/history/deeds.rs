@@ -1,4 +1,4 @@
-//! The audit trail: by number, newest first.
+//! The audit trail, keyed by record number, newest first.
 
 use quorate_model::Deed;
 
@@ -8,8 +8,8 @@ use super::store::{ALL, Tree};
 use super::trees::{pack, unpack};
 use crate::error::HistoryError;
 
-/// Deeds that are kept; with one more the first goes. Some 200 MB, and a hundred days of ten
-/// thousand each.
+/// Audit records retained; the oldest is dropped beyond this. About 200 MB, or 100 days at 10,000
+/// records a day.
 const DEEDS_KEPT_MAX: u64 = 1_000_000;
 
 /// Sorts newest first.
@@ -33,7 +33,7 @@ pub(super) fn newest(
     tree.range(range).map(|item| item.and_then(|(_, value)| unpack(&value)))
 }
 
-/// One on its way to another node.
+/// Converts a stored audit record for transfer to another node.
 pub(super) fn record(key: &[u8], value: Vec<u8>) -> Option<Record> {
     Some(Record::Deed { number: !u64::from_be_bytes(key.try_into().ok()?), value })
 }
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_there_at_the_start_is_not_written_again() {
+    fn replay_does_not_overwrite_stored_audit_records() {
         let dir = tempfile::tempdir().unwrap();
         let sled = Arc::new(SledStore::open(dir.path()).unwrap());
         let before = Trees::open(sled.clone()).unwrap();
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn one_more_than_are_kept_drops_the_first() {
+    fn drops_oldest_audit_record_beyond_limit() {
         let dir = tempfile::tempdir().unwrap();
         let tree = SledStore::open(dir.path()).unwrap().tree("deeds").unwrap();
         let numbers = |before| {

@@ -1,4 +1,4 @@
-//! The order of the lists: keys that sort newest first, and the merging of several indexes.
+//! Secondary indexes of the history: keys that sort newest first, and a merge over index ranges.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -13,17 +13,17 @@ use super::trees::unpack;
 use super::{HistoryQuery, Record, Trees};
 use crate::error::HistoryError;
 
-/// Bytes of a place in the order: the time and the id, both inverted.
+/// Length of a sort key: the creation time and the run id, both bitwise inverted.
 const PLACE_BYTES: usize = 24;
 
 /// Every way a run can end.
 const ENDS: [RunEnd; 4] = [RunEnd::Succeeded, RunEnd::Failed, RunEnd::Cancelled, RunEnd::TimedOut];
 
-/// What is added to the end of a run that a task of another waited for: it stands in lists of
-/// its own, and is forgotten with that one. Part of the format.
+/// Flag in the end byte of an awaited child run. Such runs are listed separately and pruned with
+/// their parent. Part of the on-disk format.
 const OF_CHILD: u8 = 0x80;
 
-/// Where a run stands in the lists. Sorts newest first.
+/// A run's position in the indexes. Sorts newest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     place: [u8; PLACE_BYTES],
@@ -31,7 +31,7 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// `None` of a run that has not ended; none such is ever retired.
+    /// Returns `None` for an unfinished run, which is never archived.
     pub(super) fn of_run(id: RunId, run: &Run) -> Option<Self> {
         let of_child = if run.is_awaited() { OF_CHILD } else { 0 };
         Some(Self { place: place(run.created.at, id), end: end_byte(run.end()?) | of_child })
@@ -50,7 +50,7 @@ impl Position {
     }
 }
 
-/// The ids that a query asks for, newest first.
+/// The ids of the runs that match a query, newest first.
 pub(super) fn newest(
     trees: &Trees,
     query: &HistoryQuery,
@@ -67,7 +67,7 @@ pub(super) fn newest(
     }))
 }
 
-/// Whether a run is one that the query asks for.
+/// Whether a run matches the query.
 pub(super) fn matches(query: &HistoryQuery, retired: &Retired) -> bool {
     let HistoryQuery { before, workflows, ends, children, limit: _ } = query;
     let run = &retired.run;
@@ -78,7 +78,7 @@ pub(super) fn matches(query: &HistoryQuery, retired: &Retired) -> bool {
         && before.is_none_or(|(at, id)| (run.created.at, retired.id) < (at, id))
 }
 
-/// The beginnings of the index keys to merge: every index is ordered only within one end.
+/// The key prefixes to merge. An index is sorted by time only within one run result.
 fn prefixes(query: &HistoryQuery) -> Vec<Vec<u8>> {
     let ends: BTreeSet<u8> = if query.ends.is_empty() { &ENDS[..] } else { &query.ends }
         .iter()
@@ -95,7 +95,7 @@ fn prefixes(query: &HistoryQuery) -> Vec<Vec<u8>> {
     workflows.iter().flat_map(|name| ends.iter().map(move |&end| prefix(name, end))).collect()
 }
 
-/// One index, read from a place on.
+/// A cursor over one index range.
 struct Source {
     rest: Box<dyn Iterator<Item = Pair> + Send>,
     head: Option<[u8; PLACE_BYTES]>,
@@ -121,7 +121,7 @@ impl Source {
         Ok(source)
     }
 
-    /// Takes the head, and reads the next.
+    /// Returns the current run id and reads the next key.
     fn advance(&mut self) -> Result<Option<RunId>, HistoryError> {
         let taken = self.head.take().map(|place| run_at(&place));
         if let Some(item) = self.rest.next() {
@@ -132,14 +132,13 @@ impl Source {
     }
 }
 
-/// What an index tells of a run besides its place: what it is about, and how long it took.
+/// The value stored in `by_workflow`: the run's logical date and duration.
 pub(super) fn told(run: &Run) -> Vec<u8> {
     let took = run.ended_at().unwrap_or_default().since(run.created.at);
     [run.logical_time.0.to_be_bytes(), took.0.to_be_bytes()].concat()
 }
 
-/// How the runs of a workflow went that were created since an instant, but for those that a task
-/// waited for.
+/// Summarizes a workflow's runs created at or after `since`, excluding awaited child runs.
 pub(super) fn courses(
     trees: &Trees,
     workflow: &str,
@@ -162,7 +161,7 @@ pub(super) fn courses(
                 let took = DurationMs(u64::from_be_bytes(took));
                 courses.push(Course { run, created_at, logical_time, end, took });
             } else if let Some(value) = trees.runs.get(&run_key(run))? {
-                // An earlier version of the program wrote nothing there.
+                // Older versions stored an empty index value.
                 courses.extend(Course::of(run, &unpack(&value)?));
             }
         }
@@ -170,8 +169,7 @@ pub(super) fn courses(
     Ok(courses)
 }
 
-/// Every run but those that go with another, as far as retention looks at it, by the keys of an
-/// index alone.
+/// Lists all runs except awaited child runs, for retention. Uses only index keys.
 pub(super) fn finished(trees: &Trees) -> impl Iterator<Item = Result<Finished, HistoryError>> {
     trees.by_workflow.range(ALL).filter_map(|pair| match pair {
         Ok((key, _)) => finished_at(&key).map(Ok),
@@ -181,7 +179,7 @@ pub(super) fn finished(trees: &Trees) -> impl Iterator<Item = Result<Finished, H
 
 fn finished_at(key: &[u8]) -> Option<Finished> {
     let (head, place) = key.split_last_chunk::<PLACE_BYTES>()?;
-    // Behind the name: a zero, and how the run ended.
+    // The name is followed by a zero byte and the end byte.
     let (&end, head) = head.split_last()?;
     if end & OF_CHILD != 0 {
         return None;
@@ -210,7 +208,7 @@ fn run_at(place: &[u8; PLACE_BYTES]) -> RunId {
     RunId(Uuid::from_u128(!u128::from_be_bytes(id)))
 }
 
-/// Part of the format: never change one.
+/// Part of the on-disk format: never change these values.
 fn end_byte(end: RunEnd) -> u8 {
     match end {
         RunEnd::Succeeded => 0,
@@ -237,7 +235,7 @@ pub(super) fn parse_use_key(key: &[u8]) -> Option<(DefinitionId, RunId)> {
     Some((DefinitionId(u128::from_be_bytes(*definition)), parse_run_key(run)?))
 }
 
-/// Everything after a key.
+/// The range of all keys after `key`.
 pub(super) fn after(key: impl AsRef<[u8]>) -> Range {
     (Bound::Excluded(key.as_ref().to_vec()), Bound::Unbounded)
 }

@@ -1,18 +1,18 @@
-//! Finished runs that left the live state, and what people did, in sled.
+//! The history: archived runs and audit records, stored in sled.
 //!
-//! Filled by apply and emptied by apply, the same on every node; writing a run twice is
-//! writing it once, so replaying the log repairs what a crash cut short, and leaves the rest. Nothing here is
-//! durable before a [checkpoint](History::checkpoint): the log is kept until then.
+//! Applying log entries adds and prunes records identically on every node. Writes are idempotent,
+//! so replaying the log repairs whatever a crash interrupted. Nothing is durable before a
+//! [checkpoint](History::checkpoint), and the log is retained until then.
 //!
 //! ```text
 //! runs         run id                              → format, Run
 //! definitions  definition id                       → format, Definition
-//! uses         definition id, run id               → (a definition goes with its last use)
-//! by_end       end, newest first, run id           → (of a run that a task waited for, another end)
-//! by_workflow  name, 0, end, newest first, run id  → what it is about, how long it took
-//! deeds        number, newest first                → format, Deed
-//! meta         "durable"                           → the entry up to which all this is whole
-//!              "missing"                           → runs were lost: to be had from a peer
+//! uses         definition id, run id               → (a definition is deleted with its last use)
+//! by_end       end, newest first, run id           → (awaited child runs have their own end byte)
+//! by_workflow  name, 0, end, newest first, run id  → logical date, duration
+//! deeds        number, newest first                → format, audit record
+//! meta         "durable"                           → log index up to which the history is complete
+//!              "missing"                           → lost runs must be fetched from a peer
 //! ```
 
 mod deeds;
@@ -40,8 +40,8 @@ pub(crate) use store::SledStore;
 pub use store::{Pair, Range, Store, Tree};
 pub(crate) use transfer::{Page, Record, RecordId};
 
-/// The most runs in one answer of [`History::list`]: the longest page of the API, and the one
-/// behind it that tells that there is more.
+/// The most runs that [`History::list`] returns: the largest API page, plus one to detect a next
+/// page.
 pub const LIST_RUNS_MAX: usize = 1_001;
 
 const DURABLE: &[u8] = b"durable";
@@ -50,39 +50,39 @@ const MISSING: &[u8] = b"missing";
 /// Which finished runs to list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HistoryQuery {
-    /// Only those before this one in the order of the list, newest first by `(created at,
-    /// id)`.
+    /// Pagination cursor: only runs older than this `(created at, id)`.
     pub before: Option<(UnixMs, RunId)>,
-    /// Only those of these workflows; empty for all.
+    /// Only runs of these workflows. Empty means all.
     pub workflows: Vec<String>,
-    /// Only those that ended so; empty for all.
+    /// Only runs with these results. Empty means all.
     pub ends: Vec<RunEnd>,
-    /// Also those that a task of another run waited for.
+    /// Whether to include child runs that a task of another run waited for.
     pub children: bool,
-    /// At most this many, and at most [`LIST_RUNS_MAX`].
+    /// The maximum number of runs, capped at [`LIST_RUNS_MAX`].
     pub limit: usize,
 }
 
-/// Finished runs that left the live state.
+/// The archive of finished runs that have left the live state.
 #[derive(Debug)]
 pub struct History {
     /// `None` once closed.
     trees: RwLock<Option<Arc<Trees>>>,
-    /// Runs that the live state has let go of and sled does not have yet, so that none is
-    /// nowhere for a moment.
+    /// Runs that have left the live state but are not in sled yet. Keeps them readable in between.
     staged: Mutex<Vec<Retired>>,
-    /// While runs come in from another node: those that were pruned here meanwhile. Held by whoever
-    /// adds or removes runs: one is several keys, and who tidies up must not meet half of them.
+    /// During a repair from a peer, the runs pruned locally since it began.
+    ///
+    /// Also the lock for adding or removing runs. A run spans several keys, and cleanup must not
+    /// see a partial write.
     refill: Mutex<Option<BTreeSet<RunId>>>,
-    /// The run that was asked for last, and what it was read from: whoever looks at one asks for
-    /// each of its logs, and the largest take long to read.
+    /// The most recently read run and its encoded form. Viewing a run reads it once per log, and
+    /// large runs are slow to decode.
     latest: Mutex<Option<(Vec<u8>, Retired)>>,
 }
 
 impl History {
-    /// Opens the history in `dir`, or an empty one.
+    /// Opens the history in `dir`, creating it if needed.
     pub(crate) fn open(dir: &Path) -> Result<Self, HistoryError> {
-        // Damaged files make sled panic as often as fail.
+        // Sled often panics on corrupt files instead of returning an error.
         let open = || Trees::open(machine::store(dir)?);
         let opened = std::panic::catch_unwind(AssertUnwindSafe(open));
         let trees = opened.unwrap_or_else(|_| Err(HistoryError("its files are corrupt".into())))?;
@@ -94,10 +94,10 @@ impl History {
         })
     }
 
-    /// Opens the history in `dir`; if it cannot be read or does not reach `index`, sets it
-    /// aside and begins an empty one, to be refilled.
+    /// Opens the history in `dir`. If it is unreadable or incomplete up to `index`, moves it aside
+    /// and creates an empty one that is marked for repair.
     pub(crate) fn open_or_set_aside(dir: &Path, index: LogIndex) -> Result<Self, HistoryError> {
-        let trouble = match Self::open(dir) {
+        let problem = match Self::open(dir) {
             Ok(history) => match history.durable()? {
                 durable if durable >= index => return Ok(history),
                 durable => format!("it is complete only up to {durable}, expected {index}"),
@@ -107,7 +107,7 @@ impl History {
         if dir.exists() {
             let aside = set_aside(dir).map_err(|error| HistoryError(error.to_string()))?;
             tracing::error!(
-                "the history of finished runs is unusable: {trouble}; moved it to {} and \
+                "the history of finished runs is unusable: {problem}; moved it to {} and \
                  rebuilding it from the log and from another node, if there is one",
                 aside.display()
             );
@@ -117,7 +117,7 @@ impl History {
         Ok(history)
     }
 
-    /// A finished run; `None` if it is live still, pruned, or never was.
+    /// Returns an archived run, or `None` if the run is still live, pruned or unknown.
     ///
     /// # Errors
     ///
@@ -168,8 +168,8 @@ impl History {
         Ok(found)
     }
 
-    /// How the runs of a workflow went that were created since an instant, in no order; without
-    /// those that a task of another run waited for. Reads an index only.
+    /// Summarizes a workflow's runs created at or after `since`, in no particular order. Excludes
+    /// awaited child runs. Reads only an index.
     ///
     /// # Errors
     ///
@@ -189,8 +189,7 @@ impl History {
         Ok(courses)
     }
 
-    /// What people did, newest first: at most `limit`, before the deed of that number if one is
-    /// given.
+    /// Returns up to `limit` audit records, newest first, with numbers below `before` if given.
     ///
     /// # Errors
     ///
@@ -199,7 +198,7 @@ impl History {
         deeds::newest(&*self.trees()?.deeds, before).take(limit).collect()
     }
 
-    /// Every finished run, for retention. Reads keys only, all of them: off the hot path.
+    /// Lists every finished run, for retention. Scans a whole index, so keep it off the hot path.
     ///
     /// # Errors
     ///
@@ -208,8 +207,8 @@ impl History {
         index::finished(&*self.trees()?).collect()
     }
 
-    /// At most `max` of these runs and of those that their tasks waited for, each behind what is
-    /// within it: one run may have many thousands.
+    /// Expands `runs` with their awaited child runs, children before parents. Returns at most
+    /// `max`, because one run can have thousands of children.
     ///
     /// # Errors
     ///
@@ -225,20 +224,20 @@ impl History {
         Ok(all)
     }
 
-    /// Takes over runs that the live state lets go of. Quick, as the state is locked.
+    /// Buffers runs that leave the live state. Must be fast, because the state lock is held.
     pub(crate) fn stage(&self, retired: &[Retired]) {
         if !retired.is_empty() {
             self.staged().extend_from_slice(retired);
         }
     }
 
-    /// Writes what was staged.
+    /// Writes the staged runs to the store.
     pub(crate) fn store_staged(&self) -> Result<(), HistoryError> {
         let staged = self.staged().clone();
         if staged.is_empty() {
             return Ok(());
         }
-        let (trees, _alone) = (self.trees()?, self.pruned());
+        let (trees, _guard) = (self.trees()?, self.pruned());
         for retired in &staged {
             trees.store(retired)?;
         }
@@ -246,19 +245,19 @@ impl History {
         Ok(())
     }
 
-    /// Keeps what people did, and forgets what is too long ago.
+    /// Stores audit records and drops those beyond the retention limit.
     pub(crate) fn record(&self, deeds: &[Deed]) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         deeds.iter().try_for_each(|deed| trees.store_deed(deed))
     }
 
-    /// Changes runs as somebody wants it; those that are not here are passed over.
+    /// Applies amendments to archived runs. Unknown runs are ignored.
     pub(crate) fn amend(&self, amended: &[(RunId, Amendment, Mark)]) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         amended.iter().try_for_each(|(run, amendment, mark)| trees.amend(*run, amendment, *mark))
     }
 
-    /// Forgets runs.
+    /// Deletes runs.
     pub(crate) fn prune(&self, runs: &[RunId]) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         let mut refill = self.pruned();
@@ -266,7 +265,7 @@ impl History {
         runs.iter().try_for_each(|&run| trees.prune(run))
     }
 
-    /// Makes everything durable, and records that it is whole up to `index`.
+    /// Syncs the store and records that the history is complete up to `index`.
     pub(crate) fn checkpoint(&self, index: LogIndex) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         let upto = index.max(self.durable()?);
@@ -274,15 +273,15 @@ impl History {
         trees.sync()
     }
 
-    /// Has the file system set some room aside for what is written next.
+    /// Preallocates disk space for upcoming writes.
     pub(crate) fn secure_room(&self) {
-        // A history that is closed needs none.
+        // A closed history needs no space.
         if let Ok(trees) = self.trees() {
             trees.secure_room();
         }
     }
 
-    /// The entry up to which all is whole and durable.
+    /// The log index up to which the history is complete and durable.
     pub(crate) fn durable(&self) -> Result<LogIndex, HistoryError> {
         let value = self.trees()?.meta.get(DURABLE)?;
         let bytes = value.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
@@ -294,7 +293,7 @@ impl History {
         self.trees()?.meta.contains(MISSING)
     }
 
-    /// Lets go of the files. Every later call fails.
+    /// Closes the store. Every later call fails.
     pub(crate) fn close(&self) {
         *self.trees.write().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -313,7 +312,7 @@ impl History {
     }
 }
 
-/// Moves a directory out of the way, and answers where to.
+/// Renames a directory out of the way and returns its new path.
 fn set_aside(dir: &Path) -> io::Result<PathBuf> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut aside = dir.as_os_str().to_owned();

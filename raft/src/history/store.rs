@@ -1,4 +1,4 @@
-//! What the history is written on: ordered maps of bytes that outlive the process.
+//! The storage engine interface for the history: persistent ordered maps of bytes.
 
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
@@ -11,39 +11,39 @@ use rustix::fs::FallocateFlags;
 
 use crate::error::HistoryError;
 
-/// Memory for pages of sled, in bytes: enough for the indexes of some hundred thousand runs.
+/// Size of sled's page cache in bytes. Enough for the indexes of a few hundred thousand runs.
 const CACHE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// What sled keeps its pages in.
+/// Sled's data file.
 const PAGES_FILE: &str = "db";
 
-/// Room set aside behind the end of that, in bytes: some of the segments that sled writes.
+/// Bytes preallocated past the end of the data file: a few sled segments.
 const AHEAD_BYTES: u64 = 4 << 20;
 
 /// A key and its value.
 pub type Pair = Result<(Vec<u8>, Vec<u8>), HistoryError>;
 
-/// Keys from one bound to the other.
+/// A key range.
 pub type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
-/// A set of ordered maps. Nothing in them is durable before it is synced; what a crash leaves
-/// of changes since is the state after one of them.
+/// A set of ordered maps. Changes are durable only after a sync. A crash preserves some prefix of
+/// the unsynced changes.
 pub trait Store: Debug + Send + Sync {
-    /// Opens a map, or makes an empty one.
+    /// Opens a map, creating it if needed.
     ///
     /// # Errors
     ///
-    /// If it cannot be read; so for every method here and of [`Tree`].
+    /// If the store cannot be read.
     fn tree(&self, name: &str) -> Result<Box<dyn Tree>, HistoryError>;
 
     /// Makes every change so far durable.
     ///
     /// # Errors
     ///
-    /// If the disk does not do it.
+    /// If the flush or fsync fails.
     fn sync(&self) -> Result<(), HistoryError>;
 
-    /// Has room set aside for what is written next, where a store has no way to wait for some.
+    /// Preallocates disk space for upcoming writes, for stores that cannot wait on a full disk.
     fn secure_room(&self) {}
 }
 
@@ -56,7 +56,7 @@ pub trait Tree: Debug + Send + Sync {
     /// If it cannot be read.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, HistoryError>;
 
-    /// Whether a key is there.
+    /// Whether a key exists.
     ///
     /// # Errors
     ///
@@ -70,7 +70,7 @@ pub trait Tree: Debug + Send + Sync {
     /// If it cannot be written.
     fn insert(&self, key: &[u8], value: Vec<u8>) -> Result<(), HistoryError>;
 
-    /// Removes a key, if it is there.
+    /// Removes a key if it exists.
     ///
     /// # Errors
     ///
@@ -84,11 +84,11 @@ pub trait Tree: Debug + Send + Sync {
     /// If it cannot be written.
     fn clear(&self) -> Result<(), HistoryError>;
 
-    /// What lies in a range, in order. What is changed meanwhile is in it or not.
+    /// Iterates over a range in key order. Concurrent changes may or may not be visible.
     fn range(&self, range: Range) -> Box<dyn Iterator<Item = Pair> + Send>;
 }
 
-/// Everything.
+/// The unbounded range.
 pub(super) const ALL: Range = (Bound::Unbounded, Bound::Unbounded);
 
 /// Every key that begins with `prefix`, in order.
@@ -98,17 +98,17 @@ pub(super) fn scan(tree: &dyn Tree, prefix: &[u8]) -> impl Iterator<Item = Pair>
     from.take_while(move |pair| !pair.as_ref().is_ok_and(|(key, _)| !key.starts_with(&prefix)))
 }
 
-/// A directory of sled.
+/// A store backed by a sled directory.
 #[derive(Debug)]
 pub(crate) struct SledStore {
     dir: PathBuf,
     db: sled::Db,
-    /// Where its file ended when room was set aside behind it.
+    /// The length of the data file at the last preallocation.
     secured_at: AtomicU64,
 }
 
 impl SledStore {
-    /// Opens the one in `dir`, or an empty one.
+    /// Opens the store in `dir`, creating it if needed.
     pub(crate) fn open(dir: &Path) -> Result<Self, HistoryError> {
         let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
         let secured_at = AtomicU64::new(u64::MAX);
@@ -121,14 +121,14 @@ impl Store for SledStore {
         Ok(Box::new(self.db.open_tree(name)?))
     }
 
-    /// sled's own flush is no fsync on Linux, so its files are synced here.
+    /// Sled's flush does not fsync on Linux, so this also syncs its files.
     fn sync(&self) -> Result<(), HistoryError> {
         self.db.flush()?;
         sync_files(&self.dir).map_err(|error| HistoryError(error.to_string()))
     }
 
     fn secure_room(&self) {
-        if let Err(error) = set_room_aside(&self.dir.join(PAGES_FILE), &self.secured_at) {
+        if let Err(error) = preallocate(&self.dir.join(PAGES_FILE), &self.secured_at) {
             tracing::trace!(%error, "could not preallocate disk space for the history");
         }
     }
@@ -166,8 +166,8 @@ impl Tree for sled::Tree {
     }
 }
 
-/// Has blocks allocated behind the end of a file, if it ends elsewhere than it did before.
-fn set_room_aside(path: &Path, secured_at: &AtomicU64) -> io::Result<()> {
+/// Preallocates blocks past the end of a file if its length has changed since the last call.
+fn preallocate(path: &Path, secured_at: &AtomicU64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     let end = file.metadata()?.len();
     if secured_at.swap(end, Ordering::Relaxed) != end {
@@ -176,7 +176,7 @@ fn set_room_aside(path: &Path, secured_at: &AtomicU64) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes every file of sled durable, and the directories that name them.
+/// Recursively fsyncs all files and directories in `dir`.
 fn sync_files(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
@@ -189,7 +189,7 @@ fn sync_files(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// As sled may remove a file between our seeing and opening it, that it is gone is fine.
+/// Fsyncs a file. Sled may delete it after we list it, so a missing file is not an error.
 fn sync(path: &Path) -> io::Result<()> {
     match File::open(path) {
         Ok(file) => file.sync_all(),

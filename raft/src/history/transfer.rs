@@ -1,5 +1,5 @@
-//! What of the history goes to other nodes, and comes from them: all at once with a snapshot, or
-//! page by page where it was lost.
+//! History transfer between nodes: complete with a snapshot, or page by page to repair a lost
+//! history.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,10 +14,10 @@ use super::{DURABLE, History, MISSING, deeds, trees};
 use crate::codec;
 use crate::error::HistoryError;
 
-/// The largest record that is sent by itself: what a frame holds, and a page before it.
+/// The largest record sent in a repair page. It must fit in one frame with the rest of the page.
 const RECORD_BYTES_MAX: usize = codec::FRAME_BYTES_MAX - 2 * 1024 * 1024;
 
-/// A run, a definition or a deed on its way to another node, as sled holds it.
+/// A run, definition or audit record in transfer, with its value as stored in sled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Record {
     Run { id: RunId, value: Vec<u8> },
@@ -25,7 +25,7 @@ pub(crate) enum Record {
     Deed { number: u64, value: Vec<u8> },
 }
 
-/// Where a record stands in the order of [`History::page`].
+/// A cursor for [`History::page`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RecordId {
     Run(RunId),
@@ -42,18 +42,22 @@ impl Record {
         }
     }
 
-    /// Without its value if that is too large for a frame. Such a run is had by snapshot only.
+    /// Drops the value if it is too large for a frame. Only a snapshot can transfer such a run.
     pub(crate) fn fit_for_a_frame(self) -> Self {
         match self {
             Self::Run { id, value } if value.len() > RECORD_BYTES_MAX => {
-                tracing::warn!(run = %id, bytes = value.len(), "run is too large to send for history repair");
+                tracing::warn!(
+                    run = %id,
+                    bytes = value.len(),
+                    "run is too large to send for history repair"
+                );
                 Self::Run { id, value: Vec::new() }
             }
             Self::Run { .. } | Self::Definition { .. } | Self::Deed { .. } => self,
         }
     }
 
-    /// The run in it, if it is one.
+    /// Decodes the record if it is a run.
     pub(crate) fn run(&self) -> Result<Option<(RunId, Run)>, HistoryError> {
         match self {
             Self::Run { id, value } => trees::unpack(value).map(|run| Some((*id, run))),
@@ -70,18 +74,20 @@ impl Record {
     }
 }
 
-/// Some of the history, in its own order.
+/// A page of history records, in transfer order.
 #[derive(Debug)]
 pub(crate) struct Page {
-    /// None at the end.
+    /// Empty after the last page.
     pub(crate) records: Vec<Record>,
-    /// Runs were missing while it was read: there may be more than these.
+    /// The source was itself missing runs, so the transfer may be incomplete.
     pub(crate) has_gaps: bool,
 }
 
 impl History {
-    /// What comes after `after`, for another node: about `bytes_max` bytes, nothing at the end.
-    /// Runs first, so that the definition of each comes after it, whatever is added meanwhile.
+    /// Exports about `bytes_max` bytes of records after the cursor. The page is empty at the end.
+    ///
+    /// Runs come first, so that each run's definition follows it even if runs are added
+    /// concurrently.
     pub(crate) fn page(
         &self,
         after: Option<RecordId>,
@@ -111,12 +117,12 @@ impl History {
                 break;
             }
         }
-        // Asked twice: a snapshot may have begun to take its place meanwhile, or have ended.
+        // Check again: a snapshot installation may have started or finished in the meantime.
         Ok(Page { records: page, has_gaps: had_gaps || self.is_missing_runs()? })
     }
 
-    /// Replaces everything by what another node exported when it had applied at least
-    /// `index`. Of its runs, those that are `live` at `index` are left to the log.
+    /// Replaces the history with the export of a node that had applied at least `index`. Skips runs
+    /// that are `live` at `index`, because the log will archive them.
     pub(crate) fn replace(
         &self,
         records: impl FnMut() -> io::Result<Option<Record>>,
@@ -125,19 +131,19 @@ impl History {
     ) -> Result<(), HistoryError> {
         let (trees, mut refill) = (self.trees()?, self.pruned());
         *refill = None;
-        // Until it is through, neither another node nor the next start may take it for whole.
+        // Until this finishes, neither a peer nor a restart may treat the history as complete.
         trees.meta.insert(MISSING, Vec::new())?;
         trees.meta.remove(DURABLE)?;
         trees.sync()?;
         self.staged().clear();
         trees.clear()?;
-        self.take_in(records, live)?;
+        self.import(records, live)?;
         trees.meta.remove(MISSING)?;
         self.checkpoint(index)
     }
 
-    /// As [`replace`](Self::replace), from a node that has lost runs: what is here stays, as it may
-    /// be the last copy, and the rest is missing here, too.
+    /// Like [`replace`](Self::replace), for an export from a node that has lost runs. Keeps the
+    /// local records, which may be the last copy, and marks this history as incomplete too.
     pub(crate) fn merge(
         &self,
         records: impl FnMut() -> io::Result<Option<Record>>,
@@ -145,14 +151,14 @@ impl History {
         index: LogIndex,
     ) -> Result<(), HistoryError> {
         let mut refill = self.pruned();
-        // One that is under way has asked for less than is missing now.
+        // Abort any repair in progress: it covers less than is missing now.
         *refill = None;
         self.trees()?.meta.insert(MISSING, Vec::new())?;
-        self.take_in(records, live)?;
+        self.import(records, live)?;
         self.checkpoint(index)
     }
 
-    fn take_in(
+    fn import(
         &self,
         mut records: impl FnMut() -> io::Result<Option<Record>>,
         live: &BTreeSet<RunId>,
@@ -164,16 +170,17 @@ impl History {
         trees.drop_undefined_runs()
     }
 
-    /// Begins to take in what another node has, if anything is missing. That node must have applied
-    /// as much as this. Waits for a snapshot that is being installed, as the two that follow do.
+    /// Starts a repair if runs are missing, and returns whether it did. The peer must have applied
+    /// at least as much as this node. All three repair methods block while a snapshot is being
+    /// installed.
     pub(crate) fn begin_refill(&self) -> Result<bool, HistoryError> {
         let mut refill = self.pruned();
         *refill = self.is_missing_runs()?.then(BTreeSet::new);
         Ok(refill.is_some())
     }
 
-    /// Adds what another node has, except what is `live` here or was pruned meanwhile. `false` where
-    /// a snapshot has come in between: that is the end of this refill.
+    /// Imports a peer's records, except runs that are `live` here or were pruned since the repair
+    /// began. Returns `false` if a snapshot has aborted the repair.
     pub(crate) fn refill(
         &self,
         records: Vec<Record>,
@@ -190,7 +197,7 @@ impl History {
         Ok(true)
     }
 
-    /// Ends a refill: nothing is missing any more. `false` where a snapshot has come in between.
+    /// Ends a repair and marks the history complete. Returns `false` if a snapshot has aborted it.
     pub(crate) fn end_refill(&self) -> Result<bool, HistoryError> {
         let (trees, mut refill) = (self.trees()?, self.pruned());
         if refill.take().is_none() {
@@ -218,7 +225,7 @@ mod tests {
     const INDEX: LogIndex = LogIndex(2);
     const NONE: &BTreeSet<RunId> = &BTreeSet::new();
 
-    /// Far longer than a thread takes that nothing holds back.
+    /// Much longer than an unblocked thread needs.
     const HEAD_START: Duration = Duration::from_millis(200);
 
     fn retired() -> Vec<Retired> {
@@ -234,7 +241,7 @@ mod tests {
         state.apply(INDEX, entry(60_000, Command::AdvanceClock(AdvanceClock {}))).retired
     }
 
-    /// A history that was lost, and that another node has begun to refill.
+    /// A lost history whose repair has begun.
     fn refilling() -> (History, TempDir) {
         let dir = tempfile::tempdir().unwrap();
         let history = History::open_or_set_aside(&dir.path().join("history"), INDEX).unwrap();
@@ -252,7 +259,7 @@ mod tests {
         records
     }
 
-    /// Replaces the history, and does something between the run and its definition.
+    /// Replaces the history, calling `meanwhile` between the run and its definition.
     fn replace(history: &History, mut meanwhile: impl FnMut()) {
         let mut records = records().into_iter();
         let next = || {
@@ -265,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_refill_takes_nothing_from_a_snapshot_that_is_coming_in() {
+    fn ending_repair_does_not_drop_runs_of_incoming_snapshot() {
         let (history, _dir) = refilling();
         thread::scope(|scope| {
             replace(&history, || {
@@ -277,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn half_of_a_snapshot_is_not_handed_on_for_all_there_is() {
+    fn partly_installed_snapshot_is_exported_as_incomplete() {
         let (history, _dir) = refilling();
         history.end_refill().unwrap();
         replace(&history, || assert!(history.page(None, usize::MAX).unwrap().has_gaps));
@@ -285,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refill_that_a_snapshot_has_overtaken_brings_back_nothing_that_was_pruned() {
+    fn repair_aborted_by_snapshot_does_not_restore_pruned_runs() {
         let (history, _dir) = refilling();
         replace(&history, || ());
         history.prune(&[RUN]).unwrap();
@@ -295,11 +302,11 @@ mod tests {
     }
 
     #[test]
-    fn apply_waits_with_a_run_while_a_refill_tidies_up() {
+    fn storing_a_run_waits_for_repair_cleanup() {
         let (history, _dir) = refilling();
         history.stage(&retired());
         thread::scope(|scope| {
-            let _tidying = history.pruned();
+            let _guard = history.pruned();
             scope.spawn(|| history.store_staged().unwrap());
             thread::sleep(HEAD_START);
             assert_eq!(history.page(None, usize::MAX).unwrap().records, []);

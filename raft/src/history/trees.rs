@@ -1,4 +1,4 @@
-//! The trees of the store, and what is written into them.
+//! The history's trees, and the order of writes that keeps them consistent after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(super) struct Trees {
     pub(super) by_workflow: Box<dyn Tree>,
     pub(super) deeds: Box<dyn Tree>,
     pub(super) meta: Box<dyn Tree>,
-    /// The last deed that was there at the start.
+    /// The number of the newest audit record when the store was opened.
     last_deed: u64,
 }
 
@@ -45,8 +45,8 @@ impl Trees {
         })
     }
 
-    /// Writes a run, unless it is there: after a start all since the last snapshot come again. What
-    /// is written last of one is there only with all the rest.
+    /// Writes a run unless it is already stored, since a restart replays all runs after the last
+    /// snapshot. The `by_workflow` key is written last, so its presence implies a complete write.
     pub(super) fn store(&self, retired: &Retired) -> Result<(), HistoryError> {
         let Retired { id, run, definition } = retired;
         if let Some(position) = Position::of(retired)
@@ -61,12 +61,12 @@ impl Trees {
         self.insert_run(*id, run, pack(&**run))
     }
 
-    /// Writes what somebody did, unless it is there.
+    /// Writes an audit record unless it is already stored.
     pub(super) fn store_deed(&self, deed: &Deed) -> Result<(), HistoryError> {
         if deed.number <= self.last_deed { Ok(()) } else { deeds::store(&*self.deeds, deed) }
     }
 
-    /// The run before its indexes: what is listed can be read.
+    /// Writes the run before its index entries, so that every listed run can be read.
     fn insert_run(&self, id: RunId, run: &Run, value: Vec<u8>) -> Result<(), HistoryError> {
         let Some(position) = Position::of_run(id, run) else { return Ok(()) };
         self.uses.insert(&index::use_key(run.definition, id), Vec::new())?;
@@ -77,7 +77,7 @@ impl Trees {
         Ok(())
     }
 
-    /// Changes nothing that an index tells.
+    /// Amends a stored run. Amendments never change indexed fields.
     pub(super) fn amend(
         &self,
         id: RunId,
@@ -90,11 +90,11 @@ impl Trees {
         self.runs.insert(&run_key(id), pack(&run))
     }
 
-    /// The run after all that leads to it: what was cut short can be repeated.
+    /// Deletes the run after its index entries, so that an interrupted prune can be repeated.
     pub(super) fn prune(&self, id: RunId) -> Result<(), HistoryError> {
         let Some(run) = self.run(id)? else { return Ok(()) };
-        // Those that its tasks waited for go with it, and theirs with them. Retention has them go
-        // before it, a bounded number at a time.
+        // Awaited child runs are pruned recursively. Retention normally prunes them first, in
+        // bounded batches.
         for child in run.tasks.iter().flat_map(|task| &task.children) {
             if self.run(child.run)?.is_some_and(|found| found.is_awaited()) {
                 self.prune(child.run)?;
@@ -117,7 +117,7 @@ impl Trees {
         self.runs.get(&run_key(id))?.map(|value| unpack(&value)).transpose()
     }
 
-    /// Adds a run behind those that its tasks waited for, as long as `all` are fewer than `max`.
+    /// Appends a run after its awaited child runs, until `all` holds `max` ids.
     pub(super) fn gather(
         &self,
         id: RunId,
@@ -162,8 +162,8 @@ impl Trees {
         }
     }
 
-    /// Drops runs that were pruned while they were exported, and their definition with them;
-    /// and definitions whose runs are all live yet.
+    /// Drops runs without a definition, which were pruned during the export. Also drops definitions
+    /// that no archived run uses.
     pub(super) fn drop_undefined_runs(&self) -> Result<(), HistoryError> {
         let mut used = BTreeSet::new();
         for item in self.uses.range(ALL) {
@@ -199,7 +199,7 @@ impl Trees {
         lists.into_iter().chain(values).try_for_each(|tree| tree.clear())
     }
 
-    /// A run with what it executed, which is read once for all runs with the same `known`.
+    /// Decodes a run and loads its definition. `known` caches definitions across calls.
     pub(super) fn retired(
         &self,
         id: RunId,
@@ -211,7 +211,7 @@ impl Trees {
             Arc::clone(found)
         } else {
             let found = self.definitions.get(&run.definition.0.to_be_bytes())?;
-            // Without one only while it is being pruned.
+            // The definition is missing only while the run is being pruned.
             let Some(found) = found else { return Ok(None) };
             let found = Arc::new(unpack(&found)?);
             known.insert(run.definition, Arc::clone(&found));

@@ -1,4 +1,4 @@
-//! Power cuts and failures: the identity is the one before or the one after, and never broken.
+//! Crash tests: after a power cut or I/O error, the identity file has its old or its new value.
 
 use super::*;
 use crate::sim_disk::{SimDisk, random};
@@ -12,9 +12,9 @@ fn record(incarnation: u64) -> Record {
     Record { format, cluster: ClusterId(0xfeed), node: 3, incarnation, floor }
 }
 
-/// The incarnation that a disk holds; 0 if there is no identity.
+/// The incarnation stored on `disk`, or 0 if there is no identity.
 #[track_caller]
-fn found_on(disk: &SimDisk, when: &str) -> u64 {
+fn stored_incarnation(disk: &SimDisk, when: &str) -> u64 {
     let found = read(disk).unwrap_or_else(|error| panic!("{when}: {error}"));
     let incarnation = found.map_or(0, |found| found.incarnation);
     assert!(found.is_none_or(|found| found == record(incarnation)), "{when}: {found:?}");
@@ -22,18 +22,18 @@ fn found_on(disk: &SimDisk, when: &str) -> u64 {
 }
 
 #[test]
-fn wherever_the_power_is_cut_no_change_is_half_made_or_lost() {
+fn identity_writes_are_atomic_and_durable_across_power_cuts() {
     let disk = SimDisk::default();
-    let mut made = vec![(0, 0)];
+    let mut written = vec![(0, 0)];
     for incarnation in 1..=CHANGES {
         write(&disk, &record(incarnation)).unwrap();
-        made.push((disk.time(), incarnation));
+        written.push((disk.time(), incarnation));
     }
     let mut images = 0;
     for time in 0..=disk.time() {
-        let least = made.iter().rev().find(|(at, _)| *at <= time).map_or(0, |(_, last)| *last);
+        let least = written.iter().rev().find(|(at, _)| *at <= time).map_or(0, |(_, last)| *last);
         for image in disk.cut_at(time, &mut random(time as u64)) {
-            let found = found_on(&SimDisk::new(image), &format!("cut at {time}"));
+            let found = stored_incarnation(&SimDisk::new(image), &format!("cut at {time}"));
             assert!((least..=least + 1).contains(&found), "cut at {time}: {found} after {least}");
             images += 1;
         }
@@ -42,39 +42,39 @@ fn wherever_the_power_is_cut_no_change_is_half_made_or_lost() {
 }
 
 #[test]
-fn whatever_fails_the_next_start_finds_a_sound_identity_and_makes_it_durable() {
-    let sound = SimDisk::default();
-    (1..=CHANGES).for_each(|incarnation| write(&sound, &record(incarnation)).unwrap());
-    assert!(sound.tries() > 20, "{}", sound.tries());
-    for failing in 1..=sound.tries() {
+fn restart_after_io_error_finds_valid_identity_and_makes_it_durable() {
+    let healthy = SimDisk::default();
+    (1..=CHANGES).for_each(|incarnation| write(&healthy, &record(incarnation)).unwrap());
+    assert!(healthy.tries() > 20, "{}", healthy.tries());
+    for failing in 1..=healthy.tries() {
         let (disk, when) = (SimDisk::default(), format!("try {failing} failed"));
         disk.fail_try(failing);
         let failed = (1..=CHANGES).find(|&next| write(&disk, &record(next)).is_err());
         let last = failed.expect("one of them fails") - 1;
         disk.fail_try(0);
         for image in disk.cut_at(disk.time(), &mut random(failing as u64)) {
-            let found = found_on(&SimDisk::new(image), &when);
+            let found = stored_incarnation(&SimDisk::new(image), &when);
             assert!((last..=last + 1).contains(&found), "{when}: {found} after {last}");
         }
-        // Each start makes a change, whatever it found.
-        let next = found_on(&disk, &when) + 1;
+        // Every start writes the identity, regardless of what it read.
+        let next = stored_incarnation(&disk, &when) + 1;
         write(&disk, &record(next)).unwrap();
         for image in disk.cut_at(disk.time(), &mut random(failing as u64)) {
             let when = format!("{when}, and the node came back");
-            assert_eq!(found_on(&SimDisk::new(image), &when), next, "{when}");
+            assert_eq!(stored_incarnation(&SimDisk::new(image), &when), next, "{when}");
         }
     }
 }
 
 #[test]
-fn an_identity_without_room_is_the_one_before() {
+fn full_disk_keeps_previous_identity() {
     let disk = SimDisk::default();
     write(&disk, &record(1)).unwrap();
     disk.fill(true);
     let refused = io::Error::from(write(&disk, &record(2)).unwrap_err());
     assert!(crate::storage::is_full(&refused), "{refused}");
-    assert_eq!(found_on(&disk, "without room"), 1);
+    assert_eq!(stored_incarnation(&disk, "disk full"), 1);
     disk.fill(false);
     write(&disk, &record(2)).unwrap();
-    assert_eq!(found_on(&disk, "with room"), 2);
+    assert_eq!(stored_incarnation(&disk, "space freed"), 2);
 }

@@ -1,4 +1,4 @@
-//! The connection to a peer, and how the two make sure who the other is.
+//! A reconnecting peer connection, and the greeting that verifies both nodes' identities.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -16,24 +16,24 @@ use crate::state_machine::Replica;
 /// How long a peer may take to accept a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
 
-/// How long a peer may take to write down who this node is: a second or two on a slow disk.
+/// How long a peer may take to persist this node's identity. A slow disk needs a second or two.
 const GREET_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Between two times that the others hear up to where this node's log is durable.
+/// The interval at which this node reports its durable log index to the other voters.
 const REMIND_EVERY: Duration = Duration::from_secs(60);
 
-/// How long a connection may bring no answer before it is given up for a new one.
+/// How long a connection may go without a response before it is replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// The connection to a peer; opened when needed, and again when it is of no use any more.
+/// A connection to a peer, opened on demand and reopened when it becomes unusable.
 #[derive(Debug)]
 pub(super) struct Line {
     link: Option<Link>,
-    /// The next one, if any. To open it takes some round trips, and the library waits for a heartbeat
-    /// no longer than until the next: so this goes on when nobody waits for it, or nodes that are ten
-    /// milliseconds apart would never be connected.
+    /// The connection attempt in progress, if any. Connecting takes several round trips, but
+    /// openraft cancels a heartbeat when the next one is due. The attempt therefore runs in the
+    /// background; otherwise nodes 10 ms apart would never connect.
     opening: JoinSet<Result<Link, String>>,
-    /// How old a link may be.
+    /// The age at which a connection is replaced.
     age_max: Duration,
 }
 
@@ -47,11 +47,11 @@ impl Line {
         to: (u64, &str),
         network: &Network,
     ) -> Result<Link, String> {
-        // What nobody waited for: a failure of that time says nothing any more.
+        // Collect attempts whose caller gave up. Their failures are stale, so ignore them.
         while let Some(opened) = self.opening.try_join_next() {
             self.link = opened.ok().and_then(Result::ok).or_else(|| self.link.take());
         }
-        let link = self.link.take_if(|link| !is_of_use(link) || link.age() > self.age_max);
+        let link = self.link.take_if(|link| !is_usable(link) || link.age() > self.age_max);
         drop(link);
         if let Some(link) = &self.link {
             return Ok(link.clone());
@@ -59,7 +59,7 @@ impl Line {
         if self.opening.is_empty() {
             let Network { credentials, peers, replica, .. } = network.clone();
             let (id, address) = to;
-            // It may have moved since this client was made.
+            // The peer's address may have changed since this client was created.
             let address = replica.address_of(id).unwrap_or_else(|| address.to_owned());
             self.opening.spawn(machine::task(async move {
                 connect(credentials, &peers, &replica, id, &address).await
@@ -71,8 +71,8 @@ impl Line {
     }
 }
 
-/// Connects to a node of the group. Afterwards each of the two knows that the other is who it
-/// was, with all that it had.
+/// Connects to a peer and exchanges greetings. On success, each node has verified the other's
+/// identity and that the other has lost no acknowledged data.
 async fn connect(
     own: Credentials,
     peers: &Arc<Peers>,
@@ -82,17 +82,19 @@ async fn connect(
 ) -> Result<Link, String> {
     let link = Link::open(address, own, Service::Raft, CONNECT_DEADLINE).await;
     let link = link.map_err(|error| error.to_string())?;
-    let told = link.call(&PeerAsk::Greet(peers.standing()), GREET_DEADLINE).await;
-    let told = told.map_err(|error| error.to_string())?;
-    let greeted = if let PeerTold::GreetedAbsent(other, entry) = told {
+    let response = link.call(&PeerAsk::Greet(peers.standing()), GREET_DEADLINE).await;
+    let response = response.map_err(|error| error.to_string())?;
+    let greeted = if let PeerTold::GreetedAbsent(other, entry) = response {
         if replica.was_member_before(peers.node(), entry) {
             peers.leave();
             return Err("this node was removed".to_owned());
         }
-        // The other has yet to hear that it was let in.
+        // The peer has not yet learned that this node joined.
         Ok(other)
     } else {
-        let PeerTold::Greeted(greeted) = told else { return Err(unexpected(&told).to_string()) };
+        let PeerTold::Greeted(greeted) = response else {
+            return Err(unexpected(&response).to_string());
+        };
         greeted
     };
     let other = greeted.map_err(|past| {
@@ -105,15 +107,16 @@ async fn connect(
     match peers.hear(other).await {
         Ok(()) => Ok(link),
         Err(past) => {
-            // It stops when it hears this; if it does not hear it, it is told again.
+            // The peer stops when it receives this. If the message is lost, the next connection
+            // resends it.
             drop(link.ask(&PeerAsk::Forgot(past)).await);
             Err("the peer has lost data that it had acknowledged".to_owned())
         }
     }
 }
 
-/// Tells the other voters from time to time up to where the log of this node is durable, as
-/// long as the node is there.
+/// Periodically reports this node's durable log index to the other voters, until the node is
+/// dropped.
 pub(crate) async fn remind_others(node: Weak<Inner>) {
     loop {
         tokio::time::sleep(REMIND_EVERY).await;
@@ -131,8 +134,8 @@ pub(crate) async fn remind_others(node: Weak<Inner>) {
     }
 }
 
-/// Whether a connection is to be kept. Asked before each use and not when an answer is missed:
-/// the library may be tired of waiting long before that.
-fn is_of_use(link: &Link) -> bool {
+/// Whether to keep a connection. Checked before each use rather than on a missed response, because
+/// openraft may cancel the call long before that.
+fn is_usable(link: &Link) -> bool {
     !link.is_broken() && !link.is_silent(SILENCE_MAX)
 }

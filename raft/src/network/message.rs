@@ -1,4 +1,4 @@
-//! What peers ask each other, and what they answer.
+//! Peer RPC requests and responses.
 
 use openraft::alias::VoteOf;
 use openraft::raft::{
@@ -11,35 +11,36 @@ use crate::peers::{Past, Standing};
 use crate::snapshot::Section;
 use crate::types::TypeConfig;
 
-/// A question to a peer.
+/// A request to a peer.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(crate) enum PeerAsk {
-    /// Who asks: the first question on each connection.
+    /// Identifies the caller. The first request on each connection.
     Greet(Standing),
-    /// One of a series, to be handled in order; answered with [`PeerTold::Stream`].
+    /// A pipelined append, handled in order and answered with [`PeerTold::Stream`].
     Stream(AppendEntriesRequest<TypeConfig>),
-    /// By itself: a heartbeat.
+    /// A standalone append, used for heartbeats.
     Append(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<TypeConfig>),
     PreVote(VoteRequest<TypeConfig>),
     TransferLeader(TransferLeaderRequest<TypeConfig>),
-    /// A piece of a snapshot, in order; the last is answered when all is installed.
+    /// A snapshot section, sent in order. The last is answered once the snapshot is installed.
     Snapshot(VoteOf<TypeConfig>, Section),
-    /// What is remembered of it, and is not so. Not answered.
+    /// Reports that the receiver has lost data: the sender recorded this watermark for it. Has no
+    /// response.
     Forgot(Past),
-    /// Whether it is still there, while it installs a snapshot.
+    /// A liveness check while the peer installs a snapshot.
     Ping,
 }
 
 impl PeerAsk {
-    /// Whether it is refused by a node without room: what is to be stored, and to lead.
+    /// Whether a node with a full disk refuses this request: it would store data or become leader.
     pub(crate) fn takes_room(&self, node: u64) -> bool {
         match self {
             Self::Stream(request) | Self::Append(request) => !request.entries.is_empty(),
             Self::Snapshot(..) => true,
             Self::TransferLeader(request) => *request.to_node_id() == node,
-            // A vote takes a few bytes, which are there.
+            // A vote needs only a few bytes, which are still available.
             Self::Greet(_) | Self::Vote(_) | Self::PreVote(_) | Self::Forgot(_) | Self::Ping => {
                 false
             }
@@ -47,22 +48,22 @@ impl PeerAsk {
     }
 }
 
-/// What a peer answers.
+/// A response from a peer.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(crate) enum PeerTold {
-    /// Who answers, or what is remembered of who asked, and is not so.
+    /// The responder's claim, or its watermark for the caller if the caller's claim contradicts it.
     Greeted(Result<Standing, Past>),
     Stream(StreamAppendResult<TypeConfig>),
     Append(AppendEntriesResponse<TypeConfig>),
     Vote(VoteResponse<TypeConfig>),
     TransferLeader(TransferLeaderResponse<TypeConfig>),
-    /// More sections, please.
+    /// Ready for the next snapshot section.
     More,
     Installed(SnapshotResponse<TypeConfig>),
-    /// It cannot, and why.
+    /// The request failed for the given reason.
     Failed(String),
-    /// As `Greeted`, and that who asked is no member as of this committed entry.
+    /// Like `Greeted`, but the caller is not a member as of this committed entry.
     GreetedAbsent(Standing, u64),
     Pong,
 }

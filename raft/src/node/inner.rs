@@ -1,4 +1,4 @@
-//! The node behind its handles: its parts, its tasks and its end.
+//! The state shared by a node's handles, its background tasks and its shutdown.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,7 +32,7 @@ pub(crate) struct Inner {
     pub(crate) raft: Raft,
     pub(crate) replica: Arc<Replica>,
     pub(crate) peers: Arc<Peers>,
-    /// To read what was; `None` once the node has stopped.
+    /// The log, for reading past entries. `None` once the node has stopped.
     pub(crate) log: Mutex<Option<LogStore>>,
     pub(crate) storage: Storage,
     pub(crate) proposals: Arc<Proposals>,
@@ -41,14 +41,14 @@ pub(crate) struct Inner {
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) contact: Contact,
     pub(crate) agreement: Mutex<Agreement>,
-    /// The ids of learners that were added for nodes which are yet to start, by their addresses.
-    /// In memory only, so that each is given to one node at the most.
+    /// The ids of learners added for nodes that have not started yet, by address. Kept only in
+    /// memory, so that each id is given to at most one node.
     pub(crate) announced: Mutex<BTreeMap<String, u64>>,
-    /// Set while another node is to take over because this one has no room.
+    /// Set while this node transfers leadership because its disk is full.
     pub(crate) is_handing_over: AtomicBool,
     /// Why the node stopped, once it has.
     pub(crate) stopped: watch::Sender<Option<String>>,
-    /// Cancelled when the node stops: connections end.
+    /// Cancelled when the node stops, which closes its connections.
     pub(crate) stopping: CancellationToken,
     pub(crate) tasks: Mutex<Vec<AbortHandle>>,
     numbers: AtomicU64,
@@ -103,7 +103,7 @@ impl Inner {
         }
     }
 
-    /// Runs a task that ends with the node.
+    /// Spawns a task that is aborted when the node stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let handle = machine::spawn(task).abort_handle();
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(handle);
@@ -114,15 +114,15 @@ impl Inner {
         tasks.iter().for_each(AbortHandle::abort);
     }
 
-    /// A number that no other caller of this got.
+    /// Returns a number that is unique within this node's lifetime.
     pub(crate) fn next_number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Stops for good: no more votes, acknowledgements or answers. Waits until that is so.
+    /// Stops the node permanently. Returns once it no longer votes, acknowledges or responds.
     pub(crate) async fn stop(self: &Arc<Self>, reason: String) {
         if !self.is_stopping.swap(true, Ordering::AcqRel) {
-            // By a task of its own: whoever waits may give up.
+            // Use a separate task, so that shutdown completes even if the caller is cancelled.
             let inner = Arc::clone(self);
             machine::spawn(async move {
                 inner.end().await;
@@ -130,7 +130,7 @@ impl Inner {
                 inner.abort_tasks();
             });
         }
-        // The sender is in our hands.
+        // Cannot fail: `self` owns the sender.
         let _ = self.stopped.subscribe().wait_for(Option::is_some).await;
     }
 
@@ -141,13 +141,13 @@ impl Inner {
         if self.raft.shutdown().await.is_err() {
             tracing::warn!("the Raft core stopped with an error");
         }
-        self.leadership.send_modify(|known| known.leads = false);
+        self.leadership.send_modify(|leadership| leadership.leads = false);
         *self.log.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let replica = Arc::clone(&self.replica);
-        // Saves replaying what the log has of it, and lets go of sled's files.
+        // Checkpoint the history to shorten the next replay, then close sled's files.
         let closed = machine::blocking(move || {
             let index = *replica.applied.borrow();
-            // What has failed is not tried again: it might seem to succeed.
+            // Never retry after a storage failure: the fsync could falsely succeed.
             let has_failed = replica.storage.has_failed();
             let checkpoint = if has_failed { Ok(()) } else { replica.history.checkpoint(index) };
             replica.history.close();

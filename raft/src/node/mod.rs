@@ -1,4 +1,4 @@
-//! A member of the cluster: the handle that the rest of Quorate holds.
+//! [`Node`], the handle through which the rest of Quorate uses the Raft group.
 
 mod inner;
 
@@ -26,60 +26,59 @@ pub(crate) use inner::Inner;
 
 pub(crate) type Raft = crate::types::Raft<StateMachine>;
 
-/// How long to wait for a change before a leader is looked for again.
+/// How long to wait for a leadership change before retrying a request.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a member that is asked to let a node in may take to answer at all.
+/// Timeout for connecting to the seed node when joining.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
-/// How long a node that goes down waits for another to take over.
+/// How long a node that shuts down waits for the leadership transfer.
 const HAND_OVER_DEADLINE: Duration = Duration::from_secs(1);
 
-/// A member of the cluster. A cheap handle: clones are the same node, which goes down with
-/// [`shutdown`](Self::shutdown), or hard with the last handle.
+/// A cluster member. Clones are cheap and refer to the same node. [`shutdown`](Self::shutdown)
+/// stops it gracefully, and dropping the last handle stops it abruptly.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) inner: Arc<Inner>,
 }
 
 impl Node {
-    /// Opens the node in a data directory, and lets it take part in the cluster.
+    /// Opens the node in a data directory and starts participating in the cluster.
     ///
     /// # Errors
     ///
-    /// If the directory cannot be trusted, or holds no or another node than asked for.
+    /// If the directory is corrupt, holds no node, or holds a different node than requested.
     pub async fn open(options: Options) -> Result<Self, OpenError> {
         crate::open::open(options).await
     }
 
-    /// Its id: never used before it, and never after.
+    /// The node's id. Ids are never reused.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.inner.id
     }
 
-    /// Its cluster.
+    /// The id of the node's cluster.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.inner.credentials.cluster
     }
 
-    /// What it says and asks of others who connect.
+    /// The credentials that the node presents to peers and requires from them.
     #[must_use]
     pub fn credentials(&self) -> Credentials {
         self.inner.credentials
     }
 
-    /// Commits a request, wherever the leader is, and answers once it is applied there and
-    /// here. While there is no leader, waits for one; a request with an idempotency key is
-    /// repeated when its outcome is unknown, as long as `deadline` allows.
+    /// Commits a request through the leader and returns once it is applied there and on this node.
+    /// Waits for a leader if there is none. A request with an idempotency key is retried until
+    /// `deadline` if its outcome is unknown.
     ///
-    /// If it is committed but this node does not catch up with it in time, the answer comes
-    /// all the same.
+    /// A committed request succeeds even if this node does not apply it in time.
     ///
     /// # Errors
     ///
-    /// See [`ProposeError`]; only after [`ProposeError::Unknown`] may it still happen.
+    /// See [`ProposeError`]. Only after [`ProposeError::Unknown`] can the request still commit.
     pub async fn propose(
         &self,
         request: Request,
@@ -87,19 +86,19 @@ impl Node {
     ) -> Result<Committed, ProposeError> {
         let until = Instant::now() + deadline;
         self.check_format(&request, deadline).await?;
-        let told = self.ask_leader(&What::Propose(Box::new(request)), until).await?;
-        let Told::Committed(committed) = told else { return Err(unexpected(&told)) };
-        // Late or not, this is the answer.
+        let response = self.ask_leader(&What::Propose(Box::new(request)), until).await?;
+        let Told::Committed(committed) = response else { return Err(unexpected(&response)) };
+        // The request is committed, so return it even if the local apply times out.
         let _ = self.inner.wait_applied(committed.index, until).await;
         Ok(committed)
     }
 
-    /// Commits requests in one entry, if this node leads in exactly `term`. For the leader's
-    /// own loops: passes when others are refused for overload.
+    /// Commits requests in one entry if this node is the leader in exactly `term`. Meant for the
+    /// leader's own loops, so it bypasses overload shedding.
     ///
     /// # Errors
     ///
-    /// [`ProposeError::NoLeader`] once the term is over.
+    /// [`ProposeError::NoLeader`] once the term has ended.
     pub async fn propose_as(
         &self,
         term: u64,
@@ -113,14 +112,14 @@ impl Node {
         self.inner.submit(requests, Some(term), Instant::now() + deadline).await
     }
 
-    /// Waits until this node has applied everything that was committed when this was called,
-    /// as confirmed by a quorum; answers up to where that is.
+    /// The barrier for linearizable reads. Waits until this node has applied everything committed
+    /// before the call, as confirmed by a quorum, and returns that read index.
     ///
     /// # Errors
     ///
-    /// [`ProposeError::NoLeader`] if no leader could confirm in time, or this node did not
-    /// catch up; [`ProposeError::DiskFull`] if it did not because it has no room for what is
-    /// new. Then it can still answer with what it has.
+    /// [`ProposeError::NoLeader`] if no leader confirmed in time or this node did not catch up.
+    /// [`ProposeError::DiskFull`] if it did not catch up because its disk is full; it can still
+    /// serve stale reads.
     pub async fn catch_up(&self, deadline: Duration) -> Result<LogIndex, ProposeError> {
         if mutant::is("M20") {
             return Ok(*self.inner.replica.applied.borrow());
@@ -129,7 +128,7 @@ impl Node {
         let index = match self.ask_leader(&What::ReadIndex, until).await {
             Ok(Told::Index(index)) => index,
             Ok(other) => return Err(unexpected(&other)),
-            // A read leaves nothing behind that could be unknown.
+            // A read has no side effects, so its outcome is never unknown.
             Err(ProposeError::Unknown) => return Err(ProposeError::NoLeader { leader: None }),
             Err(error) => return Err(error),
         };
@@ -142,14 +141,14 @@ impl Node {
         }
     }
 
-    /// Has a quorum confirm that this node leads in `term`, now or later than this is called,
-    /// and waits until it has applied everything that was committed before: what the state
-    /// says from then on is not older than the call.
+    /// Confirms with a quorum that this node is the leader in `term` at some point after the call,
+    /// then waits until all earlier commits are applied. Later reads of the state are at least as
+    /// recent as the call.
     ///
     /// # Errors
     ///
-    /// [`ProposeError::NoLeader`] if it does not, no quorum answers in time, or applying takes
-    /// too long.
+    /// [`ProposeError::NoLeader`] if this node is not that leader, or the quorum or the apply times
+    /// out.
     pub async fn confirm_leadership(
         &self,
         term: u64,
@@ -164,37 +163,37 @@ impl Node {
         }
     }
 
-    /// Shows the state as this node has applied it. Holds up apply: be quick, and wait for
-    /// nothing.
-    pub fn with_state<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        self.inner.replica.with_state(look)
+    /// Runs `read` on the locally applied state. This blocks apply, so `read` must be fast and must
+    /// not wait.
+    pub fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        self.inner.replica.with_state(read)
     }
 
-    /// Finished runs that left the live state, as this node has applied it.
+    /// The archive of finished runs, as applied on this node.
     #[must_use]
     pub fn history(&self) -> &History {
         &self.inner.replica.history
     }
 
-    /// What this node would stamp on an entry now: its wall clock, or later if the log is.
+    /// The timestamp for a new entry: the wall clock, or the log's time if that is later.
     #[must_use]
     pub fn log_time(&self) -> UnixMs {
         self.inner.replica.log_time()
     }
 
-    /// The time that people mean: that of this node's wall clock, but for leaps.
+    /// This node's wall-clock time, with clock jumps filtered out.
     #[must_use]
     pub fn wall_time(&self) -> UnixMs {
         self.inner.replica.clock.wall_time()
     }
 
-    /// Compares the clock of this node with those of the other voters, for half a second at the
-    /// most. It does so by itself once a minute; one that begins to lead had better know.
+    /// Compares this node's clock with the other voters' clocks, taking at most half a second. This
+    /// also happens automatically once a minute, but a new leader should not wait for that.
     pub async fn compare_clocks(&self) {
         self.inner.compare_clocks().await;
     }
 
-    /// By how much the wall clock of this node is off, if that is a leap that it does not follow.
+    /// The wall-clock jump that this node is currently ignoring, if any.
     #[must_use]
     pub fn clock_leap(&self) -> Option<Leap> {
         self.inner.replica.clock.leap()
@@ -206,46 +205,46 @@ impl Node {
         self.inner.replica.applied.subscribe()
     }
 
-    /// Waits until more than `index` is applied here, at most for `wait`; answers what is.
+    /// Waits up to `wait` for the applied index to exceed `index`, and returns the applied index.
     pub async fn applied_after(&self, index: LogIndex, wait: Duration) -> LogIndex {
         let mut applied = self.applied();
-        // Late or stopped: what is applied is the answer all the same.
+        // On timeout or shutdown, still return the current index.
         let _ = tokio::time::timeout(wait, applied.wait_for(|&applied| applied > index)).await;
         *self.inner.replica.applied.borrow()
     }
 
-    /// Who leads, as far as this node knows.
+    /// The current leader, as far as this node knows.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
     }
 
-    /// What the leader is to carry out, from now on. A receiver that lags is told, and starts
-    /// over from [`State::outstanding`].
+    /// Subscribes to the effects that the leader must execute. A lagging receiver gets an error and
+    /// must resynchronize from [`State::outstanding`].
     #[must_use]
     pub fn effects(&self) -> broadcast::Receiver<Arc<Effects>> {
         self.inner.replica.effects.subscribe()
     }
 
-    /// Every change from now on. A receiver that lags is told.
+    /// Subscribes to state change events. A lagging receiver gets an error.
     #[must_use]
     pub fn events(&self) -> broadcast::Receiver<(LogIndex, Event)> {
         self.inner.replica.events.subscribe()
     }
 
-    /// Runs that leave the live state, from now on: some seconds after they have ended.
+    /// Subscribes to runs as they are archived, a few seconds after they finish.
     #[must_use]
     pub fn retired(&self) -> broadcast::Receiver<Arc<Vec<Retired>>> {
         self.inner.replica.retired.subscribe()
     }
 
-    /// What the node keeps on its disk, by parts, in bytes.
+    /// The node's disk usage in bytes, by component.
     #[must_use]
     pub fn bytes_stored(&self) -> [(&'static str, u64); 3] {
         self.inner.storage.bytes_stored()
     }
 
-    /// When its newest snapshot was written, if there is one.
+    /// When the newest snapshot was written, if there is one.
     #[must_use]
     pub fn snapshot_written_at(&self) -> Option<SystemTime> {
         self.inner.storage.snapshot_written_at()
@@ -257,56 +256,56 @@ impl Node {
         self.inner.status()
     }
 
-    /// Waits until the node has stopped, by itself or by [`shutdown`](Self::shutdown), and
-    /// says why.
+    /// Waits until the node stops, on its own or through [`shutdown`](Self::shutdown), and returns
+    /// the reason.
     pub async fn stopped(&self) -> String {
         let mut stopped = self.inner.stopped.subscribe();
         let reason = stopped.wait_for(Option::is_some).await.map(|reason| reason.clone());
         reason.ok().flatten().unwrap_or_default()
     }
 
-    /// Lets a node in that is yet to start at `address`: mints its id, and makes it a learner.
-    /// It is given that id when it asks to join, unless another node leads by then; then it is
-    /// given a new one, and takes the place of the learner.
+    /// Allocates an id for a node that will start at `address`, and adds it as a learner. The node
+    /// receives that id when it joins. If the leader has changed by then, the node gets a new id
+    /// and replaces the learner.
     ///
     /// # Errors
     ///
-    /// See [`ProposeError`]. If it is unknown, try again: an id more does no harm, and a
-    /// learner that never came is replaced by the next at its address.
+    /// See [`ProposeError`]. An unknown outcome is safe to retry: an unused id is harmless, and a
+    /// learner that never started is replaced by the next one at its address.
     pub async fn announce(
         &self,
         address: &str,
         voter: bool,
         deadline: Duration,
     ) -> Result<Joined, ProposeError> {
-        let what = What::Announce { address: address.to_owned(), voter };
-        let told = self.ask_leader(&what, Instant::now() + deadline).await?;
-        let Told::Joined(joined) = told else { return Err(unexpected(&told)) };
+        let request = What::Announce { address: address.to_owned(), voter };
+        let response = self.ask_leader(&request, Instant::now() + deadline).await?;
+        let Told::Joined(joined) = response else { return Err(unexpected(&response)) };
         Ok(joined)
     }
 
-    /// Has a learner become a voter, as soon as it has caught up.
+    /// Promotes a learner to voter as soon as it has caught up.
     ///
     /// # Errors
     ///
     /// See [`ProposeError`].
     pub async fn promote(&self, node: u64, deadline: Duration) -> Result<(), ProposeError> {
-        let told = self.ask_leader(&What::Promote { node }, Instant::now() + deadline).await?;
-        done(&told)
+        let response = self.ask_leader(&What::Promote { node }, Instant::now() + deadline).await?;
+        expect_done(&response)
     }
 
-    /// Removes a node for good, dead or alive. To replace a dead node, remove it and have the
-    /// new one join.
+    /// Removes a node permanently, whether or not it is running. To replace a dead node, remove it
+    /// and let the new one join.
     ///
     /// # Errors
     ///
     /// See [`ProposeError`].
     pub async fn remove(&self, node: u64, deadline: Duration) -> Result<(), ProposeError> {
-        let told = self.ask_leader(&What::Remove { node }, Instant::now() + deadline).await?;
-        done(&told)
+        let response = self.ask_leader(&What::Remove { node }, Instant::now() + deadline).await?;
+        expect_done(&response)
     }
 
-    /// Hands leadership to another voter; to the one with most of the log if `None`.
+    /// Transfers leadership to another voter. `None` picks the most up-to-date one.
     ///
     /// # Errors
     ///
@@ -316,12 +315,12 @@ impl Node {
         to: Option<u64>,
         deadline: Duration,
     ) -> Result<(), ProposeError> {
-        let told = self.ask_leader(&What::Transfer { to }, Instant::now() + deadline).await?;
-        done(&told)
+        let response = self.ask_leader(&What::Transfer { to }, Instant::now() + deadline).await?;
+        expect_done(&response)
     }
 
-    /// Hands leadership over if it has it, and stops. Nothing that was acknowledged is lost
-    /// if this is left out.
+    /// Transfers leadership if this node is the leader, then stops. Skipping this call loses no
+    /// acknowledged write.
     pub async fn shutdown(&self) {
         let inner = &self.inner;
         if inner.raft.is_leader() {
@@ -333,10 +332,10 @@ impl Node {
         inner.stop("the node was shut down".to_owned()).await;
     }
 
-    /// Has the leader answer, be it this node or another; looks for one until `until`.
+    /// Sends a request to the leader, local or remote, retrying until `until`.
     pub(crate) async fn ask_leader(
         &self,
-        what: &What,
+        request: &What,
         until: Instant,
     ) -> Result<Told, ProposeError> {
         let mut leadership = self.leadership();
@@ -345,33 +344,34 @@ impl Node {
             if self.inner.stopping.is_cancelled() {
                 return Err(if in_doubt { ProposeError::Unknown } else { ProposeError::Stopping });
             }
-            let error = match self.ask_once(what, until).await {
-                Ok(told) => return Ok(told),
+            let error = match self.ask_once(request, until).await {
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             let unknown = error == ProposeError::Unknown;
             in_doubt |= unknown;
-            let again = error.is_no_leader() || (unknown && what.may_be_repeated());
+            let again = error.is_no_leader() || (unknown && request.may_be_repeated());
             if !again || Instant::now() + RETRY_PAUSE >= until {
                 return Err(self.final_error(error, in_doubt));
             }
-            // Either a new leader turns up, or the same may take it after all.
+            // Retry on a leadership change, or after a pause in case the same leader now accepts.
             let _ = tokio::time::timeout(RETRY_PAUSE, leadership.changed()).await;
         }
     }
 
-    async fn ask_once(&self, what: &What, until: Instant) -> Result<Told, ProposeError> {
+    async fn ask_once(&self, request: &What, until: Instant) -> Result<Told, ProposeError> {
         let leader = self.inner.leadership.borrow().leader.clone();
         match leader {
-            Some((id, _)) if id == self.inner.id => self.inner.answer(what, until).await,
+            Some((id, _)) if id == self.inner.id => self.inner.answer(request, until).await,
             Some((_, address)) => {
-                self.inner.forwarder.ask(self.inner.credentials, &address, what, until).await
+                self.inner.forwarder.ask(self.inner.credentials, &address, request, until).await
             }
             None => Err(ProposeError::NoLeader { leader: None }),
         }
     }
 
-    /// What to say at last: an earlier try may have been proposed, whatever became of the last.
+    /// The error to report. If an earlier attempt may have been proposed, the outcome is unknown
+    /// regardless of the last error.
     fn final_error(&self, error: ProposeError, in_doubt: bool) -> ProposeError {
         if in_doubt {
             return ProposeError::Unknown;
@@ -388,7 +388,7 @@ impl Node {
 }
 
 impl What {
-    /// Whether doing it twice is doing it once.
+    /// Whether the request is idempotent.
     fn may_be_repeated(&self) -> bool {
         match self {
             Self::Propose(request) => request.key.is_some(),
@@ -408,7 +408,7 @@ impl What {
     }
 }
 
-/// Asks a member of a cluster, any, for an id and to be taken in.
+/// Asks any member of a cluster to allocate an id and add this node.
 ///
 /// # Errors
 ///
@@ -420,15 +420,15 @@ pub async fn ask_to_join(
     voter: bool,
     deadline: Duration,
 ) -> Result<Joined, JoinError> {
-    let what = What::Join { address: advertise_address.to_owned(), voter };
+    let request = What::Join { address: advertise_address.to_owned(), voter };
     let until = Instant::now() + deadline;
     let own = Credentials { cluster: ClusterId::NONE, key };
-    // The other way in says only that there is no answer, and not why.
+    // Connect first to get a precise error. The forwarder only reports that there was no response.
     if let Err(error) = codec::connect(seed, own, Service::Forward, CONNECT_DEADLINE).await {
         return Err(JoinError::Unreachable { seed: seed.to_owned(), reason: error.to_string() });
     }
-    let told = Forwarder::default().ask(own, seed, &what, until).await;
-    match told {
+    let response = Forwarder::default().ask(own, seed, &request, until).await;
+    match response {
         Ok(Told::Joined(joined)) => Ok(joined),
         Ok(other) => Err(JoinError::Failed(unexpected(&other))),
         Err(ProposeError::Unknown) => Err(JoinError::Late { seed: seed.to_owned(), deadline }),
@@ -436,13 +436,13 @@ pub async fn ask_to_join(
     }
 }
 
-fn done(told: &Told) -> Result<(), ProposeError> {
-    if matches!(told, Told::Done) { Ok(()) } else { Err(unexpected(told)) }
+fn expect_done(response: &Told) -> Result<(), ProposeError> {
+    if matches!(response, Told::Done) { Ok(()) } else { Err(unexpected(response)) }
 }
 
-/// The answer to another question: no more is known than without one.
-fn unexpected(told: &Told) -> ProposeError {
-    tracing::error!(?told, "unexpected response type from the leader");
+/// Handles a response of the wrong type, which leaves the outcome unknown.
+fn unexpected(response: &Told) -> ProposeError {
+    tracing::error!(?response, "unexpected response type from the leader");
     ProposeError::Unknown
 }
 
@@ -459,16 +459,16 @@ mod tests {
     use crate::Start;
     use crate::types::{LogEntry, Membership};
 
-    const SOON: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
-    async fn found(dir: &std::path::Path) -> Node {
+    async fn bootstrap(dir: &std::path::Path) -> Node {
         let node = Node::open(Options::new(dir, "127.0.0.1:1", Start::Bootstrap)).await.unwrap();
-        node.leadership().wait_for(|known| known.leads).await.unwrap();
+        node.leadership().wait_for(|leadership| leadership.leads).await.unwrap();
         node
     }
 
     async fn wait_until(node: &Node, holds: impl Fn(&Status) -> bool) {
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + TIMEOUT;
         while !holds(&node.status()) {
             assert!(Instant::now() < deadline, "{:?}", node.status());
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -476,33 +476,33 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn stops_at_an_entry_that_it_cannot_read() {
+    async fn stops_at_undecodable_entry() {
         let dir = tempfile::tempdir().unwrap();
-        let node = found(dir.path()).await;
+        let node = bootstrap(dir.path()).await;
         let poison = LogEntry(vec![1, 255, 255, 255].into());
         let written = node.inner.raft.client_write(poison).await;
-        assert!(written.is_err(), "nobody is told that it was applied");
-        let reason = tokio::time::timeout(SOON, node.stopped()).await.unwrap();
+        assert!(written.is_err(), "the entry must not be reported as applied");
+        let reason = tokio::time::timeout(TIMEOUT, node.stopped()).await.unwrap();
         assert!(reason.contains("upgrade this node"), "{reason}");
         let mint = Command::MintNodeId(MintNodeId {}).into();
-        let refused = node.propose(mint, SOON).await;
+        let refused = node.propose(mint, TIMEOUT).await;
         assert_eq!(refused, Err(ProposeError::Stopping));
         drop(node);
 
-        // Whether the log says already that the entry is committed is a matter of timing: if
-        // so, the node does not start; if not, it stops as soon as it leads and commits it.
+        // Timing decides whether the log already marks the entry as committed. If it does, the node
+        // fails to start. Otherwise it stops once it becomes leader and commits the entry.
         let options = Options::new(dir.path(), "127.0.0.1:1", Start::Resume);
         let refused = match Node::open(options).await {
             Err(error) => error.to_string(),
-            Ok(node) => tokio::time::timeout(SOON, node.stopped()).await.unwrap(),
+            Ok(node) => tokio::time::timeout(TIMEOUT, node.stopped()).await.unwrap(),
         };
         assert!(refused.contains("upgrade this node"), "{refused}");
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn ends_a_change_of_the_membership_that_was_left_halfway() {
+    async fn completes_interrupted_membership_change() {
         let dir = tempfile::tempdir().unwrap();
-        let node = found(dir.path()).await;
+        let node = bootstrap(dir.path()).await;
         let raft = &node.inner.raft;
         let voters = BTreeSet::from([1]);
         let nodes = raft.metrics().borrow_watched().membership_config.clone();

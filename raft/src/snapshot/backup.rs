@@ -1,8 +1,8 @@
-//! Backups: snapshots that leave the cluster.
+//! Backups: snapshots exported from the cluster.
 //!
-//! They are what another node would get, but for one thing. That node has the log behind the
-//! snapshot, which brings what the history lacks and puts right what it has too early. Behind a
-//! backup there is nothing, so its history ends where its state does.
+//! A backup has the same format as a snapshot sent to a peer. A peer also receives the log after
+//! the snapshot, which corrects a history that is behind or ahead of the state. No log follows a
+//! backup, so its history must end exactly where its state does.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,42 +21,42 @@ use crate::codec;
 use crate::history::{History, Record};
 use crate::types::SnapshotMeta;
 
-/// What a backup holds.
+/// A summary of a backup's contents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Backup {
-    /// The last entry in it.
+    /// The index of the last included entry.
     pub index: u64,
     /// The term of that entry.
     pub term: u64,
-    /// The time of the log then. Whoever prints it has a form for times.
+    /// The log time at that entry. Not serialized, because callers format times themselves.
     #[serde(skip)]
     pub at: UnixMs,
-    /// The nodes of its cluster then, and where they were.
+    /// The cluster's nodes and their addresses at that entry.
     pub members: BTreeMap<u64, String>,
-    /// How many workflows there are.
+    /// The number of workflows.
     pub workflows: usize,
-    /// Runs that were under way, or had just ended.
+    /// The number of unfinished runs.
     pub runs_live: usize,
-    /// Finished runs in the history.
+    /// The number of finished runs.
     pub runs_finished: u64,
-    /// The key that its secrets are sealed with. It is not in the backup.
+    /// Identifies the key that encrypts the secrets. The key itself is not in the backup.
     pub secret_key: Option<String>,
-    /// The digest of its state, as `GET /v1/cluster?hash=true` had it.
+    /// The state hash, as reported by `GET /v1/cluster?hash=true`.
     pub state_hash: String,
     /// The size of the file.
     pub bytes: u64,
 }
 
-/// Reads a backup to its end, so that it is known to be whole. Blocks.
+/// Reads and verifies a whole backup and summarizes it. Blocks.
 ///
 /// # Errors
 ///
-/// If it cannot be read, is damaged, or a newer version wrote it.
+/// If the file is unreadable, corrupt, or written by a newer version.
 pub fn inspect(file: &Path) -> io::Result<Backup> {
     let mut reader = SnapshotReader::open(&SnapshotFile::at(file)?)?;
     let state = reader.state()?;
     let runs_live = state.runs().values().filter(|run| run.end().is_none()).count();
-    // Those that have ended stay in the state for a while, before the history has them.
+    // Finished runs stay in the state for a while before they are archived.
     let mut runs_finished = (state.runs().len() - runs_live) as u64;
     while let Some(record) = reader.next_record()? {
         runs_finished += u64::from(record.run().map_err(io::Error::other)?.is_some());
@@ -78,22 +78,22 @@ pub fn inspect(file: &Path) -> io::Result<Backup> {
     })
 }
 
-/// A backup taken apart.
+/// The decoded contents of a backup.
 #[derive(Debug)]
 pub struct Unpacked {
-    /// The leader that wrote its last entry, and in which term.
+    /// The leader that wrote the last entry, and its term.
     pub leader: (u64, u64),
-    /// How all stood after it.
+    /// The state after that entry.
     pub state: State,
-    /// The runs that had left the state.
+    /// The archived runs.
     pub history: History,
 }
 
-/// Takes a backup apart, with its history in a folder that must be empty. Blocks.
+/// Decodes a backup, writing its history into `folder`, which must be empty. Blocks.
 ///
 /// # Errors
 ///
-/// If it cannot be read, is damaged, or the disk fails.
+/// If the file is unreadable or corrupt, or writing the history fails.
 pub fn unpack(file: &Path, folder: &Path) -> io::Result<Unpacked> {
     let mut reader = SnapshotReader::open(&SnapshotFile::at(file)?)?;
     let state = reader.state()?;
@@ -106,30 +106,30 @@ pub fn unpack(file: &Path, folder: &Path) -> io::Result<Unpacked> {
     Ok(Unpacked { leader, state, history })
 }
 
-/// Gives the bytes of a backup of `state`, which covers what `meta` says. The history must have
-/// all that retired up to there. Blocks.
+/// Streams a backup of `state`, described by `meta`, to `sink`. The history must contain every run
+/// archived up to that point. Blocks.
 pub(crate) fn write(
     meta: &SnapshotMeta,
     state: &State,
     history: &History,
-    give: &mut dyn FnMut(Bytes) -> io::Result<()>,
+    sink: &mut dyn FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<()> {
     let carried = Carried::of(history)?;
     let (head, format) = (Head::new(meta, state, carried), state.cluster_version());
-    give(head.file_header().into())?;
-    let mut outgoing = Outgoing { give, format, sections: 0 };
+    sink(head.file_header().into())?;
+    let mut outgoing = Outgoing { sink, format, sections: 0 };
     outgoing.push(&Section::Head(head))?;
     let mut pieces = Pieces::new(Section::State, |section| outgoing.push(&section));
     format.scope(|| codec::encode_into(state, &mut pieces))?;
     pieces.finish()?;
-    let is_wanted = |record: &Record| is_known(state, record);
+    let is_wanted = |record: &Record| is_archived_in(state, record);
     give_history(history, carried, is_wanted, |section| outgoing.push(&section))?;
     outgoing.push(&Section::End(outgoing.sections))
 }
 
-/// A backup on its way out.
+/// Frames and counts the sections of a backup.
 struct Outgoing<'a> {
-    give: &'a mut dyn FnMut(Bytes) -> io::Result<()>,
+    sink: &'a mut dyn FnMut(Bytes) -> io::Result<()>,
     format: FormatVersion,
     sections: u64,
 }
@@ -139,19 +139,19 @@ impl Outgoing<'_> {
         self.sections += 1;
         let mut frame = Vec::new();
         self.format.scope(|| codec::append_frame(&mut frame, section)).map_err(io::Error::other)?;
-        (self.give)(frame.into())
+        (self.sink)(frame.into())
     }
 }
 
-/// Whether a record was in the history when the state was as it is here. A definition that no
-/// run uses is left out by whoever takes the records in.
-fn is_known(state: &State, record: &Record) -> io::Result<bool> {
+/// Whether a record was already in the history as of `state`. The importer drops unused
+/// definitions.
+fn is_archived_in(state: &State, record: &Record) -> io::Result<bool> {
     let Some((id, run)) = record.run().map_err(io::Error::other)? else { return Ok(true) };
     Ok(run.created.index <= state.applied() && !state.runs().contains_key(&id))
 }
 
 impl SnapshotFile {
-    /// A file that lies anywhere, to be read.
+    /// Opens a snapshot file at any path for reading.
     pub(crate) fn at(path: &Path) -> io::Result<Self> {
         let name = path.display().to_string();
         Ok(Self { name, path: path.to_owned(), file: Arc::new(File::open(path)?) })

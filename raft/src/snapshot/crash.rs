@@ -1,4 +1,5 @@
-//! Power cuts, failures and damage: a snapshot that has its name is whole, or refused.
+//! Crash tests: after a power cut, I/O error or corruption, a snapshot under its final name is
+//! either complete or rejected.
 
 use openraft::vote::RaftLeaderId as _;
 use quorate_model::command::MintNodeId;
@@ -8,10 +9,10 @@ use super::*;
 use crate::sim_disk::{Image, SimDisk, random};
 use crate::types::LeaderId;
 
-/// Snapshots that are taken one after the other; two are kept.
+/// The number of consecutive snapshots taken. Two are retained.
 const TAKEN: u64 = 4;
 
-/// The state at `index`, not like any other.
+/// A state that is unique to `index`.
 fn state_at(index: u64) -> State {
     let mut state = State::default();
     let key = IdempotencyKey { key: format!("key {index}"), request_hash: index };
@@ -30,7 +31,7 @@ fn open(disk: &SimDisk) -> io::Result<SnapshotStore> {
     SnapshotStore::open_on(Arc::new(disk.clone()))
 }
 
-/// Takes the snapshot at `index`, and removes what it makes needless.
+/// Takes a snapshot at `index` and deletes the obsolete ones.
 fn take(store: &SnapshotStore, index: u64) -> io::Result<()> {
     store.write(&meta_at(index), &state_at(index))?;
     store.retain(0).map(drop)
@@ -44,10 +45,10 @@ fn read(file: &SnapshotFile) -> io::Result<(u64, State)> {
     Ok((index, state))
 }
 
-/// Checks that every snapshot on a disk is whole, and that the newest is that at `least` or a
-/// later one; answers which it is.
+/// Asserts that every snapshot on `disk` is complete and that the newest is at `least` or later.
+/// Returns the index of the newest.
 #[track_caller]
-fn assert_whole(disk: &SimDisk, least: u64, when: &str) -> u64 {
+fn assert_intact(disk: &SimDisk, least: u64, when: &str) -> u64 {
     let store = open(disk).unwrap_or_else(|error| panic!("{when}: {error}"));
     let mut newest = 0;
     for (LogIndex(index), file) in store.list().unwrap() {
@@ -62,7 +63,7 @@ fn assert_whole(disk: &SimDisk, least: u64, when: &str) -> u64 {
 }
 
 #[test]
-fn wherever_the_power_is_cut_the_newest_snapshot_is_whole() {
+fn snapshots_survive_power_cut_at_any_point() {
     let disk = SimDisk::default();
     let store = open(&disk).unwrap();
     let mut taken = vec![(disk.time(), 0)];
@@ -74,7 +75,7 @@ fn wherever_the_power_is_cut_the_newest_snapshot_is_whole() {
     for time in 0..=disk.time() {
         let least = taken.iter().rev().find(|(at, _)| *at <= time).map_or(0, |(_, index)| *index);
         for image in disk.cut_at(time, &mut random(time as u64)) {
-            assert_whole(&SimDisk::new(image), least, &format!("cut at {time}"));
+            assert_intact(&SimDisk::new(image), least, &format!("cut at {time}"));
             images += 1;
         }
     }
@@ -82,12 +83,12 @@ fn wherever_the_power_is_cut_the_newest_snapshot_is_whole() {
 }
 
 #[test]
-fn whatever_fails_the_snapshots_before_are_whole() {
-    let sound = SimDisk::default();
-    let store = open(&sound).unwrap();
+fn io_error_leaves_earlier_snapshots_intact() {
+    let healthy = SimDisk::default();
+    let store = open(&healthy).unwrap();
     (1..=TAKEN).for_each(|index| take(&store, index).unwrap());
     let mut failures = 0;
-    for failing in 1..=sound.tries() {
+    for failing in 1..=healthy.tries() {
         let disk = SimDisk::default();
         disk.fail_try(failing);
         let mut last = 0;
@@ -102,20 +103,19 @@ fn whatever_fails_the_snapshots_before_are_whole() {
         let when = format!("try {failing} failed");
         disk.fail_try(0);
         for image in disk.cut_at(disk.time(), &mut random(failing as u64)) {
-            assert_whole(&SimDisk::new(image), last, &when);
+            assert_intact(&SimDisk::new(image), last, &when);
         }
-        // The process comes back on what the operating system still has in memory, and relies
-        // on what it finds.
-        let found = assert_whole(&disk, last, &when);
+        // A restarted process sees the page cache and relies on what it reads there.
+        let found = assert_intact(&disk, last, &when);
         for image in disk.cut_at(disk.time(), &mut random(failing as u64)) {
-            assert_whole(&SimDisk::new(image), found, &format!("{when}, and the node came back"));
+            assert_intact(&SimDisk::new(image), found, &format!("{when}, and the node came back"));
         }
     }
     assert!(failures > 15, "{failures}");
 }
 
 #[test]
-fn as_many_are_kept_as_it_takes_to_look_back() {
+fn retains_enough_snapshots_for_time_travel() {
     let store = open(&SimDisk::default()).unwrap();
     let take = |index| {
         store.write(&meta_at(index), &state_at(index)).unwrap();
@@ -127,20 +127,20 @@ fn as_many_are_kept_as_it_takes_to_look_back() {
     assert_eq!(take(120), (0, vec![120, 60]));
     assert_eq!(take(160), (60, vec![160, 120, 60]));
     assert_eq!(take(300), (160, vec![300, 160]));
-    // Where they come thick and fast, they take no more room than that.
+    // Frequent snapshots are capped in number.
     (301..308).for_each(|index| drop(take(index)));
     assert_eq!(take(308), (300, (300..=308).rev().collect()));
 }
 
 #[test]
-fn a_snapshot_without_room_leaves_nothing_behind() {
+fn full_disk_leaves_no_partial_snapshot() {
     let disk = SimDisk::default();
     let store = open(&disk).unwrap();
     take(&store, 1).unwrap();
     disk.fill(true);
     let refused = store.write(&meta_at(2), &state_at(2)).unwrap_err();
     assert!(crate::storage::is_full(&refused), "{refused}");
-    assert_eq!(assert_whole(&disk, 1, "without room"), 1);
+    assert_eq!(assert_intact(&disk, 1, "disk full"), 1);
     disk.fill(false);
     take(&store, 2).unwrap();
 }
@@ -157,7 +157,7 @@ fn read_bytes(name: &str, bytes: Vec<u8>) -> io::Result<(u64, State)> {
 }
 
 #[test]
-fn every_shorter_file_is_refused() {
+fn rejects_truncated_snapshot() {
     let (name, bytes) = one_snapshot();
     assert!(read_bytes(&name, bytes.clone()).is_ok());
     for length in 0..bytes.len() {
@@ -175,9 +175,9 @@ fn every_flipped_bit_is_refused() {
     }
 }
 
-/// One that is sent again may be there before the one before it is installed.
+/// A resent snapshot can arrive before the previous one is installed.
 #[test]
-fn what_is_newer_than_the_one_that_is_installed_stays() {
+fn keeps_snapshots_newer_than_installed_one() {
     let disk = SimDisk::default();
     let store = open(&disk).unwrap();
     let files: Vec<_> =

@@ -1,4 +1,4 @@
-//! Reading a snapshot: every section by its checksum, and the last by how many there were.
+//! The snapshot reader. Verifies each section's checksum and the section count at the end.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use crate::codec;
 use crate::history::Record;
 use crate::types::SnapshotMeta;
 
-/// Reads a snapshot from its beginning to its end.
+/// Reads a snapshot sequentially.
 #[derive(Debug)]
 pub(crate) struct SnapshotReader {
     file: BufReader<Sequence>,
     /// The size of the file.
     pub(super) bytes: u64,
     pub(super) head: Head,
-    /// The section read last, and how much of it is used up.
+    /// The current section. `used` counts its consumed bytes.
     pub(super) section: Section,
     used: usize,
     sections: u64,
@@ -58,7 +58,7 @@ impl SnapshotReader {
         self.head.history
     }
 
-    /// The state. First.
+    /// Reads the state. Call this first.
     pub(crate) fn state(&mut self) -> io::Result<State> {
         let (bytes, format) = (self.bytes, *self.head.format);
         let mut stream = Stream { reader: self, history: false };
@@ -69,7 +69,7 @@ impl SnapshotReader {
         Ok(state)
     }
 
-    /// The next record of the history. After the state.
+    /// Reads the next history record. Call this after reading the state.
     pub(crate) fn next_record(&mut self) -> io::Result<Option<Record>> {
         let bytes = self.bytes;
         let mut stream = Stream { reader: self, history: true };
@@ -79,7 +79,7 @@ impl SnapshotReader {
         codec::decode_from(&mut stream, bytes).map(Some)
     }
 
-    /// Passes over the history, and checks that the end is where it should be. Last.
+    /// Skips the remaining history and verifies the end marker. Call this last.
     pub(crate) fn end(mut self) -> io::Result<()> {
         while matches!(self.section, Section::History(_)) {
             self.advance()?;
@@ -100,7 +100,7 @@ impl SnapshotReader {
     }
 }
 
-/// The bytes of all sections of one kind.
+/// Reads consecutive sections of one kind as a byte stream.
 struct Stream<'a> {
     reader: &'a mut SnapshotReader,
     history: bool,

@@ -1,14 +1,14 @@
-//! How a node's storage is doing: one answer for all that write to it.
+//! Storage health, shared by all components of a node that write to disk.
 //!
-//! Two troubles are told apart, and nothing else is:
+//! There are exactly two fault conditions:
 //!
-//! - *Failed*: a write, a sync or a checksum came to nothing, and what is on disk is unknown.
-//!   The node stops; from the first failure on, whatever it was, nothing is acknowledged.
-//! - *Full*: the disk has no room. Nothing is lost by that, for what was not written can be
-//!   written later. Whoever writes the log waits for room, and the node holds back what would
-//!   need more of it: see [`standby`](crate::standby).
+//! - *Failed*: a write, fsync or checksum failed, and the contents of the disk are unknown. The
+//!   node stops, and acknowledges nothing after the first failure.
+//! - *Full*: the disk is out of space. No data is lost, because the write can be retried. The log
+//!   writer waits for space, and the node refuses work that needs more: see
+//!   [`standby`](crate::standby).
 //!
-//! A sync that says "full" counts as failed: it came too late to hold anything back.
+//! An fsync that reports a full disk counts as failed, because it cannot be retried safely.
 
 mod reserve;
 mod room;
@@ -31,40 +31,40 @@ pub use syncs::{SYNC_BOUNDS, SyncTimes};
 
 use crate::machine;
 
-/// Between two looks at a disk, be it for room or for use: short against what fills one,
-/// long against what a look costs, a microsecond.
+/// The polling interval for free space. Short compared with the time to fill a disk, and long
+/// compared with the microsecond that a poll costs.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// With less than this, in bytes, nothing is applied or started: what one entry leaves behind in
-/// the history takes less, and so do the first writes of a start.
-const SCRAPS_BYTES: u64 = 12 << 20;
+/// The free bytes required to apply an entry or to start. Covers one entry's history writes, or the
+/// first writes at startup.
+const FREE_BYTES_MIN: u64 = 12 << 20;
 
-/// The storage of a node at one moment.
+/// A point-in-time view of a node's storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StorageStatus {
-    /// Whether the node can go on writing.
+    /// Whether the node can write.
     pub state: StorageState,
-    /// How much of the file system is left.
+    /// The file system's size and free space.
     pub usage: Usage,
-    /// How long syncs of the log have taken since the node started.
+    /// Log fsync latencies since the node started.
     pub syncs: SyncTimes,
 }
 
-/// Whether a node can go on writing.
+/// The health of a node's storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StorageState {
-    /// There is room.
+    /// There is enough free space.
     Ok,
-    /// Nine tenths are used, or little is left: no new work is taken, what there is goes on.
+    /// The disk is 90% used or nearly full. New work is refused and existing work continues.
     Low,
-    /// The node has stepped aside: it stores nothing new, and answers reads.
+    /// The node is in disk-full mode: it stores nothing new but still serves reads.
     Full,
-    /// The node stops, or has stopped.
+    /// The node is stopping or has stopped after a storage failure.
     Failed,
 }
 
 impl StorageState {
-    /// In one word.
+    /// The lower-case name of the state.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -76,7 +76,7 @@ impl StorageState {
     }
 }
 
-/// The storage of a node, shared by all that write to it.
+/// A shared handle to a node's storage health.
 #[derive(Clone, Debug)]
 pub(crate) struct Storage {
     shared: Arc<Shared>,
@@ -86,29 +86,29 @@ pub(crate) struct Storage {
 struct Shared {
     dir: PathBuf,
     failed: watch::Sender<Option<String>>,
-    /// As it was seen last.
+    /// The latest measurement.
     usage: Mutex<(Usage, Room)>,
-    /// Set while a write waits for room, whatever the file system says that it has: it may not
-    /// tell of quotas.
+    /// Set while a write waits for space. Overrides the measured free space, which may ignore
+    /// quotas.
     is_starved: AtomicBool,
-    /// Nobody waits for room any more.
+    /// Set on shutdown, so that writes stop waiting for space.
     is_closing: AtomicBool,
     reserve: Reserve,
     syncs: Syncs,
     log: Mutex<LogBounds>,
 }
 
-/// What is durable of the log.
+/// The bounds of the durable part of the log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogBounds {
-    /// The last entry that is committed as well; 0 if none. It never gets less.
+    /// The last durable entry that is also committed, or 0. Never decreases.
     pub(crate) floor: u64,
     /// The last entry; 0 if none.
     pub(crate) last: u64,
 }
 
 impl Storage {
-    /// The storage of the node in `dir`; nothing is known of its room yet.
+    /// Creates the handle for the data directory `dir`, without measuring free space yet.
     pub(crate) fn new(dir: &Path) -> Self {
         let shared = Shared {
             dir: dir.to_owned(),
@@ -123,21 +123,20 @@ impl Storage {
         Self { shared: Arc::new(shared) }
     }
 
-    /// When the newest snapshot was written, by the clock of the disk's files.
+    /// The modification time of the newest snapshot file.
     pub(crate) fn snapshot_written_at(&self) -> Option<SystemTime> {
         let files = std::fs::read_dir(self.shared.dir.join("snapshots")).ok()?.flatten();
         let whole = files.filter(|file| crate::snapshot::is_whole(&file.file_name()));
         whole.filter_map(|file| file.metadata().ok()?.modified().ok()).max()
     }
 
-    /// What the log, the snapshots and the history take, in bytes.
+    /// The disk usage of the log, the snapshots and the history, in bytes.
     pub(crate) fn bytes_stored(&self) -> [(&'static str, u64); 3] {
         let folders = [("log", "wal"), ("snapshots", "snapshots"), ("history", "history")];
         folders.map(|(part, folder)| (part, bytes_in(&self.shared.dir.join(folder))))
     }
 
-    /// Ends all writing and acknowledging, for good. Only the first cause counts; it is what
-    /// this answers.
+    /// Permanently stops all writes and acknowledgements. Records and returns only the first cause.
     pub(crate) fn fail(&self, cause: impl FnOnce() -> String) -> String {
         self.shared.failed.send_if_modified(|failed| {
             let is_first = failed.is_none();
@@ -156,22 +155,22 @@ impl Storage {
         self.shared.failed.borrow().clone()
     }
 
-    /// Whether it has failed: then nothing may be acknowledged.
+    /// Whether the storage has failed. Nothing may be acknowledged after that.
     pub(crate) fn has_failed(&self) -> bool {
         self.shared.failed.borrow().is_some()
     }
 
-    /// Turns to the cause when the storage fails.
+    /// A watch that receives the cause when the storage fails.
     pub(crate) fn failed(&self) -> watch::Receiver<Option<String>> {
         self.shared.failed.subscribe()
     }
 
-    /// What became of something that is done to the disk: if it failed, all has.
+    /// Marks the storage as failed if the disk operation `what` returned an error.
     pub(crate) fn judge<T>(&self, what: &str, result: io::Result<T>) -> io::Result<T> {
         result.map_err(|error| io::Error::other(self.fail(|| format!("{what} failed: {error}"))))
     }
 
-    /// Looks how much room there is, and keeps the reserve accordingly.
+    /// Measures free space, and creates or releases the ballast file accordingly.
     pub(crate) fn look(&self) {
         let held = self.shared.reserve.bytes_held();
         let usage = match Usage::of(&self.shared.dir) {
@@ -182,9 +181,9 @@ impl Storage {
             }
         };
         let room = {
-            let mut known = self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner);
-            *known = (usage, usage.room(known.1));
-            known.1
+            let mut latest = self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner);
+            *latest = (usage, usage.room(latest.1));
+            latest.1
         };
         match room {
             Room::Ample => self.shared.reserve.make(),
@@ -193,7 +192,7 @@ impl Storage {
         }
     }
 
-    /// How much room there is, as far as is known.
+    /// The current disk pressure level.
     pub(crate) fn room(&self) -> Room {
         if self.shared.is_starved.load(Ordering::Acquire) {
             return Room::Full;
@@ -201,11 +200,11 @@ impl Storage {
         self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner).1
     }
 
-    /// Repeats a write as long as there is no room for it. Blocks.
+    /// Retries a write for as long as the disk is full. Blocks.
     ///
     /// # Errors
     ///
-    /// As the write says, or that there is no room, once the storage is closed.
+    /// Any other error of the write, or the disk-full error once the storage is closed.
     pub(crate) fn with_room<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match write() {
@@ -218,9 +217,9 @@ impl Storage {
         }
     }
 
-    /// Gives up the reserve, or lets some time pass.
+    /// Releases the ballast file, or sleeps if it is already gone.
     fn wait_for_room(&self, error: io::Error) -> io::Result<()> {
-        // A simulation has one thread, which cannot wait for itself.
+        // A simulation is single-threaded, so blocking would deadlock.
         if self.is_closing() || machine::simulated().is_some() {
             return Err(error);
         }
@@ -233,57 +232,59 @@ impl Storage {
         Ok(())
     }
 
-    /// Waits until there is the little room that a start takes, with the reserve given up if need
-    /// be. A node that exits for want of it would only be started again.
+    /// Waits until there is enough space to start, releasing the ballast file if needed. Exiting
+    /// instead would only cause a restart loop.
     pub(crate) async fn room_to_start(&self) {
         self.look();
-        if self.has_scraps() {
+        if self.has_minimum_space() {
             return;
         }
-        tracing::error!(dir = %self.shared.dir.display(), "cannot start: the disk is full; free some disk space");
-        while !self.has_scraps() {
+        tracing::error!(
+            dir = %self.shared.dir.display(),
+            "cannot start: the disk is full; free some disk space"
+        );
+        while !self.has_minimum_space() {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Waits until there is room for what one entry leaves behind. Whoever writes it cannot.
+    /// Waits until there is space for one entry's history writes, which cannot wait themselves.
     pub(crate) async fn room_to_apply(&self) {
-        while self.room() == Room::Full && !self.is_closing() && !self.has_scraps() {
+        while self.room() == Room::Full && !self.is_closing() && !self.has_minimum_space() {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Whether just now something is left.
-    fn has_scraps(&self) -> bool {
+    /// Whether at least [`FREE_BYTES_MIN`] bytes are free right now.
+    fn has_minimum_space(&self) -> bool {
         let left = Usage::of(&self.shared.dir);
-        left.is_ok_and(|usage| usage.bytes_free >= SCRAPS_BYTES)
+        left.is_ok_and(|usage| usage.bytes_free >= FREE_BYTES_MIN)
     }
 
     fn is_closing(&self) -> bool {
         self.shared.is_closing.load(Ordering::Acquire)
     }
 
-    /// Lets no write wait for room any more: the node stops.
+    /// Stops writes from waiting for space. Called on shutdown.
     pub(crate) fn close(&self) {
         self.shared.is_closing.store(true, Ordering::Release);
     }
 
-    /// Notes how long a sync of the log took.
+    /// Records the latency of a log fsync.
     pub(crate) fn synced(&self, took: Duration) {
         self.shared.syncs.note(took);
     }
 
-    /// Notes what is durable of the log.
+    /// Records the durable bounds of the log.
     pub(crate) fn set_log_bounds(&self, bounds: LogBounds) {
         *self.shared.log.lock().unwrap_or_else(PoisonError::into_inner) = bounds;
     }
 
-    /// What is durable of the log.
+    /// The durable bounds of the log.
     pub(crate) fn log_bounds(&self) -> LogBounds {
         *self.shared.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How it is doing.
     pub(crate) fn status(&self) -> StorageStatus {
         let usage = self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner).0;
         let state = match self.room() {
@@ -296,9 +297,9 @@ impl Storage {
     }
 }
 
-/// What the files in a folder and below take on the disk. One that vanishes takes nothing.
+/// The recursive disk usage of a directory. Files deleted during the scan count as 0.
 fn bytes_in(folder: &Path) -> u64 {
-    /// Of `st_blocks`, whatever the file system uses.
+    /// The unit of `st_blocks`, regardless of the file system's block size.
     const BLOCK_BYTES: u64 = 512;
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let bytes = entries.map(|entry| match entry.metadata() {
@@ -309,12 +310,12 @@ fn bytes_in(folder: &Path) -> u64 {
     bytes.sum()
 }
 
-/// Whether a write failed for want of room only: it can be done again.
+/// Whether a write failed only because the disk is full, and so can be retried.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// The result of a sync, which is never tried again: not even if it failed for want of room.
+/// Makes an fsync error non-retryable, even if its cause is a full disk.
 pub(crate) fn never_again(synced: io::Result<()>) -> io::Result<()> {
     synced.map_err(|error| if is_full(&error) { io::Error::other(error) } else { error })
 }
@@ -328,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_room_gets_the_reserve_and_then_waits() {
+    fn write_on_full_disk_releases_ballast_then_waits() {
         let dir = tempfile::tempdir().unwrap();
         let storage = Storage::new(dir.path());
         storage.look();
@@ -346,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_waits_for_room_once_the_node_stops() {
+    fn write_does_not_wait_for_space_after_close() {
         let dir = tempfile::tempdir().unwrap();
         let storage = Storage::new(dir.path());
         storage.close();
@@ -355,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_failure_is_told() {
+    fn only_first_failure_is_reported() {
         let storage = Storage::new(Path::new("/nowhere"));
         let first: io::Result<()> = Err(io::Error::from_raw_os_error(5));
         assert!(storage.judge("syncing a", first).is_err());
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_without_room_is_a_failure() {
+    fn fsync_on_full_disk_is_not_retryable() {
         assert!(!is_full(&never_again(Err(full())).unwrap_err()));
     }
 }

@@ -1,6 +1,5 @@
-//! A file that only takes room, to be given up when there is none: so a node that has run full
-//! can still note its votes, end what is under way, write the snapshot that lets its log be
-//! shortened, and start again.
+//! The ballast file, which is deleted when the disk fills up. The freed space lets the node record
+//! votes, finish writes in progress, write a snapshot to compact its log, and restart.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,14 +12,14 @@ use crate::machine;
 
 const FILE: &str = "reserve";
 
-/// What is kept in reserve, in bytes: some frames of the log, and a snapshot of moderate size.
+/// The ballast size in bytes: a few log frames and a snapshot of moderate size.
 const RESERVE_BYTES: u64 = 16 << 20;
 
-/// The reserve of a data directory.
+/// The ballast file of a data directory.
 #[derive(Debug)]
 pub(super) struct Reserve {
     path: PathBuf,
-    /// How much it holds. What is there from an earlier start is not known until it is made.
+    /// The size of the file in bytes, or 0 if there is none.
     held: Mutex<u64>,
 }
 
@@ -31,15 +30,15 @@ impl Reserve {
         Self { path, held: Mutex::new(held) }
     }
 
-    /// What giving it up would free, in bytes.
+    /// The bytes that releasing the ballast would free.
     pub(super) fn bytes_held(&self) -> u64 {
         *self.held()
     }
 
-    /// Sees to it that it is there. If it cannot be, the node does without.
+    /// Creates the ballast file if needed. If that fails, the node runs without it.
     pub(super) fn make(&self) {
         let mut held = self.held();
-        // A simulated disk would get no fuller by it, and the real one below need not.
+        // The file would not count against a simulated disk, and would waste real space.
         if *held == RESERVE_BYTES || machine::simulated().is_some() {
             return;
         }
@@ -53,7 +52,7 @@ impl Reserve {
         }
     }
 
-    /// Gives it up; whether there was something to give.
+    /// Deletes the ballast file and returns whether that freed any space.
     pub(super) fn release(&self) -> bool {
         let mut held = self.held();
         if *held == 0 {
@@ -73,7 +72,7 @@ impl Reserve {
     }
 }
 
-/// Makes the file and has blocks allocated for all of it.
+/// Creates the file and allocates all of its blocks.
 fn allocate(path: &Path) -> io::Result<()> {
     let file = File::create(path)?;
     Ok(rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, RESERVE_BYTES)?)
@@ -86,13 +85,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn holds_what_it_gives_up() {
+    fn ballast_occupies_space_until_released() {
         let dir = tempfile::tempdir().unwrap();
         let reserve = Reserve::in_dir(dir.path());
         assert!(!reserve.release(), "there is none yet");
         reserve.make();
         let found = fs::metadata(dir.path().join(FILE)).unwrap();
-        assert!(found.blocks() * 512 >= RESERVE_BYTES, "it takes room: {}", found.blocks());
+        assert!(
+            found.blocks() * 512 >= RESERVE_BYTES,
+            "blocks must be allocated: {}",
+            found.blocks()
+        );
         assert_eq!(reserve.bytes_held(), RESERVE_BYTES);
 
         let again = Reserve::in_dir(dir.path());

@@ -1,60 +1,59 @@
-//! How much room a file system has, and what is to be made of it.
+//! Free disk space and the disk pressure levels derived from it.
 
 use std::io;
 use std::path::Path;
 
 use crate::machine;
 
-/// The part of a disk, in percent, that is kept free of new work.
+/// Below this percentage of free space, no new work is accepted.
 const LOW_PERCENT: u64 = 10;
 
-/// On a small disk that part is too little: the work that goes on needs some segments of the
-/// log, and two snapshots.
+/// Minimum for the low threshold. Running work needs a few log segments and two snapshots.
 const LOW_BYTES_MIN: u64 = 64 << 20;
 
-/// On a large disk it is more than the work that goes on can use.
+/// Maximum for the low threshold. Running work cannot use more than this.
 const LOW_BYTES_MAX: u64 = 16 << 30;
 
-/// The part of a disk, in percent, that only what is under way may use.
+/// Below this percentage of free space, only writes already in progress continue.
 const FULL_PERCENT: u64 = 2;
 
-/// What is under way when a node steps aside fits in here: the entries in flight, and what
-/// history and a snapshot of moderate size take.
+/// Minimum for the full threshold. Covers the entries in flight when a node enters disk-full mode,
+/// their history, and a snapshot of moderate size.
 const FULL_BYTES_MIN: u64 = 32 << 20;
 
-/// The same for large disks.
+/// Maximum for the full threshold.
 const FULL_BYTES_MAX: u64 = 1 << 30;
 
-/// A limit that was crossed is left again only with so much more room, in percent of it: a
-/// node does not step to and fro for every file that comes and goes.
+/// Hysteresis: a level is left only when free space reaches this percentage of its threshold. This
+/// keeps a node from flapping between levels.
 const LEAVE_PERCENT: u64 = 125;
 
-/// How much of a file system is left.
+/// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// What an ordinary user could have of it at most, in bytes.
+    /// Bytes usable by an unprivileged user.
     pub bytes_total: u64,
-    /// What is left of that, in bytes; a reserve that can be given up counts as left.
+    /// Free bytes, including the ballast file, which can be released.
     pub bytes_free: u64,
 }
 
-/// What may be begun.
+/// The disk pressure level, which limits the work that a node accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Room {
-    /// Nothing but what is under way.
+    /// Only writes already in progress continue.
     Full,
-    /// What ends work.
+    /// Only requests that finish existing work are accepted.
     Low,
-    /// Everything.
+    /// No restrictions.
     Ample,
 }
 
 impl Usage {
-    /// Of the file system of `dir`. As `df` reckons: what is left to an ordinary user.
+    /// Measures the file system of `dir` as `df` does, excluding blocks reserved for root.
     ///
     /// # Errors
     ///
-    /// If the file system does not tell.
+    /// If `statvfs` fails.
     pub fn of(dir: &Path) -> io::Result<Self> {
         if let Some(machine) = machine::simulated() {
             return Ok(machine.usage());
@@ -65,7 +64,7 @@ impl Usage {
         Ok(Self { bytes_total: used.saturating_add(free), bytes_free: free })
     }
 
-    /// What may be begun, given what was before.
+    /// Computes the pressure level. The previous level, `before`, provides hysteresis.
     #[must_use]
     pub fn room(self, before: Room) -> Room {
         let part = |percent: u64| self.bytes_total / 100 * percent;
@@ -97,14 +96,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_low_at_nine_tenths() {
+    fn disk_is_low_at_ninety_percent_used() {
         assert_eq!(room(100 * GIB, 11 * GIB, Room::Ample), Room::Ample);
         assert_eq!(room(100 * GIB, 9 * GIB, Room::Ample), Room::Low);
         assert_eq!(room(100 * GIB, GIB / 2, Room::Ample), Room::Full);
     }
 
     #[test]
-    fn small_disks_keep_more_and_large_ones_less() {
+    fn thresholds_are_clamped_for_small_and_large_disks() {
         assert_eq!(room(200 * MIB, 60 * MIB, Room::Ample), Room::Low);
         assert_eq!(room(200 * MIB, 30 * MIB, Room::Ample), Room::Full);
         assert_eq!(room(10_000 * GIB, 20 * GIB, Room::Ample), Room::Ample);
@@ -112,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_left_with_some_more_room_only() {
+    fn levels_have_hysteresis() {
         assert_eq!(room(100 * GIB, 11 * GIB, Room::Low), Room::Low);
         assert_eq!(room(100 * GIB, 13 * GIB, Room::Low), Room::Ample);
         assert_eq!(room(200 * MIB, 36 * MIB, Room::Full), Room::Full);
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_system_tells() {
+    fn reads_usage_from_file_system() {
         let usage = Usage::of(Path::new("/")).unwrap();
         assert!(0 < usage.bytes_free && usage.bytes_free < usage.bytes_total, "{usage:?}");
         assert!(Usage::of(Path::new("/no such place")).is_err());

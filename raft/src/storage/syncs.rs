@@ -1,13 +1,13 @@
-//! How long syncs of the log take.
+//! Fsync latency metrics for the log.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long the longest sync is remembered: a scrape or two.
+/// The window for the maximum latency: one or two scrape intervals.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// What syncs are counted by: half a millisecond, and so on twofold to a second. A good disk is
-/// among the first, and one that takes longer than the last is of no use.
+/// Histogram bucket bounds, doubling from 0.5 ms to about 1 s. A good disk is in the first buckets,
+/// and one beyond the last is unusable.
 pub const SYNC_BOUNDS: [Duration; 12] = {
     let mut bounds = [Duration::ZERO; 12];
     let mut at = 0;
@@ -20,15 +20,14 @@ pub const SYNC_BOUNDS: [Duration; 12] = {
 
 type Counts = [u64; SYNC_BOUNDS.len() + 1];
 
-/// Syncs of the log since the node started.
+/// Log fsync latencies since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncTimes {
-    /// How many took up to each of the [`SYNC_BOUNDS`] and longer than the one before; those that
-    /// took longer than all stand last.
+    /// The non-cumulative count for each bucket of [`SYNC_BOUNDS`], then the overflow count.
     pub counts: Counts,
-    /// How long they took together.
+    /// The sum of all latencies.
     pub total: Duration,
-    /// The longest of the last one to two minutes.
+    /// The maximum latency in the last one to two minutes.
     pub longest: Duration,
 }
 
@@ -39,7 +38,7 @@ pub(super) struct Syncs(Mutex<Known>);
 struct Known {
     counts: Counts,
     total: Duration,
-    /// The longest of the window before, and of this one, which began then.
+    /// The maximum of the previous window. `longest` and `since` describe the current window.
     before: Duration,
     longest: Duration,
     since: Option<Instant>,
@@ -47,24 +46,24 @@ struct Known {
 
 impl Syncs {
     pub(super) fn note(&self, took: Duration) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.turn(Instant::now());
-        known.counts[SYNC_BOUNDS.partition_point(|bound| *bound < took)] += 1;
-        known.total += took;
-        known.longest = known.longest.max(took);
+        let mut stats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        stats.rotate(Instant::now());
+        stats.counts[SYNC_BOUNDS.partition_point(|bound| *bound < took)] += 1;
+        stats.total += took;
+        stats.longest = stats.longest.max(took);
     }
 
     pub(super) fn read(&self) -> SyncTimes {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.turn(Instant::now());
-        let longest = known.before.max(known.longest);
-        SyncTimes { counts: known.counts, total: known.total, longest }
+        let mut stats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        stats.rotate(Instant::now());
+        let longest = stats.before.max(stats.longest);
+        SyncTimes { counts: stats.counts, total: stats.total, longest }
     }
 }
 
 impl Known {
-    /// Begins a new window if this one is over.
-    fn turn(&mut self, now: Instant) {
+    /// Starts a new window if the current one has expired.
+    fn rotate(&mut self, now: Instant) {
         let since = *self.since.get_or_insert(now);
         let age = now.saturating_duration_since(since);
         if age < WINDOW {
@@ -81,20 +80,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_is_forgotten_after_a_while() {
+    fn maximum_expires_after_two_windows() {
         let start = Instant::now();
         let slow = Duration::from_millis(700);
-        let mut known = Known { longest: slow, since: Some(start), ..Known::default() };
-        known.turn(start + WINDOW / 2);
-        assert_eq!((known.before, known.longest), (Duration::ZERO, slow));
-        known.turn(start + WINDOW);
-        assert_eq!((known.before, known.longest), (slow, Duration::ZERO));
-        known.turn(start + 3 * WINDOW);
-        assert_eq!((known.before, known.longest), (Duration::ZERO, Duration::ZERO));
+        let mut stats = Known { longest: slow, since: Some(start), ..Known::default() };
+        stats.rotate(start + WINDOW / 2);
+        assert_eq!((stats.before, stats.longest), (Duration::ZERO, slow));
+        stats.rotate(start + WINDOW);
+        assert_eq!((stats.before, stats.longest), (slow, Duration::ZERO));
+        stats.rotate(start + 3 * WINDOW);
+        assert_eq!((stats.before, stats.longest), (Duration::ZERO, Duration::ZERO));
     }
 
     #[test]
-    fn each_sync_is_counted_where_it_belongs() {
+    fn counts_each_sync_in_its_bucket() {
         let syncs = Syncs::default();
         for micros in [0, 500, 501, 1_024_000, 1_024_001] {
             syncs.note(Duration::from_micros(micros));

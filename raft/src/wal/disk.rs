@@ -1,4 +1,4 @@
-//! The few things the log asks of a file system, so that tests can lose what was not synced.
+//! The file system interface of the log. Tests replace it to simulate the loss of unsynced data.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
@@ -8,48 +8,49 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A directory of files. Nothing in it is durable until it is synced: a file's bytes by
-/// [`DiskFile::sync`], a file's being there or not by [`Disk::sync_directory`].
+/// A directory of files. File contents are durable only after [`DiskFile::sync`], and directory
+/// entries only after [`Disk::sync_directory`].
 pub trait Disk: Debug + Send + Sync + 'static {
-    /// The names of all files, in no order.
+    /// Lists all file names, in no particular order.
     ///
     /// # Errors
     ///
-    /// As the operating system says; so for every method here and of [`DiskFile`].
+    /// Any I/O error.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Makes an empty file; refuses if there is one.
+    /// Creates an empty file. Fails if it already exists.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens a file for reading and writing.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// Gives a file another name, in place of the file that may have it.
+    /// Renames a file, replacing any file named `to`.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Removes a file. Those who have it open can still read it.
+    /// Removes a file. Open handles can still read it.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     fn delete(&self, name: &str) -> io::Result<()>;
-    /// Makes all creations, deletions and new names so far durable.
+    /// Makes all earlier creations, deletions and renames durable.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     fn sync_directory(&self) -> io::Result<()>;
-    /// What to call a file in a message.
+    /// The path of a file, for messages.
     fn path(&self, name: &str) -> PathBuf;
-    /// How long the next sync takes, where the call itself takes no time, as in a simulation.
+    /// The simulated duration of the next sync. `None` on a real disk, where the call itself
+    /// blocks.
     fn sync_time(&self) -> Option<Duration> {
         None
     }
@@ -57,69 +58,69 @@ pub trait Disk: Debug + Send + Sync + 'static {
 
 /// An open file.
 pub trait DiskFile: Debug + Send + Sync + 'static {
-    /// How many bytes it has.
+    /// The file's length in bytes.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     fn length(&self) -> io::Result<u64>;
-    /// All of its bytes.
+    /// Reads the whole file.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     fn read_all(&self) -> io::Result<Vec<u8>>;
-    /// Fills the buffer from `offset` on.
+    /// Fills `buffer` with the bytes at `offset`.
     ///
     /// # Errors
     ///
-    /// As the operating system says, and if the file ends before the buffer is full.
+    /// Any I/O error, or if the file ends before the buffer is full.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
-    /// Writes all of `bytes` from `offset` on.
+    /// Writes all of `bytes` at `offset`.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Cuts the file to `length` bytes.
+    /// Truncates the file to `length` bytes.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     fn truncate(&self, length: u64) -> io::Result<()>;
-    /// Makes every write and cut so far durable.
+    /// Makes all earlier writes and truncations durable.
     ///
     /// # Errors
     ///
-    /// As the operating system says. What is on disk is then unknown, and a second try may
-    /// report success for pages that the kernel has dropped: never try again.
+    /// Any I/O error. The contents on disk are then unknown. Never retry: a second fsync may report
+    /// success for pages that the kernel has dropped.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A directory of the operating system.
+/// A real directory.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
 }
 
 impl Directory {
-    /// Opens `path`, which is made, durably, if it is not there.
+    /// Opens `path`, creating it durably if needed.
     ///
     /// # Errors
     ///
-    /// As the operating system says.
+    /// Any I/O error.
     pub fn open(path: &Path) -> io::Result<Self> {
         create_directory(path)?;
         Ok(Self { path: path.to_owned() })
     }
 }
 
-/// Makes a directory and those above it, durably, unless they are there.
+/// Durably creates a directory and its missing parents.
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    // A relative path of one component has the empty path for a parent.
+    // The parent of a single-component relative path is the empty path.
     let parent = match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
         Some(_) | None => Path::new("."),

@@ -1,4 +1,4 @@
-//! Where each entry is: in memory, on disk, or both.
+//! The in-memory index of entry locations, and the cache of recent entries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -9,7 +9,7 @@ use super::disk::DiskFile;
 use super::record::{Entry, Position, Record};
 use super::state::LogState;
 
-/// The log as its readers see it: what was asked of it, be it durable yet or not.
+/// The readers' view of the log, including operations that are not durable yet.
 #[derive(Debug)]
 pub(super) struct Index {
     pub(super) state: LogState,
@@ -17,7 +17,7 @@ pub(super) struct Index {
     first: u64,
     /// Every entry that is not purged, without gaps.
     slots: VecDeque<Slot>,
-    /// The newest entries: as many as the cache may hold, and all that have no place yet.
+    /// The newest entries up to the size limit. Unwritten entries are never evicted.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
     cache_bytes_max: usize,
@@ -33,22 +33,23 @@ struct Slot {
     place: Option<Place>,
 }
 
-/// Where the record of an entry lies.
+/// The location of an entry's record on disk.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub(super) segment: u64,
-    /// From the segment's start, in bytes.
+    /// The byte offset within the segment.
     pub(super) offset: u32,
-    /// Of the whole record, in bytes.
+    /// The size of the whole record in bytes.
     pub(super) length: u32,
-    /// Of the whole record. Kept here and not on disk, where the frame's CRC covers it.
+    /// The CRC of the whole record. Kept only in memory; on disk, the frame's CRC covers the
+    /// record.
     pub(super) crc: u32,
 }
 
-/// An entry that a reader asked for.
+/// The result of looking up an entry.
 #[derive(Debug)]
 pub(super) enum Found {
-    /// At hand.
+    /// The entry is in the cache.
     Cached(Entry),
     /// To be read with [`read_place`].
     Stored(Arc<dyn DiskFile>, Position, Place),
@@ -77,7 +78,7 @@ impl Index {
         self.first + self.slots.len() as u64
     }
 
-    /// Adds an entry behind the last one. The very first may have any index.
+    /// Appends an entry. The first entry of a log may have any index.
     pub(super) fn append(&mut self, entry: Entry, place: Option<Place>) -> Result<(), WalError> {
         let Position { term, node, index } = entry.position;
         if let Some(last) = self.state.last
@@ -97,8 +98,8 @@ impl Index {
         Ok(())
     }
 
-    /// Drops all entries behind `after`; returns what is the last then, or `None` if nothing
-    /// was behind it.
+    /// Removes all entries after `after`. Returns the record to write, or `None` if nothing
+    /// changed.
     pub(super) fn truncate(&mut self, after: Option<u64>) -> Result<Option<Record>, WalError> {
         if self.state.last.map(|last| last.index) <= after {
             return Ok(None);
@@ -123,7 +124,7 @@ impl Index {
         self.state.last = last;
     }
 
-    /// Forgets all entries up to `upto`; false if they are forgotten already.
+    /// Purges all entries up to `upto`. Returns `false` if they were already purged.
     pub(super) fn purge(&mut self, upto: Position) -> bool {
         if self.state.purged.is_some_and(|purged| purged.index >= upto.index) {
             return false;
@@ -138,7 +139,7 @@ impl Index {
         true
     }
 
-    /// Notes where entries were written, unless they have been cut off or purged since.
+    /// Records the locations of written entries, unless they were truncated or purged since.
     pub(super) fn place(&mut self, placed: &[(Position, Place)]) {
         for (position, place) in placed {
             let slot = position.index.checked_sub(self.first).and_then(|at| {
@@ -152,7 +153,7 @@ impl Index {
         self.evict();
     }
 
-    /// Drops the oldest cached entries that can be read from disk, while there are too many.
+    /// Evicts the oldest written entries until the cache is within its limit.
     fn evict(&mut self) {
         while self.cache_bytes > self.cache_bytes_max {
             let oldest = self.slots.len() - self.cache.len();
@@ -176,7 +177,7 @@ impl Index {
         Some(Position { term: slot.term, node: slot.node, index })
     }
 
-    /// The entries of `range` that there are, but no more after `bytes_max` bytes of records.
+    /// Looks up the existing entries in `range`, stopping after `bytes_max` bytes of records.
     pub(super) fn find(&self, range: Range<u64>, bytes_max: usize) -> Vec<Found> {
         let range = range.start.max(self.first)..range.end.min(self.next());
         let cached_from = self.next() - self.cache.len() as u64;
@@ -186,14 +187,14 @@ impl Index {
             if bytes >= bytes_max {
                 break;
             }
-            let at = usize::try_from(index - self.first).expect("a slot's place fits in memory");
+            let at = usize::try_from(index - self.first).expect("a slot offset fits in usize");
             let entry = if index >= cached_from {
                 let at = at - (self.slots.len() - self.cache.len());
                 bytes += self.cache[at].record_bytes();
                 Found::Cached(self.cache[at].clone())
             } else {
                 let slot = &self.slots[at];
-                let place = slot.place.expect("only entries with a place leave the cache");
+                let place = slot.place.expect("only written entries are evicted");
                 bytes += place.length as usize;
                 let file = Arc::clone(&self.files[&place.segment]);
                 let position = Position { term: slot.term, node: slot.node, index };
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn gives_no_place_to_an_entry_that_replaced_the_written_one() {
+    fn replacement_entry_does_not_inherit_disk_location() {
         let mut index = Index::new(LogState::default(), usize::MAX);
         index.append(entry(1, 0), None).expect("no gap");
         index.truncate(None).expect("nothing is purged");
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn purges_past_its_end_and_goes_on_from_there() {
+    fn appends_after_purging_past_the_end() {
         let mut index = Index::new(LogState::default(), usize::MAX);
         index.append(entry(1, 0), None).expect("no gap");
         assert!(index.purge(Position { term: 2, node: 1, index: 9 }));

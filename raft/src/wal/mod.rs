@@ -1,21 +1,21 @@
-//! The write-ahead log: votes and entries, durable before anyone is told.
+//! The write-ahead log, which makes votes and entries durable before they are acknowledged.
 //!
-//! Its rules:
-//! 1. All operations go through one queue and reach the disk in its order.
-//! 2. What is queued while the disk syncs leaves as one write and one sync.
-//! 3. An operation is reported done after the sync that covers it, never before.
+//! Invariants:
+//! 1. All operations pass through one queue and reach the disk in queue order.
+//! 2. Operations queued during an fsync share the next write and fsync (group commit).
+//! 3. An operation is acknowledged only after the fsync that covers it.
 //! 4. Entries can be read as soon as they are queued.
-//! 5. A failed write or sync ends all writing until the process starts anew. So does any other
-//!    failure of the node's storage: nothing is reported durable after it.
-//! 6. A write for which there is no room waits for it. Nothing of it was reported durable, so
-//!    nothing is lost, and whoever asked waits with it.
-//! 7. Opening repairs what a crash can do, a half-written last frame, and refuses all else. It
-//!    writes the last frame once more: a sync that failed may have left it in memory only, where
-//!    it looks as if it were on disk.
+//! 5. A failed write or fsync stops all writing until the process restarts. So does any other
+//!    storage failure on the node: nothing is acknowledged after it.
+//! 6. On a full disk, a write and its caller wait for space. Nothing is lost, because the write has
+//!    not been acknowledged.
+//! 7. Recovery repairs a torn last frame, the only damage a crash can cause, and refuses any other.
+//!    It also rewrites the last frame, because a failed fsync may have left it only in the page
+//!    cache, where it looks durable.
 //!
-//! The files are segments of frames of [`record`]s. A segment is deleted when all of its
-//! entries are purged. This module knows nothing of Raft but what a vote and an entry are,
-//! and does not look into entries; [`log_store`](crate::log_store) puts openraft on top.
+//! The log is a sequence of segment files, each holding frames of [`record`]s. A segment is deleted
+//! when all of its entries are purged. This module knows only votes and opaque entries;
+//! [`log_store`](crate::log_store) adapts it to openraft.
 
 pub mod disk;
 mod index;
@@ -44,24 +44,24 @@ use self::writer::{Done, Operation, Work, Writer, create_segment};
 use crate::machine::Thread;
 use crate::storage::Storage;
 
-/// How many operations wait for the disk at most. The next waits for room, and with it
-/// whoever asked: a slow disk slows Raft down but does not fill the memory.
+/// The queue capacity. A full queue applies backpressure, so a slow disk slows Raft down instead of
+/// exhausting memory.
 const QUEUE_OPERATIONS_MAX: usize = 1024;
 
-/// The largest segment that can be asked for: offsets in it are kept in 32 bits.
+/// The largest allowed segment size. Offsets within a segment are stored in 32 bits.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
-/// What to do about a log that cannot be used.
-const WAY_OUT: &str = "do not delete individual log files; move the whole data directory aside and join the cluster \
- as a new node, or restore a backup if this was the only node";
+/// Recovery advice for an unusable log.
+const RECOVERY_ADVICE: &str = "do not delete individual log files; move the whole data directory \
+                               aside and join the cluster as a new node, or restore a backup if \
+                               this was the only node";
 
-/// How the log is kept.
+/// Tuning options for the log.
 #[derive(Clone, Copy, Debug)]
 pub struct WalOptions {
-    /// A segment ends before it is larger than this, in bytes; at most 1 GiB.
+    /// The size in bytes at which a segment is rolled over. At most 1 GiB.
     pub segment_bytes: u64,
-    /// How much of the newest entries is kept in memory for replication, in bytes. Older ones
-    /// are read from disk.
+    /// Bytes of recent entries cached in memory for replication. Older entries are read from disk.
     pub cache_bytes: usize,
 }
 
@@ -71,37 +71,37 @@ impl Default for WalOptions {
     }
 }
 
-/// Why the log did not open.
+/// Why the log could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The disk did not do as asked.
+    /// An I/O operation failed.
     #[error("{action} {} failed", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// With which file.
+        /// The affected file.
         path: PathBuf,
-        /// As the operating system says.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// A file was damaged, and not by a crash.
-    #[error("{} is corrupt at byte {offset}: {what}; {WAY_OUT}", path.display())]
+    /// A file is corrupt in a way that a crash cannot explain.
+    #[error("{} is corrupt at byte {offset}: {what}; {RECOVERY_ADVICE}", path.display())]
     Broken {
         /// The file.
         path: PathBuf,
-        /// Where the damage is, in bytes.
+        /// The byte offset of the corruption.
         offset: u64,
-        /// What is wrong.
+        /// A description of the corruption.
         what: String,
     },
-    /// A file is gone.
-    #[error("{} is missing, so log entries are lost; {WAY_OUT}", path.display())]
+    /// A segment is missing.
+    #[error("{} is missing, so log entries are lost; {RECOVERY_ADVICE}", path.display())]
     Missing {
         /// The file.
         path: PathBuf,
     },
-    /// The log is another node's.
+    /// The log belongs to another node.
     #[error(
         "{} belongs to node {} of cluster {}, but this is node {} of cluster {}; return each \
          data directory to its own node",
@@ -110,12 +110,12 @@ pub enum OpenError {
     Foreign {
         /// The file.
         path: PathBuf,
-        /// Whose it is.
+        /// The owner recorded in the file.
         found: Owner,
-        /// Who opened it.
+        /// The node that opened the file.
         owner: Owner,
     },
-    /// The log is of a format that came later.
+    /// The log has a newer format.
     #[error(
         "{} has format {found}, but this version supports formats up to {known}; use the \
          version that wrote it, or a later one",
@@ -124,12 +124,12 @@ pub enum OpenError {
     Version {
         /// The file.
         path: PathBuf,
-        /// Its format.
+        /// The file's format.
         found: u32,
-        /// The latest that this version knows.
+        /// The newest format that this version supports.
         known: u32,
     },
-    /// The log and the node's identity do not belong together.
+    /// The log does not match the node's identity.
     #[error(transparent)]
     Identity(#[from] crate::identity::IdentityError),
 }
@@ -137,42 +137,42 @@ pub enum OpenError {
 /// Why an operation failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
-    /// The log takes no more; whether what was under way is on disk is unknown.
+    /// The log accepts no more writes. Writes in progress may or may not be on disk.
     #[error("{0}; the node must stop, and will recover from disk when restarted")]
     Failed(String),
-    /// The entry leaves a gap, or is there already.
+    /// The entry would leave a gap or already exists.
     #[error("entry {index} cannot follow entry {last}")]
     Gap {
-        /// Of the entry.
+        /// The entry's index.
         index: u64,
-        /// Of the last one.
+        /// The index of the last entry in the log.
         last: u64,
     },
     /// The entry is too large.
     #[error("entry {index} of {bytes} bytes exceeds the limit of {PAYLOAD_BYTES_MAX}")]
     TooLarge {
-        /// Of the entry.
+        /// The entry's index.
         index: u64,
-        /// Of its payload.
+        /// The size of its payload.
         bytes: usize,
     },
-    /// The entry is committed, and so are all before it: that they stay is what Raft promises.
+    /// The truncation would remove committed entries, which Raft guarantees never happens.
     #[error("entry {index} is committed and cannot be truncated")]
     Committed {
-        /// The last one that is.
+        /// The last committed index.
         index: u64,
     },
     /// An entry could not be read back from disk.
     #[error("cannot read entry {index}: {what}")]
     Unreadable {
-        /// Of the entry.
+        /// The entry's index.
         index: u64,
-        /// What is wrong.
+        /// The cause.
         what: String,
     },
 }
 
-/// An open log. Clones share it; the last one to be dropped waits for what is queued.
+/// An open log. Clones share it, and dropping the last clone waits for queued writes.
 #[derive(Clone, Debug)]
 pub struct Wal {
     shared: Arc<Shared>,
@@ -202,7 +202,7 @@ impl Drop for Shared {
     }
 }
 
-/// A log that has been read and not been written to.
+/// A recovered log whose writer has not started yet.
 #[derive(Debug)]
 pub(crate) struct Opened {
     disk: Arc<dyn Disk>,
@@ -213,12 +213,12 @@ pub(crate) struct Opened {
 }
 
 impl Opened {
-    /// Whether `disk` holds a log at all.
+    /// Whether `disk` holds a log.
     pub(crate) fn is_there(disk: &dyn Disk) -> Result<bool, OpenError> {
         recovery::segment_numbers(disk).map(|numbers| !numbers.is_empty())
     }
 
-    /// Reads the log on `disk`; makes one if there is none.
+    /// Recovers the log on `disk`, creating it if there is none.
     pub(crate) fn read(
         disk: Arc<dyn Disk>,
         storage: Storage,
@@ -234,17 +234,17 @@ impl Opened {
         Ok(Self { disk, storage, owner, options, recovered })
     }
 
-    /// The last entry, be it still there or purged.
+    /// The index of the last entry, even if it has been purged.
     pub(crate) fn last(&self) -> Option<u64> {
         self.recovered.index.state.last.map(|last| last.index)
     }
 
-    /// How often the node had started when it last wrote that down.
+    /// The last incarnation (start count) recorded in the log.
     pub(crate) fn incarnation(&self) -> u64 {
         self.recovered.index.state.incarnation
     }
 
-    /// Starts the writer, and notes the incarnation, durably.
+    /// Durably records the incarnation and starts the writer.
     pub(crate) fn start(
         self,
         incarnation: u64,
@@ -278,7 +278,7 @@ impl Opened {
     }
 }
 
-/// Makes the first segment.
+/// Creates the first segment.
 fn create(
     disk: &dyn Disk,
     storage: &Storage,
@@ -296,8 +296,8 @@ fn create(
 }
 
 impl Wal {
-    /// Opens the log on `disk`; makes one if there is none. For a log without an identity;
-    /// a node opens its log with [`LogStore::open_as`](crate::log_store::LogStore::open_as).
+    /// Opens the log on `disk` without an identity, creating it if there is none. A node uses
+    /// [`LogStore::open_as`](crate::log_store::LogStore::open_as) instead.
     ///
     /// # Errors
     ///
@@ -314,7 +314,7 @@ impl Wal {
     ///
     /// # Errors
     ///
-    /// If the log has failed, or the entries cannot stand where they should.
+    /// If the log has failed, an entry is too large, or the indexes are not consecutive.
     pub async fn append(
         &self,
         entries: Vec<Entry>,
@@ -336,7 +336,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Notes a vote. It is durable when this returns.
+    /// Saves a vote. It is durable when this returns.
     ///
     /// # Errors
     ///
@@ -349,17 +349,17 @@ impl Wal {
         .await
     }
 
-    /// Drops all entries behind `after`; without one, all. Durable when this returns.
+    /// Removes all entries after `after`, or all entries if `None`. Durable when this returns.
     ///
     /// # Errors
     ///
-    /// If the log has failed, or entries that are committed would go.
+    /// If the log has failed or committed entries would be removed.
     pub async fn truncate(&self, after: Option<u64>) -> Result<(), WalError> {
         self.record(|index| index.truncate(after)).await
     }
 
-    /// Forgets all entries up to `upto`, be they there or not. Durable when this returns;
-    /// segments are deleted later.
+    /// Purges all entries up to `upto`, which may lie past the end of the log. Durable when this
+    /// returns. Segments are deleted later.
     ///
     /// # Errors
     ///
@@ -368,7 +368,7 @@ impl Wal {
         self.record(|index| Ok(index.purge(upto).then_some(Record::Purge(upto)))).await
     }
 
-    /// Notes that entries up to `upto` are committed. Durable with the next thing that is.
+    /// Records that entries up to `upto` are committed. Becomes durable with the next synced write.
     ///
     /// # Errors
     ///
@@ -380,7 +380,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Makes a change and waits until the record of it is durable.
+    /// Applies a change to the index and waits until its record is durable.
     async fn record(
         &self,
         change: impl FnOnce(&mut Index) -> Result<Option<Record>, WalError>,
@@ -391,7 +391,7 @@ impl Wal {
             let mut index = self.index();
             let Some(record) = change(&mut index)? else { return Ok(()) };
             let done: Done = Box::new(move |result| {
-                // Whoever asked may have stopped waiting.
+                // The caller may have stopped waiting.
                 let _ = sender.send(result);
             });
             permit.send(Operation { work: Work::Record(record), done: Some(done) });
@@ -399,13 +399,13 @@ impl Wal {
         receiver.await.unwrap_or_else(|_| Err(self.failed()))
     }
 
-    /// A place in the queue. It is taken before the lock on the index, and the operation is
-    /// put there under that lock, so the disk sees operations in the order readers do.
+    /// Reserves a queue slot. Callers reserve it before locking the index and send under that lock,
+    /// so the disk and readers see operations in the same order.
     async fn permit(&self) -> Result<mpsc::Permit<'_, Operation>, WalError> {
         if self.shared.storage.has_failed() {
             return Err(self.failed());
         }
-        let queue = self.shared.queue.as_ref().expect("the queue ends only with the log");
+        let queue = self.shared.queue.as_ref().expect("the queue lives as long as the log");
         queue.reserve().await.map_err(|_| self.failed())
     }
 
@@ -413,13 +413,12 @@ impl Wal {
         WalError::Failed(self.shared.storage.cause().unwrap_or_default())
     }
 
-    /// The entries of `range` that there are; no more once they take `bytes_max`, but at least
-    /// one.
+    /// Reads the existing entries in `range`. Stops after `bytes_max` bytes, but reads at least one
+    /// entry.
     ///
     /// # Errors
     ///
-    /// If an entry cannot be read back from disk: then the log fails, for what it acknowledged
-    /// is no longer there.
+    /// If an entry cannot be read from disk. This fails the log, because acknowledged data is lost.
     pub fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, WalError> {
         let found = self.index().find(range, bytes_max);
         let entry = |found| match found {
@@ -437,31 +436,31 @@ impl Wal {
         self.index().state.ballot
     }
 
-    /// Up to where entries are known to be committed.
+    /// The last entry known to be committed.
     #[must_use]
     pub fn committed(&self) -> Option<Position> {
         self.index().state.committed
     }
 
-    /// Up to where entries are forgotten.
+    /// The last purged entry.
     #[must_use]
     pub fn purged(&self) -> Option<Position> {
         self.index().state.purged
     }
 
-    /// The last entry, be it still there or purged.
+    /// The last entry, even if it has been purged.
     #[must_use]
     pub fn last(&self) -> Option<Position> {
         self.index().state.last
     }
 
-    /// Turns to the cause when the log fails. The node must stop then.
+    /// A watch that receives the cause when the log fails. The node must then stop.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.shared.storage.failed()
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {
-        self.shared.index.lock().expect("nobody panics with the index in hand")
+        self.shared.index.lock().expect("the index lock is not poisoned")
     }
 }

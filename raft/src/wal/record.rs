@@ -1,8 +1,8 @@
-//! The records of the log, and their bytes.
+//! Log records and their on-disk encoding.
 //!
-//! A record is `kind: u8 | length: u32 | body`, all integers little-endian. The format is
-//! ours, field by field, so that no change of openraft's types changes what is on disk. It is
-//! frozen: a new need is a new kind.
+//! A record is `kind: u8 | length: u32 | body`, with little-endian integers. Fields are encoded by
+//! hand, so that changes to openraft's types cannot affect the files. The format is frozen: extend
+//! it only by adding a kind.
 
 use bytes::Bytes;
 
@@ -15,18 +15,18 @@ const RECORD_HEAD_BYTES: usize = 5;
 /// The bytes of an entry's body before its payload.
 const ENTRY_HEAD_BYTES: usize = 25;
 
-/// Where an entry stands in the log, and which leader put it there.
+/// An entry's index and the leader that appended it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The term of that leader.
+    /// The leader's term.
     pub term: u64,
-    /// The node that led.
+    /// The leader's node id.
     pub node: u64,
-    /// From 0, without gaps.
+    /// The log index. Starts at 0 and has no gaps.
     pub index: u64,
 }
 
-/// Whom this node has voted for.
+/// This node's vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ballot {
     /// The term of the vote.
@@ -40,19 +40,19 @@ pub struct Ballot {
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it stands.
+    /// The entry's position in the log.
     pub position: Position,
-    /// What the payload is; the log does not look into it.
+    /// The payload type. The log treats the payload as opaque.
     pub kind: EntryKind,
     /// At most [`PAYLOAD_BYTES_MAX`].
     pub payload: Bytes,
 }
 
-/// What an entry carries.
+/// The type of an entry's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Nothing; it marks a new leader.
+    /// An empty entry that marks a new leader.
     Blank = 0,
     /// Requests to the state machine.
     Normal = 1,
@@ -60,16 +60,16 @@ pub enum EntryKind {
     Membership = 2,
 }
 
-/// What the log remembers, one step.
+/// One change to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Record {
     /// The node voted.
     Ballot(Ballot),
     /// An entry was appended.
     Entry(Entry),
-    /// All entries behind this one are void; without one, all.
+    /// Removes all entries after this position, or all entries if `None`.
     Truncate(Option<Position>),
-    /// All entries up to this one may be forgotten.
+    /// All entries up to this one may be deleted.
     Purge(Position),
     /// All entries up to this one are known to be committed.
     Committed(Position),
@@ -157,12 +157,12 @@ impl Position {
 }
 
 impl Entry {
-    /// What the entry's record takes on disk, in bytes.
+    /// The size of the entry's record on disk, in bytes.
     pub(super) fn record_bytes(&self) -> usize {
         RECORD_HEAD_BYTES + ENTRY_HEAD_BYTES + self.payload.len()
     }
 
-    /// Takes all of `bytes`.
+    /// Consumes all of `bytes`.
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let position = Position::decode(bytes)?;
         let (kind, payload) = bytes.split_first()?;
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn decodes_what_it_encodes() {
+    fn records_round_trip() {
         let mut bytes = Vec::new();
         for record in every_kind() {
             record.encode(&mut bytes);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_every_shorter_record() {
+    fn rejects_truncated_records() {
         for record in every_kind() {
             let mut bytes = Vec::new();
             record.encode(&mut bytes);

@@ -1,4 +1,4 @@
-//! Reading the log back, and telling a crash from damage.
+//! Log recovery: replays the segments and distinguishes torn writes from corruption.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,7 +13,7 @@ use super::state::LogState;
 use super::writer::{Sealed, Segment, place_of};
 use super::{OpenError, WalOptions};
 
-/// What was found.
+/// The result of recovery.
 #[derive(Debug)]
 pub(super) struct Recovered {
     pub(super) index: Index,
@@ -21,7 +21,7 @@ pub(super) struct Recovered {
     pub(super) sealed: VecDeque<Sealed>,
 }
 
-/// A segment as it lies on disk.
+/// A segment file loaded into memory.
 struct Read {
     number: u64,
     name: String,
@@ -30,12 +30,11 @@ struct Read {
     head: Head,
 }
 
-/// Reads the log, and writes its last frame once more; `None` if there is none.
+/// Replays the log and rewrites its last frame. Returns `None` if there is no log.
 ///
 /// # Errors
 ///
-/// If it cannot be read, if anything but the very end of it is broken, or if it is another
-/// owner's.
+/// If the log is unreadable, is corrupt anywhere but at its tail, or belongs to another node.
 pub(super) fn recover(
     disk: &dyn Disk,
     owner: Owner,
@@ -61,7 +60,7 @@ pub(super) fn recover(
     Ok(Some(Recovered { index, segment, sealed }))
 }
 
-/// The numbers of all segments, which must follow one another.
+/// Lists the segment numbers, which must be consecutive.
 pub(super) fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>, OpenError> {
     let names = disk.list().map_err(|source| OpenError::io("listing", disk.path(""), source))?;
     let mut numbers: Vec<u64> =
@@ -73,10 +72,10 @@ pub(super) fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>, OpenError> {
     }
 }
 
-/// Reads a segment's file and its head.
+/// Reads a segment file and parses its header.
 ///
-/// The last one may be the remains of a crash in the midst of its making. Nothing was
-/// acknowledged from it then; it is deleted, and the answer is `None`.
+/// A crash may have interrupted the creation of the last segment. Nothing in it was acknowledged,
+/// so it is deleted and `None` is returned.
 fn read_segment(
     disk: &dyn Disk,
     number: u64,
@@ -91,7 +90,7 @@ fn read_segment(
     let state_frame = segment::frame_at(number, &bytes, HEAD_BYTES);
     match Head::decode(&bytes) {
         Ok(head) if head.number != number => {
-            Err(broken(disk, &name, 0, "the segment number does not match the file name"))
+            Err(corrupt(disk, &name, 0, "the segment number does not match the file name"))
         }
         Ok(head) if head.owner != owner => {
             Err(OpenError::Foreign { path: disk.path(&name), found: head.owner, owner })
@@ -102,9 +101,12 @@ fn read_segment(
         }
         Ok(_) | Err(HeadFault::Unreadable) => {
             if !is_last || segment::frame_after(number, &bytes, HEAD_BYTES).is_some() {
-                return Err(broken(disk, &name, 0, "invalid segment header"));
+                return Err(corrupt(disk, &name, 0, "invalid segment header"));
             }
-            tracing::warn!(file = %disk.path(&name).display(), "deleting an incomplete log segment");
+            tracing::warn!(
+                file = %disk.path(&name).display(),
+                "deleting an incomplete log segment"
+            );
             let deleted = disk.delete(&name).and_then(|()| disk.sync_directory());
             deleted.map_err(|source| OpenError::io("deleting", disk.path(&name), source))?;
             Ok(None)
@@ -112,7 +114,7 @@ fn read_segment(
     }
 }
 
-/// No entry may be missing between what is purged and what is there.
+/// Checks that there is no gap between the purged entries and the first stored entry.
 fn check_start(disk: &dyn Disk, index: &Index, first_segment: u64) -> Result<(), OpenError> {
     let purged = index.state.purged.map(|purged| purged.index);
     let missing = match (index.first(), purged) {
@@ -135,41 +137,46 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Replays a segment which has one behind it, and so was complete.
+    /// Replays a sealed segment, which must be valid up to `end`.
     fn sealed(&mut self, read: &Read, end: u64) -> Result<(), OpenError> {
-        // Behind its end there may be a note of what was committed, which counts no more.
+        // A stale commit index hint may follow `end`. Ignore it.
         let limit = usize::try_from(end).unwrap_or(usize::MAX);
         let Frames { end: reached, index_max, .. } = self.frames(read, limit)?;
         if reached as u64 != end {
             let what = format!("expected valid data up to byte {end}");
-            return Err(broken(self.disk, &read.name, reached, &what));
+            return Err(corrupt(self.disk, &read.name, reached, &what));
         }
         self.sealed.push_back(Sealed { number: read.number, index_max });
         Ok(())
     }
 
-    /// Replays the last segment, and cuts off what a crash left half written.
+    /// Replays the last segment and truncates a torn write at its end.
     fn last(&mut self, read: Read) -> Result<Segment, OpenError> {
         let Frames { last, end, index_max } = self.frames(&read, read.bytes.len())?;
         let mut length = read.bytes.len() as u64;
         let torn = read.bytes[end..].iter().rposition(|byte| *byte != 0);
         if let Some(torn) = torn {
-            if let Some(sound) = segment::frame_after(read.number, &read.bytes, end) {
-                let what = format!("invalid data is followed by valid data at byte {sound}");
-                return Err(broken(self.disk, &read.name, end, &what));
+            if let Some(valid) = segment::frame_after(read.number, &read.bytes, end) {
+                let what = format!("invalid data is followed by valid data at byte {valid}");
+                return Err(corrupt(self.disk, &read.name, end, &what));
             }
             let path = self.disk.path(&read.name);
-            tracing::warn!(path = %path.display(), at = end, bytes = torn + 1, "truncating a torn write at the end of the log");
+            tracing::warn!(
+                path = %path.display(),
+                at = end,
+                bytes = torn + 1,
+                "truncating a torn write at the end of the log"
+            );
             let cut = read.file.truncate(end as u64).and_then(|()| read.file.sync());
             cut.map_err(|source| OpenError::io("truncating", path, source))?;
             length = end as u64;
         }
-        settle(self.disk, &read, last..end)?;
+        rewrite_tail(self.disk, &read, last..end)?;
         let Read { number, file, .. } = read;
         Ok(Segment { number, file, end: end as u64, length, index_max })
     }
 
-    /// Replays all sound frames that begin before `limit`.
+    /// Replays all valid frames that start before `limit`.
     fn frames(&mut self, read: &Read, limit: usize) -> Result<Frames, OpenError> {
         let mut offset = HEAD_BYTES;
         let mut last = 0;
@@ -178,7 +185,7 @@ impl Replay<'_> {
             && let Some(FrameFound { records, end }) =
                 segment::frame_at(read.number, &read.bytes, offset)
         {
-            let fault = |what: &str| broken(self.disk, &read.name, offset, what);
+            let fault = |what: &str| corrupt(self.disk, &read.name, offset, what);
             if offset == HEAD_BYTES {
                 let state = head_state(records).ok_or_else(|| fault(UNKNOWN_RECORD))?;
                 let cache_bytes = self.options.cache_bytes;
@@ -191,10 +198,10 @@ impl Replay<'_> {
                 let index = self.index.as_mut().expect("the state frame comes first");
                 let at = offset + segment::FRAME_HEAD_BYTES;
                 let max = replay_frame(index, read.number, at as u64, records)
-                    .map_err(|what| broken(self.disk, &read.name, offset, &what))?;
+                    .map_err(|what| corrupt(self.disk, &read.name, offset, &what))?;
                 index_max = index_max.max(max);
             }
-            // The head of the segment was written with its first frame.
+            // The segment header and the first frame were written together.
             last = if offset == HEAD_BYTES { 0 } else { offset };
             offset = end;
         }
@@ -202,27 +209,26 @@ impl Replay<'_> {
     }
 }
 
-/// The sound frames of a segment.
+/// The extent of a segment's valid frames.
 struct Frames {
-    /// Where the last write began, and all end.
+    /// The start offset of the last write.
     last: usize,
     end: usize,
-    /// The greatest index among them.
+    /// The greatest entry index in these frames.
     index_max: Option<u64>,
 }
 
-/// Writes once more what was written last, and syncs it. A sync that failed leaves what it was
-/// for in memory, marked as written: it can be read, by this process as well, until the power
-/// goes. What came before it had been synced without a failure.
-fn settle(disk: &dyn Disk, read: &Read, last: Range<usize>) -> Result<(), OpenError> {
+/// Rewrites and syncs the last frame. A failed fsync leaves its pages in the page cache marked
+/// clean, so they stay readable until power is lost. All earlier frames were synced successfully.
+fn rewrite_tail(disk: &dyn Disk, read: &Read, last: Range<usize>) -> Result<(), OpenError> {
     let rewritten = read.file.write_at(last.start as u64, &read.bytes[last]);
-    let settled = rewritten.and_then(|()| read.file.sync()).and_then(|()| disk.sync_directory());
-    settled.map_err(|source| OpenError::io("rewriting the end of", disk.path(&read.name), source))
+    let synced = rewritten.and_then(|()| read.file.sync()).and_then(|()| disk.sync_directory());
+    synced.map_err(|source| OpenError::io("rewriting the end of", disk.path(&read.name), source))
 }
 
 const UNKNOWN_RECORD: &str = "unknown record type; use the version that wrote it, or a later one";
 
-/// The state that the records of a state frame add up to.
+/// Decodes a state frame.
 fn head_state(mut records: &[u8]) -> Option<LogState> {
     let mut state = LogState::default();
     while !records.is_empty() {
@@ -231,7 +237,7 @@ fn head_state(mut records: &[u8]) -> Option<LogState> {
     Some(state)
 }
 
-/// Does again what the records say; returns the greatest index of an entry among them.
+/// Applies a frame's records to the index. Returns the greatest entry index among them.
 fn replay_frame(
     index: &mut Index,
     segment: u64,
@@ -263,7 +269,7 @@ fn replay_frame(
     Ok(index_max)
 }
 
-fn broken(disk: &dyn Disk, name: &str, offset: usize, what: &str) -> OpenError {
+fn corrupt(disk: &dyn Disk, name: &str, offset: usize, what: &str) -> OpenError {
     OpenError::Broken { path: disk.path(name), offset: offset as u64, what: what.to_owned() }
 }
 

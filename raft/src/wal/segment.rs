@@ -1,29 +1,29 @@
-//! A segment: a file of frames.
+//! The segment file format.
 //!
 //! ```text
 //! ┌──────┬─────────────┬───────┬───────┬─────┬─ ─ ─ ─ ─
 //! │ head │ state frame │ frame │ frame │ ... │ zeros
 //! └──────┴─────────────┴───────┴───────┴─────┴─ ─ ─ ─ ─
-//! head   magic, format version, number, owner, where the segment before it ends, CRC
-//! frame  magic, length, CRC of the records, CRC of these three; records; zeros up to 8 bytes
+//! head   magic, format version, number, owner, end offset of the previous segment, CRC
+//! frame  magic, length, CRC of the records, CRC of these three; records; padding to 8 bytes
 //! ```
-//! A frame is what one write call wrote, and no frame is written before the one in front of it
-//! is durable. So a crash can spoil one frame only, the last; a spoilt frame with a sound one
-//! behind it was spoilt by something else. Both CRCs cover the segment's number and the
-//! frame's offset, so bytes that were meant for another place are never taken for a frame.
+//! A frame is written by one write call, and only after the previous frame is durable. A crash can
+//! therefore tear only the last frame, and an invalid frame followed by a valid one is corruption.
+//! Both CRCs cover the segment number and the frame's offset, so a misdirected write is never
+//! accepted as a frame.
 
 use super::record::{PAYLOAD_BYTES_MAX, Record};
 use crate::identity::ClusterId;
 
-/// The bytes of a segment's head.
+/// The size of a segment header.
 pub(super) const HEAD_BYTES: usize = 64;
-/// A frame is closed once it is this large: about what a disk writes while it syncs.
+/// A frame is closed at this size, about what a disk writes in the time of one fsync.
 pub(super) const FRAME_BYTES: usize = 4 << 20;
-/// No frame is larger: one that was almost full took one more entry of the largest size.
+/// The largest frame: an almost full one plus an entry of the maximum size.
 const FRAME_BYTES_MAX: usize = FRAME_BYTES + PAYLOAD_BYTES_MAX + 1024;
-/// The bytes of a frame before its records.
+/// The size of a frame header.
 pub(super) const FRAME_HEAD_BYTES: usize = 16;
-/// Frames begin at multiples of this, so that a search for one has fewer places to look at.
+/// Frame alignment, which reduces the offsets to check when scanning for a frame.
 const ALIGNMENT: usize = 8;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"QUORLOG\n";
@@ -31,7 +31,7 @@ const FRAME_MAGIC: [u8; 4] = *b"QFrm";
 /// The format of segments that this version reads and writes.
 pub(super) const FORMAT_VERSION: u32 = 1;
 
-/// Whose log it is.
+/// The node that a log belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Owner {
     /// The cluster that the node belongs to.
@@ -40,22 +40,22 @@ pub struct Owner {
     pub node: u64,
 }
 
-/// What a segment says about itself.
+/// A segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     /// Counts up from 1.
     pub(super) number: u64,
     pub(super) owner: Owner,
-    /// Where the last frame of the segment before ends; 0 in the first.
+    /// The end offset of the previous segment's last frame, or 0 in the first segment.
     pub(super) previous_end: u64,
 }
 
-/// Why a segment's head cannot be used.
+/// Why a segment header is unusable.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum HeadFault {
-    /// It is spoilt, or was never written whole.
+    /// The header is corrupt or incomplete.
     Unreadable,
-    /// It is sound but of a format that came later.
+    /// The header is valid but has a newer format.
     Version(u32),
 }
 
@@ -105,12 +105,12 @@ impl Head {
     }
 }
 
-/// The bytes of `N` from `offset` on, which must lie inside.
+/// The `N` bytes at `offset`, which must be in bounds.
 fn array<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
     bytes[offset..offset + N].try_into().expect("a range of N has N bytes")
 }
 
-/// A frame in the making.
+/// A frame being built.
 #[derive(Debug)]
 pub(super) struct Frame {
     bytes: Vec<u8>,
@@ -121,7 +121,7 @@ impl Frame {
         Self { bytes: vec![0; FRAME_HEAD_BYTES] }
     }
 
-    /// Adds a record; returns where it lies from the frame's start.
+    /// Adds a record and returns its offset within the frame.
     pub(super) fn push(&mut self, record: &Record) -> usize {
         let offset = self.bytes.len();
         record.encode(&mut self.bytes);
@@ -142,12 +142,13 @@ impl Frame {
         self.bytes.len().next_multiple_of(ALIGNMENT)
     }
 
-    /// The record bytes from `offset` on, as [`push`](Self::push) returned it.
+    /// The bytes of a record at an offset returned by [`push`](Self::push).
     pub(super) fn record(&self, offset: usize, length: usize) -> &[u8] {
         &self.bytes[offset..offset + length]
     }
 
-    /// The frame as it is written at `offset` of segment `number`, and nowhere else.
+    /// Fills in the header and returns the frame's bytes, valid only at `offset` of segment
+    /// `number`.
     pub(super) fn seal(&mut self, number: u64, offset: u64) -> &[u8] {
         let length = self.bytes.len() - FRAME_HEAD_BYTES;
         debug_assert!(length <= FRAME_BYTES_MAX, "a full frame takes no more records");
@@ -164,12 +165,12 @@ impl Frame {
     }
 }
 
-/// Ties a CRC to a place.
+/// The CRC seed for a location.
 fn place_crc(number: u64, offset: u64) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&number.to_le_bytes()), &offset.to_le_bytes())
 }
 
-/// A sound frame, as found in a file.
+/// A valid frame read from a file.
 #[derive(Debug)]
 pub(super) struct FrameFound<'a> {
     pub(super) records: &'a [u8],
@@ -177,20 +178,20 @@ pub(super) struct FrameFound<'a> {
     pub(super) end: usize,
 }
 
-/// The frame at `offset` of segment `number`, whose whole content is `bytes`; `None` if it is
-/// not sound.
+/// Parses the frame at `offset` in `bytes`, the contents of segment `number`. Returns `None` if it
+/// is invalid.
 pub(super) fn frame_at(number: u64, bytes: &[u8], offset: usize) -> Option<FrameFound<'_>> {
     let (length, crc) = frame_head_at(number, bytes, offset)?;
     let start = offset + FRAME_HEAD_BYTES;
     let records = bytes.get(start..start + length)?;
     let end = (start + length).next_multiple_of(ALIGNMENT);
     let padding = bytes.get(start + length..end)?;
-    let sound = crc32c::crc32c_append(place_crc(number, offset as u64), records) == crc
+    let valid = crc32c::crc32c_append(place_crc(number, offset as u64), records) == crc
         && padding.iter().all(|byte| *byte == 0);
-    sound.then_some(FrameFound { records, end })
+    valid.then_some(FrameFound { records, end })
 }
 
-/// The length and the CRC of a frame's records, if a sound frame head is at `offset`.
+/// The length and CRC of a frame's records, if there is a valid frame header at `offset`.
 fn frame_head_at(number: u64, bytes: &[u8], offset: usize) -> Option<(usize, u32)> {
     let head = bytes.get(offset..offset + FRAME_HEAD_BYTES)?;
     if head[..4] != FRAME_MAGIC {
@@ -198,12 +199,12 @@ fn frame_head_at(number: u64, bytes: &[u8], offset: usize) -> Option<(usize, u32
     }
     let crc = crc32c::crc32c_append(place_crc(number, offset as u64), &head[..12]);
     let length = u32::from_le_bytes(array(head, 4)) as usize;
-    let sound = crc == u32::from_le_bytes(array(head, 12)) && length <= FRAME_BYTES_MAX;
-    sound.then(|| (length, u32::from_le_bytes(array(head, 8))))
+    let valid = crc == u32::from_le_bytes(array(head, 12)) && length <= FRAME_BYTES_MAX;
+    valid.then(|| (length, u32::from_le_bytes(array(head, 8))))
 }
 
-/// Where after `offset` the next frame head is. One is enough: it was written after all that
-/// is in front of it had become durable, whatever its own records look like.
+/// The offset of the next valid frame header after `offset`. A header alone proves that all earlier
+/// frames were durable, even if its own records are torn.
 pub(super) fn frame_after(number: u64, bytes: &[u8], offset: usize) -> Option<usize> {
     (offset.next_multiple_of(ALIGNMENT)..bytes.len())
         .step_by(ALIGNMENT)
@@ -231,13 +232,13 @@ mod tests {
     }
 
     #[test]
-    fn reads_a_head_back() {
+    fn header_round_trips() {
         assert_eq!(Head::decode(&HEAD.encode()), Ok(HEAD));
         assert_eq!(HEAD.encode().len(), HEAD_BYTES);
     }
 
     #[test]
-    fn knows_a_later_format_from_a_broken_one() {
+    fn distinguishes_newer_format_from_corrupt_header() {
         let mut bytes = HEAD.encode();
         bytes[8] = 2;
         assert_eq!(Head::decode(&bytes), Err(HeadFault::Unreadable));
@@ -249,7 +250,7 @@ mod tests {
     #[test]
     fn finds_frames_only_where_they_were_written() {
         let bytes = two_frames();
-        let first = frame_at(7, &bytes, HEAD_BYTES).expect("the first frame is sound");
+        let first = frame_at(7, &bytes, HEAD_BYTES).expect("the first frame is valid");
         assert!(frame_at(7, &bytes, first.end).is_some());
         assert!(frame_at(8, &bytes, HEAD_BYTES).is_none(), "another segment's");
         assert_eq!(frame_after(7, &bytes, HEAD_BYTES), Some(first.end));
@@ -261,11 +262,11 @@ mod tests {
     }
 
     #[test]
-    fn takes_no_frame_with_a_flipped_bit() {
-        let sound = two_frames();
-        let end = frame_at(7, &sound, HEAD_BYTES).expect("the first frame is sound").end;
+    fn rejects_frame_with_flipped_bit() {
+        let valid = two_frames();
+        let end = frame_at(7, &valid, HEAD_BYTES).expect("the first frame is valid").end;
         for bit in HEAD_BYTES * 8..end * 8 {
-            let mut bytes = sound.clone();
+            let mut bytes = valid.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(frame_at(7, &bytes, HEAD_BYTES).is_none(), "bit {bit}");
         }

@@ -1,22 +1,22 @@
-//! What the log says besides its entries.
+//! Log metadata: the vote, the log's bounds and the incarnation.
 
 use super::record::{Ballot, Position, Record};
 
-/// The sum of all records so far but for the entries themselves. Restated at the head of each
-/// segment, so that the segments before it can go.
+/// The result of applying all records so far, without the entries themselves. Each segment starts
+/// with a copy, so that earlier segments can be deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogState {
     pub(super) ballot: Option<Ballot>,
-    /// Entries up to this one may be gone.
+    /// Entries up to this position may have been deleted.
     pub(super) purged: Option<Position>,
     pub(super) committed: Option<Position>,
-    /// The last entry, whether it is still there or purged.
+    /// The last entry, even if it has been purged.
     pub(super) last: Option<Position>,
     pub(super) incarnation: u64,
 }
 
 impl LogState {
-    /// The records that restate it.
+    /// The records that reproduce this state.
     pub(super) fn records(&self) -> Vec<Record> {
         let mut records = vec![Record::Incarnation(self.incarnation)];
         records.extend(self.ballot.map(Record::Ballot));
@@ -26,7 +26,7 @@ impl LogState {
         records
     }
 
-    /// Takes one more record into the sum.
+    /// Applies a record.
     pub(super) fn note(&mut self, record: &Record) {
         match record {
             Record::Ballot(ballot) => self.ballot = Some(*ballot),
@@ -44,8 +44,8 @@ impl LogState {
         }
     }
 
-    /// The last entry that is here and known to be committed. No leader may have it cut off
-    /// again, so a log that once held it and ends before it has lost something.
+    /// The last local entry known to be committed. No leader may truncate it, so a log that later
+    /// ends before it has lost data.
     pub(super) fn floor(&self) -> Option<u64> {
         let last = self.last.map(|last| last.index);
         let committed = self.committed.map(|committed| committed.index).min(last);

@@ -1,5 +1,5 @@
-//! The one thread that writes: takes what is queued, writes it as one frame, syncs once, and
-//! tells all who wait.
+//! The log writer thread. It implements group commit: it drains the queue into one frame, fsyncs
+//! once, and notifies all waiters.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -19,21 +19,22 @@ use super::state::LogState;
 use crate::mutant;
 use crate::storage::{LogBounds, Storage, is_full, never_again};
 
-/// How far the file is filled with zeros ahead of the log, in bytes: then a sync writes the
-/// records alone and not, each time, the file's new size. Zeros and not `fallocate`, because
-/// the first write to space that is only reserved changes the file's metadata as well.
+/// The file is zero-filled ahead of the log in steps of this size, so that an fsync need not also
+/// write a new file size. `fallocate` would not help, because the first write to an unwritten
+/// extent also changes metadata.
 const ZEROS_BYTES: u64 = 1 << 20;
 
-/// To be called when an operation is durable, or never will be.
+/// Called when an operation is durable or has failed.
 pub(super) type Done = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
-/// Called with an index below which the log will never end again, whenever a segment ends.
+/// Called on segment rollover, segment deletion and close with the log's floor: an index below
+/// which the log will never end again.
 pub(crate) type FloorHook = Box<dyn FnMut(u64) -> io::Result<()> + Send>;
 
-/// Something to write.
+/// A queued write.
 pub(super) struct Operation {
     pub(super) work: Work,
-    /// Nobody waits for a note of what is committed, and so it is not synced.
+    /// `None` for a commit index update, which has no waiter and is not synced.
     pub(super) done: Option<Done>,
 }
 
@@ -43,36 +44,36 @@ impl fmt::Debug for Operation {
     }
 }
 
-/// What to write.
+/// The content of an operation.
 #[derive(Debug)]
 pub(super) enum Work {
     Append(Vec<Entry>),
-    /// Any record but of an entry or of what is committed.
+    /// Any record other than an entry or a commit index.
     Record(Record),
     Committed(Position),
 }
 
-/// The segment that grows.
+/// The active segment.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) number: u64,
     pub(super) file: Arc<dyn DiskFile>,
-    /// Where the next frame goes.
+    /// The offset of the next frame.
     pub(super) end: u64,
-    /// How far the file reaches.
+    /// The file length, including the zero fill.
     pub(super) length: u64,
     /// The greatest index of an entry in it.
     pub(super) index_max: Option<u64>,
 }
 
-/// A segment that is complete.
+/// A segment that is no longer written to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sealed {
     pub(super) number: u64,
     pub(super) index_max: Option<u64>,
 }
 
-/// A frame, and what holds once it is durable.
+/// An unsynced frame, and the log state once it is durable.
 struct Pending {
     frame: Frame,
     entries: Vec<(Position, usize, usize)>,
@@ -84,12 +85,13 @@ pub(super) struct Writer {
     pub(super) owner: Owner,
     pub(super) segment_bytes: u64,
     pub(super) index: Arc<Mutex<Index>>,
-    /// What is durable.
+    /// The durable log state.
     pub(super) state: LogState,
     pub(super) segment: Segment,
-    /// In order; the oldest is deleted first.
+    /// Oldest first, which is the order of deletion.
     pub(super) sealed: VecDeque<Sealed>,
-    /// Known to be committed, but only noted beyond the end of the log, or not at all.
+    /// A commit index that is not durable yet. At most it is written as a hint past the end of the
+    /// log.
     pub(super) committed: Option<Position>,
     pub(super) storage: Storage,
     pub(super) on_floor: Option<FloorHook>,
@@ -102,7 +104,7 @@ impl fmt::Debug for Writer {
 }
 
 impl Writer {
-    /// Notes, durably, that the node has started for the `incarnation`-th time.
+    /// Durably records that the node has started for the `incarnation`-th time.
     pub(super) fn begin(&mut self, incarnation: u64) -> io::Result<()> {
         let mut pending = Pending::new(self.state);
         pending.push(&Record::Incarnation(incarnation));
@@ -111,17 +113,17 @@ impl Writer {
         self.sync(&pending)
     }
 
-    /// Serves the queue until its senders are gone.
+    /// Processes the queue until all senders are dropped.
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Operation>) {
         while let Some(first) = queue.recv().await {
             self.commit(first, &mut queue).await;
-            // Deleting a large file takes milliseconds: one at a time, so that writes go on.
+            // Deleting a large file takes milliseconds, so check for queued writes after each one.
             while self.delete_oldest() && queue.is_empty() {}
         }
         self.close().await;
     }
 
-    /// Writes `first` and what is queued behind it.
+    /// Writes `first` and the operations queued after it as one batch.
     async fn commit(&mut self, first: Operation, queue: &mut mpsc::Receiver<Operation>) {
         let mut batch = Batch::new(self.state);
         batch.add(first);
@@ -134,11 +136,11 @@ impl Writer {
         self.committed = committed.or(self.committed);
 
         let result = if waiting.is_empty() {
-            self.note_committed()
+            self.hint_committed()
         } else {
             self.write_all(full, open).await
         };
-        // Whatever failed meanwhile, here or elsewhere: from then on nothing is acknowledged.
+        // Acknowledge nothing after a storage failure, even one in another component.
         let result = result.and_then(|()| self.check()).map_err(|error| self.fail(&error));
         for done in waiting {
             done(result.clone());
@@ -165,7 +167,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a frame behind the last.
+    /// Appends a frame without syncing it.
     fn write(&mut self, pending: &mut Pending) -> io::Result<()> {
         let size = pending.frame.size() as u64;
         if self.segment.end + size > self.segment_bytes {
@@ -198,19 +200,18 @@ impl Writer {
         Ok(())
     }
 
-    /// Notes what is committed where the next frame will go, which then overwrites it. So the
-    /// note needs no sync, and costs nothing but itself if it is lost. Nor is it worth a wait
-    /// for room.
-    fn note_committed(&mut self) -> io::Result<()> {
+    /// Writes the commit index as a hint at the offset that the next frame will overwrite. Losing
+    /// the hint is harmless, so it is not synced and is skipped on a full disk.
+    fn hint_committed(&mut self) -> io::Result<()> {
         self.check()?;
         let Some(committed) = self.committed else { return Ok(()) };
-        match self.write_note(committed) {
+        match self.write_hint(committed) {
             Err(error) if is_full(&error) => Ok(()),
             other => other,
         }
     }
 
-    fn write_note(&mut self, committed: Position) -> io::Result<()> {
+    fn write_hint(&mut self, committed: Position) -> io::Result<()> {
         let mut frame = Frame::new();
         frame.push(&Record::Committed(committed));
         let Segment { number, end, .. } = self.segment;
@@ -224,7 +225,7 @@ impl Writer {
         self.segment.file.write_at(end, frame.seal(number, end))
     }
 
-    /// Sees to it that the file reaches as far as `end`.
+    /// Extends the file to at least `end`, waiting for space if needed.
     fn fill(&mut self, end: u64) -> io::Result<()> {
         if end <= self.segment.length {
             return Ok(());
@@ -242,7 +243,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends the segment and begins the next.
+    /// Seals the active segment and starts the next.
     fn roll(&mut self) -> io::Result<()> {
         let number = self.segment.number + 1;
         let head = Head { number, owner: self.owner, previous_end: self.segment.end };
@@ -265,14 +266,14 @@ impl Writer {
         self.state.purged.is_some_and(|purged| sealed.index_max <= Some(purged.index))
     }
 
-    /// Deletes the oldest segment if all of its entries are purged; tells whether it did.
+    /// Deletes the oldest segment if all of its entries are purged. Returns whether it did.
     fn delete_oldest(&mut self) -> bool {
         let Some(oldest) = self.sealed.front().copied() else { return false };
         if self.storage.has_failed() || !self.is_purged(&oldest) {
             return false;
         }
         match self.raise_floor() {
-            // Another time: to wait here would be to wait for the very room that this makes.
+            // Try again later. Waiting here would wait for the space that this deletion frees.
             Err(error) if is_full(&error) => return false,
             Err(error) => {
                 self.fail(&error);
@@ -282,13 +283,14 @@ impl Writer {
         }
         self.sealed.pop_front();
         self.index().files.remove(&oldest.number);
-        // The directory is synced each time, lest a later segment be gone and an earlier not.
+        // Sync the directory after each deletion, so that a crash cannot leave a gap between
+        // segments.
         let deleted = self.disk.delete(&segment::file_name(oldest.number));
         let deleted = deleted.and_then(|()| self.disk.sync_directory());
         deleted.map_err(|error| self.fail(&error)).is_ok()
     }
 
-    /// Writes what nobody waited for.
+    /// Persists the pending commit index and the floor.
     async fn close(mut self) {
         let last = Pending::new(self.state);
         let written = match self.committed {
@@ -296,7 +298,7 @@ impl Writer {
             None => self.check(),
         };
         match written.and_then(|()| self.raise_floor()) {
-            // What nobody waited for is left out.
+            // Neither write was acknowledged, so both can be skipped on a full disk.
             Err(error) if is_full(&error) => {}
             Err(error) => drop(self.fail(&error)),
             Ok(()) => {}
@@ -310,8 +312,8 @@ impl Writer {
         }
     }
 
-    /// Ends all writing for good. What a failed sync left on disk is unknown, and a second one
-    /// could succeed without having written anything.
+    /// Stops all writing permanently. After a failed fsync the disk contents are unknown, and a
+    /// retry could succeed without writing anything.
     fn fail(&self, error: &io::Error) -> WalError {
         WalError::Failed(self.storage.fail(|| {
             let path = self.disk.path(&segment::file_name(self.segment.number));
@@ -320,7 +322,7 @@ impl Writer {
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {
-        self.index.lock().expect("nobody panics with the index in hand")
+        self.index.lock().expect("the index lock is not poisoned")
     }
 }
 
@@ -332,7 +334,7 @@ impl Drop for Writer {
     }
 }
 
-/// Makes a segment with `state` at its head, durably.
+/// Durably creates a segment that starts with `state`.
 pub(super) fn create_segment(
     disk: &dyn Disk,
     storage: &Storage,
@@ -353,7 +355,7 @@ pub(super) fn create_segment(
     Ok(Segment { number: head.number, file, end, length: end, index_max: None })
 }
 
-/// Makes a file that begins with `bytes`; leaves none where there is no room for them.
+/// Creates a segment file containing `bytes`. Deletes it again if the disk is full.
 fn create_file(disk: &dyn Disk, number: u64, bytes: &[u8]) -> io::Result<Arc<dyn DiskFile>> {
     let name = segment::file_name(number);
     let file = disk.create(&name)?;
@@ -363,7 +365,7 @@ fn create_file(disk: &dyn Disk, number: u64, bytes: &[u8]) -> io::Result<Arc<dyn
     }
 }
 
-/// What is written together.
+/// The operations of one group commit.
 struct Batch {
     /// Frames that are full.
     full: Vec<Pending>,
@@ -412,7 +414,7 @@ impl Pending {
         }
     }
 
-    /// Where its entries are once it is written at `start`.
+    /// The locations of the frame's entries when it is written at `start`.
     fn places(&self, segment: u64, start: u64) -> Vec<(Position, Place)> {
         let place = |&(position, offset, length): &(Position, usize, usize)| {
             let crc = crc32c::crc32c(self.frame.record(offset, length));
@@ -422,7 +424,7 @@ impl Pending {
     }
 }
 
-/// A place, from wider numbers.
+/// Builds a `Place`, narrowing the offset and length to 32 bits.
 pub(super) fn place_of(segment: u64, offset: u64, length: usize, crc: u32) -> Place {
     Place {
         segment,
