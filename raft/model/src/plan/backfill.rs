@@ -1,4 +1,4 @@
-//! What a backfill starts next, and what depends on it.
+//! Plans the next runs of backfills, and finds downstream workflows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,35 +8,35 @@ use crate::command::{AdvanceBackfill, Given};
 use crate::workflow::{Definition, Wait};
 use crate::{Backfill, BackfillId, Command, Name, PastInstant, RunId, State};
 
-/// Runs started at once.
+/// The most runs started per pass.
 const STEPS_MAX: usize = 100;
 
-/// A backfill that has room for a run, with all that takes.
+/// A backfill that can start another run, with the data needed to plan it.
 #[derive(Clone, Debug)]
 pub struct DueBackfill {
-    /// Which.
+    /// The backfill's id.
     pub id: BackfillId,
-    /// As it is.
+    /// Its current state.
     pub backfill: Arc<Backfill>,
-    /// What its runs execute; `None` if that version is kept no longer.
+    /// The definition that its runs execute. `None` if that version is no longer kept.
     pub definition: Option<Arc<Definition>>,
 }
 
-/// A run that a backfill is to start, before its parameters are known.
+/// A run that a backfill will start, before its parameters are resolved.
 #[derive(Clone, Copy, Debug)]
 pub struct Step<'a> {
-    /// Of which backfill.
+    /// The backfill.
     pub due: &'a DueBackfill,
-    /// What it executes.
+    /// The definition to execute.
     pub definition: &'a Definition,
     /// The id of the run.
     pub run: RunId,
-    /// What it is about.
+    /// The scheduled time to run for.
     pub instant: PastInstant,
 }
 
-/// The workflows that wait for runs of one, or of such: each behind those that it waits for, unless
-/// they wait for each other.
+/// The workflows that wait for runs of `of`, directly or transitively. They are in topological
+/// order, except within cycles.
 #[must_use]
 pub fn dependent_workflows(state: &State, of: &Name) -> Vec<Name> {
     let awaited = state.workflows().iter().map(|(name, found)| {
@@ -66,20 +66,21 @@ pub fn dependent_workflows(state: &State, of: &Name) -> Vec<Name> {
     ordered
 }
 
-/// The backfills that have room for a run.
+/// The backfills that can start another run.
 #[must_use]
 pub fn due_backfills(state: &State) -> Vec<DueBackfill> {
     let due = state.due_backfills.iter().filter_map(|&id| {
         let backfill = Arc::clone(state.backfills().get(&id)?);
         let workflow = state.workflows().get(&backfill.schedule.workflow);
-        let said = workflow.and_then(|found| found.versions.get(&backfill.version));
-        let definition = said.map(|said| Arc::clone(state.definition(said.definition)));
+        let version = workflow.and_then(|found| found.versions.get(&backfill.version));
+        let definition = version.map(|version| Arc::clone(state.definition(version.definition)));
         Some(DueBackfill { id, backfill, definition })
     });
     due.collect()
 }
 
-/// What to propose for them. `complete` says what a run is told, or why it cannot start.
+/// The commands that advance the `due` backfills. `complete` resolves a run's parameters, or
+/// returns why the run cannot start.
 #[must_use]
 pub fn steps(
     due: &[DueBackfill],

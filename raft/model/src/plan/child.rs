@@ -1,4 +1,4 @@
-//! The runs that carry out tasks: what they are given, and what they put out.
+//! Plans the child runs of sub-workflow and `for_each` tasks, and collects their outputs.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use crate::command::{ChildWork, StartChild, TakeOutputs};
 use crate::workflow::{Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 use crate::{Attempt, Command, HeadStart, Json, NESTING_MAX, RunId, State, TaskId, UnixMs};
 
-/// Bytes of a text that are repeated where it should have been a list.
+/// The most bytes of a non-list value quoted in the error.
 const TEXT_SHOWN_MAX: usize = 60;
 
-/// What the run of a task has put out, once it has.
+/// The command that collects the outputs of a task's child run, once that run has finished.
 pub(super) fn outputs(state: &State, task: TaskId) -> Option<Command> {
     let child = state.task(task).ok()?.child().filter(|child| child.ended.is_some())?;
     let run = state.runs().get(&child.run)?;
@@ -23,20 +23,20 @@ pub(super) fn outputs(state: &State, task: TaskId) -> Option<Command> {
     Some(Command::TakeOutputs(TakeOutputs { task, outputs }))
 }
 
-/// Starts the run that a task is. What it is given is not held yet against what the workflow
-/// declares, nor completed, and its key not evaluated.
+/// Plans a task's child run. The caller must still validate the parameters, fill in defaults and
+/// evaluate the concurrency key.
 pub(super) fn start(
     state: &State,
     rendering: &mut Rendering,
     task: TaskId,
 ) -> Result<Command, TemplateError> {
-    let said = state.task_definition(task).ok();
-    let work = match said.map(|said| (&said.for_each, &said.action)) {
+    let definition = state.task_definition(task).ok();
+    let work = match definition.map(|definition| (&definition.for_each, &definition.action)) {
         Some((Some(each), _)) => ChildWork::Items(items(state, rendering, task, each)?),
         Some((None, _)) | None => workflow(state, rendering, task)?,
     };
-    let of = state.runs().get(&task.run).and_then(|run| run.parent.as_ref());
-    if of.is_some_and(|parent| parent.depth >= NESTING_MAX) {
+    let nesting = state.runs().get(&task.run).and_then(|run| run.parent.as_ref());
+    if nesting.is_some_and(|parent| parent.depth >= NESTING_MAX) {
         let reason = format!(
             "the run would be nested more than {NESTING_MAX} levels deep; does a workflow \
              call itself?"
@@ -100,7 +100,7 @@ fn items(
 ) -> Result<Vec<Json>, TemplateError> {
     let place = "for_each.items";
     let value = rendering.value(state, task, place, each.items.value())?;
-    // Outputs are texts, unless whoever put them out wrote JSON.
+    // Outputs are strings, which may contain JSON.
     let read = value.as_str().and_then(|text| serde_json::from_str(text).ok());
     let list = read.unwrap_or(value);
     let Value::Array(items) = list else {
@@ -120,16 +120,16 @@ fn items(
         return Err(failed(place, reason));
     }
     if bytes > ITEMS_BYTES_MAX {
-        let way_out = "pass references to the data instead";
+        let hint = "pass references to the data instead";
         let reason =
-            format!("the list is too large: {bytes} bytes, limit {ITEMS_BYTES_MAX}; {way_out}");
+            format!("the list is too large: {bytes} bytes, limit {ITEMS_BYTES_MAX}; {hint}");
         return Err(failed(place, reason));
     }
     Ok(items)
 }
 
-/// An id for the run that is a try at a task. Nothing is drawn: it follows from the try, and
-/// from the time, by which ids sort.
+/// The id of an attempt's child run. It is derived from the attempt and the time, without
+/// randomness, and sorts by time.
 fn run_id(task: TaskId, attempt: Attempt, now: UnixMs) -> RunId {
     let mut digest = Sha256::new();
     digest.update(task.run.0.as_bytes());

@@ -1,4 +1,5 @@
-//! What becomes of tasks that have a condition.
+//! Decides tasks that the leader must evaluate first: conditions, switches, approvals, waits and
+//! sub-workflows.
 
 use std::collections::BTreeSet;
 
@@ -10,21 +11,21 @@ use crate::command::{
 use crate::workflow::{Action, Switch};
 use crate::{Attempt, Command, Json, State, TaskId, WorkerId};
 
-/// Conditions looked at at once: each may cost what a template may.
+/// The most tasks decided per pass. Each can cost as much as a template.
 pub const DECISIONS_MAX: usize = 500;
 
-/// Bytes of a condition that are repeated where it did not hold.
+/// The most bytes of a false condition quoted in the skip reason.
 const CONDITION_SHOWN_MAX: usize = 200;
 
-/// All that the leader has to say next: what becomes of the tasks that have a condition, then
-/// which ready task goes to which of the `connected` workers, and what makes way for others.
+/// The leader's next proposals: task decisions, then assignments to the `connected` workers, then
+/// preemptions.
 #[must_use]
 pub fn decisions(state: &State, connected: &BTreeSet<WorkerId>) -> Vec<Command> {
     let planned = Draft::new(state, connected).evaluate(|_, command| (command, ()));
     planned.into_iter().map(|(command, ())| command).collect()
 }
 
-/// What a decision takes in the log that can take much.
+/// The size of a decision's variable-length payload in the log.
 pub(super) fn bytes(decided: &Command) -> u64 {
     let size = |json: &Json| json.as_str().len() as u64;
     if let Command::StartChild(StartChild { work, .. }) = decided {
@@ -48,14 +49,14 @@ pub(super) fn decide(
     rendering: &mut Rendering,
     task: TaskId,
 ) -> Result<Command, TemplateError> {
-    let Ok(said) = state.task_definition(task) else {
+    let Ok(definition) = state.task_definition(task) else {
         return Ok(Command::PassTask(PassTask { task }));
     };
     if let Some(done) = child::outputs(state, task) {
         return Ok(done);
     }
     let is_first = state.task(task).is_ok_and(|found| found.attempts_begun == Attempt(0));
-    if let Some(when) = &said.when
+    if let Some(when) = &definition.when
         && is_first
         && !rendering.condition(state, task, "when", when)?
     {
@@ -63,12 +64,12 @@ pub(super) fn decide(
         let because = format!("condition is false: {shown}");
         return Ok(Command::SkipTask(SkipTask { task, because }));
     }
-    if said.is_nested() {
+    if definition.is_nested() {
         return child::start(state, rendering, task);
     }
-    Ok(match &said.action {
+    Ok(match &definition.action {
         Action::Switch(switch) => {
-            let arm = first_that_holds(state, rendering, task, switch)?;
+            let arm = first_matching_arm(state, rendering, task, switch)?;
             Command::TakeBranch(TakeBranch { task, arm })
         }
         Action::Approval(approval) => {
@@ -76,14 +77,14 @@ pub(super) fn decide(
             let question = rendering.text(state, task, place, &approval.message)?;
             Command::AskPerson(AskPerson { task, question })
         }
-        Action::Wait(said) => wait::begin(state, rendering, task, said)?,
+        Action::Wait(condition) => wait::begin(state, rendering, task, condition)?,
         Action::Work { .. } | Action::Noop | Action::Workflow(_) => {
             Command::PassTask(PassTask { task })
         }
     })
 }
 
-fn first_that_holds(
+fn first_matching_arm(
     state: &State,
     rendering: &mut Rendering,
     task: TaskId,

@@ -71,7 +71,8 @@ impl Draft {
     /// Evaluates the templates and returns the commands to propose.
     ///
     /// `complete` maps each command, and its templates count against the same budget. The state
-    /// that it receives holds only the runs of the tasks to decide and the workflows that they call.
+    /// that it receives holds only the runs of the tasks to decide and the workflows that they
+    /// call.
     ///
     /// Decisions and assignments each get [`PASS_FUEL`](super::PASS_FUEL), so neither starves the
     /// other. Tasks beyond the budget are left for the next pass.
@@ -112,7 +113,8 @@ impl Draft {
             }
             planned.push(complete(&state, command));
         }
-        // The preemptions assume that every assignment takes its slot. The next pass plans them again.
+        // The preemptions assume that every assignment takes its slot. The next pass plans them
+        // again.
         if is_as_drafted {
             planned.extend(preempted.into_iter().map(|command| complete(&state, command)));
         }

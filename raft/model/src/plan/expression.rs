@@ -1,8 +1,8 @@
-//! `${{ ... }}`: what the templates of a task come to.
+//! Evaluates the `${{ ... }}` templates of a task.
 //!
-//! Evaluated by the leader before the log, never in apply: what a template engine makes of a
-//! template may differ between its versions. The engine is `quorate_expression`; here is what
-//! a run has to tell it.
+//! The leader evaluates templates before proposing, never during apply, because results may differ
+//! between engine versions. The engine is `quorate_expression`; this module supplies the run's
+//! context.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,29 +21,29 @@ use crate::{
     SettingKind, State, Task, TaskEnd, TaskId, TaskStatus, UnixMs,
 };
 
-/// The field of a task's params whose texts are evaluated by the worker, over what it was
-/// answered. The leader leaves them alone.
+/// The field of a task's parameters that the worker evaluates against the response it receives. The
+/// leader leaves it unevaluated.
 pub const RESPONSE: &str = "response";
 
-/// Why a template of a task does not evaluate.
+/// A template that failed to evaluate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {reason}")]
 pub struct TemplateError {
-    /// Where it stands: `env.DAY`.
+    /// The template's location, such as `env.DAY`.
     pub place: String,
-    /// Why.
+    /// The cause.
     pub reason: ExpressionError,
 }
 
-/// Renders the tasks of one plan. Tasks of one run tend to come one after another, so what
-/// its templates may refer to is prepared once for them.
+/// Renders the tasks of one planning pass. Tasks of a run tend to be consecutive, so the latest
+/// run's context is cached.
 #[derive(Default)]
 pub(super) struct Rendering {
     latest: Option<(RunId, Renderer)>,
 }
 
-/// Whether there may be something to evaluate in texts that are written as JSON, line breaks and all.
-fn is_marked(json: &str) -> bool {
+/// Whether serialized JSON may contain a template. Works on the escaped form of its strings.
+fn may_have_template(json: &str) -> bool {
     ["${{", "${%"].iter().any(|mark| json.contains(mark))
 }
 
@@ -68,10 +68,10 @@ impl Unrendered {
                     || definition.environment.is_some()
                     || task.environment.is_some()
                     || texts.any(|text| is_template(text))
-                    || is_marked(params.as_str());
+                    || may_have_template(params.as_str());
                 is_needed.then_some(Self::Work)
             }
-            Action::Wait(said) => wait::looks(state, id, said).map(Self::Looks),
+            Action::Wait(condition) => wait::looks(state, id, condition).map(Self::Looks),
             Action::Noop | Action::Switch(_) | Action::Approval(_) | Action::Workflow(_) => None,
         }
     }
@@ -94,7 +94,7 @@ impl Rendering {
         };
         let mut pass = self.pass(state, &scope)?;
         let env = pass.env(state, definition, task)?;
-        // What is said of the response is for the worker that gets one.
+        // The worker evaluates the response templates.
         let response = params.as_object_mut().and_then(|params| params.remove(RESPONSE));
         pass.strings(state, &Place::of_kind(kind), &mut params)?;
         if let (Some(params), Some(response)) = (params.as_object_mut(), response) {
@@ -103,7 +103,7 @@ impl Rendering {
         Ok(Some(Rendered { params: Json::new(&params), env, secrets: pass.secrets }))
     }
 
-    /// What a text of a task comes to.
+    /// Renders a string in the context of a task.
     pub(super) fn text(
         &mut self,
         state: &State,
@@ -115,7 +115,8 @@ impl Rendering {
         self.pass(state, &scope)?.text(place, text)
     }
 
-    /// What a value of a task comes to. Texts in it that are one expression keep their type.
+    /// Evaluates a value in the context of a task. A string that is a single expression keeps the
+    /// expression's type.
     pub(super) fn value(
         &mut self,
         state: &State,
@@ -128,7 +129,8 @@ impl Rendering {
         Ok(value)
     }
 
-    /// The environment that a task has for the run that it is: texts that come to themselves there.
+    /// Renders the environment that a task passes to its child run. Values are escaped, so that the
+    /// child does not evaluate them again.
     pub(super) fn given(
         &mut self,
         state: &State,
@@ -143,7 +145,7 @@ impl Rendering {
         env.collect()
     }
 
-    /// Whether a condition of a task holds.
+    /// Evaluates a condition of a task.
     pub(super) fn condition(
         &mut self,
         state: &State,
@@ -181,25 +183,25 @@ impl Rendering {
     }
 }
 
-/// What the expressions of a task are about: its run; or, where it does another task for an
-/// item, the run and the words of that.
+/// The run and task definition that a task's expressions refer to. For a `for_each` item, these are
+/// the parent run and the `for_each` task.
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
     id: RunId,
     run: &'a Arc<Run>,
     definition: &'a Arc<Definition>,
     pub(super) task: &'a TaskDefinition,
-    /// What the item is called, what it is, and where it stands.
+    /// The item's variable name, value and index.
     item: Option<(&'a Name, &'a Json, usize)>,
 }
 
 impl<'a> Scope<'a> {
-    /// Where the days of its run begin.
+    /// The run's time zone.
     pub(super) fn zone(&self) -> Zone {
         self.definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default()
     }
 
-    /// What its run is about.
+    /// The run's logical date.
     pub(super) fn logical_time(&self) -> UnixMs {
         self.run.logical_time
     }
@@ -209,10 +211,10 @@ impl<'a> Scope<'a> {
         if let Some(parent) = &run.parent
             && let Some(items) = &parent.items
         {
-            let around = Self::of(state, parent.task)?;
-            let name = &around.task.for_each.as_ref()?.name;
+            let outer = Self::of(state, parent.task)?;
+            let name = &outer.task.for_each.as_ref()?.name;
             let item = Some((name, items.values.get(id.position())?, id.position()));
-            return Some(Self { item, ..around });
+            return Some(Self { item, ..outer });
         }
         let definition = state.definition(run.definition);
         let task = definition.tasks.get(id.position())?;
@@ -220,19 +222,18 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// What the predecessors of a task have come to so far.
+/// The combined result of a task's upstream tasks so far.
 fn outcome(state: &State, id: TaskId) -> Outcome {
-    let needs = state.task_definition(id).map_or(&[][..], |said| &said.needs);
+    let needs = state.task_definition(id).map_or(&[][..], |task| &task.needs);
     let has_failed = |&need: &u32| {
-        let before = state.task(TaskId { run: id.run, index: need });
-        before.is_ok_and(|before| before.end().is_some_and(TaskEnd::is_failure))
+        let upstream = state.task(TaskId { run: id.run, index: need });
+        upstream.is_ok_and(|upstream| upstream.end().is_some_and(TaskEnd::is_failure))
     };
     if needs.iter().any(has_failed) { Outcome::Failure } else { Outcome::Success }
 }
 
-/// The outputs of a run that has ended: a JSON object. Outputs that do not evaluate, as
-/// those of a task that was skipped, are left out; so is what comes after the first
-/// [`RENDERED_BYTES_MAX`].
+/// Renders the outputs of a finished run as a JSON object. Omits outputs that fail to evaluate,
+/// such as those of a skipped task, and those beyond the first [`RENDERED_BYTES_MAX`] bytes.
 #[must_use]
 pub fn render_outputs(definition: &Arc<Definition>, id: RunId, run: &Arc<Run>) -> Json {
     let outputs = outputs_of(definition, id, run)
@@ -243,7 +244,7 @@ pub fn render_outputs(definition: &Arc<Definition>, id: RunId, run: &Arc<Run>) -
     Json::new(&Value::Object(outputs))
 }
 
-/// Why a run that has ended lacks some of its outputs, by their names.
+/// The evaluation error of each missing output of a finished run, by name.
 #[must_use]
 pub fn missing_outputs(
     definition: &Arc<Definition>,
@@ -268,23 +269,23 @@ fn outputs_of<'a>(
     })
 }
 
-/// What the key of a workflow's [`concurrency`](Definition::concurrency) comes to for a run with
-/// these parameters; empty if it has none. For whoever starts the run, before the log.
+/// Evaluates a workflow's [`concurrency`](Definition::concurrency) key for a run with these
+/// parameters. Empty if there is no key. Call this before proposing the run.
 ///
 /// # Errors
 ///
-/// If it does not evaluate.
+/// If the key fails to evaluate.
 pub fn concurrency_key(
     definition: &Definition,
     params: &Json,
     mut context: Context,
 ) -> Result<String, TemplateError> {
-    let key = definition.concurrency.as_ref().and_then(|said| said.key.as_deref());
+    let key = definition.concurrency.as_ref().and_then(|concurrency| concurrency.key.as_deref());
     context.set("params", &params.value());
     Pass::new(context).text("concurrency.key", key.unwrap_or_default())
 }
 
-/// What the templates of one run may refer to.
+/// The template context of one run.
 #[derive(Clone)]
 struct Renderer {
     context: Context,
@@ -298,7 +299,7 @@ impl Renderer {
         run: &Arc<Run>,
         variables: Option<Variables>,
     ) -> Result<Self, TemplateError> {
-        // Another version of the program took it for one.
+        // The release that accepted this time zone may have known more zones than this one.
         let name = definition.timezone.as_deref().unwrap_or(ZONE_DEFAULT);
         let zone = Zone::named(name).ok_or_else(|| TemplateError {
             place: "timezone".to_owned(),
@@ -331,7 +332,7 @@ impl Renderer {
     }
 }
 
-/// The secrets that parameters name, each by the expression that stands for it.
+/// Maps the expression of each secret parameter, `params.NAME`, to the secret that it names.
 fn named_secrets(definition: &Definition, run: &Run) -> BTreeMap<String, String> {
     let mut names = definition.params.iter().filter(|(_, param)| param.kind == ParamKind::Secret);
     let Some(first) = names.next() else { return BTreeMap::new() };
@@ -342,22 +343,22 @@ fn named_secrets(definition: &Definition, run: &Run) -> BTreeMap<String, String>
     named.collect()
 }
 
-/// Renders texts that may come to [`RENDERED_BYTES_MAX`] together.
+/// Renders strings under a shared size limit of [`RENDERED_BYTES_MAX`].
 pub(super) struct Pass {
     context: Context,
-    /// What they have come to so far.
+    /// The bytes counted against the limit so far.
     bytes: usize,
-    /// Expressions that stand for a secret, and which.
+    /// Maps expressions that refer to a secret to the secret's name.
     named: Arc<BTreeMap<String, String>>,
-    /// The places that they leave open.
+    /// The positions where secrets must be inserted.
     secrets: Vec<SecretSlot>,
 }
 
-/// Where a text stands in the params of a task.
+/// The location of a string in a task's parameters.
 struct Place {
-    /// For people: `http.headers.accept`.
+    /// Human-readable: `http.headers.accept`.
     name: String,
-    /// For programs: `/headers/accept`.
+    /// As a JSON pointer: `/headers/accept`.
     pointer: String,
 }
 
@@ -383,22 +384,22 @@ impl Pass {
         Self { context, bytes: 0, named: Arc::default(), secrets: Vec::new() }
     }
 
-    /// A text that a worker is told: the places of secrets in it are left open.
-    fn told(
+    /// Renders a string for a worker. Secrets are omitted and their positions recorded.
+    fn text_with_secrets(
         &mut self,
         state: &State,
         place: &str,
         slot: &SecretPlace,
         text: &str,
     ) -> Result<String, TemplateError> {
-        let mut told = String::new();
+        let mut rendered = String::new();
         let named = Arc::clone(&self.named);
         let named = |expression: &str| named.get(expression).map(String::as_str);
         for piece in pieces_with(text, named) {
             match piece {
-                Piece::Text(text) => told.push_str(&self.text(place, text)?),
+                Piece::Text(text) => rendered.push_str(&self.text(place, text)?),
                 Piece::Secret(secret) => {
-                    let at = u32::try_from(told.len()).unwrap_or(u32::MAX);
+                    let at = u32::try_from(rendered.len()).unwrap_or(u32::MAX);
                     let settings = state.settings(SettingKind::Secret);
                     let (secret, _) = settings.get_key_value(secret).ok_or_else(|| {
                         let reason =
@@ -411,10 +412,10 @@ impl Pass {
                 }
             }
         }
-        Ok(told)
+        Ok(rendered)
     }
 
-    /// The environment of a task. Only what is not overruled is evaluated.
+    /// Renders a task's environment. Overridden values are not evaluated.
     fn env(
         &mut self,
         state: &State,
@@ -430,12 +431,12 @@ impl Pass {
         }
         let render = |(name, text): (&String, &String)| {
             let slot = SecretPlace::Env(name.clone());
-            Ok((name.clone(), self.told(state, &format!("env.{name}"), &slot, text)?))
+            Ok((name.clone(), self.text_with_secrets(state, &format!("env.{name}"), &slot, text)?))
         };
         texts.into_iter().map(render).collect()
     }
 
-    /// The environment that a workflow or a task picks.
+    /// Looks up the named environment that a workflow or task selects.
     fn environment<'s>(
         &mut self,
         state: &'s State,
@@ -455,7 +456,7 @@ impl Pass {
     fn text(&mut self, place: &str, text: &str) -> Result<String, TemplateError> {
         let failed = |reason| TemplateError { place: place.to_owned(), reason };
         let rendered = quorate_expression::render(text, &self.context).map_err(failed)?;
-        // The text itself is in the log already, and may be long.
+        // Count only the growth. The template is already in the log, and may be long.
         self.count(place, rendered.len().saturating_sub(text.len()))?;
         Ok(rendered)
     }
@@ -499,7 +500,7 @@ impl Pass {
         match value {
             Value::String(text) => {
                 let slot = SecretPlace::Params(place.pointer.clone());
-                *text = self.told(state, &place.name, &slot, text)?;
+                *text = self.text_with_secrets(state, &place.name, &slot, text)?;
             }
             Value::Array(items) => {
                 for (at, item) in items.iter_mut().enumerate() {
@@ -517,7 +518,7 @@ impl Pass {
     }
 }
 
-/// `env` in a template: the variables of all tasks, as far as they evaluate.
+/// `env` in a template: the workflow-level environment. Values that fail to evaluate are undefined.
 #[derive(Debug)]
 struct Env {
     definition: Arc<Definition>,
@@ -531,7 +532,7 @@ impl Lookup for Env {
     }
 }
 
-/// `tasks` in a template. Looked up one by one: a DAG may have ten thousand.
+/// `tasks` in a template. Resolved lazily, because a DAG can have ten thousand tasks.
 #[derive(Debug)]
 struct Tasks {
     definition: Arc<Definition>,
@@ -545,7 +546,7 @@ impl Lookup for Tasks {
         let outputs = task.outputs.as_ref().map_or_else(|| json!({}), Json::value);
         let (assigned_at, exit_code) = last_attempt(task);
         Some(json!({
-            "state": word(&task.status),
+            "state": state_name(&task.status),
             "outputs": outputs,
             "exit_code": exit_code,
             "started_at": assigned_at.map(|at| self.zone.date_time(at.0)),
@@ -553,7 +554,7 @@ impl Lookup for Tasks {
     }
 }
 
-/// When the last attempt of a task was assigned, and the code that its process ended with.
+/// The assignment time and exit code of a task's last attempt.
 pub(super) fn last_attempt(task: &Task) -> (Option<UnixMs>, Option<i32>) {
     if let Some(flight) = task.flight() {
         return (Some(flight.assigned_at), None);
@@ -575,16 +576,16 @@ pub(super) fn last_attempt(task: &Task) -> (Option<UnixMs>, Option<i32>) {
     (Some(last.assigned_at), code)
 }
 
-/// A status without what changes from one try to the next.
-fn word(status: &TaskStatus) -> String {
+/// The name of a status, without attempt-specific details.
+fn state_name(status: &TaskStatus) -> String {
     match status {
         TaskStatus::Running(_) | TaskStatus::Nested => "running".to_owned(),
         TaskStatus::Retrying { .. } => "retrying".to_owned(),
         TaskStatus::Asking { .. } => "asking".to_owned(),
         TaskStatus::Delayed { .. } | TaskStatus::Awaiting => "waiting".to_owned(),
-        // As everywhere outside: what is held is lost for the time being.
+        // As in the API, a held task is reported as lost.
         TaskStatus::Held => TaskEnd::Lost.to_string(),
-        // Likewise what is disabled.
+        // Likewise, a disabled task is reported as skipped.
         TaskStatus::Ended(TaskEnd::Disabled) => TaskEnd::Skipped.to_string(),
         TaskStatus::Waiting(_)
         | TaskStatus::Deciding
@@ -598,14 +599,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_of_one_task_have_a_limit_together() {
+    fn size_limit_is_shared_by_all_strings_of_a_task() {
         let mut context = Context::default();
         context.set("params", &json!({"long": "x".repeat(200_000)}));
         let text = "${{ params.long }}";
         let mut pass = Pass::new(context);
         let known = "y".repeat(300_000);
         let added = pass.text("known", &format!("{known}${{{{ 1 }}}}"));
-        assert!(added == Ok(format!("{known}1")), "what is in the log already does not count");
+        assert!(added == Ok(format!("{known}1")), "template text does not count");
         assert_eq!(pass.text("first", text).map(|text| text.len()), Ok(200_000));
         let place = "second".to_owned();
         let reason = ExpressionError::TooLarge { bytes: 400_000 - 2 * text.len() };

@@ -1,5 +1,5 @@
-//! The leader's choices: what to propose next, from a state that nobody changes meanwhile. And
-//! what the edge works out before it proposes a run that does another one again.
+//! The planner: pure functions that compute the leader's next proposals from an immutable state.
+//! The API server also uses it to prepare reruns.
 
 mod backfill;
 mod child;
@@ -41,7 +41,7 @@ pub struct Budget {
 impl Budget {
     /// Starts a full budget. Do not hold it across an `await`: steps are counted per thread.
     #[must_use]
-    #[expect(clippy::new_without_default, reason = "it reads the counter of the thread")]
+    #[expect(clippy::new_without_default, reason = "it reads a thread-local counter")]
     pub fn new() -> Self {
         Self { used_before: quorate_expression::fuel_used() }
     }
@@ -53,11 +53,10 @@ impl Budget {
     }
 }
 
-/// Bytes of text in commands after which no more is proposed at once: the log takes entries of
-/// about this size.
+/// A planning pass stops once its commands hold this many bytes of strings, about one log entry.
 const BYTES_ENOUGH: u64 = 512 * 1024;
 
-/// As many of the first as come to a size, and the one that goes beyond it.
+/// Takes items until their total size reaches `size_max`, including the item that crosses it.
 fn enough<T>(
     items: impl Iterator<Item = T>,
     size_max: u64,

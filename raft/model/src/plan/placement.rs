@@ -1,4 +1,4 @@
-//! Which ready task goes to which worker.
+//! Placement: assigns ready tasks to workers.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, btree_set};
@@ -12,18 +12,19 @@ use crate::{Command, Name, Place, Rendered, RunId, State, TaskId, Worker, Worker
 /// Whether a worker runs a release that is new enough for the tasks of a run.
 pub(super) type CanRun<'a> = &'a dyn Fn(WorkerId, RunId) -> bool;
 
-/// Assignments decided at once: what fits into one entry with room for their templates.
+/// The most assignments per pass, so that they fit in one entry with their rendered templates.
 pub const ASSIGNMENTS_MAX: usize = 500;
 
-/// Lines of the queue looked at for those assignments, one for each demand that tasks have. Beyond
-/// it, tasks that no worker fits can hold up others, but a scan never holds up the leader.
+/// The most ready queues scanned per pass. There is one queue per distinct set of requirements.
+/// Beyond this limit, unplaceable tasks can block others, but the scan cannot stall the leader.
 const LINES_MAX: usize = 10_000;
 
-/// Assigns ready tasks, the most urgent first, of those the longest waiting, each to the worker
-/// with the most free slots of those that suit it. Workers that are not `connected` get nothing:
-/// their lease may still run, but they could not be told. Backfills leave a slot free wherever there
-/// are several, and of several workers with a single one a whole worker, so that what comes due
-/// meanwhile need not wait for the past.
+/// Assigns ready tasks by priority, then by waiting time. Each goes to the suitable worker with the
+/// most free slots. Workers that are not `connected` get nothing: their lease may be valid, but
+/// they cannot be notified.
+///
+/// Backfills leave headroom for runs that become due: one slot on each multi-slot worker, and one
+/// whole worker among several single-slot workers.
 ///
 /// A task goes only to a worker that `can_run` its run.
 pub(super) fn assignments(
@@ -34,7 +35,7 @@ pub(super) fn assignments(
     let mut skipped = 0;
     let mut free = Free::new(state, connected);
     let mut commands = Vec::new();
-    let makes_room = is_making_room(state);
+    let is_preempting = is_making_room(state);
     let mut heads = if free.workers.is_empty() { Heads::default() } else { Heads::new(state) };
     while let Some((place, demand, line)) = heads.pop() {
         if commands.len() >= ASSIGNMENTS_MAX || free.workers.is_empty() {
@@ -42,15 +43,15 @@ pub(super) fn assignments(
         }
         let task = place.task;
         let gives_way = state.runs().get(&task.run).is_some_and(|run| run.gives_way());
-        if gives_way && makes_room {
+        if gives_way && is_preempting {
             break;
         }
         let spared = u32::from(gives_way);
-        // Room only shrinks: where there is none for the first of a line, there is none for it. And
-        // behind the least urgent that there are come no others.
+        // Capacity only shrinks during a pass, so if the head of a queue does not fit, the rest
+        // does not either. Preemptible tasks sort last, so no other task follows them.
         let picked = free.pick(state, demand, spared, &|worker| can_run(worker, task.run));
         let Some((worker, holder)) = picked else {
-            // The next task of the line may be one that the older workers can run.
+            // The next task in the queue may be one that the older workers can run.
             let has_older = free.workers.keys().any(|&worker| !can_run(worker, task.run));
             if has_older && skipped < LINES_MAX {
                 skipped += 1;
@@ -58,7 +59,7 @@ pub(super) fn assignments(
             }
             continue;
         };
-        // The clock says in a moment that there is nothing to look for any more.
+        // Skip a wait task with no sensor left to poll. The next clock advance resolves it.
         if !is_wait(state, task) || Unrendered::of(state, task).is_some() {
             free.take(worker, demand);
             let epoch = holder.epoch();
@@ -69,8 +70,8 @@ pub(super) fn assignments(
     commands
 }
 
-/// The ready tasks, the most urgent first, of those the longest waiting: of each line the first, and
-/// the next once that has gone on.
+/// Merges the ready queues by priority, then by waiting time. Holds the head of each queue; a queue
+/// advances only through `go_on`.
 #[derive(Default)]
 pub(super) struct Heads<'s>(BTreeMap<Place, (&'s Demand, Line<'s>)>);
 
@@ -83,12 +84,12 @@ impl<'s> Heads<'s> {
         heads
     }
 
-    /// The most urgent, and the line behind it.
+    /// Removes the first task and returns it with the rest of its queue.
     pub(super) fn pop(&mut self) -> Option<(Place, &'s Demand, Line<'s>)> {
         self.0.pop_first().map(|(place, (demand, line))| (place, demand, line))
     }
 
-    /// Lets the next of a line have its turn.
+    /// Adds the next task of a queue to the merge.
     pub(super) fn go_on(&mut self, demand: &'s Demand, mut line: Line<'s>) {
         if let Some(next) = line.next() {
             self.0.insert(*next, (demand, line));
@@ -97,7 +98,7 @@ impl<'s> Heads<'s> {
 }
 
 fn is_wait(state: &State, task: TaskId) -> bool {
-    state.task_definition(task).is_ok_and(|said| matches!(said.action, Action::Wait(_)))
+    state.task_definition(task).is_ok_and(|definition| matches!(definition.action, Action::Wait(_)))
 }
 
 pub(super) fn bytes(rendered: &Rendered) -> u64 {
@@ -105,24 +106,24 @@ pub(super) fn bytes(rendered: &Rendered) -> u64 {
     (rendered.params.as_str().len() + env.sum::<usize>()) as u64
 }
 
-/// Whether a task leaves room for one like it, on a worker that has room for two.
-fn leaves_as_much(wanted: Resources, free: Resources, all: Resources) -> bool {
+/// Whether a task leaves capacity for a second like it. Always true on a worker too small for two.
+fn leaves_room_for_another(wanted: Resources, free: Resources, all: Resources) -> bool {
     wanted.fit_in(free.minus(wanted)) || !wanted.fit_in(all.minus(wanted))
 }
 
-/// Orders workers that are equal otherwise: the oldest first, the same every time.
-fn in_order(id: WorkerId) -> u64 {
+/// The deterministic tie-breaker between workers: oldest first.
+fn tie_breaker(id: WorkerId) -> u64 {
     if mutant::is("M13") {
         return std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), id);
     }
     id.0
 }
 
-/// What is left to give out.
+/// The capacity that is still unassigned in this pass.
 struct Free<'s> {
-    /// Slots and resources. Only workers that have a slot.
+    /// Free slots and resources of the workers that have a free slot.
     workers: BTreeMap<WorkerId, (usize, Resources)>,
-    /// Slots of pools.
+    /// Free pool slots.
     pools: BTreeMap<&'s Name, u32>,
 }
 
@@ -138,8 +139,8 @@ impl<'s> Free<'s> {
         Self { workers: workers.collect(), pools: pools.collect() }
     }
 
-    /// The worker that suits a demand best, if there is room for it and `spared` slots besides
-    /// wherever there are several.
+    /// The best worker for `demand`, keeping `spared` slots free on multi-slot workers and in the
+    /// pool.
     fn pick<'a>(
         &mut self,
         state: &'a State,
@@ -147,12 +148,11 @@ impl<'s> Free<'s> {
         spared: u32,
         can_run: &dyn Fn(WorkerId) -> bool,
     ) -> Option<(WorkerId, &'a Worker)> {
-        let spares_single = spared > 0 && self.is_last_to_suit(state, demand);
+        let spares_single = spared > 0 && self.is_last_free_match(state, demand);
         let holders = self.workers.iter().filter_map(|(&id, &(slots, resources))| {
             state.workers().get(&id).map(|holder| (slots, resources, id, holder))
         });
-        // Of equals the one with the least load, then the oldest: the order is the same every
-        // time.
+        // Break ties by lowest load, then by age, so that the choice is deterministic.
         let (_, _, id, holder) = holders
             .filter(|(slots, free, id, holder)| {
                 let is_spared = match holder.slots {
@@ -163,18 +163,19 @@ impl<'s> Free<'s> {
                     && demand.resources.fit_in(*free)
                     && !is_spared
                     && can_run(*id)
-                    && (spared == 0 || leaves_as_much(demand.resources, *free, holder.resources))
+                    && (spared == 0
+                        || leaves_room_for_another(demand.resources, *free, holder.resources))
             })
             .max_by_key(|&(slots, _, id, holder)| {
-                (slots, Reverse(holder.running.len()), Reverse(in_order(id)))
+                (slots, Reverse(holder.running.len()), Reverse(tie_breaker(id)))
             })?;
         let has_room = |share| self.has_room_for(state, share, spared);
         let has_share = demand.pool.as_ref().is_none_or(has_room);
         has_share.then_some((id, holder))
     }
 
-    /// Whether of several workers with what a demand asks for only one has a slot left.
-    fn is_last_to_suit(&self, state: &State, demand: &Demand) -> bool {
+    /// Whether several workers match `demand` but at most one of them has free capacity.
+    fn is_last_free_match(&self, state: &State, demand: &Demand) -> bool {
         let suits = |holder: &Worker, resources| {
             holder.has_labels(&demand.labels) && demand.resources.fit_in(resources)
         };
@@ -187,15 +188,15 @@ impl<'s> Free<'s> {
             && live.filter(|holder| suits(holder, holder.resources)).take(2).count() > 1
     }
 
-    /// Whether there are slots of a pool for its next task. If there are too few, none of them is
-    /// given to the tasks behind it: else one that takes several might never have its turn.
+    /// Whether the pool has enough slots for its next task. If not, its free slots are withheld
+    /// from later tasks, so that a task that needs several slots does not starve.
     fn has_room_for(&mut self, state: &State, share: &PoolShare, spared: u32) -> bool {
         let size = state.pools().get(&share.name).map_or(0, |pool| pool.slots);
         let Some(free) = self.pools.get_mut(&share.name) else { return false };
-        // One that takes the whole pool could spare nothing.
+        // A task that needs the whole pool cannot leave a spare slot.
         let spared = if share.slots < size { spared } else { 0 };
         let has_room = share.slots.saturating_add(spared) <= *free;
-        // But not for one that will never have it as things are.
+        // Do not reserve slots for a task that is larger than the pool.
         if !has_room && share.slots <= size {
             *free = 0;
         }

@@ -1,4 +1,4 @@
-//! Which attempts make way for tasks that are not of the past.
+//! Preemption: stops preemptible attempts to free capacity for other tasks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,28 +8,28 @@ use crate::command::PreemptTask;
 use crate::workflow::{Demand, PoolShare, Resources};
 use crate::{Attempt, Command, FencingToken, Name, State, StopReason, TaskId, Worker, WorkerId};
 
-/// Attempts that are stopped at once. More follow with the next plan, if that is not enough.
+/// The most attempts preempted per pass. The next pass preempts more if needed.
 const PREEMPTIONS_MAX: usize = 100;
 
-/// Tasks for which room is looked for at once.
+/// The most tasks per pass to find capacity for.
 const TRIES_MAX: usize = 1_000;
 
-/// Whether something is being stopped to make room. Until it is gone nothing that gives way begins:
-/// that would take the room again. What goes on out of reach does not count, as nobody knows when it
-/// will be gone.
+/// Whether a preemption is in progress. No preemptible task starts until it completes, because it
+/// would take the freed capacity. Attempts on unreachable workers do not count, since they may not
+/// stop for a long time.
 pub(super) fn is_making_room(state: &State) -> bool {
     let flights = state.preemptible.iter().filter_map(|task| state.task(*task).ok()?.flight());
     let mut stopped = flights.filter(|flight| flight.stop == Some(StopReason::Preempted));
-    stopped.any(|flight| is_in_reach(state, flight.worker))
+    stopped.any(|flight| is_reachable(state, flight.worker))
 }
 
-fn is_in_reach(state: &State, worker: WorkerId) -> bool {
+fn is_reachable(state: &State, worker: WorkerId) -> bool {
     state.workers().get(&worker).is_some_and(Worker::is_live)
 }
 
-/// Stops attempts that [give way](crate::Run::gives_way) for ready tasks that do not, and for which
-/// there is no room beside what is `planned`: no more than it takes, and the newest, as they have done
-/// the least. What is being stopped already counts as room.
+/// Preempts [preemptible](crate::Run::gives_way) attempts for other ready tasks that do not fit
+/// after the `planned` commands. Stops as few as possible, newest first, since those lose the least
+/// work. Attempts that are already stopping count as free capacity.
 pub(super) fn preemptions(
     state: &State,
     connected: &BTreeSet<WorkerId>,
@@ -38,20 +38,21 @@ pub(super) fn preemptions(
     if state.preemptible.is_empty() || planned.len() >= ASSIGNMENTS_MAX {
         return Vec::new();
     }
-    let has_begun: BTreeSet<TaskId> = planned.iter().filter_map(task_of).collect();
+    let planned_tasks: BTreeSet<TaskId> = planned.iter().filter_map(task_of).collect();
     let mut room = None;
     let mut stopped = Vec::new();
     let mut heads = Heads::new(state);
     for _ in 0..TRIES_MAX + planned.len() {
         let Some((place, demand, line)) = heads.pop() else { break };
-        // The least urgent are the last.
+        // Preemptible tasks sort last, so the scan can stop at the first one.
         let gives_way = state.runs().get(&place.task.run).is_none_or(|run| run.gives_way());
         if gives_way || stopped.len() >= PREEMPTIONS_MAX {
             break;
         }
-        if !has_begun.contains(&place.task) {
+        if !planned_tasks.contains(&place.task) {
             let room = room.get_or_insert_with(|| Room::new(state, connected, planned));
-            // Where there is none for the first of a line, there is none for it.
+            // All tasks in a queue have the same requirements. If the head does not fit, skip the
+            // queue.
             let Some(more) = room.make(state, demand) else { continue };
             stopped.extend(more);
         }
@@ -61,7 +62,7 @@ pub(super) fn preemptions(
     stopped.into_iter().map(stop).collect()
 }
 
-/// The task that leaves its line with a command.
+/// The task that a command removes from the ready queue.
 fn task_of(planned: &Command) -> Option<TaskId> {
     if let Command::AssignTask(assign) = planned {
         Some(assign.task)
@@ -72,7 +73,7 @@ fn task_of(planned: &Command) -> Option<TaskId> {
     }
 }
 
-/// An attempt that may be stopped.
+/// An attempt that can be preempted.
 #[derive(Clone, Copy, Debug)]
 struct Victim<'s> {
     task: TaskId,
@@ -82,17 +83,17 @@ struct Victim<'s> {
     demand: &'s Demand,
 }
 
-/// What is free of a worker, and of a pool.
+/// Free capacity on one worker and in one pool.
 #[derive(Clone, Copy, Debug, Default)]
 struct Space {
     slots: usize,
     resources: Resources,
-    /// Slots of the pool that is asked for.
+    /// Slots in the requested pool.
     shares: u32,
 }
 
 impl Space {
-    /// What a victim gives back of a worker, and of the pool that is asked for.
+    /// The capacity that preempting `victim` frees on `worker` and in `pool`.
     fn of(victim: &Victim<'_>, worker: WorkerId, pool: Option<&PoolShare>) -> Self {
         let is_there = victim.worker == worker;
         let resources = if is_there { victim.demand.resources } else { Resources::default() };
@@ -123,13 +124,14 @@ impl Space {
     }
 }
 
-/// What is free once all is stopped and assigned that is to be, and what could be besides.
+/// The free capacity after all planned stops and assignments, and the remaining preemption
+/// candidates.
 struct Room<'s> {
-    /// Slots and resources of the workers that take work.
+    /// Free slots and resources of the eligible workers.
     workers: BTreeMap<WorkerId, (usize, Resources)>,
-    /// Slots of pools; none of those that are kept for a task that needs more.
+    /// Free pool slots. Omits pools that are reserved for a task that needs more slots.
     pools: BTreeMap<&'s Name, u32>,
-    /// By their workers, the newest first.
+    /// Candidates by worker, newest first.
     victims: BTreeMap<WorkerId, Vec<Victim<'s>>>,
 }
 
@@ -145,11 +147,13 @@ impl<'s> Room<'s> {
             Self { workers: workers.collect(), pools: pools.collect(), victims: BTreeMap::new() };
         for &task in &state.preemptible {
             let flight = state.task(task).ok().and_then(|found| found.flight());
-            let (Some(flight), Ok(said)) = (flight, state.task_definition(task)) else { continue };
+            let (Some(flight), Ok(definition)) = (flight, state.task_definition(task)) else {
+                continue;
+            };
             let (attempt, token, worker) = (flight.attempt, flight.token, flight.worker);
-            let victim = Victim { task, attempt, token, worker, demand: &said.demand };
+            let victim = Victim { task, attempt, token, worker, demand: &definition.demand };
             if flight.stop.is_some() {
-                if is_in_reach(state, worker) {
+                if is_reachable(state, worker) {
                     room.give(&victim);
                 }
             } else if connected.contains(&worker) {
@@ -161,20 +165,20 @@ impl<'s> Room<'s> {
         }
         for command in planned {
             if let Command::AssignTask(assign) = command
-                && let Ok(said) = state.task_definition(assign.task)
+                && let Ok(definition) = state.task_definition(assign.task)
             {
-                room.take(assign.worker, &said.demand);
+                room.take(assign.worker, &definition.demand);
             }
         }
         room
     }
 
-    /// Finds room for one more task. Answers what has to be stopped for it, which may be nothing;
-    /// `None` if all that could be would not be enough.
+    /// Reserves capacity for one more task. Returns the attempts to preempt, possibly none, or
+    /// `None` if preemption cannot free enough.
     fn make(&mut self, state: &State, demand: &Demand) -> Option<Vec<Victim<'s>>> {
         let Some((worker, stopped)) = self.best(state, demand) else {
-            // Where only its pool has too little, what is free of that is kept for it, unless it never
-            // comes to enough.
+            // If only the pool is short, reserve its free slots for this task, unless the task
+            // needs more than the whole pool.
             let pool = demand.pool.as_ref();
             let size = |share: &PoolShare| state.pools().get(&share.name).map(|pool| pool.slots);
             if let Some(share) = pool.filter(|share| Some(share.slots) <= size(share))
@@ -194,14 +198,14 @@ impl<'s> Room<'s> {
         Some(stopped)
     }
 
-    /// The worker on which the least has to be stopped for a task, and what.
+    /// The worker that needs the fewest preemptions for a task, and the attempts to preempt.
     fn best(&self, state: &State, demand: &Demand) -> Option<(WorkerId, Vec<Victim<'s>>)> {
         let mut best: Option<(WorkerId, Vec<Victim<'s>>)> = None;
         for &worker in self.workers.keys() {
-            let suits = state.workers().get(&worker).is_some_and(|holder| {
-                holder.has_labels(&demand.labels) && demand.resources.fit_in(holder.resources)
+            let suits = state.workers().get(&worker).is_some_and(|candidate| {
+                candidate.has_labels(&demand.labels) && demand.resources.fit_in(candidate.resources)
             });
-            let Some(stopped) = suits.then(|| self.in_the_way(worker, demand)).flatten() else {
+            let Some(stopped) = suits.then(|| self.victims_for(worker, demand)).flatten() else {
                 continue;
             };
             if best.as_ref().is_none_or(|(_, least)| stopped.len() < least.len()) {
@@ -214,8 +218,8 @@ impl<'s> Room<'s> {
         best
     }
 
-    /// What has to be stopped so that a worker has room for a task, and its pool.
-    fn in_the_way(&self, worker: WorkerId, demand: &Demand) -> Option<Vec<Victim<'s>>> {
+    /// The attempts to preempt so that a task fits on `worker` and in its pool.
+    fn victims_for(&self, worker: WorkerId, demand: &Demand) -> Option<Vec<Victim<'s>>> {
         let &(slots, resources) = self.workers.get(&worker)?;
         let pool = demand.pool.as_ref();
         let shares = match pool {
@@ -224,7 +228,7 @@ impl<'s> Room<'s> {
         };
         let mut space = Space { slots, resources, shares };
         let here = self.victims.get(&worker).into_iter().flatten();
-        // A share of its pool may be held anywhere.
+        // Attempts on any worker can hold slots of the pool.
         let others = self.victims.iter().filter(|(id, _)| pool.is_some() && **id != worker);
         let others = others.flat_map(|(_, victims)| victims);
         let mut stopped = Vec::new();
@@ -241,7 +245,7 @@ impl<'s> Room<'s> {
         if !space.has_room_for(demand) {
             return None;
         }
-        // Not all of that was of use. The oldest go on first.
+        // Spare the victims that turned out to be unnecessary, oldest first.
         for at in (0..stopped.len()).rev() {
             let without = space.minus(Space::of(&stopped[at], worker, pool));
             if without.has_room_for(demand) {

@@ -1,4 +1,4 @@
-//! A run that does another one again, or a part of its workflow only: what it has behind it.
+//! Plans reruns and partial runs: which tasks run, and which results are reused.
 
 use super::expression::last_attempt;
 use crate::command::{ChildWork, StartChild};
@@ -8,26 +8,25 @@ use crate::{
     COLLECTED_BYTES_MAX, Carried, HeadStart, Origin, Retired, RunId, State, TaskEnd, Trigger, rule,
 };
 
-/// What of a run that is over is done again. Tasks are named by their position.
+/// The part of a finished run to rerun. Tasks are identified by position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// What failed and was not provided for, what was cancelled, and all that comes after it.
+    /// Unhandled failures, cancelled tasks, and everything downstream of them.
     Failed,
-    /// All that was not left out.
+    /// All tasks that the earlier run did not exclude.
     All,
-    /// One task, whatever came before it, and all that comes after it; and what else that needs
-    /// and did not get.
+    /// One task regardless of its upstream results, everything downstream of it, and any unfinished
+    /// tasks that those also need.
     From(u32),
-    /// One task, whatever came before it.
+    /// One task, regardless of its upstream results.
     Only(u32),
 }
 
-/// Starts a run that does `earlier` again: what that executed, about the same time, with the same
-/// parameters and labels. `None` if there is nothing to do, or if it did a task for each item: that
-/// is a part of the run around it.
+/// Plans a rerun of `earlier` with the same definition, logical date, parameters and labels.
+/// Returns `None` if there is nothing to rerun, or if `earlier` is a `for_each` run, which is part
+/// of its parent.
 ///
-/// Of what is not in the scope, that which came to a good end counts as it ended, with its
-/// outputs; the rest is left out.
+/// Outside the scope, tasks that ended well keep their results and outputs. The rest are excluded.
 #[must_use]
 pub fn repeat(run: RunId, earlier: &Retired, scope: Scope) -> Option<StartRun> {
     let head_start = head_start(earlier, scope).filter(|_| earlier.run.items().is_none())?;
@@ -55,15 +54,15 @@ pub fn repeat(run: RunId, earlier: &Retired, scope: Scope) -> Option<StartRun> {
     })
 }
 
-/// The most that the outputs may take, in bytes, which a run within another takes over from an
-/// earlier one: they pass through the log in one entry.
-const TAKEN_OVER_BYTES_MAX: usize = 2 * COLLECTED_BYTES_MAX;
+/// The most output bytes that a child run reuses from an earlier one. They must fit in one log
+/// entry.
+const REUSED_BYTES_MAX: usize = 2 * COLLECTED_BYTES_MAX;
 
-/// What need not be done of a run within another, which did the same and failed; or of which only
-/// the task around it did. Of one that put out too much, everything is done again.
-fn left_out_within(earlier: &Retired) -> HeadStart {
+/// The tasks that a child run can reuse from an earlier one, after that run or only its parent task
+/// failed. Reuses nothing if the outputs are too large.
+fn reusable_in_child(earlier: &Retired) -> HeadStart {
     let all = || {
-        let past = Past { earlier, graph: Graph::new(&earlier.definition.tasks) };
+        let past = EarlierRun { earlier, graph: Graph::new(&earlier.definition.tasks) };
         HeadStart {
             ended: dag(&earlier.definition).map(|at| past.carried(at)).collect(),
             first: None,
@@ -72,18 +71,18 @@ fn left_out_within(earlier: &Retired) -> HeadStart {
     let found = head_start(earlier, Scope::Failed).unwrap_or_else(all);
     let outputs = found.ended.iter().filter_map(|done| done.outputs.as_ref());
     let bytes: usize = outputs.map(|outputs| outputs.as_str().len()).sum();
-    if bytes <= TAKEN_OVER_BYTES_MAX { found } else { HeadStart::default() }
+    if bytes <= REUSED_BYTES_MAX { found } else { HeadStart::default() }
 }
 
 fn head_start(earlier: &Retired, scope: Scope) -> Option<HeadStart> {
-    let past = Past { earlier, graph: Graph::new(&earlier.definition.tasks) };
+    let past = EarlierRun { earlier, graph: Graph::new(&earlier.definition.tasks) };
     let chosen = past.chosen(scope);
     let is_chosen = |at: u32| chosen.get(at as usize) == Some(&true);
-    // Hooks come again in any case; one that failed is reason enough to.
+    // Hooks always run again, and a failed hook alone justifies a rerun.
     let is_any = chosen.contains(&true) || (scope == Scope::Failed && past.has_failed_hook());
     let first = match scope {
         Scope::From(first) | Scope::Only(first) => Some(first),
-        // As it was told the first time, unless what comes before it is done now, too.
+        // Keep the earlier run's starting task, unless its upstream tasks run this time.
         Scope::Failed | Scope::All => earlier.run.first.filter(|&first| {
             let needs = needs(&earlier.definition, first);
             is_chosen(first) && !needs.iter().any(|&need| is_chosen(need))
@@ -91,50 +90,50 @@ fn head_start(earlier: &Retired, scope: Scope) -> Option<HeadStart> {
     };
     let others = dag(&earlier.definition).filter(|&at| !is_chosen(at)).map(|at| past.carried(at));
     let begun = dag(&earlier.definition).filter(|&at| scope == Scope::Failed && is_chosen(at));
-    // What it needs is done again, and so may come to other items.
+    // A task whose upstream tasks run again may get different items, so it cannot resume.
     let same = |at: &u32| !needs(&earlier.definition, *at).iter().any(|&need| is_chosen(need));
     let ended = others.chain(begun.filter(same).filter_map(|at| past.begun(at))).collect();
     is_any.then_some(HeadStart { ended, first })
 }
 
-/// The run that did a part of what a task is about to have done.
+/// An earlier child run whose results a task may reuse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Begun {
     /// Its id.
     pub run: RunId,
-    /// What a run of the workflow executes now that the task names; `None` for one of items.
+    /// The definition that the sub-workflow would execute now. `None` for a `for_each` run.
     executes: Option<DefinitionId>,
 }
 
-/// The run that did some of the items which a task is about to be done for, or of the tasks of the
-/// workflow that it names.
+/// The earlier child run that completed some of a task's items or sub-workflow tasks.
 #[must_use]
 pub fn begun_by(state: &State, start: &StartChild) -> Option<Begun> {
     let run = state.task(start.task).ok()?.origin?.run;
     let ChildWork::Workflow { version, env, .. } = &start.work else {
         return Some(Begun { run, executes: None });
     };
-    let said = state.task_definition(start.task).ok()?;
-    let Action::Workflow(call) = &said.action else { return None };
+    let task = state.task_definition(start.task).ok()?;
+    let Action::Workflow(call) = &task.action else { return None };
     let pinned = state.workflows().get(&call.workflow)?.versions.get(version)?.definition;
-    let told = state.definition(pinned).called_by(said, env).ok()?;
-    let executes = Some(told.as_ref().map_or(pinned, Definition::id));
+    let effective = state.definition(pinned).called_by(task, env).ok()?;
+    let executes = Some(effective.as_ref().map_or(pinned, Definition::id));
     Some(Begun { run, executes })
 }
 
-/// Leaves out what an earlier run has brought to a good end, where it is the same still.
+/// Marks the successful work of an earlier child run as reused, provided that its inputs are
+/// unchanged.
 #[must_use]
 pub fn go_on(mut work: ChildWork, begun: Begun, earlier: &Retired) -> ChildWork {
-    if let ChildWork::Workflow { params, head_start: left_out, .. } = &mut work {
+    if let ChildWork::Workflow { params, head_start: reused, .. } = &mut work {
         let is_same =
             begun.executes == Some(earlier.definition.id()) && *params == earlier.run.params;
         if is_same {
-            *left_out = left_out_within(earlier);
+            *reused = reusable_in_child(earlier);
         }
         return work;
     }
     let (ChildWork::Items(items), Some(before)) = (&work, earlier.run.items()) else { return work };
-    let past = Past { earlier, graph: Graph::new(&earlier.definition.tasks) };
+    let past = EarlierRun { earlier, graph: Graph::new(&earlier.definition.tasks) };
     let same =
         (0..).zip(items.iter().zip(before.values.iter())).filter(|(_, (new, old))| new == old);
     let done = same.filter_map(|(at, _)| {
@@ -142,7 +141,7 @@ pub fn go_on(mut work: ChildWork, begun: Begun, earlier: &Retired) -> ChildWork 
         if done.end == TaskEnd::Succeeded { Some(done) } else { past.begun(at) }
     });
     let mut bytes = 0;
-    // What would be too much in the end need not pass through the log.
+    // Results beyond the collected output limit need not pass through the log.
     let ended = done.take_while(|done| {
         bytes += done.outputs.as_ref().map_or(0, |outputs| outputs.as_str().len());
         bytes <= COLLECTED_BYTES_MAX
@@ -152,13 +151,13 @@ pub fn go_on(mut work: ChildWork, begun: Begun, earlier: &Retired) -> ChildWork 
     ChildWork::Rest { items, ended }
 }
 
-/// What a run leaves out that begins with one task, or goes as far as one. `None` if that leaves
-/// nothing: the one does not come after the other.
+/// The tasks to exclude from a run that starts at `from` or stops at `until`. Returns `None` if no
+/// task remains, because `until` is not downstream of `from`.
 #[must_use]
 pub fn part(definition: &Definition, from: Option<u32>, until: Option<u32>) -> Option<HeadStart> {
     let graph = Graph::new(&definition.tasks);
-    let after = from.map(|from| reached(definition, from, |at| graph.successors(at as usize)));
-    let before = until.map(|until| reached(definition, until, |at| needs(definition, at)));
+    let after = from.map(|from| reachable(definition, from, |at| graph.successors(at as usize)));
+    let before = until.map(|until| reachable(definition, until, |at| needs(definition, at)));
     let is_in =
         |marks: &Option<Vec<bool>>, at: u32| marks.as_ref().is_none_or(|marks| marks[at as usize]);
     let (chosen, others): (Vec<u32>, Vec<u32>) =
@@ -167,37 +166,38 @@ pub fn part(definition: &Definition, from: Option<u32>, until: Option<u32>) -> O
     (!chosen.is_empty()).then_some(HeadStart { ended, first: from })
 }
 
-/// A run that is over.
-struct Past<'a> {
+/// A finished run and its task graph.
+struct EarlierRun<'a> {
     earlier: &'a Retired,
     graph: Graph,
 }
 
-impl Past<'_> {
-    /// Whether each task is to be done.
+impl EarlierRun<'_> {
+    /// For each task, whether it runs again.
     fn chosen(&self, scope: Scope) -> Vec<bool> {
         let definition = &*self.earlier.definition;
         let mut chosen = vec![false; definition.tasks.len()];
         let (mut open, before): (Vec<u32>, Vec<bool>) = match scope {
-            Scope::Failed => (dag(definition).filter(|&at| self.is_undone(at)).collect(), vec![]),
+            Scope::Failed => (dag(definition).filter(|&at| self.needs_rerun(at)).collect(), vec![]),
             Scope::All => (dag(definition).collect(), vec![]),
             Scope::From(first) => {
-                (vec![first], reached(definition, first, |at| needs(definition, at)))
+                (vec![first], reachable(definition, first, |at| needs(definition, at)))
             }
             Scope::Only(first) => {
                 chosen.get_mut(first as usize).into_iter().for_each(|mark| *mark = true);
                 return chosen;
             }
         };
-        // What was left out on purpose stays out, unless it is asked for by name.
-        let stays_out = |at: u32| !matches!(scope, Scope::From(_)) && self.is_left_out(at);
+        // Tasks that were deliberately excluded stay excluded, unless the scope names a starting
+        // task.
+        let stays_excluded = |at: u32| !matches!(scope, Scope::From(_)) && self.is_left_out(at);
         while let Some(at) = open.pop() {
-            let mark = chosen.get_mut(at as usize).filter(|mark| !**mark && !stays_out(at));
+            let mark = chosen.get_mut(at as usize).filter(|mark| !**mark && !stays_excluded(at));
             let Some(mark) = mark else { continue };
             *mark = true;
             open.extend(self.graph.successors(at as usize));
             let is_before = |need: u32| before.get(need as usize) == Some(&true);
-            let missing = |&need: &u32| self.is_undone(need) && !is_before(need);
+            let missing = |&need: &u32| self.needs_rerun(need) && !is_before(need);
             open.extend(needs(definition, at).iter().copied().filter(missing));
         }
         chosen
@@ -207,8 +207,8 @@ impl Past<'_> {
         self.earlier.run.tasks.get(at as usize)?.end()
     }
 
-    /// Whether it was kept from doing its work, or failed and nobody had provided for that.
-    fn is_undone(&self, at: u32) -> bool {
+    /// Whether the task did not finish, was cancelled, or failed without a handler.
+    fn needs_rerun(&self, at: u32) -> bool {
         self.end(at).is_none_or(|end| {
             let Retired { definition, run, .. } = self.earlier;
             let is_handled = || rule::is_handled(definition, &self.graph, run, at, end);
@@ -216,21 +216,21 @@ impl Past<'_> {
         })
     }
 
-    /// Whether it was the run that left it out, and not its workflow.
+    /// Whether the run excluded the task, as opposed to the workflow disabling it.
     fn is_left_out(&self, at: u32) -> bool {
-        let said = self.earlier.definition.tasks.get(at as usize);
-        self.end(at) == Some(TaskEnd::Disabled) && said.is_some_and(|said| !said.disabled)
+        let spec = self.earlier.definition.tasks.get(at as usize);
+        self.end(at) == Some(TaskEnd::Disabled) && spec.is_some_and(|spec| !spec.disabled)
     }
 
     fn has_failed_hook(&self) -> bool {
         let Retired { run, definition, .. } = self.earlier;
         let mut tasks = run.tasks.iter().zip(&definition.tasks);
-        tasks.any(|(task, said)| said.hook.is_some() && task.end().is_some_and(TaskEnd::is_failure))
+        tasks.any(|(task, spec)| spec.hook.is_some() && task.end().is_some_and(TaskEnd::is_failure))
     }
 
-    /// A task that is done again, but for what a run of its own has done of it.
+    /// The record for a task that runs again but can resume from its earlier child run.
     fn begun(&self, at: u32) -> Option<Carried> {
-        self.earlier.definition.tasks.get(at as usize).filter(|said| said.goes_on())?;
+        self.earlier.definition.tasks.get(at as usize).filter(|spec| spec.goes_on())?;
         let task = self.earlier.run.tasks.get(at as usize)?;
         let child = task.children.last().map(|child| child.run);
         let run = child.or_else(|| task.origin.map(|origin| origin.run))?;
@@ -240,7 +240,7 @@ impl Past<'_> {
 
     fn carried(&self, at: u32) -> Carried {
         let Retired { id, run, .. } = self.earlier;
-        let task = run.tasks.get(at as usize).filter(|_| !self.is_undone(at));
+        let task = run.tasks.get(at as usize).filter(|_| !self.needs_rerun(at));
         let Some((task, end)) = task.and_then(|task| Some((task, task.end()?))) else {
             return left_out(at);
         };
@@ -256,17 +256,17 @@ fn left_out(at: u32) -> Carried {
     Carried { task: at, end: TaskEnd::Disabled, branch: None, outputs: None, origin: None }
 }
 
-/// The tasks that are no hooks.
+/// The positions of all tasks except hooks.
 fn dag(definition: &Definition) -> impl Iterator<Item = u32> + '_ {
-    (0..).zip(&definition.tasks).filter(|(_, said)| said.hook.is_none()).map(|(at, _)| at)
+    (0..).zip(&definition.tasks).filter(|(_, spec)| spec.hook.is_none()).map(|(at, _)| at)
 }
 
 fn needs(definition: &Definition, at: u32) -> &[u32] {
-    definition.tasks.get(at as usize).map_or(&[], |said| &said.needs)
+    definition.tasks.get(at as usize).map_or(&[], |spec| &spec.needs)
 }
 
-/// Marks a task and all that can be reached from it.
-fn reached<'a>(definition: &Definition, from: u32, next: impl Fn(u32) -> &'a [u32]) -> Vec<bool> {
+/// Marks a task and every task reachable from it.
+fn reachable<'a>(definition: &Definition, from: u32, next: impl Fn(u32) -> &'a [u32]) -> Vec<bool> {
     let mut marks = vec![false; definition.tasks.len()];
     let mut open = vec![from];
     while let Some(at) = open.pop() {

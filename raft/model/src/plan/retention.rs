@@ -1,25 +1,25 @@
-//! Which finished runs the history is to forget.
+//! Retention: selects the finished runs to prune from the history.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::{DurationMs, Name, RunId, UnixMs};
 
-/// Runs pruned by one entry: few enough that the history deletes them between two entries.
+/// The most runs pruned per entry, so that deleting them does not delay the next entry.
 pub const PRUNE_MAX: usize = 1_000;
 
-/// How much history is kept, for each workflow.
+/// The retention policy, applied to each workflow separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// Finished runs; the oldest go first. 10,000 by default.
+    /// The most finished runs to keep. The oldest are pruned first. Default: 10,000.
     pub keep_count: usize,
-    /// How long a run is kept after it was created. 70 days by default: on the last of a month,
-    /// tasks still wait for runs about the first of the month before.
+    /// How long a run is kept after its creation. Default: 70 days, because at the end of a month
+    /// tasks may still wait for runs from the start of the previous month.
     pub keep_age: DurationMs,
-    /// Of a workflow that seldom runs, so many are kept for longer: 1,000 by default, as many as
-    /// a few a day make in a year.
+    /// The number of newest runs that are kept longer, for workflows that run rarely. Default:
+    /// 1,000, about a year at a few runs a day.
     pub few_count: usize,
-    /// How long those are kept. 400 days by default: a year, and the same month of the last.
+    /// How long those runs are kept. Default: 400 days, which covers the same month of last year.
     pub few_age: DurationMs,
 }
 
@@ -37,26 +37,25 @@ impl Default for Retention {
     }
 }
 
-/// A finished run, as far as retention looks at it.
+/// The fields of a finished run that retention needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finished {
     /// Its id.
     pub run: RunId,
-    /// What it executed.
+    /// Its workflow.
     pub workflow: Name,
     /// When it was created.
     pub created_at: UnixMs,
 }
 
-/// The runs to prune, those that were created first in front; at most [`PRUNE_MAX`]. What is left
-/// is for the next time.
+/// Up to [`PRUNE_MAX`] runs to prune, oldest first. The rest are left for the next call.
 #[must_use]
 pub fn prunable(finished: &[Finished], policy: Retention, now: UnixMs) -> Vec<RunId> {
     let mut by_workflow: BTreeMap<&Name, Vec<&Finished>> = BTreeMap::new();
     for run in finished {
         by_workflow.entry(&run.workflow).or_default().push(run);
     }
-    let mut doomed = Vec::new();
+    let mut expired = Vec::new();
     for mut runs in by_workflow.into_values() {
         runs.sort_unstable_by_key(|run| Reverse((run.created_at, run.run)));
         let is_surplus = |&(at, run): &(usize, &Finished)| {
@@ -67,10 +66,10 @@ pub fn prunable(finished: &[Finished], policy: Retention, now: UnixMs) -> Vec<Ru
             };
             at >= policy.keep_count || now.since(run.created_at) > keep_age
         };
-        doomed.extend(runs.into_iter().enumerate().filter(is_surplus).map(|(_, run)| run));
+        expired.extend(runs.into_iter().enumerate().filter(is_surplus).map(|(_, run)| run));
     }
-    doomed.sort_unstable_by_key(|run| (run.created_at, run.run));
-    doomed.into_iter().take(PRUNE_MAX).map(|run| run.run).collect()
+    expired.sort_unstable_by_key(|run| (run.created_at, run.run));
+    expired.into_iter().take(PRUNE_MAX).map(|run| run.run).collect()
 }
 
 #[cfg(test)]
@@ -109,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_few_are_kept_for_longer() {
+    fn newest_runs_are_kept_longer() {
         let runs = [finished(1, "a", 10), finished(2, "a", 20), finished(3, "a", 90)];
         let (keep_age, few_age) = (DurationMs(50), DurationMs(80));
         let policy = Retention { keep_count: 10, keep_age, few_count: 2, few_age };
@@ -133,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_of_one_instant_go_in_the_order_of_their_ids() {
+    fn breaks_creation_time_ties_by_run_id() {
         let runs = [finished(2, "a", 10), finished(1, "a", 10), finished(3, "a", 10)];
         assert_eq!(pruned(&runs, 1, 1_000, 10), [1, 2]);
     }

@@ -1,4 +1,4 @@
-//! What becomes of the instants of schedules that are due.
+//! Decides, for each due scheduled time, whether to start a run or skip it.
 
 use std::sync::Arc;
 
@@ -13,54 +13,54 @@ use crate::{
     SettingKind, Settings, State, UnixMs, Upcoming, calendar,
 };
 
-/// Schedules looked at at once, and turns taken.
+/// The most schedules examined, and the most decisions proposed, per pass.
 pub const TURNS_MAX: usize = 500;
 
-/// Instants passed over at once: each is looked up in the calendar, which takes microseconds.
+/// The most scheduled times skipped per pass. Each needs a calendar lookup of a few microseconds.
 const PASSED_MAX: u64 = 10_000;
 
-/// A schedule that the leader has to look at, with all that takes.
+/// A schedule that is due, with the data needed to plan it.
 #[derive(Clone, Debug)]
 pub struct DueSchedule {
-    /// Which.
+    /// The schedule's id.
     pub id: ScheduleId,
-    /// As it is.
+    /// Its current state.
     pub schedule: Arc<Schedule>,
-    /// The newest version of its workflow.
+    /// The latest version of its workflow.
     pub version: u32,
-    /// What that says.
+    /// The definition of that version.
     pub definition: Arc<Definition>,
-    /// All calendars, of which it may name one.
+    /// All calendars. The schedule may name one.
     pub calendars: Settings,
-    /// The earlier versions of which something is undecided, the oldest first, and up to when each
-    /// was the newest.
+    /// Earlier versions that still have undecided times, oldest first, each with the time it was
+    /// superseded.
     pub before: Vec<(Arc<Definition>, UnixMs)>,
 }
 
-/// A run that an instant is to start, before its parameters are known.
+/// A run that a scheduled time will start, before its parameters are resolved.
 #[derive(Clone, Copy, Debug)]
 pub struct Fire<'a> {
-    /// Of which schedule.
+    /// The schedule.
     pub due: &'a DueSchedule,
-    /// What the file says of it.
+    /// The schedule's definition.
     pub said: &'a ScheduleDefinition,
     /// The id of the run.
     pub run: RunId,
-    /// The instant.
+    /// The scheduled time.
     pub at: UnixMs,
-    /// The instant before.
+    /// The previous scheduled time.
     pub since: UnixMs,
 }
 
-/// The schedules that are due, the longest due first; at most [`TURNS_MAX`].
+/// Up to [`TURNS_MAX`] due schedules, most overdue first.
 #[must_use]
 pub fn due_schedules(state: &State, now: UnixMs) -> Vec<DueSchedule> {
     let due = state.due_schedules.iter().take_while(|(due, _)| *due <= now).take(TURNS_MAX);
     due.filter_map(|(_, id)| DueSchedule::find(state, id)).collect()
 }
 
-/// What to propose for schedules that are due. `complete` says what a run is told, or why
-/// it cannot start.
+/// The commands that advance the `due` schedules. `complete` resolves a run's parameters, or
+/// returns why the run cannot start.
 #[must_use]
 pub fn turns(
     due: &[DueSchedule],
@@ -83,7 +83,7 @@ pub fn turns(
 }
 
 impl DueSchedule {
-    /// A schedule as it is.
+    /// Looks up a schedule, whether or not it is due.
     #[must_use]
     pub fn find(state: &State, id: &ScheduleId) -> Option<Self> {
         let workflow = state.workflows.get(&id.workflow)?;
@@ -104,7 +104,7 @@ impl DueSchedule {
         })
     }
 
-    /// Has it look as if it had just been resumed: to see what it would do.
+    /// Treats this copy as just resumed, to preview what the schedule would do.
     pub fn end_rest(&mut self, now: UnixMs) {
         let schedule = Arc::make_mut(&mut self.schedule);
         if let Some(from) = schedule.rests_since.take() {
@@ -112,7 +112,7 @@ impl DueSchedule {
         }
     }
 
-    /// Has it look as if nobody had led the cluster since then: to see what it would make up for.
+    /// Treats this copy as if the cluster had had no leader since `to`, to preview the catch-up.
     pub fn go_back(&mut self, to: UnixMs) {
         let schedule = Arc::make_mut(&mut self.schedule);
         (schedule.cursor, schedule.rests_since, schedule.rested) = (to, None, None);
@@ -120,46 +120,46 @@ impl DueSchedule {
         self.before.clear();
     }
 
-    /// What the file says of it.
+    /// The schedule's definition in the latest version.
     #[must_use]
     pub fn said(&self) -> Option<&ScheduleDefinition> {
-        self.said_in(&self.definition)
+        self.definition_in(&self.definition)
     }
 
-    fn said_in<'a>(&self, definition: &'a Definition) -> Option<&'a ScheduleDefinition> {
-        definition.schedules.iter().find(|said| said.name == self.id.name)
+    fn definition_in<'a>(&self, definition: &'a Definition) -> Option<&'a ScheduleDefinition> {
+        definition.schedules.iter().find(|spec| spec.name == self.id.name)
     }
 
-    /// When it comes, by the calendar that it names.
+    /// The schedule's times, with its calendar applied.
     ///
     /// # Errors
     ///
-    /// If what it says makes no sense to this node.
+    /// If the schedule is missing, or this node cannot parse it.
     pub fn ticks(&self) -> Result<Ticks<'_>, String> {
-        let said = self
+        let spec = self
             .said()
             .ok_or_else(|| format!("workflow {} has no such schedule", self.id.workflow))?;
-        self.ticks_of(said)
+        self.ticks_of(spec)
     }
 
-    fn ticks_of<'a>(&'a self, said: &'a ScheduleDefinition) -> Result<Ticks<'a>, String> {
-        Ticks::of(said, said.calendar.as_ref().and_then(|name| self.calendar(name)))
+    fn ticks_of<'a>(&'a self, spec: &'a ScheduleDefinition) -> Result<Ticks<'a>, String> {
+        Ticks::of(spec, spec.calendar.as_ref().and_then(|name| self.calendar(name)))
     }
 
-    /// When it comes and came, by the version that there was then.
-    fn coming<'a>(&'a self, ticks: &'a Ticks<'a>) -> Coming<'a> {
+    /// The scheduled times across versions, each taken from the version that was current then.
+    fn timeline<'a>(&'a self, ticks: &'a Ticks<'a>) -> Timeline<'a> {
         let before = self.before.iter().filter_map(|(definition, until)| {
-            Some((self.ticks_of(self.said_in(definition)?).ok()?, *until))
+            Some((self.ticks_of(self.definition_in(definition)?).ok()?, *until))
         });
-        Coming { ticks, before: before.collect() }
+        Timeline { ticks, before: before.collect() }
     }
 
     fn calendar(&self, name: &Name) -> Option<&Calendar> {
         calendar(&self.calendars, name.as_str())
     }
 
-    /// Why its calendar has nothing begin at an instant, if it does not.
-    fn leaves_out(&self, ticks: &Ticks<'_>, at: UnixMs) -> Option<Pass> {
+    /// The reason to skip `at` if the calendar excludes it or does not exist.
+    fn calendar_skip(&self, ticks: &Ticks<'_>, at: UnixMs) -> Option<Pass> {
         let calendar = self.said()?.calendar.as_ref()?;
         if self.calendar(calendar).is_none() {
             let reason = format!(
@@ -170,15 +170,16 @@ impl DueSchedule {
         ticks.is_left_out(at).then(|| Pass::LeftOut { calendar: calendar.clone() })
     }
 
-    /// Whether an instant makes up for others that had their runs: their day was left out after that.
-    fn has_had(&self, ticks: &Ticks<'_>, at: UnixMs) -> Option<Pass> {
+    /// The reason to skip a shifted time whose original times already ran. That happens when their
+    /// day was excluded afterwards.
+    fn already_ran(&self, ticks: &Ticks<'_>, at: UnixMs) -> Option<Pass> {
         let mut made_up_for = ticks.made_up_for(at).peekable();
         made_up_for.peek()?;
         made_up_for.all(|at| self.schedule.has_fired(at)).then_some(Pass::MadeUpFor)
     }
 
-    /// What becomes of its instants up to `now`, in their order: so many turns at the most, and none
-    /// once so many were passed over.
+    /// Decides the scheduled times up to `now`, in order. Stops after `turns_max` decisions or once
+    /// `passed_max` times have been skipped.
     #[must_use]
     pub fn turns(
         &self,
@@ -197,11 +198,11 @@ impl DueSchedule {
         };
         let wait = |after, next| advance(after, DurationMs(0), Turn::Wait, next);
         let mut after = self.schedule.cursor;
-        let Some(said) = self.said() else { return vec![wait(after, None)] };
+        let Some(spec) = self.said() else { return vec![wait(after, None)] };
         let ticks = match self.ticks() {
             Ok(ticks) => ticks,
-            // Another version of the program could read it, and is to put it anew: this one says
-            // once that nothing comes of it any more.
+            // A different release accepted this schedule, so it must be applied again. Record once
+            // that it no longer fires.
             Err(_) if now <= after => return vec![wait(after, None)],
             Err(reason) => {
                 let first = match self.schedule.next {
@@ -213,14 +214,14 @@ impl DueSchedule {
                 return vec![advance(after, DurationMs(0), turn, None)];
             }
         };
-        let coming = self.coming(&ticks);
+        let timeline = self.timeline(&ticks);
         let upcoming = |at| {
-            let jitter = if coming.is_replaced(at) { DurationMs(0) } else { said.jitter };
+            let jitter = if timeline.is_replaced(at) { DurationMs(0) } else { spec.jitter };
             Upcoming { at, due: at.after(self.jitter(jitter, at)) }
         };
-        let mut next = coming.next(after).map(upcoming);
-        // Time zones are not what they were when the last leader looked: say so first, or what it
-        // expected would seem to have been passed over.
+        let mut next = timeline.next(after).map(upcoming);
+        // The time zone rules have changed since the previous leader computed the next time. Record
+        // the new time first, or the expected one would appear to have been skipped.
         if let Next::At(expected) = self.schedule.next
             && next.is_none_or(|next| next.at != expected.at)
         {
@@ -229,13 +230,14 @@ impl DueSchedule {
         let Some(first) = next.filter(|next| next.due <= now) else {
             return vec![wait(after, next)];
         };
-        // What only an earlier version had says nothing of how late the others are.
+        // Times that exist only in an earlier version do not determine how far behind the schedule
+        // is.
         let first = ticks.next(after).map_or(first, upcoming);
-        let policy = Policy::of(&self.schedule, said.catch_up, &coming, first, now);
+        let policy = Policy::of(&self.schedule, spec.catch_up, &timeline, first, now);
         let pass = |at| {
-            let left_out = || self.leaves_out(&ticks, at);
-            let passes = coming.passes(at).or_else(left_out);
-            passes.or_else(|| self.has_had(&ticks, at)).or_else(|| policy.pass(upcoming(at)))
+            let left_out = || self.calendar_skip(&ticks, at);
+            let passes = timeline.passes(at).or_else(left_out);
+            passes.or_else(|| self.already_ran(&ticks, at)).or_else(|| policy.pass(upcoming(at)))
         };
         let (mut turns, mut passed, budget) = (Vec::new(), 0, Budget::new());
         while let Some(Upcoming { at, due }) = next.filter(|next| next.due <= now)
@@ -244,16 +246,16 @@ impl DueSchedule {
             && budget.has_fuel()
         {
             let (turn, last) = match pass(at) {
-                None => (self.fire(said, &ticks, at, complete), at),
+                None => (self.fire(spec, &ticks, at, complete), at),
                 Some(why) => {
-                    let is_alike =
+                    let has_same_reason =
                         |at: UnixMs| upcoming(at).due <= now && pass(at).as_ref() == Some(&why);
-                    let (count, last) = stretch(&coming, at, is_alike);
+                    let (count, last) = count_consecutive(&timeline, at, has_same_reason);
                     passed += count;
                     (Turn::Pass { first: at, last, count, why }, last)
                 }
             };
-            next = coming.next(last).map(upcoming);
+            next = timeline.next(last).map(upcoming);
             turns.push(advance(after, now.since(due), turn, next));
             after = self.schedule.decided_by(last, next);
         }
@@ -262,17 +264,18 @@ impl DueSchedule {
 
     fn fire(
         &self,
-        said: &ScheduleDefinition,
+        spec: &ScheduleDefinition,
         ticks: &Ticks<'_>,
         at: UnixMs,
         complete: &dyn Fn(&Fire<'_>) -> Result<Given, String>,
     ) -> Turn {
         let before = ticks.previous(at).unwrap_or(at);
-        // The data up to then belong to the run that was there instead.
-        let instead = self.has_had(ticks, before).and_then(|_| ticks.made_up_for(before).max());
+        // If the previous time was skipped because its original times ran, the data interval starts
+        // at the last of those.
+        let instead = self.already_ran(ticks, before).and_then(|_| ticks.made_up_for(before).max());
         let since = instead.unwrap_or(before);
         let run = self.id.run(self.version, at);
-        match complete(&Fire { due: self, said, run, at, since }) {
+        match complete(&Fire { due: self, said: spec, run, at, since }) {
             Ok(given) => Turn::Fire { at, since, given },
             Err(reason) => {
                 Turn::Pass { first: at, last: at, count: 1, why: Pass::Refused { reason } }
@@ -280,23 +283,23 @@ impl DueSchedule {
         }
     }
 
-    /// How much later than an instant its run begins: the same whoever asks.
+    /// The deterministic delay between a scheduled time and the start of its run.
     fn jitter(&self, most: DurationMs, at: UnixMs) -> DurationMs {
-        let chance = xxh3_64(format!("{}@{at}", self.id).as_bytes());
-        DurationMs(if most.0 == 0 { 0 } else { chance % most.0 })
+        let hash = xxh3_64(format!("{}@{at}", self.id).as_bytes());
+        DurationMs(if most.0 == 0 { 0 } else { hash % most.0 })
     }
 }
 
-/// When a schedule comes, and came by the versions before.
+/// The scheduled times of the latest version and of the versions before it.
 #[derive(Debug)]
-struct Coming<'a> {
+struct Timeline<'a> {
     ticks: &'a Ticks<'a>,
-    /// Of the versions before, the oldest first, and up to when each came.
+    /// The earlier versions, oldest first, each with the time it was superseded.
     before: Vec<(Ticks<'a>, UnixMs)>,
 }
 
-impl Coming<'_> {
-    /// The first instant after another, of the version that there was then.
+impl Timeline<'_> {
+    /// The first scheduled time after `after`, according to the version that was current then.
     fn next(&self, mut after: UnixMs) -> Option<UnixMs> {
         for (ticks, until) in &self.before {
             if after < *until {
@@ -310,26 +313,27 @@ impl Coming<'_> {
         self.ticks.next(after)
     }
 
-    /// The first of the last `count` instants from `earliest` to `end` that the newest version has,
-    /// too, and no calendar leaves out. Looks at [`PASSED_MAX`] at the most.
+    /// The earliest of the last `count` scheduled times in `earliest..=end` that the latest version
+    /// also has and that no calendar excludes. Examines at most [`PASSED_MAX`] times.
     fn latest(&self, count: u32, earliest: UnixMs, end: UnixMs) -> Option<UnixMs> {
         let (mut left, mut found, mut end) = (count, None, end.after(DurationMs(1)));
         for _ in 0..PASSED_MAX {
             let at = self.ticks.previous(end).filter(|at| left > 0 && *at >= earliest);
             let Some(at) = at else { break };
-            let (then, since) = self.then(at);
+            let (then, since) = self.version_at(at);
             if !self.is_past(at) || then.has(at) && !then.is_left_out(at) {
                 (left, found, end) = (left - 1, Some(at), at);
             } else {
-                // None that both have is behind the last one that there was then.
+                // No time common to both versions is later than the earlier version's previous
+                // time.
                 end = then.previous(at).unwrap_or(since).max(since).after(DurationMs(1));
             }
         }
         found
     }
 
-    /// The version that there was then, and up to when there was another.
-    fn then(&self, at: UnixMs) -> (&Ticks<'_>, UnixMs) {
+    /// The version that was current at `at`, and the time it became current.
+    fn version_at(&self, at: UnixMs) -> (&Ticks<'_>, UnixMs) {
         let mut since = UnixMs(0);
         for (ticks, until) in &self.before {
             if at <= *until {
@@ -340,54 +344,59 @@ impl Coming<'_> {
         (self.ticks, since)
     }
 
-    /// Whether the newest version was not there yet.
+    /// Whether `at` precedes the latest version.
     fn is_past(&self, at: UnixMs) -> bool {
         self.before.last().is_some_and(|(_, until)| at <= *until)
     }
 
-    /// Why nothing begins at an instant that comes of an earlier version, if that is so: its
-    /// calendar left it out, or the newest version does not have it.
+    /// The reason to skip a time from an earlier version, if any: that version's calendar excluded
+    /// it, or the latest version does not have it.
     fn passes(&self, at: UnixMs) -> Option<Pass> {
-        let (then, _) = self.then(at);
+        let (then, _) = self.version_at(at);
         let calendar = then.calendar().filter(|_| self.is_past(at) && then.is_left_out(at));
         let left_out = calendar.map(|calendar| Pass::LeftOut { calendar: calendar.clone() });
         left_out.or_else(|| self.is_replaced(at).then_some(Pass::Replaced))
     }
 
-    /// Whether only a version before has an instant.
+    /// Whether only an earlier version has the time `at`.
     fn is_replaced(&self, at: UnixMs) -> bool {
         self.is_past(at) && !self.ticks.has(at)
     }
 }
 
-/// How many instants in a row are alike, at most [`PASSED_MAX`], and the last of them.
-fn stretch(coming: &Coming<'_>, first: UnixMs, is_alike: impl Fn(UnixMs) -> bool) -> (u64, UnixMs) {
+/// Counts the consecutive times from `first` that are skipped for the same reason, up to
+/// [`PASSED_MAX`]. Returns the count and the last time.
+fn count_consecutive(
+    timeline: &Timeline<'_>,
+    first: UnixMs,
+    has_same_reason: impl Fn(UnixMs) -> bool,
+) -> (u64, UnixMs) {
     let (mut count, mut last) = (1, first);
     while count < PASSED_MAX {
-        let Some(at) = coming.next(last).filter(|&at| is_alike(at)) else { break };
+        let Some(at) = timeline.next(last).filter(|&at| has_same_reason(at)) else { break };
         (count, last) = (count + 1, at);
     }
     (count, last)
 }
 
-/// Which of the instants that are due start a run.
+/// The catch-up policy, which selects the due times that start a run.
 #[derive(Clone, Copy, Debug)]
 struct Policy {
     catch_up: CatchUp,
-    /// From here on they are on time, unless the schedule rested.
+    /// Times due from here on are on time, unless the schedule was paused.
     on_time_from: UnixMs,
-    /// From here on they are caught up with.
+    /// Late times from here on are caught up.
     caught_up_from: UnixMs,
-    /// When the schedule rested last.
+    /// The schedule's most recent pause.
     rested: Option<Rest>,
 }
 
 impl Policy {
-    /// The policy for a schedule of which `first` is the first instant that is not decided.
+    /// The policy for a schedule whose earliest undecided time is `first`.
     fn of(
         schedule: &Schedule,
         catch_up: CatchUp,
-        coming: &Coming<'_>,
+        timeline: &Timeline<'_>,
         first: Upcoming,
         now: UnixMs,
     ) -> Self {
@@ -403,26 +412,26 @@ impl Policy {
         };
         let earliest = window.map(ago).unwrap_or_default().max(first.at);
         let nothing = now.after(DurationMs(1));
-        let caught_up_from = coming.latest(count, earliest, now).unwrap_or(nothing);
+        let caught_up_from = timeline.latest(count, earliest, now).unwrap_or(nothing);
         Self { catch_up, on_time_from, caught_up_from, rested }
     }
 
-    /// Why an instant starts no run, if it does not.
+    /// The reason to skip a scheduled time, or `None` if it starts a run.
     fn pass(&self, Upcoming { at, due }: Upcoming) -> Option<Pass> {
-        let has_rested = self.rested.is_some_and(|rest| rest.from <= at && at <= rest.to);
-        // What jitter puts off is not late for that.
-        let is_on_time = due >= self.on_time_from && !has_rested;
+        let was_paused = self.rested.is_some_and(|rest| rest.from <= at && at <= rest.to);
+        // A delay caused by jitter does not make a time late.
+        let is_on_time = due >= self.on_time_from && !was_paused;
         match self.catch_up.mode {
             _ if is_on_time || at >= self.caught_up_from => None,
-            CatchUpMode::None if has_rested => Some(Pass::Paused),
+            CatchUpMode::None if was_paused => Some(Pass::Paused),
             CatchUpMode::None => Some(Pass::Missed),
             CatchUpMode::Last => Some(Pass::BeyondCatchUp),
-            // Who asks for all of them is told that there are fewer.
+            // The user asked for all missed times, so report that the limit dropped some.
             CatchUpMode::All => Some(Pass::Refused { reason: self.bounds() }),
         }
     }
 
-    /// Why not all instants are made up for.
+    /// Describes the catch-up limit.
     fn bounds(&self) -> String {
         let CatchUp { window, limit, .. } = self.catch_up;
         let window = window.map(|window| format!(" in the last {} s", window.0 / 1_000));

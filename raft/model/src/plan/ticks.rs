@@ -1,4 +1,7 @@
-//! When a schedule comes.
+//! Computes the scheduled times of a schedule.
+//!
+//! A *regular* time comes directly from the cron pattern, interval or list. A calendar can
+//! *exclude* its day, and can then *shift* the time to the next or previous included day.
 
 use quorate_expression::{
     ClockChange, Cron, DaySet, Dialect, Repeated, Window, WorkingDays, ZONE_DEFAULT, Zone,
@@ -7,124 +10,125 @@ use quorate_expression::{
 use crate::workflow::{RepeatedTime, ScheduleDefinition, SkippedTime, Timing};
 use crate::{Calendar, DurationMs, Name, Shift, UnixMs};
 
-/// How far an instant is moved from a day that its calendar leaves out: a month, and a day more
-/// for what clocks do.
-const MOVED_MAX: DurationMs = DurationMs(32 * 24 * 3_600_000);
+/// The furthest a time is shifted from an excluded day: a month, plus a day for clock changes.
+const SHIFT_MAX: DurationMs = DurationMs(32 * 24 * 3_600_000);
 
-/// Instants that are looked at for one that is moved: every minute of two days. Beyond that, other
-/// days that are left out have the same times.
-const LOOKED_AT_MAX: usize = 2_880;
+/// The most regular times examined to find a shifted one: every minute of two days. Further
+/// excluded days only repeat the same times of day.
+const CANDIDATES_MAX: usize = 2_880;
 
-/// A month that is left out is passed at once.
+/// The step for skipping a fully excluded month.
 const MONTH: DurationMs = DurationMs(30 * 24 * 3_600_000);
 
-/// How long a schedule may be left out in a row before it counts as one that never comes: ten years.
-const LOOKED_AHEAD: DurationMs = DurationMs(3_660 * 24 * 3_600_000);
+/// The search horizon, ten years. A schedule that is excluded for longer never fires.
+const HORIZON: DurationMs = DurationMs(3_660 * 24 * 3_600_000);
 
-/// Days in a row that a calendar may leave out before the schedule counts as one that never comes:
-/// ten years.
-const LEFT_OUT_MAX: usize = 3_660;
+/// The most consecutive excluded days to search backwards: ten years.
+const EXCLUDED_DAYS_MAX: usize = 3_660;
 
-/// The instants of a schedule: its ticks.
+/// The scheduled times of a schedule.
 #[derive(Clone, Debug)]
 pub struct Ticks<'a> {
-    said: &'a ScheduleDefinition,
+    schedule: &'a ScheduleDefinition,
     zone: Zone,
-    /// Of a schedule by a pattern.
+    /// Set for a cron schedule.
     clock: Option<(Cron, ClockChange)>,
-    /// Of one that goes by a calendar.
+    /// Set if the schedule uses a calendar.
     days: Option<(WorkingDays, Shift)>,
 }
 
 impl<'a> Ticks<'a> {
-    /// Reads what a schedule says, and the calendar that it goes by. Without that it comes on all
-    /// days.
+    /// Parses a schedule and its calendar. Without a calendar, no day is excluded.
     ///
     /// # Errors
     ///
-    /// If its pattern makes no sense, or there is no such time zone.
-    pub fn of(said: &'a ScheduleDefinition, calendar: Option<&Calendar>) -> Result<Self, String> {
-        let name = said.timezone.as_deref().unwrap_or(ZONE_DEFAULT);
+    /// If the cron pattern, the time zone or the calendar is invalid.
+    pub fn of(
+        schedule: &'a ScheduleDefinition,
+        calendar: Option<&Calendar>,
+    ) -> Result<Self, String> {
+        let name = schedule.timezone.as_deref().unwrap_or(ZONE_DEFAULT);
         let zone = Zone::named(name).ok_or_else(|| format!("unknown time zone {name:?}"))?;
         let days = calendar.map(days).transpose()?;
-        let Timing::Cron { pattern, is_quartz } = &said.timing else {
-            return Ok(Self { said, zone, clock: None, days });
+        let Timing::Cron { pattern, is_quartz } = &schedule.timing else {
+            return Ok(Self { schedule, zone, clock: None, days });
         };
         let dialect = if *is_quartz { Dialect::Quartz } else { Dialect::Posix };
         let cron = Cron::read(pattern, dialect).map_err(|error| error.to_string())?;
         let change = ClockChange {
-            moves_skipped: said.clock_change.skipped == SkippedTime::Shift,
-            repeated: match said.clock_change.repeated {
+            moves_skipped: schedule.clock_change.skipped == SkippedTime::Shift,
+            repeated: match schedule.clock_change.repeated {
                 RepeatedTime::First => Repeated::First,
                 RepeatedTime::Last => Repeated::Last,
                 RepeatedTime::Both => Repeated::Both,
             },
         };
-        Ok(Self { said, zone, clock: Some((cron, change)), days })
+        Ok(Self { schedule, zone, clock: Some((cron, change)), days })
     }
 
-    /// The calendar that it goes by.
+    /// The name of the schedule's calendar.
     pub(super) fn calendar(&self) -> Option<&Name> {
-        self.said.calendar.as_ref()
+        self.schedule.calendar.as_ref()
     }
 
-    /// Whether it comes at an instant, be it [left out](Self::is_left_out).
+    /// Whether `at` is a scheduled time, even an [excluded](Self::is_left_out) one.
     pub(super) fn has(&self, at: UnixMs) -> bool {
         self.next(UnixMs(at.0.saturating_sub(1))) == Some(at)
     }
 
-    /// The first after an instant, be it [left out](Self::is_left_out).
+    /// The first scheduled time after `after`, even an [excluded](Self::is_left_out) one.
     #[must_use]
     pub fn next(&self, after: UnixMs) -> Option<UnixMs> {
-        let own = self.next_own(after);
-        own.into_iter().chain(self.next_moved(after, own)).min()
+        let regular = self.next_regular(after);
+        regular.into_iter().chain(self.next_shifted(after, regular)).min()
     }
 
-    /// The first after an instant that is not left out.
+    /// The first scheduled time after `after` that is not excluded.
     #[must_use]
     pub fn next_kept(&self, after: UnixMs) -> Option<UnixMs> {
         let mut next = self.next(after);
-        let until = next?.after(LOOKED_AHEAD);
+        let until = next?.after(HORIZON);
         while let Some(at) = next.filter(|at| self.is_left_out(*at) && *at < until) {
             let (days, _) = self.days.as_ref()?;
             next = match days.nearest(at.0, &self.zone, true) {
-                // So are all days up to that one.
+                // Every day before this one is excluded too.
                 Some(at) => self.next(UnixMs(self.day(UnixMs(at))?.0.0.saturating_sub(1))),
-                // Nor is there one within a month.
-                None => self.next_own(at.after(MONTH)),
+                // No day within a month is included.
+                None => self.next_regular(at.after(MONTH)),
             };
         }
         next.filter(|at| !self.is_left_out(*at))
     }
 
-    /// Whether the calendar has nothing begin at an instant.
+    /// Whether the calendar excludes the day of `at`.
     #[must_use]
     pub fn is_left_out(&self, at: UnixMs) -> bool {
         self.days.as_ref().is_some_and(|(days, _)| !days.has(at.0, &self.zone))
     }
 
-    /// The last before an instant that is not left out, whether or not the schedule had begun.
+    /// The last scheduled time before `before` that is not excluded. It may precede the schedule's
+    /// start.
     #[must_use]
     pub fn previous(&self, before: UnixMs) -> Option<UnixMs> {
-        let own = self.previous_kept(before);
-        own.into_iter().chain(self.previous_moved(before, own)).max()
+        let regular = self.previous_kept(before);
+        regular.into_iter().chain(self.previous_shifted(before, regular)).max()
     }
 
-    /// The last before an instant that comes by itself and is not left out.
+    /// The last regular time before `before` that is not excluded.
     fn previous_kept(&self, before: UnixMs) -> Option<UnixMs> {
-        let mut last = self.previous_own(before);
-        for _ in 0..LEFT_OUT_MAX {
+        let mut last = self.previous_regular(before);
+        for _ in 0..EXCLUDED_DAYS_MAX {
             let Some(at) = last.filter(|at| self.is_left_out(*at)) else { return last };
             let (day_begins, _) = self.day(at)?;
-            last = self.previous_own(day_begins);
+            last = self.previous_regular(day_begins);
         }
         None
     }
 
-    fn next_own(&self, after: UnixMs) -> Option<UnixMs> {
-        let start = self.said.start.map(|start| UnixMs(start.0.saturating_sub(1)));
+    fn next_regular(&self, after: UnixMs) -> Option<UnixMs> {
+        let start = self.schedule.start.map(|start| UnixMs(start.0.saturating_sub(1)));
         let after = after.max(start.unwrap_or_default());
-        let next = match &self.said.timing {
+        let next = match &self.schedule.timing {
             Timing::Cron { .. } => {
                 let (cron, change) = self.clock.as_ref()?;
                 cron.next(after.0, &self.zone, *change).map(UnixMs)
@@ -137,13 +141,13 @@ impl<'a> Ticks<'a> {
             }
             Timing::At { instants } => instants.iter().copied().find(|at| *at > after),
         };
-        next.filter(|at| self.said.end.is_none_or(|end| *at <= end))
+        next.filter(|at| self.schedule.end.is_none_or(|end| *at <= end))
     }
 
-    fn previous_own(&self, before: UnixMs) -> Option<UnixMs> {
-        let end = self.said.end.map(|end| UnixMs(end.0.saturating_add(1)));
+    fn previous_regular(&self, before: UnixMs) -> Option<UnixMs> {
+        let end = self.schedule.end.map(|end| UnixMs(end.0.saturating_add(1)));
         let before = before.min(end.unwrap_or(before));
-        match &self.said.timing {
+        match &self.schedule.timing {
             Timing::Cron { .. } => {
                 let (cron, change) = self.clock.as_ref()?;
                 cron.previous(before.0, &self.zone, *change).map(UnixMs)
@@ -156,102 +160,105 @@ impl<'a> Ticks<'a> {
         }
     }
 
-    /// The first after an instant that was moved there from a day that is left out, if that is
-    /// before the next of its own.
-    fn next_moved(&self, after: UnixMs, own: Option<UnixMs>) -> Option<UnixMs> {
-        let has_begun = |at: UnixMs| self.said.start.is_none_or(|start| at >= start);
-        let moved = self.movable(after, own).filter_map(|at| self.moved(at));
-        moved.filter(|&at| at > after && has_begun(at)).min()
+    /// The first shifted time after `after`, if it can precede the next regular time.
+    fn next_shifted(&self, after: UnixMs, regular: Option<UnixMs>) -> Option<UnixMs> {
+        let has_begun = |at: UnixMs| self.schedule.start.is_none_or(|start| at >= start);
+        let shifted = self.shift_candidates(after, regular).filter_map(|at| self.shifted(at));
+        shifted.filter(|&at| at > after && has_begun(at)).min()
     }
 
-    /// The instants that one makes up for which was moved; none if it comes by itself.
+    /// The excluded times that were shifted to `at`. Empty if `at` is a regular time.
     pub(super) fn made_up_for(&self, at: UnixMs) -> impl Iterator<Item = UnixMs> {
         let before = UnixMs(at.0.saturating_sub(1));
-        let instants = self.movable(before, self.next_own(before));
-        instants.filter(move |from| self.moved(*from) == Some(at))
+        let instants = self.shift_candidates(before, self.next_regular(before));
+        instants.filter(move |from| self.shifted(*from) == Some(at))
     }
 
-    /// The instants of its own, on days around, that may have been moved to behind `after`; none if
-    /// the next of its own, `own`, is on the same day.
-    fn movable(&self, after: UnixMs, own: Option<UnixMs>) -> impl Iterator<Item = UnixMs> {
-        let stretch = self.stretch_moved(after, own);
+    /// The regular times on nearby days that may have been shifted past `after`. Empty if the next
+    /// regular time is on the same day.
+    fn shift_candidates(
+        &self,
+        after: UnixMs,
+        regular: Option<UnixMs>,
+    ) -> impl Iterator<Item = UnixMs> {
+        let range = self.shift_range(after, regular);
         let next = move |at: &UnixMs| {
-            let (_, to) = stretch?;
-            self.next_own(*at).filter(|at| *at <= to)
+            let (_, to) = range?;
+            self.next_regular(*at).filter(|at| *at <= to)
         };
-        let first = stretch.and_then(|(from, _)| next(&from));
-        std::iter::successors(first, next).take(LOOKED_AT_MAX)
+        let first = range.and_then(|(from, _)| next(&from));
+        std::iter::successors(first, next).take(CANDIDATES_MAX)
     }
 
-    /// Behind and up to when the instants are that may have been moved to behind `after`.
-    fn stretch_moved(&self, after: UnixMs, own: Option<UnixMs>) -> Option<(UnixMs, UnixMs)> {
+    /// The range `(from, to]` of regular times that may have been shifted past `after`.
+    fn shift_range(&self, after: UnixMs, regular: Option<UnixMs>) -> Option<(UnixMs, UnixMs)> {
         let (_, shift) = self.days.as_ref()?;
         let (_, day_ends) = self.day(after)?;
-        if own.is_some_and(|own| own < day_ends) {
+        if regular.is_some_and(|regular| regular < day_ends) {
             return None;
         }
         match shift {
             Shift::Skip => None,
             Shift::Next => Some((self.neighbour(after, false)?, after)),
             Shift::Previous => {
-                Some((UnixMs(own?.0.saturating_sub(1)), self.neighbour(own?, true)?))
+                Some((UnixMs(regular?.0.saturating_sub(1)), self.neighbour(regular?, true)?))
             }
         }
     }
 
-    /// The last before an instant that was moved there, if that is behind the last of its own that
-    /// is not left out.
-    fn previous_moved(&self, before: UnixMs, own: Option<UnixMs>) -> Option<UnixMs> {
+    /// The last shifted time before `before`, considering only times after `regular`.
+    fn previous_shifted(&self, before: UnixMs, regular: Option<UnixMs>) -> Option<UnixMs> {
         let (_, shift) = self.days.as_ref()?;
         let from = match shift {
             Shift::Skip => return None,
             Shift::Next => before,
             Shift::Previous => self.neighbour(before, true)?,
         };
-        let last =
-            |at: &UnixMs| self.previous_own(*at).filter(|at| own.is_none_or(|own| *at > own));
-        let instants = std::iter::successors(last(&from), last).take(LOOKED_AT_MAX);
-        instants.filter_map(|at| self.moved(at)).filter(|at| *at < before).max()
+        let last = |at: &UnixMs| {
+            self.previous_regular(*at).filter(|at| regular.is_none_or(|regular| *at > regular))
+        };
+        let instants = std::iter::successors(last(&from), last).take(CANDIDATES_MAX);
+        instants.filter_map(|at| self.shifted(at)).filter(|at| *at < before).max()
     }
 
-    /// Where an instant is made up for that is left out: on a day on which the schedule does not
-    /// come anyway.
-    fn moved(&self, at: UnixMs) -> Option<UnixMs> {
+    /// The time that an excluded time is shifted to. `None` if the schedule already fires on the
+    /// target day.
+    fn shifted(&self, at: UnixMs) -> Option<UnixMs> {
         let (days, shift) = self.days.as_ref().filter(|_| self.is_left_out(at))?;
         let to = UnixMs(days.nearest(at.0, &self.zone, *shift == Shift::Next)?);
         let (begin, end) = self.day(to)?;
-        let own = self.next_own(UnixMs(begin.0.saturating_sub(1)));
-        let is_over = self.said.end.is_some_and(|end| to > end);
-        (!is_over && own.is_none_or(|own| own >= end)).then_some(to)
+        let regular = self.next_regular(UnixMs(begin.0.saturating_sub(1)));
+        let is_past_end = self.schedule.end.is_some_and(|end| to > end);
+        (!is_past_end && regular.is_none_or(|regular| regular >= end)).then_some(to)
     }
 
-    /// The end of the last day that is in before that of an instant, or the beginning of the next
-    /// one: what is left out beyond it is not moved past it.
+    /// The start of the next included day after `at`, or the end of the previous one. No time is
+    /// shifted across that boundary.
     fn neighbour(&self, at: UnixMs, is_later: bool) -> Option<UnixMs> {
         let (days, _) = self.days.as_ref()?;
         let (begin, end) = self.day(at)?;
         let beside = if is_later { end } else { UnixMs(begin.0.saturating_sub(1)) };
         let Some(found) = days.nearest(beside.0, &self.zone, is_later) else {
-            let month_before = UnixMs(at.0.saturating_sub(MOVED_MAX.0));
-            return Some(if is_later { at.after(MOVED_MAX) } else { month_before });
+            let month_before = UnixMs(at.0.saturating_sub(SHIFT_MAX.0));
+            return Some(if is_later { at.after(SHIFT_MAX) } else { month_before });
         };
         let (begin, end) = self.day(UnixMs(found))?;
         Some(if is_later { begin } else { UnixMs(end.0.saturating_sub(1)) })
     }
 
-    /// The day that an instant is in, from its beginning to the next.
+    /// The start of the day containing `at`, and the start of the next day.
     fn day(&self, at: UnixMs) -> Option<(UnixMs, UnixMs)> {
         let day = Window::read("today")?.stretches(at.0, &self.zone);
         day.first().map(|&(begin, end)| (UnixMs(begin), UnixMs(end)))
     }
 
-    /// What periods are counted from.
+    /// The time from which intervals are counted.
     fn origin(&self) -> UnixMs {
-        self.said.start.unwrap_or_default()
+        self.schedule.start.unwrap_or_default()
     }
 
     fn multiple(&self, count: u64) -> Option<UnixMs> {
-        let Timing::Every { period } = self.said.timing else { return None };
+        let Timing::Every { period } = self.schedule.timing else { return None };
         self.origin().0.checked_add(count.checked_mul(period.0)?).map(UnixMs)
     }
 }
@@ -276,9 +283,9 @@ mod tests {
         }
     }
 
-    /// However many there are, and not beyond the end of the schedule.
+    /// Applies to any number of times on the holiday, but not past the end of the schedule.
     #[test]
-    fn a_holiday_is_made_up_for_on_the_next_day_that_is_in() {
+    fn holiday_times_shift_to_nearest_included_day() {
         let zone = Zone::named("Europe/Paris").unwrap();
         let at = |text: &str| UnixMs(zone.unix_ms(text).unwrap());
         let holiday = |shift| Calendar {
@@ -287,29 +294,29 @@ mod tests {
             exclude: vec!["2027-03-26".to_owned()],
             shift,
         };
-        let said = cron("*/20 * * * MON-FRI");
+        let schedule = cron("*/20 * * * MON-FRI");
         let later = holiday(Shift::Next);
-        let ticks = Ticks::of(&said, Some(&later)).unwrap();
+        let ticks = Ticks::of(&schedule, Some(&later)).unwrap();
         let (friday, saturday) = (at("2027-03-26T23:40"), at("2027-03-27"));
         assert_eq!(ticks.next(friday), Some(saturday));
         assert_eq!(ticks.previous(at("2027-03-27T00:20")), Some(saturday));
-        let over = ScheduleDefinition { end: Some(friday), ..said };
+        let over = ScheduleDefinition { end: Some(friday), ..schedule };
         assert_eq!(Ticks::of(&over, Some(&later)).unwrap().next(friday), None);
 
-        let said = cron("*/20 * * * FRI-SUN");
+        let schedule = cron("*/20 * * * FRI-SUN");
         let earlier = holiday(Shift::Previous);
-        let ticks = Ticks::of(&said, Some(&earlier)).unwrap();
+        let ticks = Ticks::of(&schedule, Some(&earlier)).unwrap();
         let thursday = at("2027-03-25");
         assert_eq!(ticks.next(at("2027-03-24")), Some(thursday));
         assert_eq!(ticks.previous(friday), Some(at("2027-03-25T23:40")));
-        let new = ScheduleDefinition { start: Some(at("2027-03-26")), ..said };
+        let new = ScheduleDefinition { start: Some(at("2027-03-26")), ..schedule };
         let ticks = Ticks::of(&new, Some(&earlier)).unwrap();
         assert_eq!(ticks.next(at("2027-03-24")), Some(at("2027-03-26")));
     }
 
-    /// However many instants there are in the days between.
+    /// The cost must not depend on the number of scheduled times in the excluded days.
     #[test]
-    fn days_that_are_left_out_are_passed_at_once() {
+    fn skips_excluded_days_in_one_step() {
         let zone = Zone::named("Europe/Paris").unwrap();
         let at = |text: &str| UnixMs(zone.unix_ms(text).unwrap());
         let days = |exclude: &[&str]| Calendar {
@@ -324,16 +331,16 @@ mod tests {
             ("* * * * * *", "2026-11-27T23:59:59"),
             ("0 0 * * *", "2026-11-27"),
         ] {
-            let said = cron(pattern);
-            let ticks = Ticks::of(&said, Some(&office)).unwrap();
+            let schedule = cron(pattern);
+            let ticks = Ticks::of(&schedule, Some(&office)).unwrap();
             let monday = at("2026-11-30");
             assert_eq!(ticks.previous(monday), Some(at(last)), "{pattern}");
             assert_eq!(ticks.next_kept(at(last)), Some(monday), "{pattern}");
             assert_eq!(ticks.next_kept(at("2026-11-28T12:00")), Some(monday), "{pattern}");
-            let ticks = Ticks::of(&said, Some(&holidays)).unwrap();
+            let ticks = Ticks::of(&schedule, Some(&holidays)).unwrap();
             assert_eq!(ticks.next_kept(at("2026-01-01")), Some(at("2028-01-03")), "{pattern}");
         }
-        // Nor does it take long to find that there are none, though each could be made up for.
+        // Finding that no time is left must also be fast, even though each could be shifted.
         let shift = Shift::Next;
         let past = Calendar {
             include: vec!["2020-01-01..2020-12-31".to_owned()],

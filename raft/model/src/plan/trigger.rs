@@ -1,4 +1,4 @@
-//! What begins because a run has ended.
+//! Plans the runs that are triggered when another run finishes.
 
 use std::sync::Arc;
 
@@ -9,24 +9,24 @@ use super::expression::{Pass, TemplateError, render_outputs};
 use crate::workflow::{Definition, TriggerDefinition};
 use crate::{Json, Name, Retired, Run, RunId, State};
 
-/// Runs begun at once: what fits into one entry with its parameters.
+/// The most runs triggered per pass, so that they fit in one entry with their parameters.
 const TRIGGERS_MAX: usize = 100;
 
-/// A trigger, with all that its runs take.
+/// A trigger, with the data needed to start its runs.
 #[derive(Clone, Debug)]
 pub struct FoundTrigger {
-    /// Whose it is.
+    /// The workflow that defines the trigger.
     pub workflow: Name,
-    /// The newest version of that.
+    /// The workflow's latest version.
     pub version: u32,
-    /// What that says.
+    /// The definition of that version.
     pub definition: Arc<Definition>,
-    /// Which of its triggers.
+    /// The trigger's name.
     pub name: Name,
 }
 
 impl FoundTrigger {
-    /// A trigger of the newest version of a workflow.
+    /// Looks up a trigger in the latest version of a workflow.
     #[must_use]
     pub fn find(state: &State, workflow: &Name, name: &Name) -> Option<Self> {
         let (version, latest) = state.workflows().get(workflow)?.latest();
@@ -35,19 +35,19 @@ impl FoundTrigger {
         found.said().is_some().then_some(found)
     }
 
-    /// What the file says of it.
+    /// The trigger's definition.
     #[must_use]
     pub fn said(&self) -> Option<&TriggerDefinition> {
-        self.definition.triggers.iter().find(|said| said.name == self.name)
+        self.definition.triggers.iter().find(|trigger| trigger.name == self.name)
     }
 
-    /// What its runs are given for an event: a JSON object.
+    /// Evaluates the parameters for a run triggered by `event`, as a JSON object.
     ///
     /// # Errors
     ///
-    /// If a template does not evaluate.
+    /// If a template fails to evaluate.
     pub fn params(&self, event: &Value) -> Result<Value, TemplateError> {
-        let mut params = self.said().map_or_else(|| json!({}), |said| said.params.value());
+        let mut params = self.said().map_or_else(|| json!({}), |trigger| trigger.params.value());
         let mut context = Context::default();
         context.set("event", event);
         with_task_fuel(|| Pass::new(context).value("params", &mut params))?;
@@ -55,14 +55,15 @@ impl FoundTrigger {
     }
 }
 
-/// What is to begin, and with the end of which run; `None` for a trigger that is gone since.
+/// The pending triggers, each with the finished run that fired it. The trigger is `None` if it has
+/// since been removed.
 #[must_use]
 pub fn due_triggers(state: &State) -> Vec<(RunId, (Name, Name), Option<FoundTrigger>)> {
     let due = state.due_triggers.iter().take(TRIGGERS_MAX);
     due.map(|(run, id)| (*run, id.clone(), FoundTrigger::find(state, &id.0, &id.1))).collect()
 }
 
-/// What there is to say of a run that has ended, to whoever begins with that.
+/// The `event` value that describes a finished run to the triggers it fires.
 #[must_use]
 pub fn event_of_run(Retired { id, run, definition }: &Retired) -> Value {
     let Run { workflow, version, params, logical_time, .. } = &**run;

@@ -1,4 +1,4 @@
-//! `vars.NAME` in a template.
+//! Resolves `vars.NAME` in templates.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::workflow::Definition;
 use crate::{Json, Name, Run, SettingValue, Settings, State};
 
-/// The variables that a run can look up: what it was given wins over what its workflow says,
-/// and that over what is set for all.
+/// The variables visible to a run. Run variables override workflow variables, which override
+/// cluster-wide variables.
 #[derive(Clone, Debug)]
 pub struct Variables {
     own: BTreeMap<Name, Json>,
@@ -17,7 +17,7 @@ pub struct Variables {
 }
 
 impl Variables {
-    /// Those of a run that is given some, with `of_all` set for all workflows.
+    /// Combines the cluster-wide variables `of_all`, the workflow's, and those `given` to the run.
     #[must_use]
     pub fn new(of_all: Settings, definition: &Definition, given: &BTreeMap<Name, Json>) -> Self {
         let mut own = definition.vars.clone();
@@ -26,12 +26,12 @@ impl Variables {
     }
 }
 
-/// The variables that a run was given, and those of the run around it that waits for it.
+/// The variables given to a run, including those inherited from a parent run that waits for it.
 #[must_use]
 pub fn vars_given(state: &State, run: &Run) -> BTreeMap<Name, Json> {
     let parent = run.parent.as_ref().filter(|parent| parent.is_awaited);
-    let around = parent.and_then(|parent| state.runs().get(&parent.task.run));
-    let mut given = around.map(|around| vars_given(state, around)).unwrap_or_default();
+    let parent_run = parent.and_then(|parent| state.runs().get(&parent.task.run));
+    let mut given = parent_run.map(|parent_run| vars_given(state, parent_run)).unwrap_or_default();
     given.extend(run.vars.clone());
     given
 }

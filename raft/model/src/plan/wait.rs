@@ -1,4 +1,4 @@
-//! What the words of a task mean that waits, and what a worker is to look for.
+//! Plans wait tasks: resolves their conditions and selects the sensors that a worker must poll.
 
 use quorate_expression::{ExpressionError, Window};
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use crate::wait::{Progress, Standing, Stretch};
 use crate::workflow::{Dependency, Term, Wait};
 use crate::{Command, State, TaskId, UnixMs};
 
-/// Has a task wait. The history was not looked into yet.
+/// The command that starts a wait. The caller must still look up matching runs in the history.
 pub(super) fn begin(
     state: &State,
     rendering: &mut Rendering,
@@ -33,7 +33,7 @@ fn progress(
     };
     let now = state.now();
     let Some(scope) = Scope::of(state, task) else { return Ok(Progress::Time(now)) };
-    let (zone, about) = (scope.zone(), scope.logical_time());
+    let (zone, logical_time) = (scope.zone(), scope.logical_time());
     match term {
         Term::For(span) => {
             let since = state.task(task).ok().and_then(|found| found.ready);
@@ -41,7 +41,7 @@ fn progress(
         }
         Term::Until(text) => {
             let text = rendering.text(state, task, "wait.until", text)?;
-            let at = zone.time_of_day(&text, about.0).or_else(|| zone.unix_ms(&text));
+            let at = zone.time_of_day(&text, logical_time.0).or_else(|| zone.unix_ms(&text));
             let at = at.ok_or_else(|| {
                 failed(format!("invalid time {text:?}; use 06:00 or 2026-11-20T09:30"))
             })?;
@@ -54,10 +54,13 @@ fn progress(
                      {workflow}.quorate.yaml"
                 )));
             }
-            let words = Window::read(window);
-            let found = words.map(|words| words.stretches(about.0, &zone)).unwrap_or_default();
+            let parsed = Window::read(window);
+            let found =
+                parsed.map(|parsed| parsed.stretches(logical_time.0, &zone)).unwrap_or_default();
             if found.is_empty() {
-                return Err(failed(format!("{window:?} matches no time range near {about}")));
+                return Err(failed(format!(
+                    "{window:?} matches no time range near {logical_time}"
+                )));
             }
             let stretch = |(from, to)| Stretch { from: UnixMs(from), to: UnixMs(to), latest: None };
             Ok(Progress::Runs(found.into_iter().map(stretch).collect()))
@@ -66,8 +69,8 @@ fn progress(
     }
 }
 
-/// What a worker is told that looks for what is open: of the condition only what could decide it by
-/// now. `None` if there is no such thing.
+/// The parameters for a worker that polls the task's sensors. The condition is reduced to the
+/// sensors that can decide it now. Returns `None` if there are none.
 pub(super) fn looks(state: &State, task: TaskId, wait: &Wait) -> Option<Value> {
     let awaited = state.task(task).ok()?.awaited.as_deref()?;
     let parts = wait.terms().zip(&awaited.terms).map(|(term, progress)| match term {
@@ -77,7 +80,7 @@ pub(super) fn looks(state: &State, task: TaskId, wait: &Wait) -> Option<Value> {
         }
     });
     let join = |needs_all: bool, mut parts: Vec<Value>| {
-        // One that holds is enough for `any`, and one that does not is too many for `all`.
+        // One true part decides `any`, and one false part decides `all`.
         if parts.contains(&json!(!needs_all)) {
             return json!(!needs_all);
         }
@@ -86,22 +89,22 @@ pub(super) fn looks(state: &State, task: TaskId, wait: &Wait) -> Option<Value> {
         if parts.is_empty() { json!(needs_all) } else { json!({key: parts}) }
     };
     let mut condition = wait.fold_shallow(parts, join).filter(|whole| !whole.is_boolean())?;
-    let (mut looks, mut responses) = (Vec::new(), Vec::new());
-    take_out(&mut condition, &mut looks);
-    for look in &mut looks {
-        let response = look["params"].as_object_mut().and_then(|params| params.remove(RESPONSE));
+    let (mut sensors, mut responses) = (Vec::new(), Vec::new());
+    extract_sensors(&mut condition, &mut sensors);
+    for sensor in &mut sensors {
+        let response = sensor["params"].as_object_mut().and_then(|params| params.remove(RESPONSE));
         responses.push(response.unwrap_or_default());
     }
-    Some(json!({"looks": looks, "condition": condition, RESPONSE: responses}))
+    Some(json!({"looks": sensors, "condition": condition, RESPONSE: responses}))
 }
 
-/// Takes the looks out of a condition, and leaves their positions.
-fn take_out(part: &mut Value, looks: &mut Vec<Value>) {
+/// Moves the sensors out of a condition, replacing each with its index in `sensors`.
+fn extract_sensors(part: &mut Value, sensors: &mut Vec<Value>) {
     match part.as_object_mut().and_then(|part| part.values_mut().find_map(Value::as_array_mut)) {
-        Some(parts) => parts.iter_mut().for_each(|part| take_out(part, looks)),
+        Some(parts) => parts.iter_mut().for_each(|part| extract_sensors(part, sensors)),
         None => {
-            let position = json!(looks.len());
-            looks.push(std::mem::replace(part, position));
+            let position = json!(sensors.len());
+            sensors.push(std::mem::replace(part, position));
         }
     }
 }
