@@ -96,7 +96,7 @@ pub(crate) async fn seal(
             let detail = failure.detail.as_str();
             tracing::error!(%method, path, request_id = ?id, detail, "internal server error");
         }
-        response = in_words(response, failure, path, &id);
+        response = render_problem(response, failure, path, &id);
     }
     let cluster = edge.backend.cluster();
     let headers = response.headers_mut();
@@ -123,7 +123,12 @@ fn check_head(request: &Request) -> Result<(), Failure> {
     Err(Failure::new(Code::HeadersTooLarge, detail))
 }
 
-fn in_words(response: Response, failure: Failure, path: String, id: &HeaderValue) -> Response {
+fn render_problem(
+    response: Response,
+    failure: Failure,
+    path: String,
+    id: &HeaderValue,
+) -> Response {
     let mut problem = failure.problem();
     problem.instance = path;
     problem.request_id = id.to_str().unwrap_or_default().to_owned();

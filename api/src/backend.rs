@@ -1,5 +1,5 @@
-//! The ports that the edge needs. Owned here, implemented by the server, and by a bare state
-//! in tests.
+//! The interface between the API server and the rest of a node. The server implements it on top of
+//! Raft, and tests implement it on a plain state machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use quorate_model::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
 
-/// What answers the edge's questions. Cheap to share; every method may be called at once.
+/// The operations that the API server needs. Methods may be called concurrently.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
-    /// Commits a request, wherever the leader is, and answers once it is applied there and here.
+    /// Commits a request through the leader. Returns once the leader and this node have applied it.
     ///
     /// # Errors
     ///
-    /// See [`ProposeError`]; after [`ProposeError::Unknown`] it may or may not happen yet.
+    /// See [`ProposeError`]. After [`ProposeError::Unknown`], the request may still be applied.
     async fn propose(&self, request: Request) -> Result<Committed, ProposeError>;
 
     /// Waits until [`with_state`](Self::with_state) shows everything that was committed when
@@ -29,51 +29,50 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// If no leader could confirm in time, or this node has no room for what it misses.
+    /// If no leader confirms in time, or this node has no disk space for the missing entries.
     async fn catch_up(&self) -> Result<LogIndex, ProposeError>;
 
-    /// Shows the state as this node has applied it. Holds up apply: be quick, one page at most.
-    fn with_state(&self, look: &mut dyn FnMut(&State));
+    /// Runs a closure on the applied state. This blocks apply, so read at most one page.
+    fn with_state(&self, read: &mut dyn FnMut(&State));
 
-    /// Every change from now on, in order, as `(entry, event)`. A receiver that lags is told.
-    /// A change is told only once [`with_state`](Self::with_state) shows it, and this does not
-    /// fall behind what it shows by more than a moment: whoever waits is woken by it.
+    /// Subscribes to all future events, in order and with their log index. A lagging receiver gets
+    /// an error. An event must be sent promptly after [`with_state`](Self::with_state) shows its
+    /// change, and never before, because it wakes blocking queries.
     fn events(&self) -> broadcast::Receiver<(LogIndex, Event)>;
 
-    /// A finished run that left the live state. Must be here by the time that
-    /// [`with_state`](Self::with_state) no longer shows it: a run is in both rather than in
-    /// neither.
+    /// Gets a run from the history. A run must be available here before it disappears from
+    /// [`with_state`](Self::with_state): it may be in both, but never in neither.
     ///
     /// # Errors
     ///
     /// If the history cannot be read.
     fn finished_run(&self, run: RunId) -> Result<Option<Retired>, StoreError>;
 
-    /// Finished runs that left the live state, newest first by `(created at, id)`. Fewer than
-    /// the limit means that there are no more.
+    /// Lists runs from the history, newest first by `(created at, id)`. A result shorter than the
+    /// limit means that there are no more.
     ///
     /// # Errors
     ///
     /// If the history cannot be read.
     fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<Retired>, StoreError>;
 
-    /// How the finished runs of a workflow went that left the live state and were created since an
-    /// instant, in any order; without those that a task of another run waited for.
+    /// Returns summaries of a workflow's runs in the history that were created since `since`, in
+    /// any order. Sub-workflow runs that a parent task waited for are excluded.
     ///
     /// # Errors
     ///
     /// If the history cannot be read.
     fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<Course>, StoreError>;
 
-    /// What people did, newest first: before the deed of that number if one is given. Fewer than
-    /// the limit means that there are no more.
+    /// Lists audit records, newest first, optionally before the record numbered `before`. A result
+    /// shorter than the limit means that there are no more.
     ///
     /// # Errors
     ///
     /// If the history cannot be read.
     fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, StoreError>;
 
-    /// The cluster as this node sees it.
+    /// Returns this node's view of the cluster.
     fn cluster(&self) -> Cluster;
 
     /// The release that each member runs right now. By default none is known.
@@ -82,103 +81,103 @@ pub trait Backend: Send + Sync + 'static {
         self.cluster().members.into_iter().map(unknown).collect()
     }
 
-    /// Has a node join: first as a learner, and as a voter once it has caught up.
+    /// Adds a node as a learner and, if requested, promotes it once it has caught up.
     async fn add_member(&self, join: Join) -> Result<Joined, ProposeError>;
 
-    /// Has a node become a voter once it has caught up.
+    /// Promotes a learner to a voter once it has caught up.
     async fn promote_member(&self, node: u64) -> Result<(), ProposeError>;
 
-    /// Removes a node for good. Its id is never used again.
+    /// Removes a node permanently. Its ID is never reused.
     async fn remove_member(&self, node: u64) -> Result<(), ProposeError>;
 
-    /// Hands leadership to another voter; to any if `None`.
+    /// Transfers leadership to the voter `to`, or to any other voter if `None`.
     async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), ProposeError>;
 
-    /// A backup of everything that was committed when this was called, or of what there was after
-    /// the entry `at`, as the pieces of a file. An error among them is the last.
+    /// Streams a backup of everything committed before the call, or of the state after entry `at`.
+    /// An error ends the stream.
     async fn backup(&self, at: Option<LogIndex>) -> Result<Pieces, PastError>;
 
-    /// Entries of the log that this node has applied, at most `limit`: from `from` on, or the last.
+    /// Lists up to `limit` applied log entries, starting at `from`, or else the latest.
     async fn entries(&self, from: Option<LogIndex>, limit: usize)
     -> Result<Vec<Logged>, PastError>;
 
-    /// Bytes that an attempt wrote, from whichever worker has them.
+    /// Reads part of an attempt's log or artifact from a worker that has it.
     async fn read(&self, read: Read) -> Result<Chunk, ReadError>;
 
-    /// Seals a secret with the key of the cluster, or with the newest of this node if there are
-    /// no secrets yet.
+    /// Encrypts a secret with the cluster's key, or with this node's newest key if there are no
+    /// secrets yet.
     ///
     /// # Errors
     ///
     /// If this node does not have the key.
     fn seal(&self, name: &Name, value: &str) -> Result<Sealed, KeyError>;
 
-    /// Whether `tag` is the HMAC-SHA256 of a message with a secret. Takes as long for any.
+    /// Checks in constant time whether `tag` is the HMAC-SHA256 of `message` under a secret.
     ///
     /// # Errors
     ///
-    /// If there is no such secret, or this node cannot open it.
+    /// If the secret does not exist or this node cannot decrypt it.
     fn signs(&self, secret: &Name, message: &[u8], tag: &[u8]) -> Result<bool, KeyError>;
 
-    /// What changes the key of all secrets to the newest of this node.
+    /// Builds the command that re-encrypts all secrets with this node's newest key.
     ///
     /// # Errors
     ///
-    /// If this node has none, or not the one that they are sealed with.
+    /// If this node has no key, or lacks the key that the secrets are encrypted with.
     fn rewrap(&self) -> Result<RewrapSecrets, KeyError>;
 
-    /// Whether this node has a key for secrets.
+    /// Whether this node has the given encryption key.
     fn has_key(&self, key: KeyId) -> bool;
 
-    /// Tells something on a channel that exists, from this node.
+    /// Sends a test notification from this node to an existing channel.
     ///
     /// # Errors
     ///
-    /// Why it was not taken, for people.
+    /// A human-readable reason why the delivery failed.
     async fn try_channel(&self, name: &Name) -> Result<(), String>;
 
-    /// All metrics in the OpenMetrics text format.
+    /// Returns all metrics in the OpenMetrics text format.
     fn metrics(&self) -> String;
 
-    /// How this node did lately, the oldest first: as far as it remembers.
+    /// Returns this node's retained metrics samples, oldest first.
     fn vitals(&self) -> Vec<Vital>;
 
-    /// The workers that are connected here; if this node leads, those are all there are.
+    /// Returns the workers connected to this node. On the leader, these are all connected workers.
     fn attendance(&self) -> BTreeMap<WorkerId, Attendance>;
 }
 
-/// What a leader knows of a worker, and the log does not.
+/// Worker liveness that only the leader knows. It is not in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attendance {
-    /// When the worker may be given up, if nothing more is heard of it.
+    /// Time until the worker's lease expires, unless it is renewed.
     pub lease_left: Duration,
-    /// Whether it says that it can begin nothing.
+    /// Whether the worker reports that it cannot start tasks.
     pub is_lacking: bool,
 }
 
-/// How a node did for a while.
+/// A sample of a node's health over an interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vital {
-    /// When that began.
+    /// The start of the interval.
     pub at: UnixMs,
-    /// Whom it knew as leader at the end of it.
+    /// The known leader at the end of the interval.
     pub leader: Option<u64>,
-    /// Its term at the end of it.
+    /// The term at the end of the interval.
     pub term: u64,
-    /// Whether a quorum answered whenever it looked.
+    /// Whether a quorum was reachable at every check.
     pub quorate: bool,
-    /// The longest sync of its log.
+    /// The slowest fsync of the log.
     pub sync_max: DurationMs,
-    /// How long a task had waited for a worker, at most.
+    /// The longest time that a task had waited for a worker.
     pub wait_max: DurationMs,
-    /// How long a schedule was overdue, at most.
+    /// The longest time that a schedule was overdue.
     pub late_max: DurationMs,
-    /// What was left of the shortest lease, at least; a node that does not lead gives none.
+    /// The shortest remaining lease. Only the leader reports it.
     pub lease_min: Option<DurationMs>,
 }
 
 impl Vital {
-    /// This while and the next as one.
+    /// Merges this sample with the next one.
     #[must_use]
     pub fn and(self, next: Self) -> Self {
         Self {
@@ -194,16 +193,16 @@ impl Vital {
     }
 }
 
-/// Why the past cannot be shown.
+/// An error from reading past entries or state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PastError {
-    /// The entry is not kept, or has yet to come; says which are there.
+    /// The entry was compacted or does not exist yet. The message gives the available range.
     #[error("{0}")]
     NotKept(String),
-    /// Nobody could say what is committed.
+    /// The commit index could not be confirmed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The disk did not give it.
+    /// Reading from disk failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -211,62 +210,62 @@ pub enum PastError {
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logged {
-    /// Where it stands.
+    /// The log index.
     pub index: LogIndex,
     /// The term of the leader that wrote it.
     pub term: u64,
-    /// The node that led.
+    /// The ID of that leader.
     pub leader: u64,
-    /// What it says; `None` of those by which a leader begins, or the members change.
+    /// The payload. `None` for a leader's initial entry and for membership changes.
     pub entry: Option<Entry>,
 }
 
-/// A file on its way.
+/// A file streamed in chunks.
 pub type Pieces = mpsc::Receiver<std::io::Result<Bytes>>;
 
-/// A node lacks a key for secrets; says the way out.
+/// A node lacks an encryption key for secrets. The message explains the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct KeyError(pub String);
 
-/// The answer to a request, and the entry it stands in.
+/// The result of a committed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// The entry.
+    /// The log index of the request.
     pub index: LogIndex,
-    /// The state machine's answer.
+    /// The state machine's response.
     pub answer: Answer,
 }
 
-/// Why there is no answer.
+/// An error from proposing a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// No leader is known, or it lost its quorum before the request was proposed. Nothing
     /// happened; try again.
     #[error("no leader: the cluster has no quorum or is electing a leader")]
     NoLeader,
-    /// The request was proposed, and whether it is committed is not known.
+    /// The request was proposed, but it is unknown whether it was committed.
     #[error("the outcome is unknown: retry the request with the same idempotency key")]
     Unknown,
-    /// Too many requests wait. Nothing happened; try again later.
+    /// Too many requests are pending. Nothing happened; try again later.
     #[error("too many pending requests; try again in a moment")]
     Overloaded,
-    /// The request is larger than an entry may be.
+    /// The request exceeds the maximum entry size.
     #[error("request of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
-        /// Its size.
+        /// The size of the request.
         bytes: u64,
         /// The limit.
         bytes_max: u64,
     },
-    /// A change of the membership that cannot be made as things stand.
+    /// The membership change is not possible in the cluster's current state.
     #[error("{0}")]
     Membership(String),
-    /// This node is going down.
+    /// This node is shutting down.
     #[error("this node is stopping")]
     Stopping,
-    /// The disk that it would need has no room; it says which, and the way out. Nothing happened.
-    /// A read can be answered by the leader.
+    /// A disk is full. The message names it and explains the fix. Nothing happened. A read can be
+    /// forwarded to the leader.
     #[error("{0}")]
     DiskFull(String),
     /// The request needs a newer cluster version. Nothing happened; the message names the nodes.
@@ -282,24 +281,24 @@ pub struct StoreError(pub String);
 /// Which finished runs to list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FinishedQuery {
-    /// Only those created before this one: `(created at, id)`, as the order is by both.
+    /// Only runs before this position in the sort order `(created at, id)`.
     pub before: Option<(UnixMs, RunId)>,
-    /// Only those of these workflows; empty for all.
+    /// Only runs of these workflows. Empty means all.
     pub workflows: Vec<String>,
-    /// Only those that ended so; empty for all.
+    /// Only runs with these results. Empty means all.
     pub ends: Vec<RunEnd>,
-    /// Also those that a task of another run waited for.
+    /// Includes sub-workflow runs that a parent task waited for.
     pub children: bool,
-    /// At most this many.
+    /// The maximum number of runs.
     pub limit: usize,
 }
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// The same for all nodes of a cluster.
+    /// The cluster ID.
     pub id: String,
-    /// The node that answers.
+    /// The ID of this node.
     pub node: u64,
     /// The leader, if this node knows one.
     pub leader: Option<u64>,
@@ -313,17 +312,17 @@ pub struct Cluster {
     pub applied_index: u64,
     /// The last entry that the newest snapshot covers.
     pub snapshot_index: u64,
-    /// When this node wrote it.
+    /// When this node wrote that snapshot.
     pub snapshot_at: Option<UnixMs>,
-    /// How long ago this node heard the leader, or as leader its quorum.
+    /// Milliseconds since this node heard from the leader or, on the leader, from a quorum.
     pub last_contact_ms: Option<u64>,
-    /// Whether a quorum answers, as far as this node can tell.
+    /// Whether a quorum is reachable, as far as this node knows.
     pub quorate: bool,
-    /// Every node, by id.
+    /// All members, sorted by ID.
     pub members: Vec<Member>,
-    /// How the disk of this node is doing.
+    /// This node's disk status.
     pub storage: Storage,
-    /// Whether the other voters have the state of this node.
+    /// Whether the other voters have the same state as this node.
     pub agreement: Agreement,
 }
 
@@ -357,52 +356,52 @@ pub struct Storage {
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Never used again once it is removed.
+    /// The node ID. It is never reused.
     pub id: u64,
-    /// Where it listens, for clients and nodes alike.
+    /// The address for both clients and other nodes.
     pub address: String,
-    /// Whether it has a vote.
+    /// Whether the node is a voter.
     pub voter: bool,
-    /// The last entry it is known to have; known to the leader only.
+    /// The last entry known to be replicated to the node. Only the leader knows this.
     pub matched_index: Option<u64>,
-    /// How many milliseconds ago it answered; known to the leader only.
+    /// Milliseconds since the node last responded. Only the leader knows this.
     pub last_contact_ms: Option<u64>,
 }
 
-/// A node that asks to join.
+/// A request to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Join {
-    /// Where it can be reached.
+    /// The address of the joining node.
     pub address: String,
-    /// Whether it is to become a voter.
+    /// Whether the node should become a voter.
     pub voter: bool,
 }
 
-/// What a node needs to know to join.
+/// The response to a join request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// Its id.
+    /// The ID assigned to the node.
     pub node: u64,
-    /// The cluster's id.
+    /// The cluster ID.
     pub cluster: String,
 }
 
-/// Bytes of a log or an artifact in one answer: a page, and a frame of moderate size.
+/// Maximum bytes of a log or artifact per read. This keeps pages and frames moderate in size.
 pub const READ_BYTES_MAX: u32 = 256 * 1024;
 
-/// How long a read may wait for more to be written: well under the timeouts of proxies.
+/// Maximum time that a read waits for more output. It is well below common proxy timeouts.
 pub const READ_WAIT_MAX: DurationMs = DurationMs(10_000);
 
-/// A range of something that an attempt wrote.
+/// A request for a byte range of an attempt's log or artifact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Read {
-    /// Of which task.
+    /// The task.
     pub task: TaskId,
-    /// Of which attempt.
+    /// The attempt.
     pub attempt: Attempt,
-    /// An artifact by its path, or the log.
+    /// The path of an artifact, or `None` for the log.
     pub artifact: Option<String>,
-    /// From where.
+    /// The start position.
     pub from: ReadFrom,
     /// At most this many bytes, and never more than [`READ_BYTES_MAX`].
     pub bytes_max: u32,
@@ -416,31 +415,31 @@ pub struct Read {
 pub enum ReadFrom {
     /// At this byte.
     Offset(u64),
-    /// At the beginning of the last so many lines.
+    /// At the start of the last N lines.
     Tail(u64),
 }
 
-/// Some bytes of a file. Those of a log are lines of `TIME stdout|stderr F|P TEXT`: time in
-/// RFC 3339 UTC, and `P` for a piece of a line that goes on in the next.
+/// A byte range of a file. Log lines have the format `TIME stdout|stderr F|P TEXT`, where the time
+/// is RFC 3339 in UTC and `P` marks a partial line that continues in the next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
-    /// Where they begin.
+    /// The offset of the first byte.
     pub offset: u64,
-    /// May be empty: at the end, or if nothing came in time.
+    /// The data. Empty at the end of the file, or if nothing was written in time.
     pub bytes: Vec<u8>,
-    /// The size of the whole file as of now.
+    /// The current size of the file.
     pub size: u64,
-    /// Nothing will be added to it.
+    /// Whether the file has reached its final size.
     pub complete: bool,
 }
 
-/// Why there is nothing to read.
+/// An error from reading a log or artifact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ReadError {
     /// There is no such attempt or file.
     #[error("{0}")]
     NotFound(String),
-    /// The worker that has it, or the leader that knows the way, cannot be reached.
+    /// The worker that has the file, or the leader that routes to it, is unreachable.
     #[error("{0}")]
     Unavailable(String),
 }

@@ -1,7 +1,6 @@
-//! The fields of a JSON body, read into types.
+//! Deserializes the fields of a JSON request body.
 //!
-//! What is wrong is said of the field that it is wrong with, and a field that nobody knows is
-//! refused: a slip of the pen must not come to nothing.
+//! Each error names its field. Unknown fields are rejected, so that a typo is never ignored.
 
 use std::fmt::{self, Display};
 
@@ -13,11 +12,11 @@ use serde_json::{Map, Value};
 use crate::error::{Code, Failure, Fault};
 use crate::request::nearest;
 
-/// A body that says nothing.
+/// An empty body.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(crate) struct Nothing {}
 
-/// Reads the fields of two types that share a body. One that is null is as good as absent.
+/// Deserializes two types that share a body. A null field is treated as absent.
 pub(crate) fn read<A, B>(mut fields: Map<String, Value>) -> Result<(A, B), Failure>
 where
     A: DeserializeOwned,
@@ -46,13 +45,13 @@ fn refuse_unknown(fields: &Map<String, Value>, known: &[&str]) -> Result<(), Fai
     }
 }
 
-/// A field of the body that cannot be what it is.
+/// Builds the error for an invalid field.
 pub(crate) fn invalid(name: &str, why: impl Display) -> Failure {
     let fault = Fault::at(pointer(name), why.to_string());
     Failure::new(Code::Validation, format!("field {name}: {why}")).with_errors(vec![fault])
 }
 
-/// The JSON pointer to a field of the body.
+/// Returns the JSON pointer to a field of the body.
 fn pointer(name: &str) -> String {
     format!("/{}", name.replace('~', "~0").replace('/', "~1"))
 }
@@ -62,7 +61,7 @@ fn part<T: DeserializeOwned>(fields: Map<String, Value>) -> Result<T, Failure> {
     T::deserialize(MapAccessDeserializer::new(entries)).map_err(|Refused(failure)| failure)
 }
 
-/// The entries of an object, each of which knows its name when it is refused.
+/// Deserializes the entries of an object, and adds the field name to each error.
 struct Entries {
     rest: serde_json::map::IntoIter,
     value: Option<(String, Value)>,
@@ -86,7 +85,7 @@ impl<'de> MapAccess<'de> for Entries {
     }
 }
 
-/// A failure that serde carries.
+/// Wraps a failure as a serde error.
 #[derive(Debug)]
 struct Refused(Failure);
 
@@ -108,10 +107,10 @@ impl de::Error for Refused {
     }
 }
 
-/// The names of the fields that a type reads.
+/// Returns the field names of a struct.
 fn names<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut names: &'static [&'static str] = &[];
-    // It asks for a struct, tells its fields with that, and gets none.
+    // The type passes its field names to `deserialize_struct`, which records them and fails.
     let _none = T::deserialize(Listener(&mut names));
     names
 }

@@ -33,12 +33,12 @@ pub struct Change {
 #[must_use]
 pub fn diff(before: &WorkflowView, after: &WorkflowView) -> Vec<Change> {
     let mut changes = Vec::new();
-    compare(&mut changes, String::new(), Some(&meaning(before)), Some(&meaning(after)));
+    compare(&mut changes, String::new(), Some(&to_tree(before)), Some(&to_tree(after)));
     changes
 }
 
 /// Converts a view to a JSON tree in which tasks, schedules and triggers are keyed by name.
-fn meaning(view: &WorkflowView) -> Value {
+fn to_tree(view: &WorkflowView) -> Value {
     let mut tree = serde_json::to_value(view).expect("a view has string keys only");
     let Value::Object(fields) = &mut tree else { return tree };
     fields.retain(|key, _| !ABOUT.contains(&key.as_str()));
@@ -59,9 +59,9 @@ fn named(mut item: Value, key: &str) -> Option<(String, Value)> {
     let Some(Value::String(name)) = fields.remove(key) else { return None };
     fields.retain(|key, _| !ABOUT_TRIGGER.contains(&key.as_str()));
     if key == "id"
-        && let Some(Value::Object(told)) = fields.remove("params")
+        && let Some(Value::Object(params)) = fields.remove("params")
     {
-        fields.extend(told);
+        fields.extend(params);
     }
     Some((name, item))
 }

@@ -73,8 +73,8 @@ impl Edge {
     }
 
     /// Runs a closure on the locally applied state. This blocks apply, so keep the closure short.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        look_at(&*self.backend, look)
+    pub(crate) fn look<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        look_at(&*self.backend, read)
     }
 
     /// Returns a live or finished run with its workflow definition.
@@ -102,14 +102,14 @@ impl Edge {
 }
 
 /// Runs a closure on a backend's applied state.
-pub(crate) fn look_at<T>(backend: &dyn Backend, look: impl FnOnce(&State) -> T) -> T {
-    let (mut look, mut seen) = (Some(look), None);
+pub(crate) fn look_at<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T {
+    let (mut read, mut result) = (Some(read), None);
     backend.with_state(&mut |state| {
-        if let Some(look) = look.take() {
-            seen = Some(look(state));
+        if let Some(read) = read.take() {
+            result = Some(read(state));
         }
     });
-    seen.expect("with_state calls its closure")
+    result.expect("with_state calls its closure")
 }
 
 /// Returns a run from the live state, with its workflow definition.

@@ -231,8 +231,9 @@ impl Ring {
     }
 
     fn wake(&mut self, topic: Topic) {
-        let nobody = self.watched.get(&topic).is_some_and(|watchers| watchers.send(()).is_err());
-        if nobody {
+        let is_unwatched =
+            self.watched.get(&topic).is_some_and(|watchers| watchers.send(()).is_err());
+        if is_unwatched {
             self.watched.remove(&topic);
         }
     }

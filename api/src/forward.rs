@@ -33,7 +33,7 @@ const LEADER_MAX: Duration = Duration::from_millis(500);
 const WORKERS: &str = "/v1/workers";
 
 /// Maximum size of the leader's member or worker list, in bytes: enough for a page of 1,000 items.
-const TOLD_BYTES_MAX: usize = 1024 * 1024;
+const LIST_BYTES_MAX: usize = 1024 * 1024;
 
 /// Headers that apply to a single connection and are not forwarded.
 #[rustfmt::skip]
@@ -49,11 +49,11 @@ pub(crate) async fn forward(
     next: Next,
 ) -> Response {
     let may_forward = request.method() == Method::GET && !request.headers().contains_key(FORWARDED);
-    let asked = may_forward.then(|| (request.uri().clone(), request.headers().clone()));
+    let saved = may_forward.then(|| (request.uri().clone(), request.headers().clone()));
     let response = next.run(request).await;
     let failure = response.extensions().get::<Failure>();
     let is_full = failure.is_some_and(|failure| failure.code == Code::DiskFull);
-    let Some((uri, headers)) = asked.filter(|_| is_full) else { return response };
+    let Some((uri, headers)) = saved.filter(|_| is_full) else { return response };
     match ask_leader(&edge, &uri, headers).await {
         Ok(answered) => answered.unwrap_or(response),
         Err(error) => {
@@ -92,11 +92,12 @@ pub(crate) async fn members(edge: &Edge, headers: &HeaderMap) -> Vec<MemberView>
     if is_known || headers.contains_key(FORWARDED) {
         return view.members;
     }
-    let told: Option<Page<MemberView>> = told(edge, headers, "/v1/cluster/members").await;
-    for told in told.into_iter().flat_map(|page| page.items) {
-        if let Some(member) = view.members.iter_mut().find(|member| member.id == told.id) {
-            member.matched_index = told.matched_index;
-            member.last_contact_ms = told.last_contact_ms;
+    let remote: Option<Page<MemberView>> =
+        fetch_from_leader(edge, headers, "/v1/cluster/members").await;
+    for remote in remote.into_iter().flat_map(|page| page.items) {
+        if let Some(member) = view.members.iter_mut().find(|member| member.id == remote.id) {
+            member.matched_index = remote.matched_index;
+            member.last_contact_ms = remote.last_contact_ms;
         }
     }
     view.members
@@ -118,21 +119,27 @@ pub(crate) async fn attend(edge: &Edge, headers: &HeaderMap, workers: &mut [Work
     let before = first.id.0.saturating_sub(1).to_be_bytes();
     let (limit, token) = (workers.len(), page::seal(WORKERS, &before));
     let uri = format!("{WORKERS}?limit={limit}&page_token={token}");
-    let told: Option<Page<WorkerView>> = told(edge, headers, &uri).await;
-    let mut told: BTreeMap<WorkerId, WorkerView> =
-        told.into_iter().flat_map(|page| page.items).map(|told| (told.id, told)).collect();
+    let remote: Option<Page<WorkerView>> = fetch_from_leader(edge, headers, &uri).await;
+    let mut remote: BTreeMap<WorkerId, WorkerView> =
+        remote.into_iter().flat_map(|page| page.items).map(|remote| (remote.id, remote)).collect();
     for worker in workers {
-        if let Some(told) = told.remove(&worker.id).filter(|told| told.epoch == worker.epoch) {
-            worker.heed(told);
+        if let Some(remote) =
+            remote.remove(&worker.id).filter(|remote| remote.epoch == worker.epoch)
+        {
+            worker.heed(remote);
         }
     }
 }
 
 /// Fetches JSON from the leader. Returns `None` unless another node leads and responds in time.
-async fn told<T: DeserializeOwned>(edge: &Edge, headers: &HeaderMap, uri: &str) -> Option<T> {
+async fn fetch_from_leader<T: DeserializeOwned>(
+    edge: &Edge,
+    headers: &HeaderMap,
+    uri: &str,
+) -> Option<T> {
     let uri = uri.parse().expect("callers pass a valid URI");
-    let asked = tokio::time::timeout(LEADER_MAX, ask_leader(edge, &uri, headers.clone())).await;
-    let answer = asked.ok()?.ok()??;
-    let read = axum::body::to_bytes(answer.into_body(), TOLD_BYTES_MAX).await.ok()?;
+    let result = tokio::time::timeout(LEADER_MAX, ask_leader(edge, &uri, headers.clone())).await;
+    let response = result.ok()?.ok()??;
+    let read = axum::body::to_bytes(response.into_body(), LIST_BYTES_MAX).await.ok()?;
     serde_json::from_slice(&read).ok()
 }

@@ -140,15 +140,15 @@ impl Caller {
         }
         // The target run may not have been applied on this node yet.
         edge.backend.catch_up().await?;
-        let all = concerned(edge, command)?;
+        let all = affected_objects(edge, command)?;
         let covers = |name: &Name| self.workflows.iter().any(|one| one.covers(name));
-        let strange = all.iter().find(|gist| !gist.workflow.as_ref().is_some_and(covers));
-        if strange.is_none() && !all.is_empty() {
+        let forbidden = all.iter().find(|gist| !gist.workflow.as_ref().is_some_and(covers));
+        if forbidden.is_none() && !all.is_empty() {
             return Ok(());
         }
         let patterns: Vec<String> = self.workflows.iter().map(ToString::to_string).collect();
         let (who, patterns) = (&self.asker.who, patterns.join(", "));
-        let subject = strange.map(|gist| gist.subject.as_str()).unwrap_or_default();
+        let subject = forbidden.map(|gist| gist.subject.as_str()).unwrap_or_default();
         let detail =
             format!("token {who} may change only workflows matching {patterns}, not {subject}");
         Err(Failure::new(Code::Forbidden, detail))
@@ -168,7 +168,7 @@ fn changes_upgrade_hold(command: &Command) -> bool {
 }
 
 /// Lists the objects that a command changes, each with its workflow.
-fn concerned(edge: &Edge, command: &Command) -> Result<Vec<Gist>, Failure> {
+fn affected_objects(edge: &Edge, command: &Command) -> Result<Vec<Gist>, Failure> {
     let mut gist = edge.look(|state| command.gist(state));
     if let Some(gist) = gist.as_mut().filter(|gist| gist.workflow.is_none()) {
         // The state does not know the workflow of a run that has moved to the history.
@@ -196,8 +196,8 @@ fn address(request: &Request) -> String {
 /// Returns the request's token.
 fn text(request: &Request) -> Option<String> {
     let headers = request.headers();
-    let said = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let bearer = said.and_then(|said| said.split_once(' '));
+    let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let bearer = authorization.and_then(|authorization| authorization.split_once(' '));
     let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     match bearer {
         Some((_, text)) => Some(text.trim().to_owned()),
@@ -211,17 +211,17 @@ fn text(request: &Request) -> Option<String> {
 /// Looks up a token by digest. On a miss, catches up and retries, because the token may just have
 /// been created through another node.
 async fn find(edge: &Edge, digest: TokenDigest) -> Result<(Name, Token), Failure> {
-    let look = || {
+    let lookup = || {
         edge.look(|state| {
             let (name, token) = state.token(digest)?;
             Some((name.clone(), token.clone()))
         })
     };
-    if let Some(found) = look() {
+    if let Some(found) = lookup() {
         return Ok(found);
     }
     edge.backend.catch_up().await?;
-    look().ok_or_else(|| {
+    lookup().ok_or_else(|| {
         let detail = "unknown token; it was revoked or belongs to another cluster";
         Failure::new(Code::Unauthorized, detail)
     })

@@ -102,14 +102,14 @@ impl Call {
             let detail = format!("the idempotency key must have 1 to {KEY_BYTES_MAX} characters");
             return Err(Failure::new(Code::BadKey, detail));
         }
-        let mut said = format!("{} {}\n", self.method, self.uri.path());
+        let mut hashed = format!("{} {}\n", self.method, self.uri.path());
         if let Some(query) = self.uri.query() {
-            said.push_str(query);
+            hashed.push_str(query);
         }
-        let mut said = said.into_bytes();
-        said.push(0);
-        said.extend_from_slice(body);
-        Ok(Some(IdempotencyKey { key: key.to_owned(), request_hash: xxh3_64(&said) }))
+        let mut hashed = hashed.into_bytes();
+        hashed.push(0);
+        hashed.extend_from_slice(body);
+        Ok(Some(IdempotencyKey { key: key.to_owned(), request_hash: xxh3_64(&hashed) }))
     }
 }
 
@@ -329,7 +329,7 @@ impl Write {
     /// Parses a JSON body on a route without query parameters. An empty body is treated as `{}`.
     pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         self.call.query(&[])?;
-        self.fields().map(|(said, Nothing {})| said)
+        self.fields().map(|(body, Nothing {})| body)
     }
 
     /// Parses a JSON body into two structs that share its fields.

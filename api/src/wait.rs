@@ -35,21 +35,21 @@ impl Call {
     }
 
     /// Catches up and reads a resource. With `?index=N`, blocks until the resource has changed
-    /// after N or the wait time is over. `look` returns the resource and the index of its last
+    /// after N or the wait time is over. `read` returns the resource and the index of its last
     /// change.
     pub(crate) async fn read<T>(
         &self,
         query: Query<'_>,
         topic: Topic,
-        look: impl Fn() -> Result<(LogIndex, T), Failure>,
+        read: impl Fn() -> Result<(LogIndex, T), Failure>,
     ) -> Result<(LogIndex, T), Failure> {
         let after: Option<u64> = query.parsed("index")?;
-        let wait = spread(query.span("wait", WAIT_DEFAULT, WAIT_MAX)?);
+        let wait = with_jitter(query.span("wait", WAIT_DEFAULT, WAIT_MAX)?);
         self.refresh(query).await?;
         match after {
-            None => look(),
+            None => read(),
             Some(after) => {
-                until(&self.edge, topic, wait, look, |&(LogIndex(index), _)| index > after).await
+                until(&self.edge, topic, wait, read, |&(LogIndex(index), _)| index > after).await
             }
         }
     }
@@ -58,19 +58,19 @@ impl Call {
 /// Shortens a wait by a random amount of up to 1/16, so that clients that started together (for
 /// example after a restart) do not stay synchronized. It never lengthens the wait, because clients
 /// may rely on the deadline.
-fn spread(wait: Duration) -> Duration {
+fn with_jitter(wait: Duration) -> Duration {
     let mut chance = [0];
     // On failure there is no jitter, which is harmless.
     let _ = getrandom::fill(&mut chance);
     wait - wait / 16 * u32::from(chance[0]) / 256
 }
 
-/// Calls `look` after every change until `is_wanted` holds or the wait time is over.
+/// Calls `read` after every change until `is_wanted` holds or the wait time is over.
 pub(crate) async fn until<T>(
     edge: &Edge,
     topic: Topic,
     wait: Duration,
-    look: impl Fn() -> Result<T, Failure>,
+    read: impl Fn() -> Result<T, Failure>,
     is_wanted: impl Fn(&T) -> bool,
 ) -> Result<T, Failure> {
     let deadline = Instant::now() + wait;
@@ -78,9 +78,9 @@ pub(crate) async fn until<T>(
     let mut changes = edge.feed.watch(topic);
     let mut permit = None;
     loop {
-        let seen = look()?;
-        if is_wanted(&seen) || Instant::now() >= deadline {
-            return Ok(seen);
+        let value = read()?;
+        if is_wanted(&value) || Instant::now() >= deadline {
+            return Ok(value);
         }
         if permit.is_none() {
             permit = Some(edge.open_wait()?);

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use crate::time::Time;
 
-/// Some alerts, as whoever is told of them reads it.
+/// The payload of a notification, with one or more alerts.
 ///
 /// ```json
 /// {"key": "…", "title": "etl has failed: load failed", "text": "…", "count": 1,
@@ -13,14 +13,15 @@ use crate::time::Time;
 ///  "alerts": [{"event": "failure", "at": "…", "text": "…", "severity": "error", "group": "…",
 ///              "url": "…", "workflow": "etl", "run": "…"}]}
 /// ```
-/// `key` is the same however often the letter comes, and `group` for all that is about the same
-/// trouble, whichever node tells of it, and of its end: `is_over` if all that is told is over.
-/// `labelled` has the alerts as Prometheus writes them.
+/// `key` stays the same across redeliveries. `group` is the same for all alerts about one problem,
+/// including its resolution, whichever node sends them. `is_over` is true if every problem in the
+/// payload is resolved. `labelled` has the alerts in the Prometheus format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Letter(Value);
 
 impl Letter {
-    /// Of `count` notices of a cluster, of which there are some. Links lead to `console`.
+    /// Builds the payload for `count` alerts, of which `notices` are listed. Links point to
+    /// `console`.
     #[must_use]
     pub fn new(key: &str, cluster: &str, console: &str, notices: &[Notice], count: u64) -> Self {
         let console = console.trim_end_matches('/');
@@ -28,7 +29,7 @@ impl Letter {
             notices.iter().map(|notice| alert(notice, cluster, console)).collect();
         let labelled = notices.iter().zip(&alerts);
         let labelled: Vec<Value> =
-            labelled.map(|(notice, alert)| labelled_as(notice.kind, alert, cluster)).collect();
+            labelled.map(|(notice, alert)| to_prometheus(notice.kind, alert, cluster)).collect();
         let text_of = |alert: &Value| alert["text"].as_str().unwrap_or_default().to_owned();
         let first = alerts.first().map(text_of).unwrap_or_default();
         let title = if count > 1 { format!("{count} alerts: {first}") } else { first };
@@ -43,7 +44,7 @@ impl Letter {
             }
         };
         let worst = notices.iter().map(|notice| severity(notice.kind)).max().unwrap_or_default();
-        // Of the same trouble, what was told last counts.
+        // The last alert of each group determines whether its problem is resolved.
         let is_last =
             |at: usize| alerts[at + 1..].iter().all(|later| later["group"] != alerts[at]["group"]);
         let mut kinds = notices.iter().map(|notice| notice.kind).enumerate();
@@ -55,7 +56,7 @@ impl Letter {
         }))
     }
 
-    /// The same in a letter for each `group`, for those who take one at a time.
+    /// Builds one payload per `group`, for receivers that accept one problem at a time.
     #[must_use]
     pub fn by_group(
         key: &str,
@@ -72,7 +73,7 @@ impl Letter {
                 None => groups.push((name, vec![notice.clone()])),
             }
         }
-        // Those that are only counted are of others if there is one here of each.
+        // Unlisted alerts belong to other groups only if every listed alert has its own group.
         let has_others = groups.len() == notices.len();
         let more = if has_others { count.saturating_sub(notices.len() as u64) } else { 0 };
         let last = groups.len().saturating_sub(1);
@@ -83,39 +84,39 @@ impl Letter {
         groups.iter().enumerate().map(letter).collect()
     }
 
-    /// All of it.
+    /// Returns the payload as JSON.
     #[must_use]
     pub fn value(&self) -> &Value {
         &self.0
     }
 
-    /// The same however often it comes.
+    /// Returns the deduplication key, which stays the same across redeliveries.
     #[must_use]
     pub fn key(&self) -> &str {
         self.field("key")
     }
 
-    /// In a line.
+    /// Returns a one-line summary.
     #[must_use]
     pub fn title(&self) -> &str {
         self.field("title")
     }
 
-    /// In some lines, with links.
+    /// Returns the full text, with links.
     #[must_use]
     pub fn text(&self) -> &str {
         self.field("text")
     }
 
-    /// Each alert in a line of its own.
+    /// Returns one line per alert.
     #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let alerts = self.0["alerts"].as_array().into_iter().flatten();
-        let mut said: Vec<String> =
+        let mut lines: Vec<String> =
             alerts.filter_map(|alert| alert["text"].as_str()).map(str::to_owned).collect();
-        let more = self.0["count"].as_u64().unwrap_or_default().saturating_sub(said.len() as u64);
-        said.extend((more > 0).then(|| format!("and {more} more")));
-        said
+        let more = self.0["count"].as_u64().unwrap_or_default().saturating_sub(lines.len() as u64);
+        lines.extend((more > 0).then(|| format!("and {more} more")));
+        lines
     }
 
     fn field(&self, name: &str) -> &str {
@@ -123,7 +124,7 @@ impl Letter {
     }
 }
 
-/// How bad it is, in the words of PagerDuty and Prometheus.
+/// Alert severity, as named by PagerDuty and Prometheus.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     #[default]
@@ -178,96 +179,96 @@ fn lines(alert: &Value, mark: &str) -> String {
 
 fn alert(notice: &Notice, cluster: &str, console: &str) -> Value {
     let Notice { kind, at, about, detail } = notice;
-    let mut said = Map::new();
-    let mut say = |name: &str, value: Value| said.insert(name.to_owned(), value);
+    let mut fields = Map::new();
+    let mut set = |name: &str, value: Value| fields.insert(name.to_owned(), value);
     let path = match about {
         Subject::Run { workflow, run, task } => {
-            say("workflow", json!(workflow));
-            say("run", json!(run));
+            set("workflow", json!(workflow));
+            set("run", json!(run));
             match task {
                 Some(task) => {
-                    say("task", json!(task));
+                    set("task", json!(task));
                     format!("runs/{run}/tasks/{task}")
                 }
                 None => format!("runs/{run}"),
             }
         }
         Subject::Schedule { schedule, first, count, run } => {
-            say("workflow", json!(schedule.workflow));
-            say("schedule", json!(schedule));
-            say("instant", json!(Time(*first)));
-            say("instants", json!(count));
+            set("workflow", json!(schedule.workflow));
+            set("schedule", json!(schedule));
+            set("instant", json!(Time(*first)));
+            set("instants", json!(count));
             match run {
                 Some(run) => {
-                    say("run", json!(run));
+                    set("run", json!(run));
                     format!("runs/{run}")
                 }
                 None => format!("schedules/{schedule}"),
             }
         }
         Subject::Trigger { workflow, trigger } => {
-            say("workflow", json!(workflow));
-            say("trigger", json!(trigger));
+            set("workflow", json!(workflow));
+            set("trigger", json!(trigger));
             format!("workflows/{workflow}")
         }
         Subject::Worker { worker, name } => {
-            say("worker", json!(name));
+            set("worker", json!(name));
             format!("workers/{worker}")
         }
         Subject::Node(node) => {
-            say("node", json!(node));
+            set("node", json!(node));
             "cluster".to_owned()
         }
         Subject::Channel(channel) => {
-            say("channel", json!(channel));
+            set("channel", json!(channel));
             format!("channels/{channel}")
         }
     };
-    say("event", json!(kind.text()));
-    say("at", json!(Time(*at)));
-    say("severity", json!(severity(*kind).text()));
-    say("url", json!(format!("{console}/{path}")));
-    say("group", json!(group(notice, cluster)));
+    set("event", json!(kind.text()));
+    set("at", json!(Time(*at)));
+    set("severity", json!(severity(*kind).text()));
+    set("url", json!(format!("{console}/{path}")));
+    set("group", json!(group(notice, cluster)));
     let sentence = sentence(notice);
     let text = if detail.is_empty() { sentence } else { format!("{sentence}: {detail}") };
-    say("text", json!(text));
-    Value::Object(said)
+    set("text", json!(text));
+    Value::Object(fields)
 }
 
-/// The same for all that is about the same trouble, and for its end.
+/// Returns the key shared by all alerts about one problem, including its resolution.
 fn group(notice: &Notice, cluster: &str) -> String {
     format!("{cluster}/{}", notice.concern())
 }
 
-/// As Prometheus writes an alert: the end of some trouble under the labels of that.
-fn labelled_as(kind: AlertKind, alert: &Value, cluster: &str) -> Value {
-    let trouble = kind.ended().unwrap_or(kind);
+/// Converts an alert to the Prometheus format. A resolution gets the labels of its problem.
+fn to_prometheus(kind: AlertKind, alert: &Value, cluster: &str) -> Value {
+    let problem = kind.ended().unwrap_or(kind);
     let mut labels = Map::new();
-    labels.insert("alertname".to_owned(), json!(format!("quorate_{}", trouble.text())));
+    labels.insert("alertname".to_owned(), json!(format!("quorate_{}", problem.text())));
     labels.insert("cluster".to_owned(), json!(cluster));
-    labels.insert("severity".to_owned(), json!(severity(trouble).text()));
+    labels.insert("severity".to_owned(), json!(severity(problem).text()));
     for name in ["workflow", "task", "schedule", "trigger", "worker", "channel"] {
         let value = alert.get(name).map(|value| (name.to_owned(), value.clone()));
         labels.extend(value);
     }
-    if let Some(node) = alert.get("node").filter(|_| !trouble.is_of_all_nodes()) {
+    if let Some(node) = alert.get("node").filter(|_| !problem.is_of_all_nodes()) {
         labels.insert("node".to_owned(), json!(node.to_string()));
     }
-    let mut told = json!({
+    let mut converted = json!({
         "labels": labels, "annotations": {"summary": alert["text"]}, "generatorURL": alert["url"],
     });
-    if trouble == kind {
-        told["startsAt"] = alert["at"].clone();
-        told["endsAt"] = json!(forgotten_at(kind, alert));
+    if problem == kind {
+        converted["startsAt"] = alert["at"].clone();
+        converted["endsAt"] = json!(expires_at(kind, alert));
     } else {
-        told["endsAt"] = alert["at"].clone();
+        converted["endsAt"] = alert["at"].clone();
     }
-    told
+    converted
 }
 
 /// Returns when an alert expires if no resolution follows. Without this, Alertmanager resolves it
 /// after a few minutes, because it expects Prometheus to repeat active alerts.
-fn forgotten_at(kind: AlertKind, alert: &Value) -> Option<Time> {
+fn expires_at(kind: AlertKind, alert: &Value) -> Option<Time> {
     const DAY: DurationMs = DurationMs(24 * 3_600_000);
     let has_end = AlertKind::ALL.iter().any(|other| other.ended() == Some(kind));
     let Time(at) = alert["at"].as_str()?.parse().ok()?;
@@ -279,7 +280,7 @@ fn sentence(notice: &Notice) -> String {
         Subject::Run { workflow, task: None, .. } => workflow.to_string(),
         Subject::Run { workflow, task: Some(task), .. } => format!("task {task} of {workflow}"),
         Subject::Schedule { schedule, first, count, .. } => {
-            return of_schedule(notice, schedule, Time(*first), *count);
+            return schedule_sentence(notice, schedule, Time(*first), *count);
         }
         Subject::Trigger { workflow, trigger } => {
             return format!("trigger {trigger} could not start a run of {workflow}");
@@ -288,7 +289,7 @@ fn sentence(notice: &Notice) -> String {
         Subject::Node(node) => format!("node {node}"),
         Subject::Channel(channel) => format!("channel {channel}"),
     };
-    let what = match notice.kind {
+    let predicate = match notice.kind {
         AlertKind::Start => "has started",
         AlertKind::Success => "has succeeded",
         AlertKind::Failure => "has failed",
@@ -313,10 +314,10 @@ fn sentence(notice: &Notice) -> String {
         AlertKind::NodeBack => "is no longer missing",
         AlertKind::StatesDiffer => "is the leader, and its state differs from that of other nodes",
     };
-    format!("{subject} {what}")
+    format!("{subject} {predicate}")
 }
 
-fn of_schedule(notice: &Notice, schedule: &ScheduleId, first: Time, count: u64) -> String {
+fn schedule_sentence(notice: &Notice, schedule: &ScheduleId, first: Time, count: u64) -> String {
     if notice.kind == AlertKind::LateStart {
         let late = Time(notice.at).since(first);
         return format!("{schedule} started {late} late for {first}");

@@ -1,8 +1,8 @@
-//! The kinds of channel on which people and programs are told what has happened: what each takes,
-//! and what it is sent. Sending is for whoever leads.
+//! Notification channel kinds: the options of each kind and the messages it receives. The leader
+//! does the sending, outside this module.
 //!
-//! Most receivers take a request, each with a body of its own. So a kind is a row of [`KINDS`]: to
-//! add one is to add a row.
+//! Most receivers accept an HTTP request and differ only in the body. Each kind is therefore a row
+//! of [`KINDS`], and a new kind needs only a new row.
 
 mod letter;
 
@@ -21,81 +21,82 @@ use crate::request::nearest;
 /// A kind of channel.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind {
-    /// The word for it.
+    /// The name of the kind.
     pub name: &'static str,
-    /// The options that it must be given.
+    /// Required options.
     pub needs: &'static [&'static str],
-    /// Those that it may be given.
+    /// Optional options.
     pub takes: &'static [&'static str],
-    /// How it is told.
+    /// The delivery method.
     pub way: Way,
-    /// How it has that signed, if it is given a `secret`.
+    /// The signature scheme, used if the `secret` option is set.
     pub seal: Option<Seal>,
-    /// Whether it is told of one trouble at a time: it keeps each until that is over.
+    /// Whether each message covers one problem, which the receiver tracks until it is resolved.
     pub is_by_group: bool,
-    /// How many alerts one message has: what is beyond is only counted.
+    /// Maximum alerts per message. Further alerts are only counted.
     pub notices_max: u16,
 }
 
-/// Who wants a signature, and where.
+/// A webhook signature scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seal {
-    /// A robot of DingTalk: in the address.
+    /// DingTalk bots expect the signature in the URL.
     DingTalk,
-    /// A robot of Feishu: in the body.
+    /// Feishu bots expect the signature in the body.
     Feishu,
 }
 
-/// How a channel is told.
+/// The delivery method of a channel.
 #[derive(Clone, Copy, Debug)]
 pub enum Way {
-    /// By a `POST` request.
+    /// An HTTP `POST` request.
     Http(Form),
-    /// By a mail.
+    /// An email.
     Mail,
-    /// By a program on the node that leads, which has the letter on its standard input.
+    /// A program that runs on the leader and reads the payload from stdin.
     Script,
-    /// By a line in the log of the node that leads.
+    /// A line in the leader's server log.
     Log,
 }
 
-/// What a request looks like: templates over `channel`, the options, and for its body also over
-/// `message`, the [`Letter`].
+/// The templates of a request. Both can use `channel` (the options). The body can also use
+/// `message` (the [`Letter`]).
 #[derive(Clone, Copy, Debug)]
 pub struct Form {
     url: &'static str,
     body: &'static str,
-    /// What the response must be besides a success, for those who answer 200 to everything.
+    /// An extra success condition, for receivers that return 200 even for errors.
     taken: Option<&'static str>,
 }
 
 const URL: &[&str] = &["url"];
 
-/// The option of robots that check who writes to them.
+/// The option for chat bots that verify a signature.
 const SECRET: &[&str] = &["secret"];
 
-/// Where a template has the signature: behind an address, or in front of the body's first field.
+/// Template variable for the signature, which follows the URL or precedes the body's first field.
 pub const SIGNATURE: &str = "signature";
 
-/// Robots of DingTalk and Feishu that ask for no signature take what has their keyword in it:
-/// `quorate`.
+/// DingTalk and Feishu bots without a signature accept only messages that contain their keyword,
+/// so the text starts with `quorate`.
 const TEXT: &str = r#"{"msgtype": "text", "text": {"content": ${{ ("quorate: " ~ message.text[:2000]) | json }}}}"#;
 
-/// The same for WeCom, which takes 2,048 bytes, refuses more, and is mostly written to in Chinese.
+/// A shorter body for WeCom, which rejects more than 2,048 bytes. Its messages are often Chinese,
+/// with three bytes per character.
 const SHORT_TEXT: &str =
     r#"{"msgtype": "text", "text": {"content": ${{ ("quorate: " ~ message.text[:670]) | json }}}}"#;
 
-/// Alerts in a letter, and all that people are told of at once: more are read by nobody, and some
-/// receivers take no more than 4,000 characters.
+/// Maximum alerts per payload, and per notification meant for people. Nobody reads more, and some
+/// receivers accept only 4,000 characters.
 const LETTER_ALERTS_MAX: u16 = 50;
 
-/// Every kind that there is.
+/// All channel kinds.
 #[rustfmt::skip]
 pub const KINDS: &[Kind] = &[
-    // Whatever a program wants, with `header.NAME` for headers.
+    // A generic webhook. `header.NAME` options set headers.
     http("webhook", URL, &["body"], "${{ channel.url }}",
-        "${{ message | json }}", None).keeps_track(NOTICES_MAX),
-    // Three characters mean something to it, as <!channel> does.
+        "${{ message | json }}", None).with_batch_limit(NOTICES_MAX),
+    // Slack treats `&`, `<` and `>` as markup, as in `<!channel>`.
     http("slack", URL, &[], "${{ channel.url }}",
         r#"{"text": ${{ message.text | replace("&", "&amp;") | replace("<", "&lt;") | replace(">", "&gt;") | json }}}"#, None),
     http("dingtalk", URL, SECRET, "${{ channel.url }}${{ channel.signature | default('') }}",
@@ -111,9 +112,9 @@ pub const KINDS: &[Kind] = &[
         Some("response.json.ok")),
     http("pagerduty", &["key"], URL,
         "${{ channel.url | default('https://events.pagerduty.com') }}/v2/enqueue",
-        r#"{"routing_key": ${{ channel.key | json }}, "event_action": ${{ ("resolve" if message.is_over else "trigger") | json }}, "dedup_key": ${{ message.group | json }}, "payload": {"summary": ${{ message.title[:1000] | json }}, "source": "quorate", "severity": ${{ message.severity | json }}, "custom_details": ${{ message | json }}}}"#, None).by_group().keeps_track(100),
+        r#"{"routing_key": ${{ channel.key | json }}, "event_action": ${{ ("resolve" if message.is_over else "trigger") | json }}, "dedup_key": ${{ message.group | json }}, "payload": {"summary": ${{ message.title[:1000] | json }}, "source": "quorate", "severity": ${{ message.severity | json }}, "custom_details": ${{ message | json }}}}"#, None).by_group().with_batch_limit(100),
     http("alertmanager", URL, &[], "${{ channel.url }}/api/v2/alerts",
-        "${{ message.labelled | json }}", None).keeps_track(NOTICES_MAX),
+        "${{ message.labelled | json }}", None).with_batch_limit(NOTICES_MAX),
     Kind { name: "email", needs: &["server", "from", "to"], takes: &["user", "password", "tls"], way: Way::Mail, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
     Kind { name: "script", needs: &["program"], takes: &[], way: Way::Script, seal: None, is_by_group: false, notices_max: NOTICES_MAX },
     Kind { name: "log", needs: &[], takes: &[], way: Way::Log, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
@@ -131,25 +132,25 @@ const fn http(
     Kind { name, needs, takes, way, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX }
 }
 
-/// An option that every kind takes: where the links in a letter lead.
+/// The option that sets the base URL of links. Every kind accepts it.
 const CONSOLE: &str = "console";
 
-/// What the names of options begin with that are headers of a request.
+/// Prefix of the options that set request headers.
 const HEADER: &str = "header.";
 
-/// The option of a webhook that is a template.
+/// The webhook option that holds the body template.
 const BODY: &str = "body";
 
-/// A request that tells a channel something. There may be secrets in it, so it is not printed.
+/// A rendered notification request. It may contain secrets, so `Debug` hides its fields.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Telling {
-    /// Where it goes.
+    /// The target URL.
     pub url: String,
-    /// In the order of their names.
+    /// The headers, sorted by name.
     pub headers: BTreeMap<String, String>,
-    /// JSON, unless a header says otherwise.
+    /// The body: JSON, unless a header sets another content type.
     pub body: String,
-    /// What must hold of `response`.
+    /// A condition on `response` that must hold for the delivery to succeed.
     pub taken: Option<&'static str>,
 }
 
@@ -168,16 +169,17 @@ impl Kind {
         Self { is_by_group: true, ..self }
     }
 
-    /// It keeps track of each trouble, and takes so many at once: `PagerDuty` 120 a minute.
-    const fn keeps_track(self, notices_max: u16) -> Self {
+    /// Raises the batch limit for a receiver that tracks every problem. `PagerDuty` accepts 120
+    /// events a minute.
+    const fn with_batch_limit(self, notices_max: u16) -> Self {
         Self { notices_max, ..self }
     }
 
-    /// The kind that a word names.
+    /// Looks up a kind by name.
     ///
     /// # Errors
     ///
-    /// If there is none, with those that there are.
+    /// If the kind is unknown. The message suggests valid kinds.
     pub fn named(name: &str) -> Result<Self, String> {
         let found = KINDS.iter().find(|kind| kind.name == name);
         let known: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
@@ -185,11 +187,11 @@ impl Kind {
         found.copied().ok_or_else(unknown)
     }
 
-    /// Checks what a channel of this kind is told of itself.
+    /// Validates the options of a channel of this kind.
     ///
     /// # Errors
     ///
-    /// What is wrong with it, in words for people.
+    /// A human-readable description of the invalid option.
     pub fn check(&self, options: &BTreeMap<String, String>) -> Result<(), String> {
         let is_http = matches!(self.way, Way::Http(_));
         if let Some(missing) = self.needs.iter().find(|name| !options.contains_key(**name)) {
@@ -222,8 +224,8 @@ impl Kind {
         check_url(options)
     }
 
-    /// What a channel of this kind is sent for `count` notices, of which there are some: see
-    /// [`Letter::new`]. If that is more than a letter takes, the order in which they go counts.
+    /// Builds the payloads for `count` alerts, of which `notices` are listed; see [`Letter::new`].
+    /// If there are several payloads, they must be sent in order.
     #[must_use]
     pub fn letters(
         &self,
@@ -250,61 +252,60 @@ impl Kind {
         pieces.map(letter).collect()
     }
 
-    /// The request that tells a letter, if that is its way. `options` are open: no secret is left
-    /// out. Where there is a [`seal`](Self::seal) for it, the [`SIGNATURE`] is among them.
+    /// Renders the request for a payload, or returns `None` if this kind does not use HTTP.
+    /// `options` must have its secrets resolved, and must include the [`SIGNATURE`] if the channel
+    /// is signed (see [`seal`](Self::seal)).
     ///
     /// # Errors
     ///
-    /// If a template does not evaluate.
+    /// If a template fails to evaluate.
     pub fn telling(
         &self,
         options: &BTreeMap<String, String>,
         letter: &Letter,
     ) -> Option<Result<Telling, String>> {
         let Way::Http(Form { body, taken, .. }) = self.way else { return None };
-        let mut known = Context::default();
-        known.set("message", letter.value());
-        known.set("channel", &Value::from_iter(options.clone()));
+        let mut context = Context::default();
+        context.set("message", letter.value());
+        context.set("channel", &Value::from_iter(options.clone()));
         let headers = options.iter().filter_map(|(name, value)| {
             Some((name.strip_prefix(HEADER)?.to_ascii_lowercase(), value.clone()))
         });
         let headers = headers.collect();
         let body = options.get(BODY).map_or(body, String::as_str);
         let request = self.url(options)?;
-        Some(
-            request.and_then(|url| {
-                Ok(Telling { url, headers, body: render(BODY, body, &known)?, taken })
-            }),
-        )
+        Some(request.and_then(|url| {
+            Ok(Telling { url, headers, body: render(BODY, body, &context)?, taken })
+        }))
     }
 
-    /// Where a channel of this kind has its requests sent, if that is its way. `options` as for
+    /// Renders the request URL, or returns `None` if this kind does not use HTTP. `options` as for
     /// [`telling`](Self::telling).
     ///
     /// # Errors
     ///
-    /// If the template does not evaluate.
+    /// If the template fails to evaluate.
     #[must_use]
     pub fn url(&self, options: &BTreeMap<String, String>) -> Option<Result<String, String>> {
         let Way::Http(Form { url, .. }) = self.way else { return None };
-        let mut known = Context::default();
-        known.set("channel", &Value::from_iter(options.clone()));
-        Some(render("url", url, &known))
+        let mut context = Context::default();
+        context.set("channel", &Value::from_iter(options.clone()));
+        Some(render("url", url, &context))
     }
 }
 
-fn render(name: &str, text: &str, known: &Context) -> Result<String, String> {
-    quorate_expression::render(text, known).map_err(|error| format!("{name}: {error}"))
+fn render(name: &str, text: &str, context: &Context) -> Result<String, String> {
+    quorate_expression::render(text, context).map_err(|error| format!("{name}: {error}"))
 }
 
-/// Whether something can be sent there, as far as that is known: a secret may be anything.
+/// Validates the `url` option. A URL that contains a secret cannot be checked here.
 fn check_url(options: &BTreeMap<String, String>) -> Result<(), String> {
     let Some(url) = options.get("url").filter(|url| secrets(url).next().is_none()) else {
         return Ok(());
     };
-    let read = url.parse::<Uri>().ok();
-    let is_web = read.is_some_and(|read| {
-        read.host().is_some() && matches!(read.scheme_str(), Some("http" | "https"))
+    let uri = url.parse::<Uri>().ok();
+    let is_web = uri.is_some_and(|uri| {
+        uri.host().is_some() && matches!(uri.scheme_str(), Some("http" | "https"))
     });
     let why = || format!("url: invalid URL {url:?}; use a URL like https://example.com/hook");
     if is_web { Ok(()) } else { Err(why()) }
@@ -331,7 +332,7 @@ fn check_body(text: &str) -> Result<(), String> {
     }
 }
 
-/// The secrets that have a place in the options of a channel.
+/// Returns the secrets that a channel's options refer to.
 #[must_use]
 pub fn secrets_of(options: &BTreeMap<String, String>) -> BTreeSet<&str> {
     options.values().flat_map(|value| secrets(value)).collect()

@@ -1,4 +1,4 @@
-//! One request, asked as often as it takes.
+//! Sends a request, with retries, backoff and failover between addresses.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -19,29 +19,29 @@ use super::Error;
 use crate::error::Problem;
 use crate::request::IDEMPOTENCY_KEY;
 
-/// How long one try may take, besides what the request itself asks to wait: a second longer
-/// than the server takes to give up, so that it is the server that says what became of it.
-const TRY_MAX: Duration = Duration::from_secs(6);
+/// Timeout of one try, on top of any long-poll wait. It is a second longer than the server's own
+/// timeout, so that the server gets to report the outcome.
+const TRY_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long it may take to connect. On a network of machines in racks that is plenty.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// Connect timeout. This is ample on a data center network.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first pause once every address was tried; each is twice the one before.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// Initial backoff after every address has been tried. It doubles each round.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
-/// The longest pause: about an election.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Maximum backoff: about the duration of an election.
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// The largest answer that is taken in whole, in bytes: a thousand tasks with full outputs.
-const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Maximum size of a buffered response, in bytes: enough for 1,000 tasks with full outputs.
+const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Where to ask. Shared by the clones of a client.
+/// The server addresses and the HTTP client. Shared by the clones of a client.
 #[derive(Debug)]
 pub(super) struct Line {
     http: reqwest::Client,
     pub(super) addresses: Vec<String>,
     urls: Vec<Url>,
-    /// The address that answered last.
+    /// Index of the address that last responded successfully.
     preferred: AtomicUsize,
 }
 
@@ -53,9 +53,9 @@ pub(super) struct Ask {
     query: Vec<(Cow<'static, str>, String)>,
     headers: Vec<(HeaderName, String)>,
     body: Option<Bytes>,
-    /// How long the server is asked to wait with its answer.
+    /// How long the server is asked to hold the request in a long poll.
     patience: Duration,
-    /// Whether to ask again when it is not known what became of a try.
+    /// Whether it is safe to retry when the outcome of a try is unknown.
     is_repeatable: bool,
 }
 
@@ -72,42 +72,43 @@ impl Ask {
         }
     }
 
-    /// A read.
+    /// Creates a read request.
     pub(super) fn get(path: impl Into<String>) -> Self {
         Self::new(Method::GET, path.into())
     }
 
-    /// A write, named by a key of its own so that it can be repeated.
+    /// Creates a write request with a fresh idempotency key, so that it can be retried.
     pub(super) fn write(method: Method, path: impl Into<String>) -> Self {
         Self::new(method, path.into()).key(Uuid::now_v7().to_string())
     }
 
-    /// A request in the caller's own words: `/v1/runs?limit=2`.
+    /// Creates a request from a path and query, such as `/v1/runs?limit=2`.
     pub(super) fn raw(method: Method, target: &str) -> Self {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let ask = if method == Method::GET { Self::get(path) } else { Self::write(method, path) };
+        let request =
+            if method == Method::GET { Self::get(path) } else { Self::write(method, path) };
         let query = form_urlencoded::parse(query.as_bytes()).into_owned();
-        Self { query: query.map(|(name, value)| (name.into(), value)).collect(), ..ask }
+        Self { query: query.map(|(name, value)| (name.into(), value)).collect(), ..request }
     }
 
-    /// Named by this key rather than one of its own.
+    /// Replaces the idempotency key.
     pub(super) fn key(mut self, key: String) -> Self {
         self.headers.retain(|(name, _)| *name != IDEMPOTENCY_KEY);
         self.header(IDEMPOTENCY_KEY, key)
     }
 
-    /// A write that the server does not remember by its key.
+    /// Marks a write that the server does not deduplicate by its key.
     pub(super) fn once(self) -> Self {
         Self { is_repeatable: false, ..self }
     }
 
-    /// A parameter more.
+    /// Adds a query parameter.
     pub(super) fn query(mut self, name: &'static str, value: &impl ToString) -> Self {
         self.query.push((name.into(), value.to_string()));
         self
     }
 
-    /// A parameter more, if it has a value.
+    /// Adds a query parameter if it has a value.
     pub(super) fn query_if(self, name: &'static str, value: Option<impl ToString>) -> Self {
         match value {
             Some(value) => self.query(name, &value),
@@ -115,61 +116,61 @@ impl Ask {
         }
     }
 
-    /// A header more.
+    /// Adds a header.
     pub(super) fn header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 
-    /// With a body of JSON.
+    /// Sets a JSON body.
     pub(super) fn json(self, body: &impl Serialize) -> Self {
         let body = serde_json::to_vec(body).expect("bodies have string keys only");
         self.body("application/json", body)
     }
 
-    /// With a body of this media type.
+    /// Sets a body of the given media type.
     pub(super) fn body(self, media: &str, body: impl Into<Bytes>) -> Self {
         Self { body: Some(body.into()), ..self.header(CONTENT_TYPE, media) }
     }
 
-    /// What is asked for, for people. Headers and body are not: they have secrets.
+    /// Returns the path and query for logging. Headers and body may contain secrets.
     fn target(&self) -> String {
         let query = self.query.iter().map(|(name, value)| format!("{name}={value}"));
         let query: Vec<String> = query.collect();
         format!("{}{}{}", self.path, if query.is_empty() { "" } else { "?" }, query.join("&"))
     }
 
-    /// Allows for the time that the server is asked to wait.
+    /// Extends the timeouts by the time that the server is asked to wait.
     pub(super) fn patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
 }
 
-/// How much of an answer is taken at once.
+/// How much of a response a try reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Take {
-    /// All of it: a try that breaks off in the middle is none.
+    /// The whole body. A try that is interrupted in the body fails.
     Whole,
-    /// Its head.
+    /// Only the status and headers.
     Head,
 }
 
-/// An answer.
+/// A successful response.
 enum Taken {
     Whole(Bytes),
     Head(Response),
 }
 
-/// What became of one try.
+/// The outcome of one try.
 enum Try {
     Done(Taken),
-    /// It did not get there.
+    /// The request did not reach the server.
     Unheard(String),
-    /// It may have got there.
+    /// The request may have reached the server.
     Lost(String),
-    /// The server says no.
+    /// The server returned an error.
     Refused(Box<Problem>),
-    /// It was answered, though not by Quorate.
+    /// The request could not be built, or the response did not come from Quorate.
     Odd(String),
 }
 
@@ -185,7 +186,7 @@ impl fmt::Display for Try {
 }
 
 impl Line {
-    /// The way to these addresses, for whoever has this token.
+    /// Creates an HTTP client for these addresses that authenticates with `token`.
     pub(super) fn new(addresses: Vec<String>, token: Option<&str>) -> Result<Arc<Self>, Error> {
         let urls: Result<Vec<Url>, Error> = addresses.iter().map(|address| url(address)).collect();
         let urls = urls?;
@@ -200,10 +201,10 @@ impl Line {
             bearer.set_sensitive(true);
             headers.insert(AUTHORIZATION, bearer);
         }
-        // No proxies: a node is asked itself, and a proxy would not find a loopback address.
+        // Connect to nodes directly: a proxy could not reach a loopback address.
         let http = reqwest::Client::builder()
             .default_headers(headers)
-            .connect_timeout(CONNECT_MAX)
+            .connect_timeout(CONNECT_TIMEOUT)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .build()
@@ -212,107 +213,113 @@ impl Line {
         Ok(Arc::new(Self { http, addresses, urls, preferred }))
     }
 
-    /// Asks until there is an answer, and reads it as JSON.
+    /// Sends a request with retries and parses the response as JSON.
     pub(super) async fn view<T: DeserializeOwned>(
         &self,
-        ask: Ask,
+        request: Ask,
         deadline: Duration,
     ) -> Result<T, Error> {
-        let bytes = self.bytes(ask, deadline).await?;
-        let odd = |error: serde_json::Error| Error::Unexpected { reason: error.to_string() };
-        serde_json::from_slice(&bytes).map_err(odd)
+        let bytes = self.bytes(request, deadline).await?;
+        let unexpected = |error: serde_json::Error| Error::Unexpected { reason: error.to_string() };
+        serde_json::from_slice(&bytes).map_err(unexpected)
     }
 
-    /// Asks until there is an answer, and takes it in whole.
-    pub(super) async fn bytes(&self, ask: Ask, deadline: Duration) -> Result<Bytes, Error> {
-        match self.retry(ask, deadline, Take::Whole).await? {
+    /// Sends a request with retries and returns the whole body.
+    pub(super) async fn bytes(&self, request: Ask, deadline: Duration) -> Result<Bytes, Error> {
+        match self.retry(request, deadline, Take::Whole).await? {
             Taken::Whole(bytes) => Ok(bytes),
-            Taken::Head(_) => unreachable!("all of it was asked for"),
+            Taken::Head(_) => unreachable!("the whole body was requested"),
         }
     }
 
-    /// Asks until there is an answer, and leaves it to the caller to read it.
-    pub(super) async fn open(&self, ask: Ask, deadline: Duration) -> Result<Response, Error> {
-        match self.retry(ask, deadline, Take::Head).await? {
+    /// Sends a request with retries and returns the response with its body unread.
+    pub(super) async fn open(&self, request: Ask, deadline: Duration) -> Result<Response, Error> {
+        match self.retry(request, deadline, Take::Head).await? {
             Taken::Head(response) => Ok(response),
-            Taken::Whole(_) => unreachable!("its head was asked for"),
+            Taken::Whole(_) => unreachable!("only the head was requested"),
         }
     }
 
-    /// Asks until there is an answer, and gives its bytes as they come. An error among them is
-    /// the last: they are not asked for again.
+    /// Sends a request with retries and streams the body. An error in the body ends the stream
+    /// and is not retried.
     pub(super) async fn pieces(
         &self,
-        ask: Ask,
+        request: Ask,
         deadline: Duration,
     ) -> Result<impl Stream<Item = Result<Bytes, Error>> + Send + use<>, Error> {
-        let response = self.open(ask, deadline).await?;
+        let response = self.open(request, deadline).await?;
         let broken = |error: reqwest::Error| Error::Unexpected { reason: innermost(&error) };
         Ok(response.bytes_stream().map_err(broken))
     }
 
-    async fn retry(&self, ask: Ask, deadline: Duration, take: Take) -> Result<Taken, Error> {
-        let deadline = Instant::now() + deadline + ask.patience;
-        let (mut pause, mut tries, mut is_lost) = (PAUSE_MIN, 0, false);
+    async fn retry(&self, request: Ask, deadline: Duration, take: Take) -> Result<Taken, Error> {
+        let deadline = Instant::now() + deadline + request.patience;
+        let (mut backoff, mut tries, mut in_doubt) = (BACKOFF_MIN, 0, false);
         let mut at = self.preferred.load(Ordering::Relaxed);
-        // The error to give up with, and how long it took a server to refuse.
-        let (mut gravest, mut refusal) = (None, Duration::ZERO);
+        // The most severe error so far, and the longest time a server took to return an error.
+        let (mut worst, mut refusal) = (None, Duration::ZERO);
         loop {
             let now = Instant::now();
-            let time = (TRY_MAX + ask.patience).min(deadline.saturating_duration_since(now));
-            tracing::trace!("sending {} {}{}", ask.method, self.addresses[at], ask.target());
-            let tried = timeout(time, self.try_once(&ask, at, take)).await;
+            let time =
+                (TRY_TIMEOUT + request.patience).min(deadline.saturating_duration_since(now));
+            tracing::trace!(
+                "sending {} {}{}",
+                request.method,
+                self.addresses[at],
+                request.target()
+            );
+            let outcome = timeout(time, self.try_once(&request, at, take)).await;
             let lost = |_| Try::Lost(format!("{} did not respond in time", self.addresses[at]));
-            let tried = tried.unwrap_or_else(lost);
+            let outcome = outcome.unwrap_or_else(lost);
             let node = &self.addresses[at];
             tracing::debug!(
-                "{} {node}{}: {tried} in {:.1?}",
-                ask.method,
-                ask.target(),
+                "{} {node}{}: {outcome} in {:.1?}",
+                request.method,
+                request.target(),
                 now.elapsed()
             );
-            let error = match tried {
+            let error = match outcome {
                 Try::Done(done) => {
                     self.preferred.store(at, Ordering::Relaxed);
                     return Ok(done);
                 }
                 Try::Odd(reason) => return Err(Error::Unexpected { reason }),
                 Try::Refused(problem) => {
-                    is_lost |= problem.status == StatusCode::GATEWAY_TIMEOUT.as_u16();
-                    if !problem.retryable || (is_lost && !ask.is_repeatable) {
+                    in_doubt |= problem.status == StatusCode::GATEWAY_TIMEOUT.as_u16();
+                    if !problem.retryable || (in_doubt && !request.is_repeatable) {
                         return Err(Error::Problem(problem));
                     }
                     refusal = refusal.max(now.elapsed());
                     Error::Problem(problem)
                 }
-                Try::Unheard(reason) => self.gone(is_lost, reason),
+                Try::Unheard(reason) => self.connection_error(in_doubt, reason),
                 Try::Lost(reason) => {
-                    is_lost |= ask.method != Method::GET;
-                    if is_lost && !ask.is_repeatable {
+                    in_doubt |= request.method != Method::GET;
+                    if in_doubt && !request.is_repeatable {
                         return Err(Error::Unknown { reason });
                     }
-                    self.gone(is_lost, reason)
+                    self.connection_error(in_doubt, reason)
                 }
             };
-            let error = graver(gravest, error);
+            let error = more_severe(worst, error);
             tries += 1;
             at = (at + 1) % self.urls.len();
             if tries % self.urls.len() == 0 {
-                // A round that cannot be heard out would only leave a write in doubt.
-                if Instant::now() + pause + refusal >= deadline {
+                // Do not start a round that cannot finish: it would leave a write in doubt.
+                if Instant::now() + backoff + refusal >= deadline {
                     return Err(error);
                 }
-                sleep(pause).await;
-                pause = (2 * pause).min(PAUSE_MAX);
+                sleep(backoff).await;
+                backoff = (2 * backoff).min(BACKOFF_MAX);
             } else if Instant::now() >= deadline {
                 return Err(error);
             }
-            gravest = Some(error);
+            worst = Some(error);
         }
     }
 
-    fn gone(&self, is_lost: bool, reason: String) -> Error {
-        if is_lost {
+    fn connection_error(&self, in_doubt: bool, reason: String) -> Error {
+        if in_doubt {
             return Error::Unknown { reason };
         }
         Error::Unreachable { addresses: self.addresses.join(", "), reason }
@@ -335,7 +342,7 @@ impl Line {
             Err(error) => return Try::Lost(innermost(&error)),
         };
         match take {
-            _ if !response.status().is_success() => refused(response).await,
+            _ if !response.status().is_success() => read_error(response).await,
             Take::Head => Try::Done(Taken::Head(response)),
             Take::Whole => match read(response).await {
                 Ok(bytes) => Try::Done(Taken::Whole(bytes)),
@@ -345,9 +352,9 @@ impl Line {
     }
 }
 
-/// Which of two errors to give up with: that a write is in doubt, before what a server said,
-/// before that another did not answer; of two alike the later.
-fn graver(before: Option<Error>, now: Error) -> Error {
+/// Picks the error to report. An unknown write outcome ranks above a server error, which ranks
+/// above an unreachable server. On a tie, the later error wins.
+fn more_severe(before: Option<Error>, now: Error) -> Error {
     let rank = |error: &Error| match error {
         Error::Unknown { .. } => 2,
         Error::Problem(problem) if problem.status == StatusCode::GATEWAY_TIMEOUT.as_u16() => 2,
@@ -365,15 +372,15 @@ fn graver(before: Option<Error>, now: Error) -> Error {
 async fn read(mut response: Response) -> Result<Bytes, String> {
     let mut read = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| innermost(&error))? {
-        if read.len() + chunk.len() > ANSWER_BYTES_MAX {
-            return Err(format!("the response exceeds {ANSWER_BYTES_MAX} bytes"));
+        if read.len() + chunk.len() > RESPONSE_BYTES_MAX {
+            return Err(format!("the response exceeds {RESPONSE_BYTES_MAX} bytes"));
         }
         read.extend_from_slice(&chunk);
     }
     Ok(read.into())
 }
 
-async fn refused(response: Response) -> Try {
+async fn read_error(response: Response) -> Try {
     let status = response.status();
     match read(response).await {
         Ok(body) => match serde_json::from_slice(&body) {
@@ -384,7 +391,7 @@ async fn refused(response: Response) -> Try {
     }
 }
 
-/// What an HTTP error is about in the end: those around it only repeat the address.
+/// Returns the root cause of an HTTP error. The outer errors only repeat the address.
 pub(super) fn innermost(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
@@ -407,7 +414,7 @@ fn url(address: &str) -> Result<Url, Error> {
     Ok(url)
 }
 
-/// A piece of a path, whatever it contains.
+/// Percent-encodes a path segment.
 pub(super) fn segment(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -425,7 +432,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn takes_addresses_as_people_write_them() {
+    fn accepts_addresses_with_or_without_scheme() {
         assert!(url("127.0.0.1:7117").is_ok());
         assert!(url("http://node-1:7117/").is_ok());
         assert!(url("[::1]:7117").is_ok());
@@ -435,17 +442,17 @@ mod tests {
     }
 
     #[test]
-    fn takes_a_request_in_the_words_of_its_documentation() {
-        let ask = Ask::raw(Method::GET, "/v1/runs?label=a%3Db&limit=2");
-        assert_eq!(ask.path, "/v1/runs");
-        assert_eq!(ask.query, [("label".into(), "a=b".into()), ("limit".into(), "2".into())]);
-        assert!(ask.headers.is_empty());
+    fn raw_request_splits_query_and_adds_key_to_writes() {
+        let request = Ask::raw(Method::GET, "/v1/runs?label=a%3Db&limit=2");
+        assert_eq!(request.path, "/v1/runs");
+        assert_eq!(request.query, [("label".into(), "a=b".into()), ("limit".into(), "2".into())]);
+        assert!(request.headers.is_empty());
         let write = Ask::raw(Method::POST, "/v1/runs");
         assert!(write.headers.iter().any(|(name, _)| *name == IDEMPOTENCY_KEY));
     }
 
     #[test]
-    fn keeps_a_path_in_its_place() {
+    fn segment_encodes_reserved_characters() {
         assert_eq!(segment("etl.v2_x-1"), "etl.v2_x-1");
         assert_eq!(segment("a/b?c é"), "a%2Fb%3Fc%20%C3%A9");
     }

@@ -15,21 +15,21 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn backfill(&self, wish: &BackfillWish) -> Result<BackfillAccepted, Error> {
-        self.view(Ask::write(Method::POST, "/v1/backfills").json(wish)).await
+    pub async fn backfill(&self, options: &BackfillWish) -> Result<BackfillAccepted, Error> {
+        self.view(Ask::write(Method::POST, "/v1/backfills").json(options)).await
     }
 
-    /// The instants that a backfill would have a run for.
+    /// Lists the scheduled times that a backfill would run, without starting it.
     ///
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn plan_backfill(&self, wish: &BackfillWish) -> Result<Page<InstantView>, Error> {
-        let ask = Ask::write(Method::POST, "/v1/backfills").query("dry_run", &true);
-        self.view(ask.json(wish)).await
+    pub async fn plan_backfill(&self, options: &BackfillWish) -> Result<Page<InstantView>, Error> {
+        let request = Ask::write(Method::POST, "/v1/backfills").query("dry_run", &true);
+        self.view(request.json(options)).await
     }
 
-    /// Every backfill that is remembered, the newest first.
+    /// Lists all retained backfills, newest first.
     ///
     /// # Errors
     ///
@@ -38,7 +38,7 @@ impl Client {
         self.all(self.read("/v1/backfills")).await.map(Page::whole)
     }
 
-    /// A backfill.
+    /// Gets a backfill.
     ///
     /// # Errors
     ///
@@ -47,18 +47,18 @@ impl Client {
         self.view(self.read(format!("/v1/backfills/{}", id.0))).await
     }
 
-    /// Has a backfill `pause`, `resume` or `cancel`.
+    /// Pauses, resumes or cancels a backfill. `verb` is `pause`, `resume` or `cancel`.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `conflict` if it is over.
+    /// See [`Error`]; `conflict` if the backfill has finished.
     pub async fn steer_backfill(
         &self,
         id: BackfillId,
         verb: &str,
-        words: &Words,
+        attribution: &Words,
     ) -> Result<BackfillAccepted, Error> {
-        let ask = Ask::write(Method::POST, format!("/v1/backfills/{}/{verb}", id.0));
-        self.view(ask.json(words)).await
+        let request = Ask::write(Method::POST, format!("/v1/backfills/{}/{verb}", id.0));
+        self.view(request.json(attribution)).await
     }
 }

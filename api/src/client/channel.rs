@@ -1,4 +1,4 @@
-//! Channels.
+//! Notification channels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::{Client, Error};
 use crate::view::{ChannelTested, ChannelView, Put};
 
 impl Client {
-    /// Every channel, by name.
+    /// Lists all channels, sorted by name.
     ///
     /// # Errors
     ///
@@ -20,7 +20,7 @@ impl Client {
         self.all(self.read("/v1/channels")).await
     }
 
-    /// A channel.
+    /// Gets a channel.
     ///
     /// # Errors
     ///
@@ -29,8 +29,8 @@ impl Client {
         self.view(self.read(format!("/v1/channels/{}", segment(name)))).await
     }
 
-    /// Makes a channel, or another of it. Without `when` it is told of all trouble; without
-    /// `every`, at most once a minute.
+    /// Creates or replaces a channel. Without `when`, it receives all problem alerts. Without
+    /// `every`, it is notified at most once a minute.
     ///
     /// # Errors
     ///
@@ -48,11 +48,11 @@ impl Client {
         self.view(Ask::write(Method::PUT, path).json(&body)).await
     }
 
-    /// Has a node tell something on a channel.
+    /// Sends a test notification to a channel.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; also if the channel does not take it.
+    /// See [`Error`]. A failed delivery is also an error.
     pub async fn test_channel(&self, name: &str) -> Result<ChannelTested, Error> {
         let path = format!("/v1/channels/{}/test", segment(name));
         self.view(Ask::write(Method::POST, path)).await

@@ -15,12 +15,11 @@ use crate::view::{
     ClusterView, EntryView, JoinedView, MemberView, VersionView, WorkerAccepted, WorkerView,
 };
 
-/// How much longer than other requests a change of the membership may take: a node that joins
-/// has to catch up first.
+/// Extra time allowed for a membership change, because a joining node must catch up first.
 const MEMBERSHIP_PATIENCE: Duration = Duration::from_secs(20);
 
 impl Client {
-    /// The workers, by id.
+    /// Lists the workers, sorted by ID.
     ///
     /// # Errors
     ///
@@ -29,7 +28,7 @@ impl Client {
         self.all(self.read("/v1/workers")).await
     }
 
-    /// A worker.
+    /// Gets a worker.
     ///
     /// # Errors
     ///
@@ -38,7 +37,7 @@ impl Client {
         self.view(self.read(format!("/v1/workers/{}", id.0))).await
     }
 
-    /// Has a worker be given nothing more. What it runs goes on.
+    /// Drains a worker: it gets no new tasks, and its running tasks continue.
     ///
     /// # Errors
     ///
@@ -49,31 +48,31 @@ impl Client {
         by: &str,
         reason: &str,
     ) -> Result<WorkerAccepted, Error> {
-        let ask = Ask::write(Method::POST, format!("/v1/workers/{}/drain", id.0));
-        self.view(ask.json(&json!({ "by": by, "reason": reason }))).await
+        let request = Ask::write(Method::POST, format!("/v1/workers/{}/drain", id.0));
+        self.view(request.json(&json!({ "by": by, "reason": reason }))).await
     }
 
-    /// Takes a drain back.
+    /// Makes a drained worker eligible for tasks again.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn make_eligible(&self, id: WorkerId, by: &str) -> Result<WorkerAccepted, Error> {
-        let ask = Ask::write(Method::POST, format!("/v1/workers/{}/eligible", id.0));
-        self.view(ask.json(&json!({ "by": by }))).await
+        let request = Ask::write(Method::POST, format!("/v1/workers/{}/eligible", id.0));
+        self.view(request.json(&json!({ "by": by }))).await
     }
 
-    /// Forgets a worker that is gone.
+    /// Removes the record of a worker that is gone.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `conflict` if it is not.
+    /// See [`Error`]; `conflict` if the worker is not gone.
     pub async fn forget(&self, id: WorkerId) -> Result<(), Error> {
-        let ask = Ask::write(Method::DELETE, format!("/v1/workers/{}", id.0));
-        self.line.bytes(ask, self.deadline).await.map(drop)
+        let request = Ask::write(Method::DELETE, format!("/v1/workers/{}", id.0));
+        self.line.bytes(request, self.deadline).await.map(drop)
     }
 
-    /// The cluster as the first node sees it that answers; waits for no leader.
+    /// Gets the cluster status from the first node that responds. Does not wait for a leader.
     ///
     /// # Errors
     ///
@@ -82,7 +81,7 @@ impl Client {
         self.view(Ask::get("/v1/cluster")).await
     }
 
-    /// The same with the digest of the state, which holds up that node for a moment.
+    /// Gets the cluster status with the state hash. Hashing blocks the node briefly.
     ///
     /// # Errors
     ///
@@ -91,7 +90,7 @@ impl Client {
         self.view(Ask::get("/v1/cluster").query("hash", &true)).await
     }
 
-    /// The nodes, by id.
+    /// Lists the members, sorted by ID.
     ///
     /// # Errors
     ///
@@ -101,41 +100,41 @@ impl Client {
         Ok(page.items)
     }
 
-    /// Lets a node join that can be reached at `address`.
+    /// Adds the node at `address` to the cluster.
     ///
     /// # Errors
     ///
-    /// See [`Error`]. After [`Error::Unknown`] look at the members before asking again.
+    /// See [`Error`]. After [`Error::Unknown`], check the member list before retrying.
     pub async fn add_member(&self, address: &str, voter: bool) -> Result<JoinedView, Error> {
-        let ask =
+        let request =
             Ask::write(Method::POST, "/v1/cluster/members").once().patience(MEMBERSHIP_PATIENCE);
-        self.view(ask.json(&json!({ "address": address, "voter": voter }))).await
+        self.view(request.json(&json!({ "address": address, "voter": voter }))).await
     }
 
-    /// Has a learner become a voter, as soon as it has caught up.
+    /// Promotes a learner to a voter once it has caught up.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn promote_member(&self, id: u64) -> Result<(), Error> {
-        let ask = Ask::write(Method::POST, format!("/v1/cluster/members/{id}/promote"))
+        let request = Ask::write(Method::POST, format!("/v1/cluster/members/{id}/promote"))
             .patience(MEMBERSHIP_PATIENCE);
-        self.line.bytes(ask.json(&json!({})), self.deadline).await.map(drop)
+        self.line.bytes(request.json(&json!({})), self.deadline).await.map(drop)
     }
 
-    /// Removes a node for good.
+    /// Removes a node permanently.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
-        let ask = Ask::write(Method::DELETE, format!("/v1/cluster/members/{id}"))
+        let request = Ask::write(Method::DELETE, format!("/v1/cluster/members/{id}"))
             .once()
             .patience(MEMBERSHIP_PATIENCE);
-        self.line.bytes(ask, self.deadline).await.map(drop)
+        self.line.bytes(request, self.deadline).await.map(drop)
     }
 
-    /// Hands leadership to another voter; to any if `None`.
+    /// Transfers leadership to the voter `to`, or to any other voter if `None`.
     ///
     /// # Errors
     ///
@@ -146,17 +145,17 @@ impl Client {
         self.line.bytes(ask.json(&json!({ "to": to })), self.deadline).await.map(drop)
     }
 
-    /// Entries of the log, at most `limit`: from `from` on, or the last.
+    /// Lists up to `limit` log entries, starting at `from`. Without `from`, lists the latest.
     ///
     /// # Errors
     ///
-    /// `no-such-entry` if the node does not keep it; see [`Error`].
+    /// `no-such-entry` if the node no longer has the entry; see [`Error`].
     pub async fn entries(&self, from: Option<u64>, limit: usize) -> Result<Page<EntryView>, Error> {
         self.view(Ask::get("/v1/cluster/log").query_if("from", from).query("limit", &limit)).await
     }
 
-    /// A backup of the cluster, as it is or was after the entry `at`, as the bytes of a file.
-    /// Breaks off with an error if the node is lost that gives it.
+    /// Streams a backup of the current state, or of the state after entry `at`. The stream ends
+    /// with an error if the connection to the node is lost.
     ///
     /// # Errors
     ///
@@ -168,7 +167,7 @@ impl Client {
         self.line.pieces(Ask::get("/v1/cluster/snapshot").query_if("at", at), self.deadline).await
     }
 
-    /// What answers.
+    /// Gets the version of the responding server.
     ///
     /// # Errors
     ///
@@ -181,20 +180,20 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `not-ready` if none is within the deadline; see [`Error`].
+    /// `not-ready` if no node is ready within the deadline; see [`Error`].
     pub async fn ready(&self) -> Result<(), Error> {
         self.line.bytes(Ask::get("/readyz"), self.deadline).await.map(drop)
     }
 
-    /// The metrics of the first node that answers, in the OpenMetrics text format.
+    /// Gets the metrics of the first node that responds, in the OpenMetrics text format.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn metrics(&self) -> Result<String, Error> {
         let bytes = self.line.bytes(Ask::get("/metrics"), self.deadline).await?;
-        let odd =
+        let unexpected =
             |error: std::string::FromUtf8Error| Error::Unexpected { reason: error.to_string() };
-        String::from_utf8(bytes.into()).map_err(odd)
+        String::from_utf8(bytes.into()).map_err(unexpected)
     }
 }

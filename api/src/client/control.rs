@@ -1,4 +1,4 @@
-//! What people do to runs and workflows.
+//! Operator actions on runs and workflows.
 
 use quorate_model::{Amendment, RunId};
 use reqwest::Method;
@@ -12,61 +12,61 @@ use crate::view::{Accepted, WorkflowAccepted};
 use crate::wish::Words;
 
 impl Client {
-    /// Has a run stop. It is cancelled once all of it is gone. What runs gets `grace` to end by
-    /// itself, or what its worker gives.
+    /// Cancels a run. It becomes cancelled once all its tasks have stopped. Running tasks get
+    /// `grace` to exit, or their worker's default grace period.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `run-ended` if it has.
+    /// See [`Error`]; `run-ended` if the run has finished.
     pub async fn cancel(
         &self,
         id: RunId,
-        words: &Words,
+        attribution: &Words,
         grace: Option<Span>,
     ) -> Result<Accepted, Error> {
-        let Words { by, reason } = words;
+        let Words { by, reason } = attribution;
         let grace = grace.map(|grace| grace.to_string());
-        let ask = Ask::write(Method::POST, format!("{}/cancel", path(id)));
-        self.view(ask.json(&json!({ "by": by, "reason": reason, "grace": grace }))).await
+        let request = Ask::write(Method::POST, format!("{}/cancel", path(id)));
+        self.view(request.json(&json!({ "by": by, "reason": reason, "grace": grace }))).await
     }
 
-    /// Says something of a run, or changes its labels or its priority.
+    /// Adds a note to a run, or changes its labels or priority.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `run-ended` if its priority is to change, and it has.
+    /// See [`Error`]; `run-ended` when changing the priority of a finished run.
     pub async fn amend(&self, id: RunId, amendment: &Amendment) -> Result<Accepted, Error> {
         self.view(Ask::write(Method::PATCH, path(id)).json(amendment)).await
     }
 
-    /// Forgets a run that has ended.
+    /// Deletes a finished run.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `run-goes-on` if it has not.
+    /// See [`Error`]; `run-goes-on` if the run is still active.
     pub async fn delete_run(&self, id: RunId) -> Result<(), Error> {
         self.line.bytes(Ask::write(Method::DELETE, path(id)), self.deadline).await.map(drop)
     }
 
-    /// Has nothing more of a run start. What runs goes on.
+    /// Pauses a run: no new tasks start, and running tasks continue.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `run-ended` if it has.
-    pub async fn pause(&self, id: RunId, words: &Words) -> Result<Accepted, Error> {
-        self.tell(id, "pause", words).await
+    /// See [`Error`]; `run-ended` if the run has finished.
+    pub async fn pause(&self, id: RunId, attribution: &Words) -> Result<Accepted, Error> {
+        self.run_action(id, "pause", attribution).await
     }
 
-    /// Has a paused run go on.
+    /// Resumes a paused run.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `run-ended` if it has.
-    pub async fn resume(&self, id: RunId, words: &Words) -> Result<Accepted, Error> {
-        self.tell(id, "resume", words).await
+    /// See [`Error`]; `run-ended` if the run has finished.
+    pub async fn resume(&self, id: RunId, attribution: &Words) -> Result<Accepted, Error> {
+        self.run_action(id, "resume", attribution).await
     }
 
-    /// Has the runs of a workflow start nothing more, those to come included.
+    /// Pauses a workflow: its current and future runs start no new tasks.
     ///
     /// # Errors
     ///
@@ -74,24 +74,29 @@ impl Client {
     pub async fn pause_workflow(
         &self,
         name: &str,
-        words: &Words,
+        attribution: &Words,
     ) -> Result<WorkflowAccepted, Error> {
-        let ask = Ask::write(Method::POST, format!("{}/pause", workflow::path(name)));
-        self.view(ask.json(words)).await
+        let request = Ask::write(Method::POST, format!("{}/pause", workflow::path(name)));
+        self.view(request.json(attribution)).await
     }
 
-    /// Takes a pause of a workflow back.
+    /// Resumes a paused workflow.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn resume_workflow(&self, name: &str) -> Result<WorkflowAccepted, Error> {
-        let ask = Ask::write(Method::POST, format!("{}/resume", workflow::path(name)));
-        self.view(ask.json(&json!({}))).await
+        let request = Ask::write(Method::POST, format!("{}/resume", workflow::path(name)));
+        self.view(request.json(&json!({}))).await
     }
 
-    async fn tell(&self, id: RunId, verb: &str, words: &Words) -> Result<Accepted, Error> {
-        let ask = Ask::write(Method::POST, format!("{}/{verb}", path(id)));
-        self.view(ask.json(words)).await
+    async fn run_action(
+        &self,
+        id: RunId,
+        verb: &str,
+        attribution: &Words,
+    ) -> Result<Accepted, Error> {
+        let request = Ask::write(Method::POST, format!("{}/{verb}", path(id)));
+        self.view(request.json(attribution)).await
     }
 }

@@ -1,73 +1,73 @@
-//! Why a client has no answer to give.
+//! The client's error type.
 
 use quorate_model::RunId;
 
 use crate::error::Problem;
 
-/// Why there is no answer, or not the one that was hoped for.
+/// An error from a client call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The server says no, and why.
+    /// The server returned an error.
     #[error("{}", .0.detail)]
     Problem(Box<Problem>),
-    /// No address answered in time. Nothing happened.
+    /// No address responded in time. The request had no effect.
     #[error("cannot reach {addresses}: {reason}")]
     Unreachable {
-        /// All that were tried.
+        /// The addresses that were tried.
         addresses: String,
-        /// What became of the last try.
+        /// Why the last try failed.
         reason: String,
     },
-    /// A write broke off, and could not be repeated in time. It may or may not have happened.
+    /// A write was interrupted and could not be retried in time. It may have been applied.
     #[error("the request may or may not have been applied: {reason}")]
     Unknown {
-        /// What became of the last try.
+        /// Why the last try failed.
         reason: String,
     },
-    /// Something answered that does not speak as Quorate does.
+    /// The response is not a valid Quorate response.
     #[error("unexpected response from the server: {reason}")]
     Unexpected {
-        /// What is odd about it.
+        /// The problem with the response.
         reason: String,
     },
-    /// An address that cannot be one.
+    /// An address is invalid.
     #[error("invalid address {address:?}: {reason}")]
     BadAddress {
-        /// As it was given.
+        /// The address as given.
         address: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: String,
     },
-    /// A token that cannot be one.
+    /// The token is not a valid header value.
     #[error("the token contains invalid characters")]
     BadToken,
-    /// No id of a run begins or ends so.
+    /// No run ID has this prefix or suffix.
     #[error("run {0} not found")]
     NoSuchRun(String),
-    /// Several ids of runs begin or end so.
+    /// Several run IDs have this prefix or suffix.
     #[error("{text} matches {} runs; give more digits of the run ID", found.len())]
     Ambiguous {
-        /// As it was given.
+        /// The partial ID as given.
         text: String,
-        /// Some of them.
+        /// Some of the matching runs.
         found: Vec<RunId>,
     },
 }
 
 impl Error {
-    /// The code of the problem; see [`Code`](crate::error::Code).
+    /// Returns the server's error code; see [`Code`](crate::error::Code).
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         self.problem().map(|problem| problem.code.as_str())
     }
 
-    /// The HTTP status of the problem.
+    /// Returns the HTTP status of the server's error.
     #[must_use]
     pub fn status(&self) -> Option<u16> {
         self.problem().map(|problem| problem.status)
     }
 
-    /// What the server says.
+    /// Returns the server's error, if the server sent one.
     #[must_use]
     pub fn problem(&self) -> Option<&Problem> {
         match self {

@@ -1,7 +1,7 @@
-//! The typed client: for the command line, for nodes that join, and for tests.
+//! The typed API client, used by the CLI, by joining nodes and by tests.
 //!
-//! Asks one address after the other until one answers, and again while the cluster elects a
-//! leader. Every write carries an idempotency key, so that asking again is safe.
+//! It tries each address in turn until one responds, and retries while the cluster elects a
+//! leader. Every write carries an idempotency key, so retries are safe.
 
 mod ask;
 mod backfill;
@@ -37,11 +37,10 @@ pub use crate::wish::{BackfillWish, Order, TokenWish, Words};
 use crate::page::{PAGE_LIMIT_MAX, Page};
 use ask::{Ask, Line};
 
-/// How long a call may take with all its tries, unless the client is told otherwise: some
-/// elections in a row.
+/// Default deadline of a call, including retries. It covers several elections in a row.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 
-/// Asks a cluster. Cheap to clone.
+/// A client for a cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
     line: Arc<Line>,
@@ -50,47 +49,47 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of the nodes at these addresses: `127.0.0.1:7117` or `http://node-1:7117`.
+    /// Creates a client for node addresses such as `127.0.0.1:7117` or `http://node-1:7117`.
     ///
     /// # Errors
     ///
-    /// If one cannot be an address, or there is none.
+    /// If an address is invalid or the list is empty.
     pub fn new(addresses: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
         let addresses = addresses.into_iter().map(Into::into).collect();
         let line = Line::new(addresses, None)?;
         Ok(Self { line, deadline: DEADLINE_DEFAULT, stale: false })
     }
 
-    /// Says with every call who asks.
+    /// Authenticates every call with a token.
     ///
     /// # Errors
     ///
-    /// If the text cannot be a token.
+    /// If the token contains invalid characters.
     pub fn with_token(self, token: &str) -> Result<Self, Error> {
         let line = Line::new(self.line.addresses.clone(), Some(token))?;
         Ok(Self { line, ..self })
     }
 
-    /// Gives a call this long, with all its tries.
+    /// Sets the deadline of each call, including retries.
     #[must_use]
     pub fn with_deadline(self, deadline: Duration) -> Self {
         Self { deadline, ..self }
     }
 
-    /// Has every read answered by the node that is asked, from what it has applied.
+    /// Allows stale reads, which the contacted node serves from its applied state.
     #[must_use]
     pub fn with_stale(self, stale: bool) -> Self {
         Self { stale, ..self }
     }
 
-    /// Where it asks.
+    /// Returns the server addresses.
     #[must_use]
     pub fn addresses(&self) -> &[String] {
         &self.line.addresses
     }
 
-    /// Any request, as `/v1/runs?limit=2`, and the bytes of its answer as they come. A body is
-    /// taken for JSON if it begins like that, and else for YAML.
+    /// Sends a raw request to a target such as `/v1/runs?limit=2` and streams the response. A
+    /// body that starts with `{` or `[` is sent as JSON, and any other as YAML.
     ///
     /// # Errors
     ///
@@ -101,32 +100,33 @@ impl Client {
         target: &str,
         body: Option<String>,
     ) -> Result<impl Stream<Item = Result<Bytes, Error>> + Send + use<>, Error> {
-        let ask = Ask::raw(method, target);
-        let ask = match body {
+        let request = Ask::raw(method, target);
+        let request = match body {
             Some(text) if text.trim_start().starts_with(['{', '[']) => {
-                ask.body("application/json", text)
+                request.body("application/json", text)
             }
-            Some(text) => ask.body("application/yaml", text),
-            None => ask,
+            Some(text) => request.body("application/yaml", text),
+            None => request,
         };
-        self.line.pieces(ask, self.deadline).await
+        self.line.pieces(request, self.deadline).await
     }
 
-    async fn view<T: DeserializeOwned>(&self, ask: Ask) -> Result<T, Error> {
-        self.line.view(ask, self.deadline).await
+    async fn view<T: DeserializeOwned>(&self, request: Ask) -> Result<T, Error> {
+        self.line.view(request, self.deadline).await
     }
 
-    /// A read that may be stale.
+    /// Creates a read request, which is stale if the client allows that.
     fn read(&self, path: impl Into<String>) -> Ask {
         Ask::get(path).query_if("stale", self.stale.then_some(true))
     }
 
-    /// Every page of a list.
-    async fn all<T: DeserializeOwned>(&self, ask: Ask) -> Result<Vec<T>, Error> {
+    /// Fetches all pages of a list.
+    async fn all<T: DeserializeOwned>(&self, request: Ask) -> Result<Vec<T>, Error> {
         let (mut items, mut token) = (Vec::new(), None);
         loop {
-            let ask = ask.clone().query("limit", &PAGE_LIMIT_MAX).query_if("page_token", token);
-            let page: Page<T> = self.view(ask).await?;
+            let request =
+                request.clone().query("limit", &PAGE_LIMIT_MAX).query_if("page_token", token);
+            let page: Page<T> = self.view(request).await?;
             items.extend(page.items);
             token = match page.next_page_token {
                 Some(token) => Some(token),

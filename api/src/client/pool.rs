@@ -9,7 +9,7 @@ use crate::page::Page;
 use crate::view::{PoolAccepted, PoolView, QueuedView};
 
 impl Client {
-    /// The tasks that wait for a worker, at most `limit`: those that come first.
+    /// Lists the first `limit` queued tasks, in dispatch order.
     ///
     /// # Errors
     ///
@@ -18,7 +18,7 @@ impl Client {
         self.view(self.read("/v1/queue").query("limit", &limit)).await
     }
 
-    /// The pools, by name.
+    /// Lists the pools, sorted by name.
     ///
     /// # Errors
     ///
@@ -27,7 +27,7 @@ impl Client {
         self.all(self.read("/v1/pools")).await
     }
 
-    /// A pool, and the tasks that run on it.
+    /// Gets a pool and the tasks that hold its slots.
     ///
     /// # Errors
     ///
@@ -36,7 +36,7 @@ impl Client {
         self.view(self.read(path(name))).await
     }
 
-    /// Makes a pool, or changes how many slots it has.
+    /// Creates a pool or changes its number of slots.
     ///
     /// # Errors
     ///
@@ -45,11 +45,11 @@ impl Client {
         self.view(Ask::write(Method::PUT, path(name)).json(&json!({ "slots": slots }))).await
     }
 
-    /// Deletes a pool that nothing runs on.
+    /// Deletes an idle pool.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `pool-in-use` if something does.
+    /// See [`Error`]; `pool-in-use` if a task is running in the pool.
     pub async fn delete_pool(&self, name: &str) -> Result<(), Error> {
         self.line.bytes(Ask::write(Method::DELETE, path(name)), self.deadline).await.map(drop)
     }

@@ -1,4 +1,4 @@
-//! Doing runs again that are over.
+//! Reruns of finished runs.
 
 use quorate_model::RunId;
 use reqwest::Method;
@@ -9,56 +9,56 @@ use super::run::path;
 use super::{Client, Error, Words};
 use crate::view::{Preview, Started};
 
-/// A run that is to be done again, whole or in part.
+/// A request to rerun all or part of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Retry {
-    /// What of it.
+    /// The tasks to rerun.
     pub part: Part,
-    /// Parameters that are to be others than then. Text is read as what they take.
+    /// Parameter overrides. Strings are parsed as the parameter's type.
     pub params: Map<String, Value>,
-    /// Who wants it, and why.
+    /// The requester and the reason.
     pub words: Words,
-    /// Names the request for repeats of it; one of its own if `None`.
+    /// The idempotency key. Generated if `None`.
     pub key: Option<String>,
 }
 
-/// What of a run is done again.
+/// The tasks to rerun.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Part {
-    /// What failed or was cancelled, and all that comes after it.
+    /// Failed and cancelled tasks, and all tasks downstream of them.
     #[default]
     Failed,
-    /// All of it.
+    /// All tasks.
     All,
-    /// This task, whatever came before it, and all that comes after it.
+    /// This task, regardless of upstream results, and all tasks downstream of it.
     From(String),
-    /// This task, whatever came before it.
+    /// Only this task, regardless of upstream results.
     Only(String),
 }
 
 impl Client {
-    /// Starts a run that does again what is asked for of one that is over.
+    /// Starts a new run that reruns tasks of a finished run.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `conflict` if it is not over, or there is nothing to do.
+    /// See [`Error`]; `conflict` if the run is still active or there is nothing to rerun.
     pub async fn retry(&self, id: RunId, retry: &Retry) -> Result<Started, Error> {
-        self.view(ask(id, retry, false)).await
+        self.view(retry_request(id, retry, false)).await
     }
 
-    /// Tells how that run would begin, without starting it.
+    /// Previews a rerun without starting it.
     ///
     /// # Errors
     ///
     /// As [`retry`](Self::retry).
     pub async fn preview_retry(&self, id: RunId, retry: &Retry) -> Result<Preview, Error> {
-        self.view(ask(id, retry, true)).await
+        self.view(retry_request(id, retry, true)).await
     }
 }
 
-fn ask(id: RunId, retry: &Retry, is_dry: bool) -> Ask {
+fn retry_request(id: RunId, retry: &Retry, dry_run: bool) -> Ask {
     let Retry { part, params, words: Words { by, reason }, key } = retry;
-    let mut body = json!({ "params": params, "by": by, "reason": reason, "dry_run": is_dry });
+    let mut body = json!({ "params": params, "by": by, "reason": reason, "dry_run": dry_run });
     let (field, value) = match part {
         Part::Failed => ("scope", "failed"),
         Part::All => ("scope", "all"),
@@ -66,9 +66,9 @@ fn ask(id: RunId, retry: &Retry, is_dry: bool) -> Ask {
         Part::Only(task) => ("only", task.as_str()),
     };
     body[field] = json!(value);
-    let ask = Ask::write(Method::POST, format!("{}/retry", path(id))).json(&body);
+    let request = Ask::write(Method::POST, format!("{}/retry", path(id))).json(&body);
     match key {
-        Some(key) => ask.key(key.clone()),
-        None => ask,
+        Some(key) => request.key(key.clone()),
+        None => request,
     }
 }

@@ -22,42 +22,42 @@ use crate::view::{
 };
 use crate::wish::Words;
 
-/// Digits of the id of a run, without dashes.
+/// Number of digits in a run ID, without dashes.
 const ID_DIGITS: usize = 32;
 
-/// Runs named where a piece of an id fits several.
+/// Maximum number of runs listed for an ambiguous partial ID.
 const AMBIGUOUS_MAX: usize = 10;
 
-/// A run to be started.
+/// A request to start a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Start {
-    /// What it executes.
+    /// The workflow to run.
     pub what: What,
-    /// Its parameters.
+    /// The run's parameters.
     pub params: Map<String, Value>,
-    /// Variables for it alone.
+    /// Variables for this run only.
     pub vars: Map<String, Value>,
-    /// Its labels.
+    /// The run's labels.
     pub labels: BTreeMap<String, String>,
-    /// Its ready tasks come before those of runs with a lesser one; that of the workflow if `None`.
+    /// Tasks of higher-priority runs are dispatched first. Defaults to the workflow's priority.
     pub priority: Option<i32>,
-    /// What is to be known of it, for those who look later, and who says so; may be empty.
+    /// A note on the run and its author. May be empty.
     pub note: Words,
-    /// The point in time that it is about, as a date, a date-time in the zone of the workflow,
-    /// or one with its offset; that of its submission if `None`.
+    /// The logical date: a date, a date-time in the workflow's time zone, or a date-time with an
+    /// offset. Defaults to the submission time.
     pub logical_time: Option<String>,
-    /// The task to begin with: what does not come after it is left out.
+    /// Runs only this task and the tasks downstream of it.
     pub from: Option<String>,
-    /// The task to go as far as: what it does not need is left out.
+    /// Runs only this task and the tasks upstream of it.
     pub until: Option<String>,
-    /// Its id, if it is to be this one and no other.
+    /// The run ID. Generated if `None`.
     pub run_id: Option<RunId>,
-    /// Names the request for repeats of it; one of its own if `None`.
+    /// The idempotency key. Generated if `None`.
     pub key: Option<String>,
 }
 
 impl Start {
-    /// A run without parameters.
+    /// Creates a request with no parameters or options.
     #[must_use]
     pub fn of(what: What) -> Self {
         let (params, vars, labels) = (Map::new(), Map::new(), BTreeMap::new());
@@ -67,77 +67,77 @@ impl Start {
     }
 }
 
-/// What a run executes.
+/// The workflow that a run executes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
-    /// A workflow that was put before.
+    /// A stored workflow.
     Stored {
-        /// What it is called.
+        /// The workflow name.
         name: String,
-        /// Which version; the newest if `None`.
+        /// The version. Defaults to the latest.
         version: Option<u32>,
     },
-    /// One that comes along, and is put first.
+    /// A workflow sent with the request. It is stored before the run starts.
     Inline {
-        /// The document.
+        /// The contents of the workflow file.
         source: String,
-        /// What it is called if it does not say so itself.
+        /// The name to use if the file has none.
         name: String,
     },
 }
 
-/// What is to become of a task.
+/// An operator's action on a task.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decided {
-    /// What.
+    /// The action.
     pub verdict: Verdict,
-    /// Only if it is held or asks: somebody may have decided before.
+    /// Acts only if the task is held or awaits approval, in case someone else acted first.
     pub only_held: bool,
-    /// Who decides.
+    /// The operator's name.
     pub by: String,
-    /// In their words; may be empty.
+    /// The operator's comment. May be empty.
     pub comment: String,
-    /// What the task would have put out; with [`Verdict::Succeeded`] only.
+    /// Outputs to record for the task. Only valid with [`Verdict::Succeeded`].
     pub outputs: Option<Map<String, Value>>,
 }
 
-/// The answer to a task that asks.
+/// A response to an approval request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answered {
-    /// What is filled in, if it is approved; `None` rejects.
+    /// The inputs to approve with. `None` rejects the request.
     pub inputs: Option<Map<String, Value>>,
-    /// Who answers.
+    /// The responder's name.
     pub by: String,
-    /// In their words; may be empty.
+    /// The responder's comment. May be empty.
     pub comment: String,
 }
 
-/// Which runs to list.
+/// Filters for listing runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunQuery {
-    /// Of one of these workflows; empty for any.
+    /// Runs of any of these workflows. Empty means all.
     pub workflows: Vec<String>,
-    /// In one of these states; empty for any.
+    /// Runs in any of these states. Empty means all.
     pub states: Vec<RunState>,
-    /// With these labels; of several values for one name, any.
+    /// Runs with these labels. If a name is repeated, any of its values matches.
     pub labels: Vec<(String, String)>,
-    /// Only those that wait for a person.
+    /// Only runs that wait for a person.
     pub asking: bool,
-    /// Created then or later.
+    /// Runs created at or after this time.
     pub created_after: Option<Time>,
-    /// Created earlier.
+    /// Runs created before this time.
     pub created_before: Option<Time>,
-    /// Whose id begins or ends so: 4 hexadecimal digits at least.
+    /// A prefix or suffix of the run ID, with at least 4 hexadecimal digits.
     pub id: Option<String>,
-    /// That do this run again.
+    /// Reruns of this run.
     pub retry_of: Option<RunId>,
-    /// Begun by tasks of this run.
+    /// Runs started by tasks of this run.
     pub parent: Option<RunId>,
-    /// Also those that tasks of other runs wait for.
+    /// Includes sub-workflow runs that a parent task waits for.
     pub children: bool,
-    /// The most on the page.
+    /// The page size.
     pub limit: usize,
-    /// The page that follows another.
+    /// The token from the previous page.
     pub page_token: Option<String>,
 }
 
@@ -167,35 +167,35 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn start(&self, start: &Start) -> Result<Started, Error> {
-        self.view(begin(start, false)).await
+        self.view(start_request(start, false)).await
     }
 
-    /// Tells how a run would begin, without starting it.
+    /// Previews a run without starting it.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn preview(&self, start: &Start) -> Result<Preview, Error> {
-        self.view(begin(start, true)).await
+        self.view(start_request(start, true)).await
     }
 
-    /// A page of runs, the newest first.
+    /// Lists a page of runs, newest first.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn runs(&self, query: &RunQuery) -> Result<Page<RunView>, Error> {
-        let mut ask = self.read("/v1/runs").query("limit", &query.limit);
+        let mut request = self.read("/v1/runs").query("limit", &query.limit);
         for workflow in &query.workflows {
-            ask = ask.query("workflow", workflow);
+            request = request.query("workflow", workflow);
         }
         for state in &query.states {
-            ask = ask.query("state", &state.text());
+            request = request.query("state", &state.text());
         }
         for (name, value) in &query.labels {
-            ask = ask.query("label", &format!("{name}={value}"));
+            request = request.query("label", &format!("{name}={value}"));
         }
-        let ask = ask
+        let request = request
             .query_if("asking", query.asking.then_some(true))
             .query_if("created_after", query.created_after)
             .query_if("created_before", query.created_before)
@@ -204,15 +204,15 @@ impl Client {
             .query_if("parent", query.parent)
             .query_if("children", query.children.then_some(true))
             .query_if("page_token", query.page_token.as_ref());
-        self.view(ask).await
+        self.view(request).await
     }
 
-    /// The run whose id this is, or whose id alone begins or ends so.
+    /// Resolves a full run ID, or a unique prefix or suffix of one.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSuchRun`] and [`Error::Ambiguous`] besides what a list may fail with. That a
-    /// run exists is not checked where the whole id is given.
+    /// [`Error::NoSuchRun`], [`Error::Ambiguous`], or any error from listing runs. A full ID is
+    /// returned without checking that the run exists.
     pub async fn find_run(&self, text: &str) -> Result<RunId, Error> {
         let digits = text.replace('-', "");
         if digits.len() == ID_DIGITS
@@ -237,7 +237,7 @@ impl Client {
         found.pop().ok_or_else(|| Error::NoSuchRun(text.to_owned()))
     }
 
-    /// A run.
+    /// Gets a run.
     ///
     /// # Errors
     ///
@@ -246,17 +246,17 @@ impl Client {
         self.view(self.read(path(id))).await
     }
 
-    /// A run once its index is greater, or as it is after `wait`.
+    /// Waits up to `wait` for a run to change after `index`, then returns the run.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn run_after(&self, id: RunId, index: u64, wait: Duration) -> Result<RunView, Error> {
-        let ask = self.read(path(id)).query("index", &index).query("wait", &Span::from(wait));
-        self.view(ask.patience(wait)).await
+        let request = self.read(path(id)).query("index", &index).query("wait", &Span::from(wait));
+        self.view(request.patience(wait)).await
     }
 
-    /// A run once it has ended, or as it is after `timeout`.
+    /// Waits up to `timeout` for a run to finish, then returns the run.
     ///
     /// # Errors
     ///
@@ -265,15 +265,16 @@ impl Client {
         let deadline = Instant::now() + timeout;
         loop {
             let wait = deadline.saturating_duration_since(Instant::now()).min(WAIT_DEFAULT);
-            let ask = self.read(format!("{}/wait", path(id))).query("timeout", &Span::from(wait));
-            let run: RunView = self.view(ask.patience(wait)).await?;
+            let request =
+                self.read(format!("{}/wait", path(id))).query("timeout", &Span::from(wait));
+            let run: RunView = self.view(request.patience(wait)).await?;
             if run.state.is_final() || Instant::now() >= deadline {
                 return Ok(run);
             }
         }
     }
 
-    /// The tasks of a run, in the order of the workflow.
+    /// Lists the tasks of a run, in workflow order.
     ///
     /// # Errors
     ///
@@ -282,7 +283,7 @@ impl Client {
         self.all(self.read(format!("{}/tasks", path(id)))).await
     }
 
-    /// A task of a run.
+    /// Gets a task of a run.
     ///
     /// # Errors
     ///
@@ -291,18 +292,18 @@ impl Client {
         self.view(self.read(path_of_task(id, task))).await
     }
 
-    /// Decides what becomes of a task, whatever it waits for. What runs is killed first.
+    /// Applies an operator's action to an unfinished task. A running attempt is killed first.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `conflict` if it has ended, or is not held and must be.
+    /// See [`Error`]; `conflict` if the task has finished, or is not held and `only_held` is set.
     pub async fn decide(
         &self,
         id: RunId,
         task: &str,
-        decided: &Decided,
+        decision: &Decided,
     ) -> Result<Accepted, Error> {
-        let Decided { verdict, only_held, by, comment, outputs } = decided;
+        let Decided { verdict, only_held, by, comment, outputs } = decision;
         let verb = match verdict {
             Verdict::Retry => "retry",
             Verdict::Succeeded => "mark-success",
@@ -318,18 +319,18 @@ impl Client {
         self.view(Ask::write(Method::POST, path).json(&body)).await
     }
 
-    /// Answers a task that asks: yes, with what is to be filled in, or no.
+    /// Approves or rejects an approval request.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `conflict` if it does not ask, or no longer.
+    /// See [`Error`]; `conflict` if the task is not waiting for approval.
     pub async fn answer(
         &self,
         id: RunId,
         task: &str,
-        answered: &Answered,
+        response: &Answered,
     ) -> Result<Accepted, Error> {
-        let Answered { inputs, by, comment } = answered;
+        let Answered { inputs, by, comment } = response;
         let mut body = json!({ "by": by, "comment": comment });
         let verb = if inputs.is_some() { "approve" } else { "reject" };
         if let Some(inputs) = inputs {
@@ -339,7 +340,7 @@ impl Client {
         self.view(Ask::write(Method::POST, path).json(&body)).await
     }
 
-    /// An attempt at a task.
+    /// Gets an attempt of a task.
     ///
     /// # Errors
     ///
@@ -348,7 +349,7 @@ impl Client {
         self.view(self.read(format!("{}/attempts/{attempt}", path_of_task(id, task)))).await
     }
 
-    /// What happened in a run, in the order of the log.
+    /// Lists the state transitions of a run, in log order.
     ///
     /// # Errors
     ///
@@ -357,7 +358,7 @@ impl Client {
         self.all(self.read(format!("{}/events", path(id)))).await
     }
 
-    /// The files that the tasks of a run have left.
+    /// Lists the artifacts of a run.
     ///
     /// # Errors
     ///
@@ -366,8 +367,8 @@ impl Client {
         self.all(self.read(format!("{}/artifacts", path(id)))).await
     }
 
-    /// The bytes of a file; `task` says whose, where several left one of the name. Breaks off
-    /// with an error if its worker is lost.
+    /// Streams an artifact. `task` is needed if several tasks have an artifact with this name.
+    /// The stream ends with an error if the worker is lost.
     ///
     /// # Errors
     ///
@@ -379,17 +380,17 @@ impl Client {
         task: Option<&str>,
     ) -> Result<impl Stream<Item = Result<Bytes, Error>> + Send + use<>, Error> {
         let name: Vec<String> = name.split('/').map(segment).collect();
-        let ask = self.read(format!("{}/artifacts/{}", path(id), name.join("/")));
-        self.line.pieces(ask.query_if("task", task), self.deadline).await
+        let request = self.read(format!("{}/artifacts/{}", path(id), name.join("/")));
+        self.line.pieces(request.query_if("task", task), self.deadline).await
     }
 }
 
-fn begin(start: &Start, is_dry: bool) -> Ask {
+fn start_request(start: &Start, dry_run: bool) -> Ask {
     #[rustfmt::skip]
     let Start {
         what, params, vars, labels, priority, note, logical_time, from, until, run_id, key,
     } = start;
-    // What is null is as good as absent.
+    // The server treats null fields as absent.
     let mut body = json!({
         "params": params,
         "vars": vars,
@@ -401,7 +402,7 @@ fn begin(start: &Start, is_dry: bool) -> Ask {
         "from": from,
         "until": until,
         "run_id": run_id,
-        "dry_run": is_dry,
+        "dry_run": dry_run,
     });
     let path = match what {
         What::Stored { name, version } => {
@@ -413,10 +414,10 @@ fn begin(start: &Start, is_dry: bool) -> Ask {
             "/v1/runs".to_owned()
         }
     };
-    let ask = Ask::write(Method::POST, path).json(&body);
+    let request = Ask::write(Method::POST, path).json(&body);
     match key {
-        Some(key) => ask.key(key.clone()),
-        None => ask,
+        Some(key) => request.key(key.clone()),
+        None => request,
     }
 }
 

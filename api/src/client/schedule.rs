@@ -11,7 +11,7 @@ use crate::time::Time;
 use crate::view::{InstantView, ScheduleAccepted, ScheduleView, Started, TickView};
 
 impl Client {
-    /// Every schedule, or those of one workflow.
+    /// Lists all schedules, or those of one workflow.
     ///
     /// # Errors
     ///
@@ -20,7 +20,7 @@ impl Client {
         self.all(self.read("/v1/schedules").query_if("workflow", workflow)).await
     }
 
-    /// A schedule; of one that is paused with what it would make up for.
+    /// Gets a schedule. For a paused schedule, this includes the catch-up that is pending.
     ///
     /// # Errors
     ///
@@ -29,7 +29,7 @@ impl Client {
         self.view(self.read(path(id))).await
     }
 
-    /// The next instants of a schedule, from now on or from an instant.
+    /// Lists the next scheduled times, starting at `from` or now.
     ///
     /// # Errors
     ///
@@ -40,11 +40,11 @@ impl Client {
         from: Option<Time>,
         count: usize,
     ) -> Result<Page<InstantView>, Error> {
-        let ask = self.read(format!("{}/next", path(id))).query("count", &count);
-        self.view(ask.query_if("from", from)).await
+        let request = self.read(format!("{}/next", path(id))).query("count", &count);
+        self.view(request.query_if("from", from)).await
     }
 
-    /// What became of the instants of a schedule, the latest first, as far as it is remembered.
+    /// Lists the outcomes of the retained past scheduled times, latest first.
     ///
     /// # Errors
     ///
@@ -53,16 +53,16 @@ impl Client {
         self.view(self.read(format!("{}/history", path(id)))).await
     }
 
-    /// What became of one instant, written in the time of the schedule or with an offset.
+    /// Gets the outcome of a scheduled time, given in the schedule's time zone or with an offset.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `no-such-instant` if the schedule does not come then.
+    /// See [`Error`]; `no-such-instant` if the schedule does not fire at that time.
     pub async fn tick(&self, id: &ScheduleId, instant: &str) -> Result<TickView, Error> {
         self.view(self.read(format!("{}/instants/{}", path(id), segment(instant)))).await
     }
 
-    /// Has a schedule start nothing until it is resumed.
+    /// Pauses a schedule.
     ///
     /// # Errors
     ///
@@ -70,30 +70,30 @@ impl Client {
     pub async fn pause_schedule(
         &self,
         id: &ScheduleId,
-        words: &Words,
+        attribution: &Words,
     ) -> Result<ScheduleAccepted, Error> {
-        let ask = Ask::write(Method::POST, format!("{}/pause", path(id)));
-        self.view(ask.json(words)).await
+        let request = Ask::write(Method::POST, format!("{}/pause", path(id)));
+        self.view(request.json(attribution)).await
     }
 
-    /// Has a schedule go on.
+    /// Resumes a schedule.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn resume_schedule(&self, id: &ScheduleId) -> Result<ScheduleAccepted, Error> {
-        let ask = Ask::write(Method::POST, format!("{}/resume", path(id)));
-        self.view(ask.json(&json!({}))).await
+        let request = Ask::write(Method::POST, format!("{}/resume", path(id)));
+        self.view(request.json(&json!({}))).await
     }
 
-    /// Starts a run as a schedule does, about now.
+    /// Triggers a run of a schedule, with the current time as its logical date.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn trigger_schedule(&self, id: &ScheduleId) -> Result<Started, Error> {
-        let ask = Ask::write(Method::POST, format!("{}/trigger", path(id)));
-        self.view(ask.json(&json!({}))).await
+        let request = Ask::write(Method::POST, format!("{}/trigger", path(id)));
+        self.view(request.json(&json!({}))).await
     }
 }
 

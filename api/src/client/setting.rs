@@ -14,7 +14,7 @@ use crate::view::{
 };
 
 impl Client {
-    /// All settings of a kind, by name.
+    /// Lists all settings of one kind, sorted by name.
     ///
     /// # Errors
     ///
@@ -23,7 +23,7 @@ impl Client {
         self.all(self.read(format!("/v1/{}", T::PATH))).await
     }
 
-    /// A setting.
+    /// Gets a setting.
     ///
     /// # Errors
     ///
@@ -32,7 +32,7 @@ impl Client {
         self.view(self.read(path::<T>(name))).await
     }
 
-    /// Sets a variable. With `expected` only if that is its version; 0 if there must be none yet.
+    /// Sets a variable. `expected` is the required current version; 0 means it must not exist.
     ///
     /// # Errors
     ///
@@ -46,7 +46,7 @@ impl Client {
         self.put::<Variable>(name, &json!({ "value": value }), expected).await
     }
 
-    /// Sets all that an environment has; `expected` as with a variable.
+    /// Creates or replaces an environment. `expected` works as for variables.
     ///
     /// # Errors
     ///
@@ -60,7 +60,7 @@ impl Client {
         self.put::<Environment>(name, &json!({ "env": env }), expected).await
     }
 
-    /// Sets all that a calendar says.
+    /// Creates or replaces a calendar.
     ///
     /// # Errors
     ///
@@ -69,7 +69,7 @@ impl Client {
         self.put::<Calendar>(name, &json!(calendar), None).await
     }
 
-    /// Sets a secret; `expected` as with a variable.
+    /// Sets a secret. `expected` works as for variables.
     ///
     /// # Errors
     ///
@@ -83,7 +83,7 @@ impl Client {
         self.put::<Secret>(name, &json!({ "value": value }), expected).await
     }
 
-    /// Seals all secrets with the newest key of the node that answers.
+    /// Re-encrypts all secrets with the responding node's newest key.
     ///
     /// # Errors
     ///
@@ -98,8 +98,8 @@ impl Client {
         body: &Value,
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
-        let ask = Ask::write(Method::PUT, path::<T>(name)).json(body);
-        self.view(expecting(ask, expected)).await
+        let request = Ask::write(Method::PUT, path::<T>(name)).json(body);
+        self.view(expecting(request, expected)).await
     }
 
     /// Deletes a setting.
@@ -108,8 +108,8 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn delete_setting<T: Content>(&self, name: &str) -> Result<(), Error> {
-        let ask = Ask::write(Method::DELETE, path::<T>(name));
-        self.line.bytes(ask, self.deadline).await.map(drop)
+        let request = Ask::write(Method::DELETE, path::<T>(name));
+        self.line.bytes(request, self.deadline).await.map(drop)
     }
 }
 

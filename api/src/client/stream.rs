@@ -1,4 +1,4 @@
-//! Logs and changes as they come, over as many connections as it takes.
+//! Log and event streams that reconnect and resume automatically.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,49 +18,49 @@ use super::{Client, Error};
 use crate::answer::{INDEX, LOG_OFFSET};
 use crate::view::{ChangeView, LogLine, LogStream};
 
-/// How long a stream may be silent: the server shows every 15 s that it is there.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+/// Idle timeout of a stream. The server sends a keep-alive every 15 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The longest line that a stream may have, in bytes: a task with all that it may put out.
+/// Maximum line length in bytes: enough for a task with the largest allowed outputs.
 const LINE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Connections in a row that bring nothing. After them the stream fails: whatever is at the
-/// other end is not doing what it should.
+/// A stream fails after this many consecutive connections without an item, which indicates a
+/// broken server.
 const EMPTY_MAX: u32 = 20;
 
-/// How long to wait after a connection that brought nothing.
+/// Delay before reconnecting after a connection without an item.
 const EMPTY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Which part of a log to read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogQuery {
-    /// Go on until the attempt has ended.
+    /// Follows the log until the attempt finishes.
     pub follow: bool,
-    /// Begin with the last so many lines, rather than at `offset`.
+    /// Starts with this many last lines, instead of at `offset`.
     pub tail: Option<u64>,
-    /// Begin with what was written so long ago, as `5m`, or at an instant.
+    /// Starts at a relative time, such as `5m`, or at a timestamp.
     pub since: Option<String>,
-    /// Begin there; see [`LogLine::next`].
+    /// Starts at this byte offset; see [`LogLine::next`].
     pub offset: u64,
-    /// Only what was written there.
+    /// Returns only stdout or only stderr.
     pub stream: Option<LogStream>,
 }
 
-/// What to watch; everything if nothing is named.
+/// The topics to watch. If none is set, all changes are watched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watch {
     /// These runs and their tasks.
     pub runs: Vec<RunId>,
-    /// The runs of these workflows, and their versions.
+    /// The runs and versions of these workflows.
     pub workflows: Vec<String>,
-    /// Who leads, and the workers.
+    /// Leader and worker changes.
     pub cluster: bool,
-    /// Changes after this entry; from now on if `None`.
+    /// Starts after this log index. Defaults to now.
     pub index: Option<u64>,
 }
 
 impl Client {
-    /// The lines of an attempt. Goes on by itself after a lost connection; an error is the end.
+    /// Streams an attempt's log. Resumes after a lost connection. An error ends the stream.
     pub fn log(
         &self,
         run: RunId,
@@ -73,8 +73,8 @@ impl Client {
         Over::new(self.clone(), lines).stream()
     }
 
-    /// Changes as they happen. Goes on by itself after a lost connection: a change may come
-    /// twice then, and none is missed without a [`ChangeView::Reset`]. An error is the end.
+    /// Streams changes. Resumes after a lost connection, which may repeat a change. A gap is
+    /// always reported as a [`ChangeView::Reset`]. An error ends the stream.
     pub fn changes(
         &self,
         watch: Watch,
@@ -83,20 +83,20 @@ impl Client {
     }
 }
 
-/// Something that is read item by item, and can be gone on with.
+/// Tracks the position in a stream, so that a new connection can resume there.
 trait Resume: Send + 'static {
     type Item: DeserializeOwned + Send;
 
-    /// Asks for what follows what was seen.
-    fn ask(&self, client: &Client) -> Ask;
+    /// Builds the request for the items after the last one received.
+    fn request(&self, client: &Client) -> Ask;
 
-    /// Notes where a new connection begins.
+    /// Records the position at which a new connection starts.
     fn begin(&mut self, response: &Response);
 
-    /// Notes that an item was seen.
-    fn see(&mut self, item: &Self::Item);
+    /// Advances the position past an item.
+    fn advance(&mut self, item: &Self::Item);
 
-    /// Whether the end of the answer is the end of it all.
+    /// Whether the end of a response also ends the stream.
     fn ends(&self) -> bool;
 }
 
@@ -109,20 +109,21 @@ struct Lines {
 impl Resume for Lines {
     type Item = LogLine;
 
-    fn ask(&self, client: &Client) -> Ask {
+    fn request(&self, client: &Client) -> Ask {
         let LogQuery { follow, tail, since, offset, stream } = &self.query;
         let stream = stream.map(|stream| match stream {
             LogStream::Stdout => "stdout",
             LogStream::Stderr => "stderr",
         });
-        let ask = client.read(self.path.clone()).query("follow", follow).query_if("stream", stream);
+        let request =
+            client.read(self.path.clone()).query("follow", follow).query_if("stream", stream);
         if let Some(next) = self.next {
-            return ask.query("offset", &next);
+            return request.query("offset", &next);
         }
-        let ask = ask.query_if("since", since.as_deref());
+        let request = request.query_if("since", since.as_deref());
         match tail {
-            Some(tail) => ask.query("tail", tail),
-            None => ask.query("offset", offset),
+            Some(tail) => request.query("tail", tail),
+            None => request.query("offset", offset),
         }
     }
 
@@ -130,7 +131,7 @@ impl Resume for Lines {
         self.next = number(response, &LOG_OFFSET).or(self.next);
     }
 
-    fn see(&mut self, line: &LogLine) {
+    fn advance(&mut self, line: &LogLine) {
         self.next = Some(line.next);
     }
 
@@ -141,24 +142,26 @@ impl Resume for Lines {
 
 struct Changes {
     watch: Watch,
-    /// The last entry of which something was seen.
+    /// Log index of the last change received.
     seen: Option<u64>,
 }
 
 impl Resume for Changes {
     type Item = ChangeView;
 
-    fn ask(&self, _: &Client) -> Ask {
+    fn request(&self, _: &Client) -> Ask {
         let Watch { runs, workflows, cluster, index } = &self.watch;
         let runs = runs.iter().map(|run| format!("run:{run}"));
         let workflows = workflows.iter().map(|name| format!("workflow:{name}"));
         let cluster = cluster.then(|| "cluster".to_owned());
         let topics: Vec<String> = runs.chain(workflows).chain(cluster).collect();
         let topics = (!topics.is_empty()).then(|| topics.join(","));
-        let ask = Ask::get("/v1/events").query_if("topics", topics);
+        let request = Ask::get("/v1/events").query_if("topics", topics);
         match self.seen {
-            Some(seen) => ask.header(HeaderName::from_static("last-event-id"), seen.to_string()),
-            None => ask.query_if("index", *index),
+            Some(seen) => {
+                request.header(HeaderName::from_static("last-event-id"), seen.to_string())
+            }
+            None => request.query_if("index", *index),
         }
     }
 
@@ -168,11 +171,11 @@ impl Resume for Changes {
         }
     }
 
-    fn see(&mut self, change: &ChangeView) {
+    fn advance(&mut self, change: &ChangeView) {
         self.seen = change.index().or(self.seen);
     }
 
-    /// Changes never end; only servers do.
+    /// The change stream is endless, so a closed response means that the server went away.
     fn ends(&self) -> bool {
         false
     }
@@ -182,15 +185,15 @@ fn number(response: &Response, name: &HeaderName) -> Option<u64> {
     response.headers().get(name)?.to_str().ok()?.parse().ok()
 }
 
-/// Something read over one connection after the other.
+/// Reads an NDJSON stream across reconnects.
 struct Over<R: Resume> {
     client: Client,
     resume: R,
     body: Option<BoxStream<'static, reqwest::Result<Bytes>>>,
-    /// The beginning of a line that goes on.
+    /// The incomplete line read so far.
     open: Vec<u8>,
     items: VecDeque<R::Item>,
-    /// Connections in a row that brought nothing.
+    /// Number of consecutive connections without an item.
     empty: u32,
 }
 
@@ -200,10 +203,10 @@ impl<R: Resume> Over<R> {
     }
 
     fn stream(self) -> impl Stream<Item = Result<R::Item, Error>> + Send + Unpin {
-        let next = async |over: Option<Self>| {
-            let mut over = over?;
-            match over.next().await {
-                Ok(Some(item)) => Some((Ok(item), Some(over))),
+        let next = async |reader: Option<Self>| {
+            let mut reader = reader?;
+            match reader.next().await {
+                Ok(Some(item)) => Some((Ok(item), Some(reader))),
                 Ok(None) => None,
                 Err(error) => Some((Err(error), None)),
             }
@@ -214,7 +217,7 @@ impl<R: Resume> Over<R> {
     async fn next(&mut self) -> Result<Option<R::Item>, Error> {
         loop {
             if let Some(item) = self.items.pop_front() {
-                self.resume.see(&item);
+                self.resume.advance(&item);
                 self.empty = 0;
                 return Ok(Some(item));
             }
@@ -222,27 +225,27 @@ impl<R: Resume> Over<R> {
                 self.connect().await?;
                 continue;
             };
-            match timeout(SILENCE_MAX, body.next()).await {
+            match timeout(IDLE_TIMEOUT, body.next()).await {
                 Ok(Some(Ok(bytes))) => self.push(&bytes)?,
                 Ok(None) if self.resume.ends() => return Ok(None),
-                Ok(None) => self.lose("the server closed the connection").await?,
-                Ok(Some(Err(error))) => self.lose(&innermost(&error)).await?,
-                Err(_) => self.lose("timed out waiting for data").await?,
+                Ok(None) => self.disconnected("the server closed the connection").await?,
+                Ok(Some(Err(error))) => self.disconnected(&innermost(&error)).await?,
+                Err(_) => self.disconnected("timed out waiting for data").await?,
             }
         }
     }
 
     async fn connect(&mut self) -> Result<(), Error> {
-        let ask = self.resume.ask(&self.client).header(ACCEPT, "application/x-ndjson");
-        let response = self.client.line.open(ask, self.client.deadline).await?;
+        let request = self.resume.request(&self.client).header(ACCEPT, "application/x-ndjson");
+        let response = self.client.line.open(request, self.client.deadline).await?;
         self.resume.begin(&response);
         self.open.clear();
         self.body = Some(response.bytes_stream().boxed());
         Ok(())
     }
 
-    /// A connection is lost; the next goes on where it was.
-    async fn lose(&mut self, reason: &str) -> Result<(), Error> {
+    /// Handles a lost connection. The next connection resumes at the same position.
+    async fn disconnected(&mut self, reason: &str) -> Result<(), Error> {
         self.body = None;
         self.empty += 1;
         if self.empty > EMPTY_MAX {
@@ -272,7 +275,7 @@ impl<R: Resume> Over<R> {
             if line.len() > 1 {
                 match serde_json::from_slice(&line) {
                     Ok(item) => self.items.push_back(item),
-                    Err(error) if is_news(&line, &error) => {}
+                    Err(error) if is_unknown_type(&line, &error) => {}
                     Err(error) => return Err(Error::Unexpected { reason: error.to_string() }),
                 }
             }
@@ -281,8 +284,8 @@ impl<R: Resume> Over<R> {
     }
 }
 
-/// Whether a line is of a type that only newer servers tell of.
-fn is_news(line: &[u8], error: &serde_json::Error) -> bool {
+/// Whether a line has a type that only newer servers send.
+fn is_unknown_type(line: &[u8], error: &serde_json::Error) -> bool {
     let line: Value = serde_json::from_slice(line).unwrap_or_default();
     let unknown = |of: &str| error.to_string().starts_with(&format!("unknown variant `{of}`"));
     line["type"].as_str().is_some_and(unknown)
@@ -293,13 +296,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_of_an_unknown_type_is_passed_over() {
-        let is_passed_over = |line: &str| {
+    fn only_lines_of_an_unknown_type_are_skipped() {
+        let is_skipped = |line: &str| {
             let error = serde_json::from_str::<ChangeView>(line).unwrap_err();
-            is_news(line.as_bytes(), &error)
+            is_unknown_type(line.as_bytes(), &error)
         };
-        assert!(is_passed_over(r#"{"type": "moon.updated", "index": 7}"#));
-        assert!(!is_passed_over(r#"{"type": "schedules.updated"}"#));
-        assert!(!is_passed_over(r#"{"index": 7}"#));
+        assert!(is_skipped(r#"{"type": "moon.updated", "index": 7}"#));
+        assert!(!is_skipped(r#"{"type": "schedules.updated"}"#));
+        assert!(!is_skipped(r#"{"index": 7}"#));
     }
 }

@@ -1,4 +1,4 @@
-//! Tokens, and what was done with them.
+//! API tokens and the audit trail.
 
 use reqwest::Method;
 
@@ -9,25 +9,25 @@ use crate::time::Time;
 use crate::view::{CallerView, DeedView, NewToken, TokenView};
 use crate::wish::TokenWish;
 
-/// Which deeds to list; all if nothing is named.
+/// Filters for listing audit records. An empty filter matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditQuery {
-    /// By these tokens.
+    /// Names of the tokens that acted.
     pub who: Vec<String>,
-    /// Such as `cancel`.
+    /// Actions, such as `cancel`.
     pub verbs: Vec<String>,
-    /// Done to these, as `run/ID`, or to all of a kind.
+    /// Objects acted on: one object, such as `run/ID`, or all objects of a kind.
     pub subjects: Vec<String>,
-    /// To these workflows, their runs and schedules.
+    /// Workflows acted on, including their runs and schedules.
     pub workflows: Vec<String>,
-    /// Done then or later.
+    /// Records at or after this time.
     pub after: Option<Time>,
-    /// The most on the page.
+    /// The page size.
     pub limit: usize,
 }
 
 impl Client {
-    /// The tokens, by name.
+    /// Lists the tokens, sorted by name.
     ///
     /// # Errors
     ///
@@ -36,26 +36,26 @@ impl Client {
         self.all(self.read("/v1/tokens")).await
     }
 
-    /// Makes a token.
+    /// Creates a token.
     ///
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn create_token(&self, wish: &TokenWish) -> Result<NewToken, Error> {
-        self.view(Ask::write(Method::POST, "/v1/tokens").json(wish)).await
+    pub async fn create_token(&self, options: &TokenWish) -> Result<NewToken, Error> {
+        self.view(Ask::write(Method::POST, "/v1/tokens").json(options)).await
     }
 
-    /// Makes a token good for nothing.
+    /// Revokes a token.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn revoke_token(&self, name: &str) -> Result<(), Error> {
-        let ask = Ask::write(Method::DELETE, format!("/v1/tokens/{}", segment(name)));
-        self.line.bytes(ask, self.deadline).await.map(drop)
+        let request = Ask::write(Method::DELETE, format!("/v1/tokens/{}", segment(name)));
+        self.line.bytes(request, self.deadline).await.map(drop)
     }
 
-    /// Whom the cluster takes this client for.
+    /// Gets this client's identity and permissions.
     ///
     /// # Errors
     ///
@@ -64,19 +64,19 @@ impl Client {
         self.view(Ask::get("/v1/auth/me")).await
     }
 
-    /// What people did, newest first.
+    /// Lists audit records, newest first.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn audit(&self, query: &AuditQuery) -> Result<Page<DeedView>, Error> {
         let AuditQuery { who, verbs, subjects, workflows, after, limit } = query;
-        let mut ask = self.read("/v1/audit").query("limit", limit).query_if("after", *after);
+        let mut request = self.read("/v1/audit").query("limit", limit).query_if("after", *after);
         let filters =
             [("who", who), ("verb", verbs), ("subject", subjects), ("workflow", workflows)];
         for (name, values) in filters {
-            ask = values.iter().fold(ask, |ask, value| ask.query(name, value));
+            request = values.iter().fold(request, |request, value| request.query(name, value));
         }
-        self.view(ask).await
+        self.view(request).await
     }
 }

@@ -13,7 +13,7 @@ use crate::view::{Put, Validity, VersionSummary, WorkflowSummary, WorkflowView};
 const YAML: &str = "application/yaml";
 
 impl Client {
-    /// A page of the workflows, by name.
+    /// Lists a page of workflows, sorted by name.
     ///
     /// # Errors
     ///
@@ -23,11 +23,11 @@ impl Client {
         token: Option<&str>,
         limit: usize,
     ) -> Result<Page<WorkflowSummary>, Error> {
-        let ask = self.read("/v1/workflows").query("limit", &limit);
-        self.view(ask.query_if("page_token", token)).await
+        let request = self.read("/v1/workflows").query("limit", &limit);
+        self.view(request.query_if("page_token", token)).await
     }
 
-    /// The newest version of a workflow.
+    /// Gets the latest version of a workflow.
     ///
     /// # Errors
     ///
@@ -36,8 +36,8 @@ impl Client {
         self.view(self.read(path(name))).await
     }
 
-    /// Puts a workflow: as a new version, unless the newest says the same. With `expected`
-    /// only if that is the newest; 0 if there must be none yet.
+    /// Stores a new version of a workflow, unless it equals the latest. `expected` is the
+    /// required latest version; 0 means that the workflow must not exist.
     ///
     /// # Errors
     ///
@@ -48,11 +48,11 @@ impl Client {
         source: &str,
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
-        let ask = Ask::write(Method::PUT, path(name)).body(YAML, source.to_owned());
-        self.view(expecting(ask, expected)).await
+        let request = Ask::write(Method::PUT, path(name)).body(YAML, source.to_owned());
+        self.view(expecting(request, expected)).await
     }
 
-    /// Has an earlier version be the newest again.
+    /// Restores an earlier version as the latest.
     ///
     /// # Errors
     ///
@@ -62,7 +62,7 @@ impl Client {
         self.view(Ask::write(Method::POST, path).json(&json!({}))).await
     }
 
-    /// Deletes a workflow and all its versions. Its runs go on, and stay.
+    /// Deletes a workflow and all its versions. Its runs continue and are kept.
     ///
     /// # Errors
     ///
@@ -72,11 +72,11 @@ impl Client {
         name: &str,
         expected: Option<VersionTag>,
     ) -> Result<(), Error> {
-        let ask = expecting(Ask::write(Method::DELETE, path(name)), expected);
-        self.line.bytes(ask, self.deadline).await.map(drop)
+        let request = expecting(Ask::write(Method::DELETE, path(name)), expected);
+        self.line.bytes(request, self.deadline).await.map(drop)
     }
 
-    /// A page of the versions of a workflow, the newest first.
+    /// Lists a page of a workflow's versions, newest first.
     ///
     /// # Errors
     ///
@@ -87,11 +87,11 @@ impl Client {
         token: Option<&str>,
         limit: usize,
     ) -> Result<Page<VersionSummary>, Error> {
-        let ask = self.read(format!("{}/versions", path(name))).query("limit", &limit);
-        self.view(ask.query_if("page_token", token)).await
+        let request = self.read(format!("{}/versions", path(name))).query("limit", &limit);
+        self.view(request.query_if("page_token", token)).await
     }
 
-    /// One version of a workflow.
+    /// Gets one version of a workflow.
     ///
     /// # Errors
     ///
@@ -100,14 +100,15 @@ impl Client {
         self.view(self.read(format!("{}/versions/{number}", path(name)))).await
     }
 
-    /// What is wrong with a document. One that is bad is no error here.
+    /// Validates a workflow file. An invalid file is reported in the result, not as an error.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn validate(&self, source: &str) -> Result<Validity, Error> {
-        let ask = Ask::write(Method::POST, "/v1/workflows/validate").body(YAML, source.to_owned());
-        self.view(ask).await
+        let request =
+            Ask::write(Method::POST, "/v1/workflows/validate").body(YAML, source.to_owned());
+        self.view(request).await
     }
 }
 
@@ -115,10 +116,10 @@ pub(super) fn path(name: &str) -> String {
     format!("/v1/workflows/{}", segment(name))
 }
 
-pub(super) fn expecting(ask: Ask, expected: Option<VersionTag>) -> Ask {
+pub(super) fn expecting(request: Ask, expected: Option<VersionTag>) -> Ask {
     match expected {
-        None => ask,
-        Some(VersionTag { version: 0, .. }) => ask.header(IF_NONE_MATCH, "*"),
-        Some(tag) => ask.header(IF_MATCH, format!("\"{tag}\"")),
+        None => request,
+        Some(VersionTag { version: 0, .. }) => request.header(IF_NONE_MATCH, "*"),
+        Some(tag) => request.header(IF_MATCH, format!("\"{tag}\"")),
     }
 }

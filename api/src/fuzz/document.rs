@@ -1,5 +1,5 @@
-//! F5: a workflow file is read or refused with a place for each mistake, in bounded time; what
-//! is read is valid, and is the same when it is read again.
+//! F5: parsing a workflow file takes bounded time and gives a workflow or positioned errors. A
+//! parsed workflow is valid, and parsing is deterministic.
 
 use quorate_fuzz::Fuzz;
 use quorate_model::workflow::Definition;
@@ -7,18 +7,18 @@ use quorate_model::workflow::Definition;
 use super::{corpus, documents};
 use crate::spec::{self, render_text};
 
-/// The input is the text, or what of it is UTF-8.
+/// Parses the input as a workflow file, replacing invalid UTF-8.
 fn read_document(input: &[u8]) -> String {
     let text = String::from_utf8_lossy(input);
     match spec::parse(&text, Some("w")) {
         Ok(parsed) => {
-            parsed.definition.validate().expect("what is read is valid");
+            parsed.definition.validate().expect("a parsed workflow is valid");
             let _shown = render_text(&parsed.warnings, "w.yaml", &text);
-            let again = spec::parse(&text, Some("w")).expect("it was read before");
-            assert_eq!(again, parsed, "it is another workflow the next time");
-            let written = serde_json::to_string(&parsed.definition).expect("it can be written");
-            let carried: Definition = serde_json::from_str(&written).expect("it can be read");
-            assert_eq!(carried, parsed.definition, "it is another workflow once it was sent");
+            let again = spec::parse(&text, Some("w")).expect("the second parse succeeds");
+            assert_eq!(again, parsed, "parsing is not deterministic");
+            let written = serde_json::to_string(&parsed.definition).expect("serialize");
+            let decoded: Definition = serde_json::from_str(&written).expect("deserialize");
+            assert_eq!(decoded, parsed.definition, "the JSON round trip changed the workflow");
             format!("read with {} warnings", parsed.warnings.len().min(1))
         }
         Err(found) => {
@@ -31,7 +31,7 @@ fn read_document(input: &[u8]) -> String {
 }
 
 #[test]
-fn no_document_makes_the_reader_panic_or_change_its_mind() {
+fn parser_is_deterministic_and_never_panics() {
     let demanded = &["read with 0", "read with 1", "refused"];
     Fuzz { corpus: corpus("document"), seeds: documents(), demanded }.run(read_document);
 }

@@ -1,4 +1,4 @@
-//! F5: a workflow file in form means what it meant, and can be drawn; nothing panics.
+//! F5: a formatted workflow file keeps its meaning and can be rendered, and nothing panics.
 
 use quorate_fuzz::Fuzz;
 
@@ -7,8 +7,8 @@ use crate::graph::{Graph, layout};
 use crate::spec;
 use crate::view::WorkflowView;
 
-/// The input is the text, or what of it is UTF-8.
-fn bring_into_form(input: &[u8]) -> String {
+/// Formats the input as a workflow file, replacing invalid UTF-8.
+fn format_document(input: &[u8]) -> String {
     let text = String::from_utf8_lossy(input);
     let formatted = match spec::format(&text, Some("w")) {
         Ok(formatted) => formatted,
@@ -20,7 +20,7 @@ fn bring_into_form(input: &[u8]) -> String {
             return "refused".to_owned();
         }
     };
-    let parsed = spec::parse(&formatted, Some("w")).expect("it is still a workflow");
+    let parsed = spec::parse(&formatted, Some("w")).expect("the formatted file parses");
     let graph = Graph::of(&WorkflowView::draft(&parsed).tasks);
     let svg = graph.svg(parsed.name.as_str(), &layout(&graph));
     let drawn = parsed.definition.tasks.iter().filter(|task| task.hook.is_none()).count();
@@ -30,7 +30,7 @@ fn bring_into_form(input: &[u8]) -> String {
 }
 
 #[test]
-fn form_is_found_or_refused_and_can_be_drawn() {
+fn file_is_rejected_or_formats_and_renders() {
     let demanded = &["formatted", "in form", "refused", "cannot be followed"];
-    Fuzz { corpus: corpus("format"), seeds: documents(), demanded }.run(bring_into_form);
+    Fuzz { corpus: corpus("format"), seeds: documents(), demanded }.run(format_document);
 }

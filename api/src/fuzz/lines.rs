@@ -1,11 +1,11 @@
-//! F9: a log is the same lines however its bytes come, and every byte of it is accounted for.
+//! F9: a log parses to the same lines however it is chunked, and no byte is lost.
 
 use quorate_fuzz::Fuzz;
 
 use super::corpus;
 use crate::lines::Lines;
 
-/// The first byte says how large the pieces are; the log follows.
+/// The first byte is the chunk size, and the rest is the log.
 fn read_log(input: &[u8]) -> String {
     let Some((&size, log)) = input.split_first() else { return "nothing".to_owned() };
     let pieces = log.chunks(usize::from(size).max(1));
@@ -14,10 +14,10 @@ fn read_log(input: &[u8]) -> String {
     expected.extend(whole.rest());
     let mut found: Vec<_> = pieces.flat_map(|piece| pieced.push(piece)).collect();
     found.extend(pieced.rest());
-    assert_eq!(found, expected, "it depends on how the bytes come");
+    assert_eq!(found, expected, "the lines depend on the chunk size");
 
     let end = found.last().map_or(0, |line| line.next);
-    assert_eq!(end, log.len() as u64, "bytes are passed over");
+    assert_eq!(end, log.len() as u64, "bytes were skipped");
     let text: usize = found.iter().map(|line| line.text.len()).sum();
     assert!(text <= log.len(), "more text than bytes");
     let is_ours = found.iter().any(|line| !line.view().ts.is_empty());
@@ -25,14 +25,14 @@ fn read_log(input: &[u8]) -> String {
     if is_ours { "lines of ours".to_owned() } else { "lines of others".to_owned() }
 }
 
-/// From where a line ends, the rest is what it was.
+/// Checks that resuming at the end of a line yields the remaining lines.
 fn resume_anywhere(log: &[u8], ends: &[u64]) {
     for (at, &end) in ends.iter().enumerate().take(4) {
-        let from = usize::try_from(end).expect("it lies in memory");
+        let from = usize::try_from(end).expect("the offset is within the log");
         let mut lines = Lines::new(end);
         let mut rest: Vec<u64> = lines.push(&log[from..]).iter().map(|line| line.next).collect();
         rest.extend(lines.rest().map(|line| line.next));
-        // The first is left out if it looks like the middle of a line.
+        // The first line is skipped if it looks like a fragment.
         let expected = &ends[at + 1..];
         assert!(rest == expected || rest == expected[1..], "{rest:?} for {expected:?}");
     }

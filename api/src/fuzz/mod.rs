@@ -1,4 +1,4 @@
-//! Broken input for what reads the texts of people and of tasks.
+//! Fuzz tests for the parsers of workflow files and task logs.
 
 mod document;
 mod format;
@@ -11,13 +11,13 @@ fn corpus(target: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/fuzz").join(target)
 }
 
-/// What the tests of the format read.
+/// Returns the seed inputs: the workflow fixtures and the examples.
 fn documents() -> Vec<Vec<u8>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let folders = [root.join("testdata/spec"), root.join("../examples")];
-    let entries = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("it is there"));
-    let mut paths: Vec<_> = entries.map(|entry| entry.expect("it can be listed").path()).collect();
+    let entries = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("open folder"));
+    let mut paths: Vec<_> = entries.map(|entry| entry.expect("list folder").path()).collect();
     paths.retain(|path| path.extension().is_some_and(|kind| kind == "yaml" || kind == "json"));
     paths.sort();
-    paths.iter().map(|path| fs::read(path).expect("it can be read")).collect()
+    paths.iter().map(|path| fs::read(path).expect("read seed file")).collect()
 }

@@ -1,15 +1,15 @@
-//! The graph in the language of Graphviz.
+//! Renders a graph in the Graphviz DOT language.
 
 use std::fmt::{self, Write};
 
 use super::Graph;
 
 impl Graph {
-    /// The graph for `dot`, under a name.
+    /// Renders the graph as a DOT digraph called `name`.
     #[must_use]
     pub fn dot(&self, name: &str) -> String {
         let mut out = String::new();
-        // A string takes all that is written to it.
+        // Writing to a `String` cannot fail.
         let _ = write(&mut out, self, name);
         out
     }

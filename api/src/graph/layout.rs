@@ -1,7 +1,7 @@
-//! Where each task stands: layers from top to bottom, few crossings.
+//! Layered graph layout, from top to bottom with few edge crossings.
 //!
-//! The crate that does it is young. It gets graphs of a bounded size, a thread of its own and a
-//! time limit; where it panics or takes too long, tasks stand in plain rows.
+//! The layout crate is immature, so it gets only graphs of bounded size, a separate thread and a
+//! timeout. If it panics or times out, tasks are placed in plain rows.
 
 use std::sync::mpsc;
 use std::thread;
@@ -12,73 +12,73 @@ use rust_sugiyama::from_vertices_and_edges;
 
 use super::{Graph, Node};
 
-/// Characters of a title that are shown.
+/// Titles are truncated to this many characters.
 pub(super) const TITLE_CHARS_MAX: usize = 28;
 
-/// The largest graph that is laid out with care; what is larger nobody reads as a picture.
+/// Maximum nodes for the layered layout. A larger picture is unreadable anyway.
 const NODES_MAX: usize = 400;
 
-/// Its edges: the time goes by them.
+/// Maximum edges for the layered layout. They determine its running time.
 const EDGES_MAX: usize = 1_200;
 
-/// How long laying out may take. A graph of usual size takes milliseconds.
+/// Timeout of the layered layout. A typical graph takes milliseconds.
 const TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The stack of the thread: the crate recurses along paths of the graph.
+/// Stack size of the layout thread. The crate recurses along paths of the graph.
 const STACK_BYTES: usize = 16 * 1024 * 1024;
 
-/// Between tasks, and between layers.
+/// Space between tasks and between layers.
 const GAP: f64 = 36.0;
 
-/// Around the whole.
+/// Space around the graph.
 const MARGIN: f64 = 12.0;
 
-/// A task's box.
+/// Dimensions of a task's box.
 const HEIGHT: f64 = 36.0;
 const CHAR_WIDTH: f64 = 7.4;
 const PADDING: f64 = 26.0;
 const WIDTH_MIN: f64 = 72.0;
 
-/// Tasks in a row where there is no better order than that of the file.
+/// Maximum tasks per row in the fallback layout.
 const ROW_MAX: usize = 12;
 
-/// A graph on a plane. Units are those of the screen; y goes down.
+/// The geometry of a graph, in pixels. The y axis points down.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Layout {
-    /// Of the whole.
+    /// Total width.
     pub width: f64,
-    /// Of the whole.
+    /// Total height.
     pub height: f64,
-    /// The boxes of the tasks, in their order.
+    /// The box of each node, in node order.
     pub nodes: Vec<Rect>,
-    /// The lines of the edges, in their order: from the bottom of one box to the top of another.
+    /// The ends of each edge, in edge order: the bottom of one box and the top of another.
     pub edges: Vec<[Point; 2]>,
 }
 
 /// A box; `x` and `y` are its upper left corner.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rect {
-    /// From the left.
+    /// Distance from the left.
     pub x: f64,
-    /// From the top.
+    /// Distance from the top.
     pub y: f64,
-    /// To the right.
+    /// Horizontal size.
     pub width: f64,
-    /// Downwards.
+    /// Vertical size.
     pub height: f64,
 }
 
-/// A place.
+/// A position in the layout.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Point {
-    /// From the left.
+    /// Distance from the left.
     pub x: f64,
-    /// From the top.
+    /// Distance from the top.
     pub y: f64,
 }
 
-/// Lays a graph out. The same graph is always laid out the same way, unless the machine is so
-/// busy that it takes too long.
+/// Lays out a graph. The result is deterministic, unless the machine is so busy that the layout
+/// times out.
 #[must_use]
 pub fn layout(graph: &Graph) -> Layout {
     let is_small = graph.nodes.len() <= NODES_MAX && graph.edges.len() <= EDGES_MAX;
@@ -86,13 +86,13 @@ pub fn layout(graph: &Graph) -> Layout {
     place(graph, centres.unwrap_or_else(|| rows(graph)))
 }
 
-/// The box of a node, without its place.
+/// Returns the width and height of a node's box.
 fn size(node: &Node) -> (f64, f64) {
     let chars = node.title.chars().count().min(TITLE_CHARS_MAX + 1);
     ((chars as f64 * CHAR_WIDTH + PADDING).max(WIDTH_MIN), HEIGHT)
 }
 
-/// The middle of each box, by Sugiyama's algorithm; `None` if that broke or took too long.
+/// Computes the center of each box with Sugiyama's algorithm. Returns `None` on panic or timeout.
 fn layered(graph: &Graph) -> Option<Vec<Point>> {
     let short = |at: usize| u32::try_from(at).ok();
     let nodes = graph.nodes.iter().enumerate();
@@ -100,23 +100,23 @@ fn layered(graph: &Graph) -> Option<Vec<Point>> {
         nodes.map(|(at, node)| Some((short(at)?, size(node)))).collect::<Option<_>>()?;
     let edges = graph.edges.iter().map(|&(from, to)| Some((short(from)?, short(to)?)));
     let edges: Vec<_> = edges.collect::<Option<_>>()?;
-    let (answer, answers) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let config = Config { vertex_spacing: GAP, ..Config::default() };
     let lay_out = move || {
         let count = nodes.len();
         let components = from_vertices_and_edges(&nodes, &edges, &config);
-        // Nobody listens once it took too long.
-        let _ = answer.send(side_by_side(count, &nodes, components));
+        // The receiver is gone after a timeout.
+        let _ = sender.send(side_by_side(count, &nodes, components));
     };
-    // A panic ends the thread, and so the channel.
+    // A panic ends the thread and closes the channel.
     thread::Builder::new().stack_size(STACK_BYTES).spawn(lay_out).ok()?;
-    answers.recv_timeout(TIME_MAX).ok()?
+    receiver.recv_timeout(TIME_MAX).ok()?
 }
 
-/// A part of a graph, as the crate answers: its nodes with their middles, its width and height.
+/// A connected component from the layout crate: its nodes with their centers, width and height.
 type Component = (Vec<(usize, (f64, f64))>, f64, f64);
 
-/// Parts of a graph that have nothing to do with each other, one beside the other.
+/// Places the connected components side by side.
 fn side_by_side(
     count: usize,
     nodes: &[(u32, (f64, f64))],
@@ -139,8 +139,8 @@ fn side_by_side(
     centres.into_iter().map(|centre| centre.filter(is_finite)).collect()
 }
 
-/// The middle of each box, in plain rows: each task below all that it needs, and no row too
-/// long.
+/// The fallback layout: rows of limited length, with each task below its dependencies. Returns the
+/// center of each box.
 fn rows(graph: &Graph) -> Vec<Point> {
     let mut depths = vec![0_usize; graph.nodes.len()];
     let mut needs: Vec<usize> = vec![0; graph.nodes.len()];
@@ -178,8 +178,7 @@ fn rows(graph: &Graph) -> Vec<Point> {
     centres
 }
 
-/// Boxes around their middles, moved so that the first begins at the margin, and the edges
-/// between them.
+/// Builds boxes around the centers, shifts them to start at the margin, and adds the edges.
 fn place(graph: &Graph, centres: Vec<Point>) -> Layout {
     let boxed = |(centre, node): (Point, &Node)| {
         let (width, height) = size(node);
@@ -220,7 +219,7 @@ mod tests {
                     || b.x + b.width <= a.x
                     || a.y + a.height <= b.y
                     || b.y + b.height <= a.y;
-                assert!(apart, "{a:?} lies on {b:?}");
+                assert!(apart, "{a:?} overlaps {b:?}");
             }
         }
         for (&(from, to), [leaves, arrives]) in graph.edges.iter().zip(edges) {
@@ -250,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_one_and_parts_are_laid_out() {
+    fn lays_out_empty_single_and_disconnected_graphs() {
         let cases = [
             graph(&[], &[]),
             graph(&["a"], &[]),
@@ -263,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_laid_out_twice_stands_where_it_stood() {
+    fn layout_is_deterministic() {
         let graph = fork(60);
         let found = layout(&graph);
         assert_sound(&graph, &found);
@@ -271,9 +270,9 @@ mod tests {
     }
 
     #[test]
-    fn a_graph_too_large_to_read_stands_in_rows() {
+    fn oversized_graph_falls_back_to_rows() {
         let graph = fork(NODES_MAX + 1);
-        assert!(layered(&fork(NODES_MAX)).is_some(), "the largest is laid out in time");
+        assert!(layered(&fork(NODES_MAX)).is_some(), "the largest allowed graph timed out");
         let found = layout(&graph);
         assert_sound(&graph, &found);
         assert_eq!(found, place(&graph, rows(&graph)));

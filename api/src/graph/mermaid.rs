@@ -1,21 +1,21 @@
-//! The graph as Mermaid, which code hosts draw in Markdown.
+//! Renders a graph as Mermaid, which code hosts display in Markdown.
 
 use std::fmt::{self, Write};
 
 use super::Graph;
 
 impl Graph {
-    /// The graph as a flowchart.
+    /// Renders the graph as a Mermaid flowchart.
     #[must_use]
     pub fn mermaid(&self) -> String {
         let mut out = String::new();
-        // A string takes all that is written to it.
+        // Writing to a `String` cannot fail.
         let _ = write(&mut out, self);
         out
     }
 }
 
-/// Nodes go by their positions: an id such as `end` is a word of the language.
+/// Nodes are named by index, because a task ID such as `end` is a Mermaid keyword.
 fn write(out: &mut String, graph: &Graph) -> fmt::Result {
     writeln!(out, "flowchart TB")?;
     for (at, node) in graph.nodes.iter().enumerate() {

@@ -1,6 +1,6 @@
-//! Workflows as pictures: where each task stands, and SVG, DOT and Mermaid of it.
+//! Lays out a workflow's task graph and renders it as SVG, DOT or Mermaid.
 //!
-//! Knows ids, titles and who comes after whom; not how a run fares.
+//! A graph has task IDs, titles and dependencies. It has no run state.
 
 mod dot;
 mod layout;
@@ -17,36 +17,35 @@ use quorate_model::Name;
 
 use crate::view::{TaskDefinitionView, TaskView};
 
-/// The tasks of a workflow, and what leads from one to another.
+/// The tasks of a workflow and their dependencies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Graph {
-    /// In the order of the file.
+    /// The tasks, in file order.
     pub nodes: Vec<Node>,
-    /// Pairs of positions: the first is needed by the second. Ascending by the second.
+    /// Node indices as `(upstream, downstream)`, sorted by the downstream index.
     pub edges: Vec<(usize, usize)>,
 }
 
 /// A task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Unique.
+    /// The unique task ID.
     pub id: String,
-    /// For people.
+    /// The human-readable title.
     pub title: String,
-    /// What it is, as `run`.
+    /// The task kind, such as `run`.
     pub kind: String,
 }
 
 impl Graph {
-    /// The graph of a workflow's tasks. Hooks are no part of it, and needs that do not exist are
-    /// passed over.
+    /// Builds the graph of a workflow. Hooks and unknown dependencies are omitted.
     #[must_use]
     pub fn of(tasks: &[TaskDefinitionView]) -> Self {
         let tasks = tasks.iter().filter(|task| task.hook.is_none());
         Self::new(tasks.map(|task| (node(&task.id, &task.title, &task.kind), &task.needs[..])))
     }
 
-    /// The same of the tasks of a run.
+    /// Builds the graph of a run.
     #[must_use]
     pub fn of_run(tasks: &[TaskView]) -> Self {
         let tasks = tasks.iter().filter(|task| task.hook.is_none());
@@ -71,7 +70,7 @@ fn node(id: &Name, title: &str, kind: &str) -> Node {
 }
 
 impl Node {
-    /// As much of its title as its box has room for.
+    /// Returns the title, truncated to fit the box.
     pub(crate) fn label(&self) -> String {
         match self.title.char_indices().nth(TITLE_CHARS_MAX) {
             Some((end, _)) => format!("{}…", &self.title[..end]),
@@ -100,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn dot_quotes_what_it_must() {
+    fn dot_quotes_and_escapes_names() {
         let expected = r#"digraph "two \"words\"" {
   rankdir=TB;
   node [shape=box, style=rounded];
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn mermaid_goes_by_positions_and_escapes_titles() {
+    fn mermaid_names_nodes_by_index_and_escapes_titles() {
         let expected = "flowchart TB\n  t0[\"a\"]\n  t1[\"b-1\"]\n  t2[\"b-2\"]\n  \
                         t3[\"Say #lt;#quot;hi#quot; #amp; bye#gt;\"]\n  t0 --> t1\n  t0 --> t2\n  \
                         t1 --> t3\n  t2 --> t3\n";

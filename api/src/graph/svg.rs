@@ -1,4 +1,4 @@
-//! The graph as an SVG document of its own: no script, no font, nothing from elsewhere.
+//! Renders a graph as a standalone SVG document, with no scripts or external resources.
 
 use std::fmt::{self, Write};
 
@@ -12,11 +12,11 @@ text{font:13px system-ui,sans-serif;fill:#1c2733;text-anchor:middle;dominant-bas
 @media(prefers-color-scheme:dark){text{fill:#e6edf3}.kind{fill:#9fb0c0}rect{fill:#1f2933}}";
 
 impl Graph {
-    /// The graph where `layout` puts it, under a title.
+    /// Renders the graph as SVG with the given title and layout.
     #[must_use]
     pub fn svg(&self, title: &str, layout: &Layout) -> String {
         let mut out = String::new();
-        // A string takes all that is written to it.
+        // Writing to a `String` cannot fail.
         let _ = write(&mut out, self, title, layout);
         out
     }
@@ -44,7 +44,7 @@ fn write(out: &mut String, graph: &Graph, title: &str, layout: &Layout) -> fmt::
     writeln!(out, "</svg>")
 }
 
-/// The path of an edge: leaves downwards and arrives from above, however far aside.
+/// Returns the SVG path of an edge: a curve that is vertical at both ends.
 pub(crate) fn curve([from, to]: &[Point; 2]) -> String {
     let bend = (to.y - from.y) / 2.0;
     let (leave, arrive) = (from.y + bend, to.y - bend);
@@ -65,7 +65,7 @@ fn write_node(out: &mut String, node: &Node, rect: Rect) -> fmt::Result {
         escaped(&node.id),
         escaped(&node.title)
     )?;
-    // What runs a script is the rule and needs no word.
+    // `run` is the usual kind, so it gets no caption.
     if node.kind == "run" {
         write!(out, "<text x=\"{middle:.1}\" y=\"{line:.1}\">{label}</text>")?;
     } else {

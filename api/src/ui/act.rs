@@ -1,4 +1,4 @@
-//! What people do by a button: a form goes to the same path of the API, field by field.
+//! Action buttons. A submitted form is forwarded, field by field, to the same path of the API.
 
 use std::fmt::Display;
 
@@ -12,39 +12,40 @@ use super::dress::Drawn;
 use super::form::{Form, back_to};
 use super::visit::{Visit, remember};
 
-/// What is filled in for an approval is named so, before its own name.
+/// Prefix of the form fields that hold an approval's inputs.
 pub(super) const INPUT: &str = "inputs.";
 
-/// Set wherever a form has it: who answers for what is held does not mean what runs by now.
+/// Sent as `true` if the form has it, so that a decision on a held task cannot affect an attempt
+/// that has started since.
 const ONLY_HELD: &str = "only_held";
 
-/// Where to go on; no field of the API.
+/// The form field with the page to return to. It is not sent to the API.
 pub(super) const BACK: &str = "back";
 
-/// A button that asks who and why before it does something.
+/// A button that asks for a name and a reason before it acts.
 #[derive(Clone, Debug, Template)]
 #[template(path = "act.html")]
 pub(super) struct Act<'a> {
     visit: &'a Visit,
     label: &'static str,
-    /// What it is done to, where its form would be taken for one that can be left.
+    /// The object, shown on the confirm button where "Cancel" could be read as closing the form.
     what: &'static str,
     path: String,
     explanation: &'static str,
-    /// Whether it cannot be taken back.
+    /// Whether the action is irreversible.
     is_grave: bool,
-    /// Presses it.
+    /// The keyboard shortcut.
     key: &'static str,
-    /// What the API calls the reason.
+    /// The name of the API field for the reason.
     said: &'static str,
-    /// What it is about besides its path.
+    /// An extra field that narrows the action.
     only: Option<(&'static str, String)>,
 }
 
 impl HtmlSafe for Act<'_> {}
 
 impl<'a> Act<'a> {
-    /// Does to one of the `runs`, `workflows` or `workers` what its label says.
+    /// Creates a button for one of `runs`, `workflows` or `workers`. The label is also the verb.
     pub(super) fn new(
         visit: &'a Visit,
         kind: &str,
@@ -57,7 +58,7 @@ impl<'a> Act<'a> {
         Self { visit, label, what, path, explanation, is_grave, key, said, only }
     }
 
-    /// Does to a task of a run what its label says.
+    /// Creates a button for a task. The label is also the verb.
     pub(super) fn task(
         visit: &'a Visit,
         run: &RunId,
@@ -69,7 +70,7 @@ impl<'a> Act<'a> {
         Self { path, said: "comment", ..Self::new(visit, "runs", run, label, explanation) }
     }
 
-    /// Says one thing more to the API.
+    /// Adds an extra field to the request.
     pub(super) fn only(self, name: &'static str, value: &impl Display) -> Self {
         Self { only: Some((name, value.to_string())), ..self }
     }
@@ -78,7 +79,7 @@ impl<'a> Act<'a> {
         Self { key, ..self }
     }
 
-    /// Names what it is done to on the last button, too.
+    /// Names the object on the confirm button.
     pub(super) fn the(self, what: &'static str) -> Self {
         Self { what, ..self }
     }
@@ -88,27 +89,27 @@ impl<'a> Act<'a> {
     }
 }
 
-/// `POST` to anything that the API can do to a run, a task, a workflow, a worker or the cluster.
+/// `POST` for any API action on a run, task, workflow, worker or the cluster.
 pub(super) async fn send(visit: Visit, form: Form) -> Drawn {
     press(&visit, &form).await
 }
 
-/// Does what the path says that a form was sent to.
+/// Forwards a form to the API route with the same path, then redirects.
 pub(super) async fn press(visit: &Visit, form: &Form) -> Drawn {
     let path = format!("/v1{}", visit.path);
     let body = Value::Object(fields(form));
-    let answer: Value = visit.console.api.send(Method::POST, &path, &[], &body).await?;
-    // Whoever began a run wants to see it.
-    let begun = answer.get("workflow").and_then(|_| answer["id"].as_str());
-    let begun = begun.map(|run| format!("/runs/{run}"));
-    let mut response = back_to(begun.as_deref().unwrap_or_else(|| form.one(BACK)));
+    let reply: Value = visit.console.api.send(Method::POST, &path, &[], &body).await?;
+    // If the action started a run, redirect to that run.
+    let started = reply.get("workflow").and_then(|_| reply["id"].as_str());
+    let started = started.map(|run| format!("/runs/{run}"));
+    let mut response = back_to(started.as_deref().unwrap_or_else(|| form.one(BACK)));
     if !form.one("by").is_empty() {
         remember(&mut response, "by", form.one("by"));
     }
     Ok(response)
 }
 
-/// The fields as the API takes them. What was left empty was not said.
+/// Converts a form to an API request body. Empty fields are omitted.
 fn fields(form: &Form) -> Map<String, Value> {
     let (mut fields, mut inputs) = (Map::new(), Map::new());
     for (name, value) in form.0.iter().filter(|(name, value)| name != BACK && !value.is_empty()) {

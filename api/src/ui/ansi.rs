@@ -1,19 +1,19 @@
-//! What a terminal would show of a line: its colours, as classes, and none of its commands.
+//! Converts ANSI colors in log lines to CSS classes, and strips all other escape sequences.
 
 use std::fmt::Write as _;
 
-/// The looks of text at a place of a log.
+/// The current text style.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Look {
     is_bold: bool,
     is_dim: bool,
-    /// 0 to 7, as the sequences number them; brighter ones look alike.
+    /// The ANSI color, 0 to 7. Bright colors map to their normal variants.
     colour: Option<u8>,
 }
 
-/// A line as HTML, which looks as the one before it ended. Text is escaped; colours become
-/// `<b class="c1">`; every other sequence, and every control character, is dropped.
-pub(super) fn html(line: &str, look: &mut Look) -> String {
+/// Renders a line as HTML, continuing the previous line's style. Text is escaped and colors become
+/// `<b class="c1">`. Other escape sequences and control characters are dropped.
+pub(super) fn html(line: &str, style: &mut Look) -> String {
     let mut out = String::with_capacity(line.len() + 16);
     let mut open = false;
     let mut chars = last_write(line).chars().peekable();
@@ -22,10 +22,10 @@ pub(super) fn html(line: &str, look: &mut Look) -> String {
             '\u{1b}' => {
                 let (end, codes) = sequence(&mut chars);
                 if end == Some('m') {
-                    let next = restyle(*look, &codes);
-                    if next != *look {
-                        close(&mut out, &mut open);
-                        *look = next;
+                    let next = restyle(*style, &codes);
+                    if next != *style {
+                        close_tag(&mut out, &mut open);
+                        *style = next;
                     }
                 }
                 continue;
@@ -33,8 +33,8 @@ pub(super) fn html(line: &str, look: &mut Look) -> String {
             char if char.is_control() && char != '\t' => continue,
             _ => {}
         }
-        if *look != Look::default() && !open {
-            begin(&mut out, *look);
+        if *style != Look::default() && !open {
+            open_tag(&mut out, *style);
             open = true;
         }
         match char {
@@ -45,11 +45,11 @@ pub(super) fn html(line: &str, look: &mut Look) -> String {
             char => out.push(char),
         }
     }
-    close(&mut out, &mut open);
+    close_tag(&mut out, &mut open);
     out
 }
 
-/// The text alone, to search in.
+/// Returns a line's text without escape sequences, for searching.
 pub(super) fn plain(line: &str) -> String {
     let mut out = String::with_capacity(line.len());
     let mut chars = last_write(line).chars().peekable();
@@ -63,18 +63,18 @@ pub(super) fn plain(line: &str) -> String {
     out
 }
 
-/// Progress bars write over themselves: what came last is what was left to see.
+/// Returns the text after the last carriage return, because progress bars overwrite themselves.
 fn last_write(line: &str) -> &str {
     let line = line.trim_end_matches('\r');
     line.rsplit('\r').next().unwrap_or(line)
 }
 
-/// Reads a sequence behind its escape: how it ends, and its numbers.
+/// Parses the sequence after an escape character. Returns its final character and its parameters.
 fn sequence(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> (Option<char>, Vec<u8>) {
     let mut codes = String::new();
     match chars.next() {
         Some('[') => {}
-        // A title or a link: goes on to a bell or a backslash.
+        // An OSC sequence (a title or link) ends with BEL or a backslash.
         Some(']') => {
             while chars.next().is_some_and(|char| char != '\u{7}' && char != '\\') {}
             return (None, Vec::new());
@@ -88,27 +88,27 @@ fn sequence(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> (Option<cha
     (chars.next(), codes)
 }
 
-fn restyle(mut look: Look, codes: &[u8]) -> Look {
+fn restyle(mut style: Look, codes: &[u8]) -> Look {
     let mut codes = codes.iter().copied();
     while let Some(code) = codes.next() {
         match code {
-            0 => look = Look::default(),
-            1 => look.is_bold = true,
-            2 => look.is_dim = true,
-            22 => (look.is_bold, look.is_dim) = (false, false),
-            30..=37 => look.colour = Some(code - 30),
-            90..=97 => look.colour = Some(code - 90),
-            39 => look.colour = None,
-            38 => look.colour = nearest(&mut codes),
-            // That of the ground is not shown.
+            0 => style = Look::default(),
+            1 => style.is_bold = true,
+            2 => style.is_dim = true,
+            22 => (style.is_bold, style.is_dim) = (false, false),
+            30..=37 => style.colour = Some(code - 30),
+            90..=97 => style.colour = Some(code - 90),
+            39 => style.colour = None,
+            38 => style.colour = nearest(&mut codes),
+            // Background colors are ignored.
             48 => drop(nearest(&mut codes)),
             _ => {}
         }
     }
-    look
+    style
 }
 
-/// That of the eight which is most like one of 256, or of all; `None` for a grey.
+/// Maps a 256-color or RGB value to the nearest of the eight basic colors, or `None` for gray.
 fn nearest(codes: &mut impl Iterator<Item = u8>) -> Option<u8> {
     let parts = match (codes.next()?, codes.next()?) {
         (5, code @ 0..16) => return Some(code % 8),
@@ -122,15 +122,15 @@ fn nearest(codes: &mut impl Iterator<Item = u8>) -> Option<u8> {
     Some(red | green << 1 | blue << 2).filter(|colour| (1..7).contains(colour))
 }
 
-fn begin(out: &mut String, look: Look) {
-    let colour = look.colour.map(|colour| format!("c{colour} ")).unwrap_or_default();
+fn open_tag(out: &mut String, style: Look) {
+    let colour = style.colour.map(|colour| format!("c{colour} ")).unwrap_or_default();
     let (bold, dim) =
-        (if look.is_bold { "bold " } else { "" }, if look.is_dim { "dim" } else { "" });
-    // A string takes all that is written to it.
+        (if style.is_bold { "bold " } else { "" }, if style.is_dim { "dim" } else { "" });
+    // Writing to a `String` cannot fail.
     let _ = write!(out, "<b class=\"{}\">", format!("{colour}{bold}{dim}").trim_end());
 }
 
-fn close(out: &mut String, open: &mut bool) {
+fn close_tag(out: &mut String, open: &mut bool) {
     if std::mem::take(open) {
         out.push_str("</b>");
     }
@@ -159,8 +159,8 @@ mod tests {
         for (line, expected) in cases {
             assert_eq!(html(line, &mut Look::default()), expected, "{line:?}");
         }
-        let mut look = Look::default();
-        let lines = ["\u{1b}[32mone", "two\u{1b}[0m", "three"].map(|line| html(line, &mut look));
+        let mut style = Look::default();
+        let lines = ["\u{1b}[32mone", "two\u{1b}[0m", "three"].map(|line| html(line, &mut style));
         assert_eq!(lines, ["<b class=\"c2\">one</b>", "<b class=\"c2\">two</b>", "three"]);
         assert_eq!(plain("\u{1b}[31merror\u{1b}[0m: <x>"), "error: <x>");
     }

@@ -1,4 +1,4 @@
-//! The API of this very process, asked without a network.
+//! An in-process client for this server's API.
 
 use std::net::SocketAddr;
 
@@ -16,17 +16,17 @@ use crate::error::{Code, Failure, Problem};
 use crate::gate;
 use crate::site::cookie;
 
-/// Asks the routes of `/v1`, for somebody.
+/// Calls the `/v1` routes on behalf of a console user.
 #[derive(Clone, Debug)]
 pub(super) struct Api {
     router: Router,
-    /// What they signed in with.
+    /// The user's token.
     token: Option<HeaderValue>,
-    /// Where their browser is.
+    /// The address of the user's browser.
     from: Option<ConnectInfo<SocketAddr>>,
 }
 
-/// Why there is no page: what the API, or the console itself, has to say instead.
+/// An error from the API or the console, shown instead of the page.
 #[derive(Clone, Debug)]
 pub(super) struct Trouble(pub(super) Box<Problem>);
 
@@ -35,21 +35,21 @@ impl Api {
         Self { router, token: None, from: None }
     }
 
-    /// The same for whoever has sent a request.
+    /// Returns a client with the token and address of a request's sender.
     pub(super) fn on_behalf_of(&self, parts: &Parts) -> Self {
         let token = cookie(&parts.headers, gate::COOKIE);
         let from = parts.extensions.get().copied();
         Self { from, ..self.clone() }.with_token(token.as_deref())
     }
 
-    /// The same for whoever has this token.
+    /// Replaces the token.
     pub(super) fn with_token(self, token: Option<&str>) -> Self {
-        // What cannot be in a header is no token, and then there is none.
+        // A token that is not a valid header value is treated as missing.
         let token = token.and_then(|token| HeaderValue::from_str(&format!("Bearer {token}")).ok());
         Self { token, ..self }
     }
 
-    /// Reads something.
+    /// Sends a `GET` request and parses the JSON response.
     pub(super) async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -58,17 +58,17 @@ impl Api {
         parse(self.open(path, query).await?).await
     }
 
-    /// Reads something whose answer may be long.
+    /// Sends a `GET` request and returns the response for streaming.
     pub(super) async fn open(
         &self,
         path: &str,
         query: &[(&str, &str)],
     ) -> Result<Response, Trouble> {
         let uri = with_query(path, query);
-        self.ask(Method::GET, &uri, &[], Body::empty()).await
+        self.call(Method::GET, &uri, &[], Body::empty()).await
     }
 
-    /// Changes something.
+    /// Sends a write request with a JSON body.
     pub(super) async fn send<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -78,7 +78,7 @@ impl Api {
     ) -> Result<T, Trouble> {
         let mut all = vec![(header::CONTENT_TYPE, "application/json")];
         all.extend_from_slice(headers);
-        parse(self.ask(method, path, &all, Body::from(body.to_string())).await?).await
+        parse(self.call(method, path, &all, Body::from(body.to_string())).await?).await
     }
 
     /// Sends a workflow file.
@@ -89,10 +89,10 @@ impl Api {
         headers: &[(HeaderName, &str)],
         text: &str,
     ) -> Result<T, Trouble> {
-        parse(self.ask(method, path, headers, Body::from(text.to_owned())).await?).await
+        parse(self.call(method, path, headers, Body::from(text.to_owned())).await?).await
     }
 
-    async fn ask(
+    async fn call(
         &self,
         method: Method,
         uri: &str,
@@ -110,11 +110,11 @@ impl Api {
             request = request.extension(from);
         }
         let request = request.body(body).map_err(|error| {
-            // What a path of the console names can be no more than what the API takes.
+            // A console path that makes an invalid API path is the user's error.
             Failure::new(Code::BadPath, format!("invalid path {uri}: {error}"))
         })?;
-        let answered = self.router.clone().oneshot(request).await;
-        let response = answered.unwrap_or_else(|never| match never {});
+        let result = self.router.clone().oneshot(request).await;
+        let response = result.unwrap_or_else(|never| match never {});
         if response.status().is_success() {
             return Ok(response);
         }
@@ -133,7 +133,7 @@ async fn parse<T: DeserializeOwned>(response: Response) -> Result<T, Trouble> {
         |error: String| Failure::new(Code::Internal, format!("invalid API response: {error}"));
     let body = to_bytes(response.into_body(), usize::MAX).await;
     let body = body.map_err(|error| broken(error.to_string()))?;
-    // Nothing to say is `null`.
+    // An empty body is parsed as `null`.
     let body = if body.is_empty() { &b"null"[..] } else { &body[..] };
     Ok(serde_json::from_slice(body).map_err(|error| broken(error.to_string()))?)
 }
@@ -145,7 +145,7 @@ impl From<Failure> for Trouble {
 }
 
 impl IntoResponse for Trouble {
-    /// Only carries it: the outermost layer knows who asks, and draws the page.
+    /// Only attaches the error. The outermost layer knows the user and renders the error page.
     fn into_response(self) -> Response {
         let mut response = Response::default();
         response.extensions_mut().insert(self);

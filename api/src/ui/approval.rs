@@ -1,4 +1,4 @@
-//! What waits for a person, whatever run it belongs to.
+//! The approvals page: tasks of all runs that wait for a person.
 
 use askama::Template;
 use futures_util::future::try_join_all;
@@ -20,7 +20,7 @@ use crate::view::{RunView, TaskView};
 #[template(path = "approvals.html")]
 struct ApprovalsPage<'a> {
     visit: &'a Visit,
-    /// Each run with what it asks.
+    /// Each run with its pending approvals.
     runs: Vec<(RunView, Vec<Question<'a>>)>,
     next: Option<String>,
 }
@@ -30,12 +30,12 @@ pub(super) async fn page(visit: Visit) -> Drawn {
     let query = [("asking", "true"), ("limit", "20")];
     let runs: Page<RunView> = visit.get_page("/v1/runs", &query).await?;
     let visit = &visit;
-    let asked = runs.items.into_iter().map(|run| async move {
+    let pending = runs.items.into_iter().map(|run| async move {
         let questions = Question::all(visit, &run).await?;
         Ok::<_, Trouble>((run, questions))
     });
-    let runs_asked = try_join_all(asked).await?;
-    draw(&ApprovalsPage { visit, runs: runs_asked, next: runs.next_page_token })
+    let with_questions = try_join_all(pending).await?;
+    draw(&ApprovalsPage { visit, runs: with_questions, next: runs.next_page_token })
 }
 
 #[derive(Template)]
@@ -47,14 +47,14 @@ struct RefusedPage<'a> {
     questions: Vec<Question<'a>>,
 }
 
-/// `POST /runs/{run}/tasks/{task}/approve`: what is wrong with an answer is said at its fields.
+/// `POST /runs/{run}/tasks/{task}/approve`. Validation errors are shown next to their fields.
 pub(super) async fn answer(At((run, task)): At<(RunId, Name)>, visit: Visit, form: Form) -> Drawn {
     let problem = match act::press(&visit, &form).await {
         Err(Trouble(problem)) if !problem.errors.is_empty() => problem,
         done => return done,
     };
     let task: TaskView = visit.get(&format!("/v1/runs/{run}/tasks/{task}"), &[]).await?;
-    let asked = Question::of(&visit, run, std::slice::from_ref(&task));
-    let questions = asked.into_iter().map(|one| one.refused(&form, &problem)).collect();
+    let pending = Question::of(&visit, run, std::slice::from_ref(&task));
+    let questions = pending.into_iter().map(|one| one.refused(&form, &problem)).collect();
     draw(&RefusedPage { visit: &visit, run, problem: &problem, questions })
 }

@@ -1,4 +1,4 @@
-//! The stylesheet and the scripts: parts of the binary.
+//! Static assets, embedded in the binary.
 
 use std::sync::LazyLock;
 
@@ -13,7 +13,7 @@ use crate::error::{Code, Failure};
 const JS: &str = "text/javascript; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 
-/// Name, media type, text.
+/// The name, media type and contents of each asset.
 const ASSETS: [(&str, &str, &str); 10] = [
     ("style.css", CSS, include_str!("../../ui/style.css")),
     ("icon.svg", "image/svg+xml", include_str!("../../ui/icon.svg")),
@@ -27,25 +27,25 @@ const ASSETS: [(&str, &str, &str); 10] = [
     ("docs.css", CSS, include_str!("../../ui/docs.css")),
 ];
 
-/// For what is the same for everybody: a browser keeps it, and asks each time whether it still is.
+/// For responses that are the same for all users: browsers cache them but always revalidate.
 pub(super) const KEPT: (HeaderName, &str) = (header::CACHE_CONTROL, "no-cache");
 
-/// Names all of them as they are now.
+/// One entity tag for all assets.
 static TAG: LazyLock<String> = LazyLock::new(|| {
     let all: String = ASSETS.iter().map(|asset| asset.2).collect();
     format!("\"{:016x}\"", xxh3_64(all.as_bytes()))
 });
 
-/// `GET /assets/{name}`. Browsers ask each time whether it is still the same: an upgrade is seen
-/// at once, and the answer is a header.
+/// `GET /assets/{name}`. Browsers revalidate on every use, so an upgrade takes effect immediately.
+/// An unchanged asset costs only a 304 response.
 pub(super) async fn get(Path(name): Path<String>, headers: HeaderMap) -> Drawn {
     let found = ASSETS.iter().find(|asset| asset.0 == name);
     let Some(&(_, media, text)) = found else {
         return Err(Failure::new(Code::NoSuchRoute, format!("/assets/{name} not found")).into());
     };
-    let told = [(header::ETAG, TAG.as_str()), (header::CONTENT_TYPE, media), KEPT];
+    let response_headers = [(header::ETAG, TAG.as_str()), (header::CONTENT_TYPE, media), KEPT];
     let is_known = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| *tag == **TAG);
     let response: Response =
         if is_known { StatusCode::NOT_MODIFIED.into_response() } else { text.into_response() };
-    Ok((told, response).into_response())
+    Ok((response_headers, response).into_response())
 }

@@ -9,7 +9,7 @@ use super::visit::Visit;
 use crate::page::Page;
 use crate::view::DeedView;
 
-/// What the trail is filtered by, and what that is called.
+/// The query parameter and label of each filter.
 const FILTERS: [(&str, &str); 3] =
     [("who", "Token"), ("subject", "Resource (run/ID, secret)"), ("workflow", "Workflow")];
 
@@ -24,14 +24,14 @@ struct AuditPage<'a> {
 /// `GET /audit`.
 pub(super) async fn page(visit: Visit) -> Drawn {
     let names = FILTERS.iter().map(|(name, _)| *name).chain(["page_token"]);
-    let asked = names.map(|name| (name, visit.asked(name)));
-    let query: Vec<_> = asked.filter(|(_, value)| !value.is_empty()).collect();
+    let filters = names.map(|name| (name, visit.asked(name)));
+    let query: Vec<_> = filters.filter(|(_, value)| !value.is_empty()).collect();
     let deeds = visit.get("/v1/audit", &query).await?;
     draw(&AuditPage { visit: &visit, filters: &FILTERS, deeds })
 }
 
 impl AuditPage<'_> {
-    /// The same with the ends of ids, which tell them apart.
+    /// Shortens the run IDs in a subject to their distinctive last digits.
     fn short(subject: &str) -> String {
         let part = |part: &str| match part.parse::<RunId>() {
             Ok(id) => mark::short(&id),
@@ -40,7 +40,7 @@ impl AuditPage<'_> {
         subject.split('/').map(part).collect::<Vec<_>>().join("/")
     }
 
-    /// Where what was done something to can be looked at.
+    /// Returns the console path of a subject, if it has a page.
     fn path(subject: &str) -> Option<String> {
         let (kind, id) = subject.split_once('/')?;
         match kind {

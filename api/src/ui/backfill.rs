@@ -1,4 +1,4 @@
-//! Backfills: those that there are, and a calendar of what one would run.
+//! The backfills page: the list of backfills, and a calendar preview of a new one.
 
 use askama::Template;
 use axum::http::Method;
@@ -17,8 +17,8 @@ use crate::page::Page;
 use crate::time::Time;
 use crate::view::{BackfillAccepted, BackfillView, InstantView, ScheduleView};
 
-/// What is asked of whoever wants one.
-const WISHES: [&str; 4] = ["schedule", "from", "to", "parallel"];
+/// The fields of the backfill form.
+const FIELDS: [&str; 4] = ["schedule", "from", "to", "parallel"];
 
 #[derive(Template)]
 #[template(path = "backfills.html")]
@@ -26,24 +26,24 @@ struct BackfillsPage<'a> {
     visit: &'a Visit,
     backfills: Page<BackfillView>,
     schedules: Page<ScheduleView>,
-    /// What the wish of the query comes to.
+    /// The preview of the backfill described by the query.
     plan: Option<Plan>,
     problem: Option<Box<Problem>>,
 }
 
 impl BackfillsPage<'_> {
     fn wishes() -> [&'static str; 4] {
-        WISHES
+        FIELDS
     }
 
-    /// An instant by the clocks of the schedule that it is of.
+    /// Converts a time to the time zone of the backfill's schedule.
     fn local(&self, backfill: &BackfillView, at: &Time) -> InstantView {
         let schedule = self.schedules.items.iter().find(|known| known.id == backfill.schedule);
         let zone = schedule.and_then(|known| Zone::named(&known.timezone));
         InstantView::of(at.0, &zone.unwrap_or_default())
     }
 
-    /// The way to the runs about an instant: their ids begin with it.
+    /// Links to the runs for a scheduled time. Their IDs start with that timestamp.
     fn runs(backfill: &BackfillView, at: &Time) -> String {
         format!("/runs?workflow={}&id={:012x}", backfill.schedule.workflow, at.0.0)
     }
@@ -54,13 +54,13 @@ struct Plan {
     calendar: Calendar,
 }
 
-/// `GET /backfills`; with a wish in its query it shows what that would run.
+/// `GET /backfills`. Also previews a backfill if the query describes one.
 pub(super) async fn list(visit: Visit) -> Drawn {
     let backfills = visit.get("/v1/backfills", &[("limit", "1000")]).await?;
     let schedules = visit.get("/v1/schedules", &[("limit", "1000")]).await?;
     let (mut plan, mut problem) = (None, None);
     if !visit.asked("from").is_empty() {
-        let body = wish(|name| visit.asked(name));
+        let body = request_body(|name| visit.asked(name));
         let path = "/v1/backfills?dry_run=true";
         match visit.console.api.send::<Page<InstantView>>(Method::POST, path, &[], &body).await {
             Ok(instants) => {
@@ -74,22 +74,22 @@ pub(super) async fn list(visit: Visit) -> Drawn {
     draw(&BackfillsPage { visit: &visit, backfills, schedules, plan, problem })
 }
 
-/// `POST /backfills`: starts what was shown.
+/// `POST /backfills`: starts the previewed backfill.
 pub(super) async fn start(visit: Visit, form: Form) -> Drawn {
-    let mut body = wish(|name| form.one(name));
+    let mut body = request_body(|name| form.one(name));
     body["by"] = Value::from(visit.by.as_str());
     let api = &visit.console.api;
     api.send::<BackfillAccepted>(Method::POST, "/v1/backfills", &[], &body).await?;
     Ok(back_to("/backfills"))
 }
 
-/// The wish as the API takes it. What was left empty was not said.
-fn wish<'a>(said: impl Fn(&'static str) -> &'a str) -> Value {
+/// Builds the API request body from the form. Empty fields are omitted.
+fn request_body<'a>(field: impl Fn(&'static str) -> &'a str) -> Value {
     let mut body = json!({});
-    for name in WISHES {
-        let text = said(name);
+    for name in FIELDS {
+        let text = field(name);
         if !text.is_empty() {
-            // What is no number is refused by the API, in its words.
+            // An invalid number is passed on, so that the API reports the error.
             let number = text.parse::<u32>().ok().filter(|_| name == "parallel");
             body[name] = number.map_or_else(|| Value::from(text), Value::from);
         }

@@ -1,7 +1,7 @@
-//! Tells a page that what it shows may have changed; it asks for itself again then.
+//! Live reload: notifies a page that its content may have changed, so that it fetches itself again.
 //!
-//! So a page is drawn in one place, whoever it is for, and what happens a thousand times a
-//! second costs a browser no more than what it can show.
+//! All rendering therefore stays on the server, and a thousand events per second cost a browser no
+//! more than the updates it can display.
 
 use std::io;
 use std::sync::Arc;
@@ -23,18 +23,18 @@ use crate::edge::Edge;
 use crate::error::{Code, Failure};
 use crate::feed::Topic;
 
-/// How often a bell shows that it hangs; a page takes three times as much for a broken line.
-const SIGN_EVERY: Duration = Duration::from_secs(5);
+/// Heartbeat interval. A page treats three times this much silence as a lost connection.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often it looks who leads and who votes, which no event tells.
-const LEADER_EVERY: Duration = Duration::from_millis(250);
+/// How often to poll the leader and the voters, whose changes produce no events.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Between two rings: a page is not drawn more often than the eye can follow.
-const REST: Duration = Duration::from_millis(50);
+/// Minimum time between notifications. Faster updates would be unreadable.
+const NOTIFY_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
-/// `GET /bell?topic=run:ID`, also `runs`, `workflows`, `schedules`, `workers`, `settings`,
-/// `quorum`, `cluster` and `all`: a line with a word on it for each change, an empty one now and
-/// then.
+/// `GET /bell?topic=run:ID`. The other topics are `runs`, `workflows`, `schedules`, `workers`,
+/// `settings`, `quorum`, `cluster` and `all`. Streams the line `changed` for each change, and an
+/// empty line as a heartbeat.
 pub(super) async fn ring(State(console): State<Console>, visit: Visit) -> Drawn {
     let topic = match visit.asked("topic").split_once(':') {
         Some(("run", id)) => {
@@ -47,7 +47,7 @@ pub(super) async fn ring(State(console): State<Console>, visit: Visit) -> Drawn 
             "workflows" => Topic::Workflows,
             "schedules" => Topic::Schedules,
             "workers" => Topic::Workers,
-            // Who fills in a form wants to know whether it can be sent, and of little else.
+            // Pages with forms need only quorum changes, so they use a quiet topic.
             "settings" | "quorum" => Topic::Settings,
             _ => Topic::All,
         },
@@ -56,7 +56,7 @@ pub(super) async fn ring(State(console): State<Console>, visit: Visit) -> Drawn 
     let bell = Bell {
         changes: edge.feed.watch(topic),
         topic,
-        // No event tells who falls silent.
+        // No event reports an unresponsive member, so the cluster page reloads on every heartbeat.
         sign: if visit.asked("topic") == "cluster" { "changed\n" } else { "\n" },
         cluster: cluster(&edge),
         sign_at: Instant::now(),
@@ -71,13 +71,13 @@ pub(super) async fn ring(State(console): State<Console>, visit: Visit) -> Drawn 
 struct Bell {
     edge: Arc<Edge>,
     topic: Topic,
-    /// Shows that it hangs.
+    /// The heartbeat line.
     sign: &'static str,
     changes: watch::Receiver<()>,
     cluster: (Option<u64>, bool, usize),
-    /// When to show that it hangs.
+    /// When the next heartbeat is due.
     sign_at: Instant,
-    /// It does not ring before.
+    /// The earliest time for the next notification.
     rests_until: Instant,
     _permit: OwnedSemaphorePermit,
 }
@@ -86,10 +86,10 @@ impl Bell {
     async fn next(mut self) -> Option<(io::Result<Bytes>, Self)> {
         loop {
             if Instant::now() >= self.sign_at {
-                self.sign_at = Instant::now() + SIGN_EVERY;
+                self.sign_at = Instant::now() + HEARTBEAT_INTERVAL;
                 return Some((Ok(Bytes::from_static(self.sign.as_bytes())), self));
             }
-            let until = self.sign_at.min(Instant::now() + LEADER_EVERY);
+            let until = self.sign_at.min(Instant::now() + LEADER_POLL_INTERVAL);
             let has_changed = match timeout_at(until, self.changes.changed()).await {
                 Ok(Ok(())) => true,
                 Ok(Err(_)) => {
@@ -102,7 +102,7 @@ impl Bell {
             if has_changed || cluster != self.cluster {
                 self.cluster = cluster;
                 sleep_until(self.rests_until).await;
-                self.rests_until = Instant::now() + REST;
+                self.rests_until = Instant::now() + NOTIFY_INTERVAL_MIN;
                 self.changes.mark_unchanged();
                 return Some((Ok(Bytes::from_static(b"changed\n")), self));
             }
@@ -110,7 +110,7 @@ impl Bell {
     }
 }
 
-/// Who leads, whether they can, and how many vote.
+/// Returns the leader, whether there is a quorum, and the number of voters.
 fn cluster(edge: &Edge) -> (Option<u64>, bool, usize) {
     let cluster = edge.backend.cluster();
     let voters = cluster.members.iter().filter(|member| member.voter).count();

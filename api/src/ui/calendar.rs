@@ -1,4 +1,4 @@
-//! Days of runs, month by month.
+//! A calendar of runs per day.
 
 use std::collections::BTreeMap;
 
@@ -6,17 +6,17 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use jiff::civil::Date;
 
-/// Months that are drawn: two years at a glance. Those that come later are counted.
+/// Maximum months shown. Runs in later months are only counted.
 const MONTHS_MAX: usize = 24;
 
-/// Months with their days, and how often something runs on each.
+/// Months with the number of runs on each day.
 #[derive(Clone, Debug, Template)]
 #[template(path = "calendar.html")]
 pub(super) struct Calendar {
     months: Vec<Month>,
-    /// The colour of days on which none failed.
+    /// The state that colors days without failures.
     good: &'static str,
-    /// Runs in months that are not drawn.
+    /// Number of runs in months that are not shown.
     more: u32,
 }
 
@@ -25,7 +25,7 @@ impl HtmlSafe for Calendar {}
 #[derive(Clone, Debug)]
 struct Month {
     name: String,
-    /// Days before the first of the month in its first week.
+    /// Number of empty cells before the first day of the month.
     lead: usize,
     days: Vec<Day>,
 }
@@ -37,18 +37,18 @@ struct Day {
 }
 
 impl Day {
-    /// Gives it its colour.
+    /// Returns the state that determines the day's color.
     fn state(&self, good: &'static str) -> &'static str {
         if self.failed > 0 { "failed" } else { good }
     }
 }
 
 impl Calendar {
-    /// What stands above the days.
+    /// Column headings.
     const WEEK: [&str; 7] = ["M", "T", "W", "T", "F", "S", "S"];
 
-    /// Of days, or of instants as the clocks of their schedule show them, in any order; each with
-    /// how many runs there are, and how many failed. `good` is the state that the others show.
+    /// Builds a calendar from `(date or local time, runs, failed runs)`, in any order. `good` is
+    /// the state shown for days without failures.
     pub(super) fn of<'a>(
         good: &'static str,
         runs: impl IntoIterator<Item = (&'a str, u32, u32)>,
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_stand_under_their_weekday() {
+    fn days_align_with_their_weekday() {
         let calendar = Calendar::of(
             "succeeded",
             [
@@ -91,7 +91,7 @@ mod tests {
             ],
         );
         let [november, december] = &calendar.months[..] else { panic!("{calendar:?}") };
-        // The first of November 2026 is a Sunday, that of December a Tuesday.
+        // 1 November 2026 is a Sunday, and 1 December is a Tuesday.
         assert_eq!((november.lead, november.days.len(), november.days[29].runs), (6, 30, 2));
         assert_eq!((december.lead, december.days.len(), december.days[0].runs), (1, 31, 1));
         assert_eq!(

@@ -1,4 +1,4 @@
-//! The channels on which people and programs are told what has happened, and how they are doing.
+//! The notification channels page, with each channel's delivery status.
 
 use askama::Template;
 

@@ -1,4 +1,4 @@
-//! The cluster: who is in it, who leads, and what it can survive.
+//! The cluster page: members, leader and fault tolerance.
 
 use askama::Template;
 
@@ -10,8 +10,8 @@ use super::vital::{self, Vital};
 use crate::page::Page;
 use crate::view::{ClusterView, MemberView};
 
-/// How long a member may say nothing to the leader, which asks several times a second, before it
-/// is taken for dead, in milliseconds.
+/// A member counts as unreachable after this many milliseconds without a response. The leader
+/// sends several heartbeats per second.
 const SILENT_MS: u64 = 2_000;
 
 #[derive(Template)]
@@ -19,7 +19,7 @@ const SILENT_MS: u64 = 2_000;
 struct ClusterPage<'a> {
     visit: &'a Visit,
     cluster: &'a ClusterView,
-    /// With what the leader knows of them.
+    /// The members, including details that only the leader knows.
     members: Vec<MemberView>,
     chart: Option<Chart>,
 }
@@ -36,8 +36,8 @@ impl ClusterPage<'_> {
         self.members.iter().filter(|member| member.voter).count()
     }
 
-    /// Whether the leader hears nothing of it. Where nobody can tell, nobody is silent, and whoever
-    /// draws the page is not.
+    /// Whether the leader has lost contact with a member. Always false for this node, and if no
+    /// contact times are known.
     fn is_silent(&self, member: &MemberView) -> bool {
         member.id != self.cluster.node
             && self.members.iter().any(|member| member.last_contact_ms.is_some())
@@ -49,7 +49,7 @@ impl ClusterPage<'_> {
         silent.map(|member| member.id).collect()
     }
 
-    /// Gives the verdict its colour.
+    /// Returns the state that determines the summary's color.
     fn state(&self) -> &'static str {
         match (self.visit.can_change(), self.silent().is_empty()) {
             (false, _) => "failed",
@@ -58,7 +58,7 @@ impl ClusterPage<'_> {
         }
     }
 
-    /// What stands and what may fall, in a sentence or two.
+    /// Summarizes the cluster's health and fault tolerance.
     fn verdict(&self) -> String {
         let (voters, silent) = (self.voters(), self.silent());
         let quorum = voters / 2 + 1;
@@ -66,7 +66,11 @@ impl ClusterPage<'_> {
             (true, 1) => "Single voter, no fault tolerance. Add two more nodes.".to_owned(),
             (true, _) => {
                 let spare = (voters - silent.len()).saturating_sub(quorum);
-                format!("{} {}", answering(voters, &silent), surviving(spare, silent.is_empty()))
+                format!(
+                    "{} {}",
+                    describe_reachability(voters, &silent),
+                    describe_tolerance(spare, silent.is_empty())
+                )
             }
             (false, 1) => {
                 "No quorum. Writes are blocked until the only voter is reachable.".to_owned()
@@ -78,12 +82,12 @@ impl ClusterPage<'_> {
         }
     }
 
-    /// How many entries a member is behind the log of the leader, which alone knows.
+    /// Returns how many entries a member lags behind. Only the leader knows this.
     fn lag(&self, member: &MemberView) -> Option<u64> {
         Some(self.cluster.last_index.saturating_sub(member.matched_index?))
     }
 
-    /// Hundredths of the disk that are taken.
+    /// Returns the disk usage in percent.
     fn disk_taken(&self) -> u64 {
         let storage = &self.cluster.storage;
         let taken = storage.bytes_total.saturating_sub(storage.bytes_free);
@@ -91,22 +95,22 @@ impl ClusterPage<'_> {
     }
 }
 
-/// Who of the voters answers.
-fn answering(voters: usize, silent: &[u64]) -> String {
-    let answer = voters - silent.len();
+/// Describes which voters are reachable.
+fn describe_reachability(voters: usize, silent: &[u64]) -> String {
+    let reachable = voters - silent.len();
     let names: Vec<String> = silent.iter().map(u64::to_string).collect();
     match names.len() {
         0 => format!("All {voters} voters are reachable."),
-        1 => format!("{answer} of {voters} voters are reachable; node {} is not.", names[0]),
+        1 => format!("{reachable} of {voters} voters are reachable; node {} is not.", names[0]),
         _ => format!(
-            "{answer} of {voters} voters are reachable; nodes {} are not.",
+            "{reachable} of {voters} voters are reachable; nodes {} are not.",
             names.join(" and ")
         ),
     }
 }
 
-/// What becomes of the cluster when more of them die.
-fn surviving(spare: usize, is_whole: bool) -> String {
+/// Describes how many more failures the cluster tolerates.
+fn describe_tolerance(spare: usize, is_whole: bool) -> String {
     match (spare, is_whole) {
         (0, true) => "Any failure would lose quorum. Add another node.".to_owned(),
         (0, false) => "One more failure would lose quorum.".to_owned(),
@@ -123,16 +127,20 @@ mod tests {
 
     #[test]
     fn fault_tolerance_counts_only_reachable_voters() {
-        let said = |voters: usize, silent: &[u64]| {
+        let summary = |voters: usize, silent: &[u64]| {
             let spare = voters - silent.len() - (voters / 2 + 1);
-            format!("{} {}", answering(voters, silent), surviving(spare, silent.is_empty()))
+            format!(
+                "{} {}",
+                describe_reachability(voters, silent),
+                describe_tolerance(spare, silent.is_empty())
+            )
         };
-        assert_eq!(said(3, &[]), "All 3 voters are reachable. The cluster tolerates 1 failure.");
+        assert_eq!(summary(3, &[]), "All 3 voters are reachable. The cluster tolerates 1 failure.");
         let one_less =
             "2 of 3 voters are reachable; node 1 is not. One more failure would lose quorum.";
-        assert_eq!(said(3, &[1]), one_less);
+        assert_eq!(summary(3, &[1]), one_less);
         let one_more =
             "4 of 5 voters are reachable; node 2 is not. The cluster tolerates 1 more failure.";
-        assert_eq!(said(5, &[2]), one_more);
+        assert_eq!(summary(5, &[2]), one_more);
     }
 }

@@ -1,5 +1,5 @@
-//! The description of the API for people: Swagger UI, which comes with a crate and is a part of the
-//! binary, so nothing is loaded from elsewhere.
+//! The API reference page. Swagger UI is embedded in the binary from a crate, so the page loads no
+//! external resources.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -17,11 +17,11 @@ use super::visit::Visit;
 use crate::error::{Code, Failure};
 use crate::v1::OPENAPI;
 
-/// It writes its own styles and has its pictures within them; otherwise as for every page.
+/// The console's content security policy, relaxed for Swagger UI's inline styles and images.
 const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
                       object-src 'none'; base-uri 'none'; frame-ancestors 'none'";
 
-/// What the page needs of the archive.
+/// The files that the page needs from the Swagger UI zip archive.
 const FILES: [(&str, &str); 2] = [
     ("swagger-ui.css", "text/css; charset=utf-8"),
     ("swagger-ui-bundle.js", "text/javascript; charset=utf-8"),
@@ -31,11 +31,11 @@ const FILES: [(&str, &str); 2] = [
 #[template(path = "docs.html")]
 struct DocsPage<'a> {
     theme: &'a str,
-    /// For those without scripts.
+    /// The fallback for browsers without JavaScript.
     routes: &'a [Route],
 }
 
-/// What can be asked.
+/// An API operation.
 #[derive(Debug)]
 struct Route {
     method: String,
@@ -45,11 +45,11 @@ struct Route {
 
 static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(routes);
 
-/// All that the description has, by path.
+/// Lists all operations of the OpenAPI document, sorted by path.
 fn routes() -> Vec<Route> {
     let described: Described = serde_json::from_str(OPENAPI).expect("a test checks that it parses");
-    let of_path = |(path, asked): (String, BTreeMap<String, Operation>)| {
-        asked.into_iter().map(move |(method, Operation { summary })| {
+    let of_path = |(path, operations): (String, BTreeMap<String, Operation>)| {
+        operations.into_iter().map(move |(method, Operation { summary })| {
             let (method, path) = (method.to_uppercase(), path.clone());
             Route { method, path, summary }
         })
@@ -57,7 +57,7 @@ fn routes() -> Vec<Route> {
     described.paths.into_iter().flat_map(of_path).collect()
 }
 
-/// What is read of the description.
+/// The part of the OpenAPI document that this page reads.
 #[derive(Deserialize)]
 struct Described {
     paths: BTreeMap<String, BTreeMap<String, Operation>>,
@@ -82,55 +82,58 @@ pub(super) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Drawn 
     };
     let tag = format!("\"{:08x}\"", packed.checksum);
     let is_known = headers.get(header::IF_NONE_MATCH).is_some_and(|known| *known == *tag);
-    let told = [(header::ETAG, tag.as_str()), (header::CONTENT_TYPE, media), KEPT];
+    let response_headers = [(header::ETAG, tag.as_str()), (header::CONTENT_TYPE, media), KEPT];
     if is_known {
-        return Ok((StatusCode::NOT_MODIFIED, told).into_response());
+        return Ok((StatusCode::NOT_MODIFIED, response_headers).into_response());
     }
-    // Every browser takes it so, and nobody else asks for it.
-    Ok((told, [(header::CONTENT_ENCODING, "gzip")], packed.gzip()).into_response())
+    // Only browsers request these files, and every browser accepts gzip.
+    Ok((response_headers, [(header::CONTENT_ENCODING, "gzip")], packed.gzip()).into_response())
 }
 
-/// A file of the archive as it lies there.
+/// A compressed file in the zip archive.
 #[derive(Clone, Copy, Debug)]
 struct Packed {
     /// CRC-32 of the file.
     checksum: u32,
-    /// Its size, unpacked.
+    /// The uncompressed size.
     size: u32,
     deflated: &'static [u8],
 }
 
 impl Packed {
-    /// Looks a file up by its name, in whichever folder it is, among the entries that stand at the
-    /// end of the archive.
+    /// Finds a file of the `dist` folder in the archive's central directory.
     fn find(name: &str) -> Option<Self> {
         const ENTRY: [u8; 4] = *b"PK\x01\x02";
         const DEFLATED: u16 = 8;
         let end = ARCHIVE.windows(4).rposition(|four| four == b"PK\x05\x06")?;
-        let mut entry = number(end + 16)? as usize;
+        let mut entry = read_u32(end + 16)? as usize;
         while ARCHIVE.get(entry..entry + 4)? == ENTRY {
-            let length = usize::from(short(entry + 28)?);
+            let length = usize::from(read_u16(entry + 28)?);
             let path = ARCHIVE.get(entry + 46..entry + 46 + length)?;
-            let is_it =
+            let is_match =
                 path.strip_suffix(name.as_bytes()).is_some_and(|rest| rest.ends_with(b"/dist/"));
-            if is_it && short(entry + 10)? == DEFLATED {
-                let local = number(entry + 42)? as usize;
-                let begin =
-                    local + 30 + usize::from(short(local + 26)?) + usize::from(short(local + 28)?);
-                let deflated = ARCHIVE.get(begin..begin + number(entry + 20)? as usize)?;
+            if is_match && read_u16(entry + 10)? == DEFLATED {
+                let local = read_u32(entry + 42)? as usize;
+                let begin = local
+                    + 30
+                    + usize::from(read_u16(local + 26)?)
+                    + usize::from(read_u16(local + 28)?);
+                let deflated = ARCHIVE.get(begin..begin + read_u32(entry + 20)? as usize)?;
                 return Some(Self {
-                    checksum: number(entry + 16)?,
-                    size: number(entry + 24)?,
+                    checksum: read_u32(entry + 16)?,
+                    size: read_u32(entry + 24)?,
                     deflated,
                 });
             }
-            entry +=
-                46 + length + usize::from(short(entry + 30)?) + usize::from(short(entry + 32)?);
+            entry += 46
+                + length
+                + usize::from(read_u16(entry + 30)?)
+                + usize::from(read_u16(entry + 32)?);
         }
         None
     }
 
-    /// The same with another frame: archives and gzip pack alike.
+    /// Adds a gzip header and trailer. Zip and gzip both use DEFLATE, so the data is unchanged.
     fn gzip(self) -> Vec<u8> {
         const HEAD: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
         let (checksum, size) = (self.checksum.to_le_bytes(), self.size.to_le_bytes());
@@ -138,10 +141,10 @@ impl Packed {
     }
 }
 
-fn short(at: usize) -> Option<u16> {
+fn read_u16(at: usize) -> Option<u16> {
     Some(u16::from_le_bytes(*ARCHIVE.get(at..)?.first_chunk()?))
 }
 
-fn number(at: usize) -> Option<u32> {
+fn read_u32(at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(*ARCHIVE.get(at..)?.first_chunk()?))
 }

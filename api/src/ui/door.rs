@@ -1,7 +1,7 @@
-//! Signing in and out. Whoever has not signed in sees the door, whichever page they ask for.
+//! Sign-in and sign-out. Every page shows the sign-in form to a user who is not signed in.
 //!
-//! The browser keeps the token itself, where no script gets at it. So any node knows it, it is good
-//! as long as the token is, and nothing has to be remembered here.
+//! The browser stores the token itself in an `HttpOnly` cookie. The server therefore keeps no login
+//! state, and a login works on every node for as long as the token is valid.
 
 use askama::Template;
 use axum::extract::State;
@@ -22,9 +22,9 @@ use crate::view::CallerView;
 #[derive(Template)]
 #[template(path = "door.html")]
 struct DoorPage<'a> {
-    /// Where they were going.
+    /// The page to return to after sign-in.
     back: &'a str,
-    /// What is wrong with the token that they have; empty if they have none.
+    /// Why the user's token was rejected. Empty if there was no token.
     fault: &'a str,
 }
 
@@ -34,12 +34,12 @@ impl DoorPage<'_> {
     }
 }
 
-/// Asks whoever wants to see a page for their token.
+/// Renders the sign-in form in place of the requested page.
 pub(super) fn ask(parts: &Parts, why: &Problem) -> Drawn {
-    let has_one = cookie(&parts.headers, COOKIE).is_some();
+    let has_token = cookie(&parts.headers, COOKIE).is_some();
     let back = if parts.method.is_safe() { parts.uri.path_and_query() } else { None };
     let back = back.map_or("/", |path| path.as_str());
-    DoorPage { back, fault: if has_one { &why.detail } else { "" } }.draw()
+    DoorPage { back, fault: if has_token { &why.detail } else { "" } }.draw()
 }
 
 /// `POST /sign-in`.

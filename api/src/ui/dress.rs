@@ -1,5 +1,5 @@
-//! The outermost layer of the console: refuses other sites, draws what went wrong, and tells
-//! browsers what a page may do.
+//! The console's outermost middleware. It rejects cross-site requests, renders error pages and adds
+//! security headers.
 
 use askama::Template;
 use axum::extract::{Request, State};
@@ -16,18 +16,18 @@ use crate::backend::Member;
 use crate::error::{Code, Failure, Problem};
 use crate::site::refuse_strangers;
 
-/// What a handler comes to.
+/// The result of a page handler.
 pub(super) type Drawn = Result<Response, Trouble>;
 
-/// Nothing but what this process serves, no script and no style within a page.
+/// The content security policy: only same-origin resources, and no inline scripts or styles.
 const POLICY: &str = "default-src 'self'; object-src 'none'; base-uri 'none'; \
                       form-action 'self'; frame-ancestors 'none'; connect-src 'self'";
 
-/// Pages whose items have none.
+/// List pages whose items have no page of their own.
 const LISTS: [&str; 4] = ["/backfills", "/channels", "/settings", "/tokens"];
 
-/// On every page. Who has signed out finds none of them behind the button Back; what may be kept,
-/// as a script, says so itself.
+/// Default headers of every response. `no-store` keeps the Back button from showing pages after
+/// sign-out. Cacheable responses, such as scripts, set their own `Cache-Control`.
 const HEADERS: [(HeaderName, &str); 4] = [
     (header::CONTENT_SECURITY_POLICY, POLICY),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -35,15 +35,15 @@ const HEADERS: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "no-store"),
 ];
 
-/// Whether it is a page for somebody who is let in. Others are not told where the nodes are.
+/// Whether this is a page for an authenticated user. Others must not learn the node addresses.
 fn is_page(response: &Response) -> bool {
     let media = response.headers().get(header::CONTENT_TYPE);
     let is_html = media.is_some_and(|media| media.as_bytes().starts_with(b"text/html"));
     is_html && response.status() != StatusCode::UNAUTHORIZED
 }
 
-/// What such a page may do. It may ask the other nodes whether they are there, to go on at one of them
-/// when this one is gone.
+/// Returns the policy for such a page. It may also connect to the other nodes, so that it can fail
+/// over when this node is down.
 fn policy(members: &[Member]) -> HeaderValue {
     let is_plain = |c: u8| c.is_ascii_alphanumeric() || b"-.:[]".contains(&c);
     let addresses = members.iter().map(|member| &member.address);
@@ -53,11 +53,11 @@ fn policy(members: &[Member]) -> HeaderValue {
     policy.unwrap_or(HeaderValue::from_static(POLICY))
 }
 
-/// Draws a page.
+/// Renders a template as an HTML response.
 pub(super) fn draw(page: &impl Template) -> Drawn {
-    let drawn = page.render();
+    let html = page.render();
     let broken = |error| Failure::new(Code::Internal, format!("cannot render page: {error}"));
-    Ok(Html(drawn.map_err(broken)?).into_response())
+    Ok(Html(html.map_err(broken)?).into_response())
 }
 
 #[derive(Template)]
@@ -81,12 +81,12 @@ pub(super) async fn dress(
     };
     let failure = response.extensions_mut().remove::<Failure>().map(Trouble::from);
     if let Some(trouble) = failure.or_else(|| response.extensions_mut().remove()) {
-        response = explain(&console, &parts, &trouble).await;
+        response = error_page(&console, &parts, &trouble).await;
     }
     finish(&console, &parts, response).await
 }
 
-/// In front of the API: who looks for a page that is not there finds one that says so.
+/// Middleware in front of the API that gives browsers an HTML page for an unknown path.
 pub(super) async fn stray(
     State(console): State<Console>,
     request: Request,
@@ -99,43 +99,43 @@ pub(super) async fn stray(
         return next.run(request).await;
     }
     let (parts, body) = request.into_parts();
-    let answer = next.run(Request::from_parts(parts.clone(), body)).await;
-    if answer.status() != StatusCode::NOT_FOUND {
-        return answer;
+    let response = next.run(Request::from_parts(parts.clone(), body)).await;
+    if response.status() != StatusCode::NOT_FOUND {
+        return response;
     }
     let failure = Failure::new(Code::NoSuchRoute, format!("page {path} not found"));
-    let page = explain(&console, &parts, &failure.into()).await;
+    let page = error_page(&console, &parts, &failure.into()).await;
     finish(&console, &parts, page).await
 }
 
-/// Who loads the address of a button again is taken to where the button is.
+/// Redirects a `GET` of a form's action URL to the page that has the form.
 pub(super) async fn step_back(method: Method, uri: Uri) -> Drawn {
     if method != Method::GET {
         let detail = format!("method {method} is not allowed here");
         return Err(Failure::new(Code::MethodNotAllowed, detail).into());
     }
-    let (above, _) = uri.path().rsplit_once('/').unwrap_or_default();
-    // What has no page of its own is in a list.
-    let list = LISTS.into_iter().find(|list| above.starts_with(list));
-    let above = list.unwrap_or(if above.is_empty() { "/" } else { above });
-    Ok(Redirect::to(above).into_response())
+    let (parent, _) = uri.path().rsplit_once('/').unwrap_or_default();
+    // An item without its own page redirects to its list.
+    let list = LISTS.into_iter().find(|list| parent.starts_with(list));
+    let parent = list.unwrap_or(if parent.is_empty() { "/" } else { parent });
+    Ok(Redirect::to(parent).into_response())
 }
 
-/// Draws what went wrong, or asks who is there.
-async fn explain(console: &Console, parts: &Parts, Trouble(problem): &Trouble) -> Response {
+/// Renders the error page, or the sign-in form if the user is not authenticated.
+async fn error_page(console: &Console, parts: &Parts, Trouble(problem): &Trouble) -> Response {
     match Visit::of(console, parts).await {
         Ok(visit) => draw_problem(&visit, problem),
-        // Without a leader nobody can tell whether a token is one that is not known here.
+        // Without a leader, a token that this node does not know cannot be verified.
         Err(Trouble(why))
             if [Code::Unauthorized, Code::NoLeader].iter().any(|code| why.code == code.text()) =>
         {
             door::ask(parts, &why).into_response()
         }
-        Err(Trouble(worse)) => (StatusCode::INTERNAL_SERVER_ERROR, worse.detail).into_response(),
+        Err(Trouble(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error.detail).into_response(),
     }
 }
 
-/// Leaves out what the browser has, and says what the page may do.
+/// Omits the fragments that the browser already has, and adds the security headers.
 async fn finish(console: &Console, parts: &Parts, mut response: Response) -> Response {
     if is_page(&response) {
         let policy = || policy(&console.edge.backend.cluster().members);
@@ -154,6 +154,6 @@ fn draw_problem(visit: &Visit, problem: &Problem) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     match draw(&ProblemPage { visit, problem }) {
         Ok(page) => (status, page).into_response(),
-        Err(Trouble(worse)) => (status, worse.detail).into_response(),
+        Err(Trouble(error)) => (status, error.detail).into_response(),
     }
 }

@@ -1,4 +1,4 @@
-//! Writing workflows: checked while one types, and never over what somebody else has saved.
+//! The workflow editor. It validates as the user types and detects concurrent edits.
 
 use askama::Template;
 use axum::http::{Method, header};
@@ -15,10 +15,10 @@ use crate::error::{Code, Problem};
 use crate::spec;
 use crate::view::{Put, Validity, WorkflowView};
 
-/// What the button says that saves nothing.
+/// The value of the button that validates without saving.
 const CHECK: &str = "check";
 
-/// What a new workflow begins with: something that runs.
+/// The runnable example that a new workflow starts from.
 const DRAFT: &str = "\
 name: hello
 params:
@@ -36,16 +36,16 @@ tasks:
 #[template(path = "editor.html")]
 struct EditorPage<'a> {
     visit: &'a Visit,
-    /// Absent while it has none.
+    /// `None` for a new workflow.
     name: Option<&'a Name>,
-    /// The version that the text began as.
+    /// The version that the edit is based on.
     began: VersionTag,
     source: &'a str,
     findings: Findings,
     problem: Option<Box<Problem>>,
 }
 
-/// What there is to say of a text, and what it would look like.
+/// The validation results and graph preview of a workflow file.
 #[derive(Template)]
 #[template(path = "findings.html")]
 struct Findings {
@@ -76,16 +76,16 @@ impl Findings {
 
 /// `GET /new`.
 pub(super) async fn blank(visit: Visit) -> Drawn {
-    write(&visit, None, VersionTag::default(), DRAFT, None).await
+    render_editor(&visit, None, VersionTag::default(), DRAFT, None).await
 }
 
 /// `GET /workflows/{name}/edit`.
 pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
-    write(&visit, Some(&name), tag(&workflow), &workflow.source, None).await
+    render_editor(&visit, Some(&name), tag(&workflow), &workflow.source, None).await
 }
 
-async fn write(
+async fn render_editor(
     visit: &Visit,
     name: Option<&Name>,
     began: VersionTag,
@@ -96,7 +96,7 @@ async fn write(
     draw(&EditorPage { visit, name, began, source, findings, problem })
 }
 
-/// `POST /check`: what the editor shows beside the text.
+/// `POST /check`: renders the validation panel next to the editor.
 pub(super) async fn check(visit: Visit, form: Form) -> Drawn {
     let name = form.one("name").parse().ok();
     draw(&Findings::of(&visit, name.as_ref(), &text(&form)).await?)
@@ -106,7 +106,7 @@ pub(super) async fn check(visit: Visit, form: Form) -> Drawn {
 pub(super) async fn create(visit: Visit, form: Form) -> Drawn {
     let source = text(&form);
     if form.one("act") == CHECK {
-        return write(&visit, None, VersionTag::default(), &source, None).await;
+        return render_editor(&visit, None, VersionTag::default(), &source, None).await;
     }
     let api = &visit.console.api;
     let put: Result<Put, Trouble> =
@@ -114,18 +114,18 @@ pub(super) async fn create(visit: Visit, form: Form) -> Drawn {
     match put {
         Ok(put) => Ok(back_to(&format!("/workflows/{}", put.name))),
         Err(Trouble(problem)) => {
-            write(&visit, None, VersionTag::default(), &source, Some(problem)).await
+            render_editor(&visit, None, VersionTag::default(), &source, Some(problem)).await
         }
     }
 }
 
-/// `POST /workflows/{name}/edit`: a new version, if nobody has put another meanwhile.
+/// `POST /workflows/{name}/edit`: saves a new version, unless someone else has saved one meanwhile.
 pub(super) async fn save(At(name): At<Name>, visit: Visit, form: Form) -> Drawn {
     let (source, path) = (text(&form), format!("/v1/workflows/{name}"));
     let index = form.one("index").parse().ok().map(LogIndex);
     let mut began = VersionTag { version: form.one("version").parse().unwrap_or(0), index };
     if form.one("act") == CHECK {
-        return write(&visit, Some(&name), began, &source, None).await;
+        return render_editor(&visit, Some(&name), began, &source, None).await;
     }
     let condition = format!("\"{began}\"");
     let condition = [(header::IF_MATCH, condition.as_str())];
@@ -133,17 +133,17 @@ pub(super) async fn save(At(name): At<Name>, visit: Visit, form: Form) -> Drawn 
     let put: Result<Put, Trouble> = api.send_file(Method::PUT, &path, &condition, &source).await;
     let Err(Trouble(problem)) = put else { return Ok(back_to(&format!("/workflows/{name}"))) };
     if problem.code == Code::VersionMismatch.text() {
-        // Saving once more is meant, then: they have been told.
+        // The user now sees the conflict, so saving again overwrites on purpose.
         began = tag(&visit.get(&path, &[]).await?);
     }
-    write(&visit, Some(&name), began, &source, Some(problem)).await
+    render_editor(&visit, Some(&name), began, &source, Some(problem)).await
 }
 
 fn tag(workflow: &WorkflowView) -> VersionTag {
     VersionTag::new(workflow.version, LogIndex(workflow.index))
 }
 
-/// Browsers end lines as on a typewriter.
+/// Returns the submitted source. Browsers send line breaks as CRLF.
 fn text(form: &Form) -> String {
     form.one("source").replace("\r\n", "\n")
 }

@@ -1,4 +1,4 @@
-//! A form out of typed parameters: for starting a run, and for answering what one asks.
+//! Form fields for typed parameters, used to start a run and to respond to an approval.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +12,22 @@ use super::mark;
 use crate::error::Fault;
 use crate::view::ParamView;
 
-/// A parameter to fill in.
+/// The form field of a parameter.
 #[derive(Clone, Debug, Template)]
 #[template(path = "field.html")]
 pub(super) struct Field {
-    /// In the form.
+    /// The field's name in the form.
     pub(super) name: String,
     pub(super) label: String,
     param: ParamView,
     pub(super) value: String,
-    /// What is wrong with the value.
+    /// The validation error, if any.
     pub(super) fault: Option<String>,
 }
 
 impl HtmlSafe for Field {}
 
-/// A field for each parameter, filled in with its default; those that have none come first.
+/// Builds a field for each parameter, prefilled with its default. Required parameters come first.
 pub(super) fn fields(prefix: &str, params: &BTreeMap<Name, ParamView>) -> Vec<Field> {
     let field = |(name, param): (&Name, &ParamView)| Field {
         name: format!("{prefix}{name}"),
@@ -46,7 +46,7 @@ pub(super) fn fields(prefix: &str, params: &BTreeMap<Name, ParamView>) -> Vec<Fi
     fields
 }
 
-/// Says at a field what the API said of its parameter.
+/// Attaches a validation error from the API to the matching field.
 pub(super) fn blame(fields: &mut [Field], fault: &Fault) {
     let pointer = fault.pointer.as_deref().unwrap_or_default();
     let name = pointer.rsplit('/').next().unwrap_or_default();
@@ -55,13 +55,13 @@ pub(super) fn blame(fields: &mut [Field], fault: &Fault) {
     }
 }
 
-/// What is evaluated when the run starts cannot be filled in before.
+/// A template is evaluated when the run starts, so it cannot be prefilled.
 fn is_template(value: &Value) -> bool {
     quorate_expression::is_template(&mark::value(value))
 }
 
 impl Field {
-    /// What of the defaults cannot be shown as a value.
+    /// Returns the default if it is a template.
     fn computed(&self) -> Option<String> {
         self.param.default.as_ref().filter(|value| is_template(value)).map(mark::value)
     }
@@ -70,12 +70,12 @@ impl Field {
         self.param.default.is_none()
     }
 
-    /// Whether a field that was cleared means an empty text, and not the default.
+    /// Whether a cleared field means an empty string rather than the default.
     pub(super) fn takes_empty(&self) -> bool {
         self.param.kind == ParamKind::String && self.computed().is_none() && !self.is_required()
     }
 
-    /// The type of the input; empty where a line is too short.
+    /// Returns the HTML input type, or an empty string for a text area.
     fn input(&self) -> &'static str {
         match self.param.kind {
             ParamKind::Int | ParamKind::Float => "number",
@@ -89,10 +89,10 @@ impl Field {
         if self.param.kind == ParamKind::Float { "any" } else { "1" }
     }
 
-    /// What it takes, in words.
+    /// Describes the accepted values.
     fn hint(&self) -> String {
         let kind = match self.param.kind {
-            // The input itself shows it.
+            // The input control already shows the type.
             ParamKind::String | ParamKind::Float | ParamKind::Bool | ParamKind::Date => "",
             ParamKind::Int => "integer",
             ParamKind::Datetime => "timestamp, such as 2026-02-28T02:30",
@@ -111,11 +111,11 @@ impl Field {
             rule("default:", self.computed()),
         ];
         let kind = (!kind.is_empty()).then(|| kind.to_owned());
-        let said: Vec<String> = [kind].into_iter().chain(rules).flatten().collect();
-        said.join(", ")
+        let parts: Vec<String> = [kind].into_iter().chain(rules).flatten().collect();
+        parts.join(", ")
     }
 
-    /// What may be chosen, where only some values are taken.
+    /// Returns the allowed values, if they are restricted.
     fn choices(&self) -> Vec<String> {
         if self.param.kind == ParamKind::Bool {
             vec!["true".to_owned(), "false".to_owned()]

@@ -1,4 +1,4 @@
-//! What a form says, and where the browser goes then.
+//! Form parsing, and redirects after a form is submitted.
 
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -8,7 +8,7 @@ use super::Console;
 use super::api::Trouble;
 use crate::request::body_in_time;
 
-/// The fields of a form, in its order.
+/// The fields of a submitted form, in order.
 #[derive(Clone, Debug)]
 pub(super) struct Form(pub(super) Vec<(String, String)>);
 
@@ -22,15 +22,15 @@ impl FromRequest<Console> for Form {
 }
 
 impl Form {
-    /// The first value of a field; empty if there is none.
+    /// Returns the first value of a field, or an empty string if it is missing.
     pub(super) fn one(&self, name: &str) -> &str {
         self.0.iter().find(|field| field.0 == name).map_or("", |field| field.1.as_str())
     }
 }
 
-/// Goes on to a page of the console; home if the path leads elsewhere.
+/// Redirects to a console page, or to the home page if the path leads to another site.
 pub(super) fn back_to(path: &str) -> Response {
-    // `//host` and `/\host` are other sites to a browser.
+    // Browsers treat `//host` and `/\host` as other sites.
     let is_ours = path.starts_with('/') && !path[1..].starts_with(['/', '\\']);
     let path = HeaderValue::from_str(path).ok().filter(|_| is_ours);
     let path = path.unwrap_or_else(|| HeaderValue::from_static("/"));
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_led_to_another_site() {
+    fn never_redirects_to_another_site() {
         let goes_to = |path| back_to(path).headers()[header::LOCATION].clone();
         assert_eq!(goes_to("/runs?state=failed"), "/runs?state=failed");
         for elsewhere in ["//evil.example", "/\\evil.example", "https://evil.example", "", "/\n"] {

@@ -1,5 +1,4 @@
-//! The last runs of a workflow side by side, task by task: what fails now and then, and since
-//! when.
+//! A grid of a workflow's recent runs by task. It shows which tasks fail, and since when.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
@@ -7,22 +6,22 @@ use askama::filters::HtmlSafe;
 use super::mark;
 use crate::view::{RunView, TaskDefinitionView, TaskState, of_ten};
 
-/// Cells that are drawn. A workflow of many tasks shows fewer runs.
+/// Maximum cells. A workflow with many tasks shows fewer runs.
 const CELLS_MAX: usize = 2_000;
 
 /// The height of the bar of the longest run, in pixels.
 const BAR_HEIGHT: u64 = 36;
 
-/// Runs in a grid: about as many as fit beside the names.
+/// Maximum runs: about as many as fit next to the task names.
 pub(super) const RUNS_MAX: usize = 30;
 
-/// Runs by tasks.
+/// Task states, with a column per run and a row per task.
 #[derive(Clone, Debug, Template)]
 #[template(path = "grid.html")]
 pub(super) struct Grid {
-    /// The oldest first, each with how high its bar is: as high as it took long.
+    /// The runs, oldest first, each with a bar height proportional to its duration.
     runs: Vec<(RunView, u64)>,
-    /// What they usually take, and what nine of ten stay below, in milliseconds.
+    /// The p50 and p90 duration, in milliseconds.
     usual_ms: Option<(u64, u64)>,
     rows: Vec<(TaskDefinitionView, Vec<Option<TaskState>>)>,
 }
@@ -30,12 +29,12 @@ pub(super) struct Grid {
 impl HtmlSafe for Grid {}
 
 impl Grid {
-    /// Where a bar begins, that all stand on one line.
+    /// Returns the top of a bar, so that all bars share a baseline.
     fn top(high: &u64) -> u64 {
         BAR_HEIGHT - high
     }
 
-    /// Of runs as they are listed, the newest first, with the states of their tasks.
+    /// Builds the grid from runs that are sorted newest first and include task states.
     pub(super) fn of(tasks: &[TaskDefinitionView], mut runs: Vec<RunView>) -> Self {
         runs.truncate((CELLS_MAX / tasks.len().max(1)).max(1));
         runs.reverse();

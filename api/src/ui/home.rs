@@ -1,4 +1,4 @@
-//! What somebody wants to know who has just come: what runs, what failed, what waits for them.
+//! The home page: active runs, recent failures and pending approvals.
 
 use askama::Template;
 use futures_util::future::{join_all, try_join_all};
@@ -17,60 +17,60 @@ use crate::view::{InstantView, QueuedView, RunView, ScheduleView, TaskView, Work
 /// How far back failures are shown, in milliseconds: a day.
 const RECENT_MS: u64 = 24 * 3_600_000;
 
-/// How long a run may have taken that ended in that time, and is still looked for.
+/// The longest run duration covered by the search for recent failures, which is by creation time.
 const LONG_MS: u64 = 7 * RECENT_MS;
 
-/// Workflows whose runs failed, on the page.
+/// Maximum failed workflows shown.
 const FAILED_MAX: usize = 8;
 
-/// Characters of the reason why one did.
-const WHY_MAX: usize = 80;
+/// Maximum characters of a failure reason.
+const REASON_CHARS_MAX: usize = 80;
 
-/// Tasks that cannot begin, on the page.
-const STUCK: &str = "5";
+/// Maximum blocked tasks shown.
+const BLOCKED_LIMIT: &str = "5";
 
-/// Runs that are under way, on the page.
+/// Maximum active runs shown.
 const RUNNING: &str = "8";
 
-/// Runs that ask something, on the page: who has many of them answers them elsewhere.
+/// Maximum runs awaiting approval shown. The approvals page lists the rest.
 const ASKING: &str = "5";
 
-/// Instants to come that are shown.
-const COMING_MAX: usize = 5;
+/// Maximum upcoming scheduled times shown.
+const UPCOMING_MAX: usize = 5;
 
 #[derive(Template)]
 #[template(path = "home.html")]
 struct HomePage<'a> {
     visit: &'a Visit,
     running: Page<RunView>,
-    /// The last that ended badly of late of each workflow, the newest first.
+    /// The latest recent failure of each workflow, newest first.
     failed: Vec<Failed>,
-    /// How many did in all, or so many at least.
+    /// Number of recent failures. A lower bound if `has_more_failed` is set.
     failures: usize,
     has_more_failed: bool,
-    /// Those that ask something, with the first of their questions.
+    /// Runs awaiting approval, each with its first request.
     asking: Vec<(RunView, Option<Question<'a>>)>,
-    /// How many do.
+    /// Total number of runs awaiting approval.
     asked: u64,
-    /// What no worker can take as things are: one for each thing that is missing.
+    /// Tasks that no worker can currently run, one per missing requirement.
     stuck: Vec<QueuedView>,
-    /// What begins next by itself.
+    /// The next scheduled runs.
     coming: Vec<(InstantView, ScheduleView)>,
     latest: Option<Bars>,
     is_empty: bool,
 }
 
-/// A run that ended badly.
+/// A run that failed or timed out.
 struct Failed {
     run: RunView,
-    /// How many more of its workflow did.
+    /// Number of other failed runs of the same workflow.
     more: usize,
-    /// What its first task that failed has to say, if that is known.
+    /// The error of the first failed task, if known.
     why: Option<String>,
 }
 
 impl HomePage<'_> {
-    /// All of it in a sentence.
+    /// Summarizes the page in one line.
     fn headline(&self) -> String {
         let counted = |count: u64, what: &str| match count {
             1 => format!("1 {what}"),
@@ -88,7 +88,7 @@ impl HomePage<'_> {
         }
     }
 
-    /// How many runs have not ended, those aside that others wait for.
+    /// Returns the number of active runs, excluding sub-workflow runs that a parent waits for.
     fn under_way(&self) -> u64 {
         self.running.total.unwrap_or(self.running.items.len() as u64)
     }
@@ -107,13 +107,13 @@ pub(super) async fn page(visit: Visit) -> Drawn {
     let read = failed.items.len();
     failed.items.retain(|run| run.ended_at >= Some(ago(RECENT_MS)));
     let failures = failed.items.len();
-    // Where some of those that were read are older, so are all that were not.
+    // If this page already had older runs, later pages have only older runs.
     let has_more_failed = failed.next_page_token.is_some() && failures == read;
     let stuck: Page<QueuedView> =
-        visit.get("/v1/queue", &[("stuck", "true"), ("limit", STUCK)]).await?;
+        visit.get("/v1/queue", &[("stuck", "true"), ("limit", BLOCKED_LIMIT)]).await?;
     let asks = [("asking", "true"), ("limit", ASKING), ("count", "true")];
     let asking: Page<RunView> = visit.get("/v1/runs", &asks).await?;
-    let asked = asking.total.unwrap_or(asking.items.len() as u64);
+    let asking_total = asking.total.unwrap_or(asking.items.len() as u64);
     let asking = asking.items.into_iter().map(|run| first_question(&visit, run));
     let asking = try_join_all(asking).await?;
     let latest: Page<RunView> = visit.get("/v1/runs", &[("limit", "80")]).await?;
@@ -121,9 +121,9 @@ pub(super) async fn page(visit: Visit) -> Drawn {
     let soonest = [("order_by", "next"), ("limit", "20")];
     let schedules: Page<ScheduleView> = visit.get("/v1/schedules", &soonest).await?;
     let with_next = |found: ScheduleView| Some((found.next.clone()?, found));
-    let mut coming: Vec<_> = schedules.items.into_iter().filter_map(with_next).collect();
-    coming.sort_by_key(|(next, _)| next.at);
-    coming.truncate(COMING_MAX);
+    let mut upcoming: Vec<_> = schedules.items.into_iter().filter_map(with_next).collect();
+    upcoming.sort_by_key(|(next, _)| next.at);
+    upcoming.truncate(UPCOMING_MAX);
     let is_empty = latest.items.is_empty() && stored.items.is_empty();
     draw(&HomePage {
         visit: &visit,
@@ -133,15 +133,15 @@ pub(super) async fn page(visit: Visit) -> Drawn {
         failures,
         has_more_failed,
         asking,
-        asked,
+        asked: asking_total,
         stuck: stuck.items,
-        coming,
+        coming: upcoming,
         latest: (!latest.items.is_empty()).then(|| Bars::of(latest.items)),
         is_empty,
     })
 }
 
-/// The first run of each workflow, and how many more of it there are.
+/// Keeps the first run of each workflow and counts the others.
 fn by_workflow(runs: Vec<RunView>) -> Vec<Failed> {
     let mut found: Vec<Failed> = Vec::new();
     for run in runs {
@@ -154,17 +154,17 @@ fn by_workflow(runs: Vec<RunView>) -> Vec<Failed> {
     found
 }
 
-/// Says why, in the words of the first task that failed.
+/// Adds the failure reason, taken from the first failed task.
 async fn explain(visit: &Visit, failed: Failed) -> Failed {
     let Some(first) = failed.run.failed_tasks.first() else { return failed };
     let path = format!("/v1/runs/{}/tasks/{first}", failed.run.id);
     let Ok(task) = visit.get::<TaskView>(&path, &[]).await else { return failed };
     let ending = task.attempts.last().map(mark::ending).filter(|ending| !ending.is_empty());
-    let shown = |said: String| match said.char_indices().nth(WHY_MAX) {
-        Some((at, _)) => format!("{}…", &said[..at]),
-        None => said,
+    let truncate = |reason: String| match reason.char_indices().nth(REASON_CHARS_MAX) {
+        Some((at, _)) => format!("{}…", &reason[..at]),
+        None => reason,
     };
-    Failed { why: ending.or(task.note).map(shown), ..failed }
+    Failed { why: ending.or(task.note).map(truncate), ..failed }
 }
 
 async fn first_question<'a>(

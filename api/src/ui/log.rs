@@ -1,4 +1,4 @@
-//! The log of an attempt: a part of it as lines of a page, and what is written from then on.
+//! The log viewer: renders part of an attempt's log and streams new lines.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
@@ -19,19 +19,19 @@ use crate::answer::{At, LOG_OFFSET};
 use crate::error::{Code, Failure};
 use crate::view::{LogLine, LogStream};
 
-/// Lines on a page: a screen shows fifty, and a browser lays out as many in a moment.
+/// Maximum lines per page. A browser still lays out this many quickly.
 pub(super) const LINES_MAX: usize = 2_000;
 
-/// How far before a page the earlier one begins, in bytes: about as many lines.
+/// How far back the previous page starts, in bytes: roughly one page of lines.
 const PAGE_BYTES: u64 = 150 * 1_024;
 
-/// How far before a line that was found the page begins on which it stands, in bytes.
+/// Bytes of context shown before a linked line.
 const LEAD_BYTES: u64 = 8 * 1_024;
 
-/// Words by which programs say what went wrong.
-const TROUBLE: [&str; 6] = ["error", "fatal", "panic", "exception", "failed", "denied"];
+/// Words that indicate an error line.
+const ERROR_WORDS: [&str; 6] = ["error", "fatal", "panic", "exception", "failed", "denied"];
 
-/// How a worker begins to say that it writes down no more: no word of the task.
+/// Prefix of the worker's log truncation notice, which is not task output.
 const NOTICE: &str = "quorate: output beyond ";
 
 /// A line of a log.
@@ -41,54 +41,54 @@ const NOTICE: &str = "quorate: output beyond ";
     source = r##"<li{% if page.is_empty() %} id="b{{ at }}"{% endif %}{% if is_stderr %} class="stderr"{% endif %}><a href="{{ self.place() }}">{{ time }}</a><span>{{ text }}</span></li>"##
 )]
 pub(super) struct Row {
-    /// Where it begins in the log: its name.
+    /// The line's byte offset in the log, which also serves as its anchor.
     pub(super) at: u64,
-    /// Where it stands among the others, if those are not here.
+    /// The page that shows the line in context. Empty for the current page.
     page: String,
     time: String,
     is_stderr: bool,
     pub(super) text: Markup,
-    /// What it says, without colours.
+    /// The text without escape sequences.
     pub(super) plain: String,
 }
 
 impl HtmlSafe for Row {}
 
 impl Row {
-    /// The way to it.
+    /// Returns the link to this line.
     pub(super) fn place(&self) -> String {
         format!("{}#b{}", self.page, self.at)
     }
 
-    /// Whether the task said something with it.
-    fn is_said(&self) -> bool {
+    /// Whether the line is non-blank output of the task itself.
+    fn is_output(&self) -> bool {
         !self.plain.trim().is_empty() && !self.plain.starts_with(NOTICE)
     }
 
-    /// Whether it uses a word for what went wrong.
-    fn names_trouble(&self) -> bool {
+    /// Whether the line contains an error word.
+    fn has_error_word(&self) -> bool {
         let text = self.plain.to_lowercase();
-        TROUBLE.iter().any(|word| text.contains(word))
+        ERROR_WORDS.iter().any(|word| text.contains(word))
     }
 }
 
-/// The lines of a log out of what the API tells, each with the place where it begins.
+/// Decodes the API's NDJSON log stream into complete lines with their byte offsets.
 #[derive(Clone, Debug, Default)]
 struct Told {
-    /// Where the next line begins.
+    /// Byte offset of the next line.
     at: u64,
-    /// Bytes of a line of the API that goes on.
+    /// The incomplete JSON line read so far.
     open: Vec<u8>,
-    /// A line of the log that goes on.
+    /// A partial log line that waits for its continuation.
     partial: Option<(u64, LogLine)>,
-    /// How the last row ended.
+    /// The text style at the end of the last row.
     look: Look,
-    /// Whether only some lines become rows: then that says nothing of the next.
+    /// Whether lines are filtered, in which case a style does not carry over to the next row.
     has_gaps: bool,
 }
 
 impl Told {
-    /// Takes the next bytes, gives the lines that are complete with them.
+    /// Consumes a chunk and returns the lines that it completes.
     fn push(&mut self, bytes: &[u8]) -> Vec<(u64, LogLine)> {
         let mut lines = Vec::new();
         for piece in bytes.split_inclusive(|&byte| byte == b'\n') {
@@ -136,15 +136,15 @@ impl Told {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Part {
     pub(super) rows: Vec<Row>,
-    /// Where it begins and ends.
+    /// The byte range.
     pub(super) begin: u64,
     pub(super) end: u64,
-    /// Whether more was there behind it.
+    /// Whether the log continues after this part.
     pub(super) has_more: bool,
 }
 
 impl Part {
-    /// The last lines, those from a place on, or those that contain a text.
+    /// Reads the last lines, the lines starting at offset `from`, or the lines that contain `text`.
     pub(super) async fn read(
         visit: &Visit,
         log: &str,
@@ -159,7 +159,7 @@ impl Part {
         Self::take(visit, log, place, text).await
     }
 
-    /// The last lines of a log.
+    /// Reads the last lines of a log.
     pub(super) async fn end(visit: &Visit, log: &str, lines: usize) -> Result<Self, Trouble> {
         Self::take(visit, log, ("tail", &lines.to_string()), "").await
     }
@@ -177,47 +177,50 @@ impl Part {
         let begin = begin.unwrap_or(0);
         let mut part = Self { begin, end: begin, ..Self::default() };
         let wanted = text.to_lowercase();
-        let mut told = Told { at: begin, has_gaps: !wanted.is_empty(), ..Told::default() };
+        let mut decoder = Told { at: begin, has_gaps: !wanted.is_empty(), ..Told::default() };
         let mut body = response.into_body().into_data_stream();
         while let Some(bytes) = body.next().await {
             let bytes =
                 bytes.map_err(|error| Failure::new(Code::WorkerUnreachable, error.to_string()))?;
-            for (at, line) in told.push(&bytes) {
+            for (at, line) in decoder.push(&bytes) {
                 if part.rows.len() == LINES_MAX {
                     (part.has_more, part.end) = (true, at);
                     return Ok(part);
                 }
                 if contains(&line.line, &wanted) {
-                    part.rows.push(told.row((at, line)));
+                    part.rows.push(decoder.row((at, line)));
                 }
             }
         }
-        // The piece of a line that nobody ended.
-        let rest = told.partial.take().filter(|(_, line)| contains(&line.line, &wanted));
-        part.rows.extend(rest.map(|line| told.row(line)));
-        part.end = told.at;
+        // The log may end with an unterminated line.
+        let rest = decoder.partial.take().filter(|(_, line)| contains(&line.line, &wanted));
+        part.rows.extend(rest.map(|line| decoder.row(line)));
+        part.end = decoder.at;
         Ok(part)
     }
 
-    /// Where an earlier part begins; `None` at the beginning of the log.
+    /// Returns the offset of the previous page, or `None` at the start of the log.
     pub(super) fn earlier(&self) -> Option<u64> {
         (self.begin > 0).then(|| self.begin.saturating_sub(PAGE_BYTES))
     }
 
-    /// The line that most likely says what went wrong: the last that uses a word for it, else
-    /// the last one written to standard error, else the last.
+    /// Finds the line that most likely explains a failure: the last with an error word, else the
+    /// last on stderr, else the last line.
     pub(super) fn trouble(&self) -> Option<usize> {
-        let last =
-            |is: &dyn Fn(&Row) -> bool| self.rows.iter().rposition(|row| row.is_said() && is(row));
-        last(&Row::names_trouble).or_else(|| last(&|row| row.is_stderr)).or_else(|| last(&|_| true))
+        let last = |is: &dyn Fn(&Row) -> bool| {
+            self.rows.iter().rposition(|row| row.is_output() && is(row))
+        };
+        last(&Row::has_error_word)
+            .or_else(|| last(&|row| row.is_stderr))
+            .or_else(|| last(&|_| true))
     }
 
-    /// Whether what went wrong may have been said before this part, as nothing in it says so.
+    /// Whether the error may be earlier in the log, because this part has no error word.
     pub(super) fn is_silent(&self) -> bool {
-        self.begin > 0 && !self.rows.iter().any(Row::names_trouble)
+        self.begin > 0 && !self.rows.iter().any(Row::has_error_word)
     }
 
-    /// Has each line lead to where it stands in the log of an attempt, on the page of its task.
+    /// Links each line to its position in the attempt's log on the task page.
     pub(super) fn link(&mut self, task: &str, attempt: u32) {
         for row in &mut self.rows {
             let from = row.at.saturating_sub(LEAD_BYTES);
@@ -226,15 +229,15 @@ impl Part {
     }
 }
 
-/// Whether a line shows a text, given in lower case; colours may begin within it.
+/// Whether a line contains the lower-case string `wanted`, even with color codes inside the match.
 fn contains(line: &str, wanted: &str) -> bool {
     wanted.is_empty()
         || line.to_lowercase().contains(wanted)
         || (line.contains('\u{1b}') && ansi::plain(line).to_lowercase().contains(wanted))
 }
 
-/// `GET /runs/{run}/tasks/{task}/log?attempt=1&offset=0`: rows as they are written, one a line,
-/// until the attempt has ended; an empty line now and then.
+/// `GET /runs/{run}/tasks/{task}/log?attempt=1&offset=0`: streams one HTML row per line until the
+/// attempt finishes. Empty lines are heartbeats.
 pub(super) async fn follow(At((run, task)): At<(RunId, Name)>, visit: Visit) -> Drawn {
     let number: u32 = visit.asked("attempt").parse().unwrap_or(1);
     let offset: u64 = visit.asked("offset").parse().unwrap_or(0);
@@ -250,21 +253,21 @@ pub(super) async fn follow(At((run, task)): At<(RunId, Name)>, visit: Visit) -> 
 
 type Following = (BodyDataStream, Told);
 
-async fn next((mut body, mut told): Following) -> Option<(Result<Bytes, Error>, Following)> {
+async fn next((mut body, mut decoder): Following) -> Option<(Result<Bytes, Error>, Following)> {
     let bytes = match body.next().await? {
         Ok(bytes) => bytes,
-        // So does the answer break off, and the page asks again from where it is.
-        Err(error) => return Some((Err(error), (body, told))),
+        // Abort the response too. The page then reconnects from its current offset.
+        Err(error) => return Some((Err(error), (body, decoder))),
     };
     let mut text = String::new();
-    for line in told.push(&bytes) {
-        text.push_str(&told.row(line).render().unwrap_or_default());
+    for line in decoder.push(&bytes) {
+        text.push_str(&decoder.row(line).render().unwrap_or_default());
         text.push('\n');
     }
     if text.is_empty() {
         text.push('\n');
     }
-    Some((Ok(text.into()), (body, told)))
+    Some((Ok(text.into()), (body, decoder)))
 }
 
 #[cfg(test)]
@@ -283,10 +286,10 @@ mod tests {
     fn pieces_of_a_line_become_one_row() {
         let text = json("<a", 10, true) + "\n" + &json("b>", 20, false) + &json("c", 30, false);
         for size in [1, 7, 1_000] {
-            let mut told = Told::default();
-            let lines = text.as_bytes().chunks(size).flat_map(|bytes| told.push(bytes));
+            let mut decoder = Told::default();
+            let lines = text.as_bytes().chunks(size).flat_map(|bytes| decoder.push(bytes));
             let lines: Vec<_> = lines.collect();
-            let found: Vec<Row> = lines.into_iter().map(|line| told.row(line)).collect();
+            let found: Vec<Row> = lines.into_iter().map(|line| decoder.row(line)).collect();
             let shown: Vec<_> = found.iter().map(|row| (row.at, row.text.0.as_str())).collect();
             assert_eq!(shown, [(0, "&lt;ab&gt;"), (20, "c")]);
             assert_eq!(found[0].time, "09:30:00.123");
@@ -294,20 +297,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_that_breaks_off_has_not_ended() {
+    async fn interrupted_log_stream_ends_with_an_error() {
         let pieces = [Ok(json("a", 1, false)), Err(Error::new("the worker is gone"))];
         let body = Body::from_stream(stream::iter(pieces)).into_data_stream();
-        let told: Vec<_> = stream::unfold((body, Told::default()), next).collect().await;
-        assert!(matches!(&told[..], [Ok(_), Err(_)]), "{told:?}");
+        let chunks: Vec<_> = stream::unfold((body, Told::default()), next).collect().await;
+        assert!(matches!(&chunks[..], [Ok(_), Err(_)]), "{chunks:?}");
     }
 
     #[test]
-    fn the_line_that_says_what_went_wrong_is_found() {
+    fn finds_the_line_that_explains_a_failure() {
         let trouble = |lines: &[&str]| {
             let text: String = lines.iter().map(|line| json(line, 1, false)).collect();
-            let mut told = Told::default();
-            let lines = told.push(text.as_bytes()).into_iter();
-            let rows = lines.map(|line| told.row(line)).collect();
+            let mut decoder = Told::default();
+            let lines = decoder.push(text.as_bytes()).into_iter();
+            let rows = lines.map(|line| decoder.row(line)).collect();
             Part { rows, ..Part::default() }.trouble()
         };
         assert_eq!(trouble(&["a", "E:ValueError: x", "E:hint", "bye", ""]), Some(1));

@@ -1,4 +1,4 @@
-//! The small things that every page shows: states, times and spans.
+//! Small widgets shared by all pages: state badges, times and durations.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use crate::view::{
     UsageView, WorkerState, WorkerView,
 };
 
-/// Text that is HTML already: whoever makes it has seen to what is in it.
+/// Trusted HTML. The code that creates it must escape any user input.
 #[derive(Clone, Debug)]
 pub(super) struct Markup(pub(super) String);
 
@@ -26,7 +26,7 @@ impl fmt::Display for Markup {
     }
 }
 
-/// A state by colour, icon and word. Both are words of ours, never of a user.
+/// Renders a state badge with a color, icon and label. The arguments must never be user input.
 pub(super) fn state(name: &str, word: &str) -> Markup {
     Markup(format!(
         "<span class=\"state\" data-state=\"{name}\"><svg aria-hidden=\"true\">\
@@ -34,7 +34,7 @@ pub(super) fn state(name: &str, word: &str) -> Markup {
     ))
 }
 
-/// The same without the word on the screen; it is told on hover and to readers of screens.
+/// Renders a state icon. Its label is shown only on hover and to screen readers.
 pub(super) fn dot(name: &str) -> Markup {
     let word = name.replace('_', " ");
     Markup(format!(
@@ -68,9 +68,9 @@ pub(super) fn task(task: &TaskView) -> Markup {
     }
 }
 
-pub(super) fn attempt(tried: &AttemptView) -> Markup {
-    let name = tried.state.text();
-    // Those that have no icon of their own look like what comes nearest.
+pub(super) fn attempt(attempt: &AttemptView) -> Markup {
+    let name = attempt.state.text();
+    // States without their own icon use the closest one.
     let like = match name {
         "stopped" | "returned" | "preempted" => "cancelled",
         name => name,
@@ -78,19 +78,19 @@ pub(super) fn attempt(tried: &AttemptView) -> Markup {
     state(like, name)
 }
 
-/// How an attempt ended, in a few words: `exit code 3`, `signal 9`.
-pub(super) fn ending(tried: &AttemptView) -> String {
-    if let Some(reason) = &tried.reason {
+/// Describes how an attempt ended, such as `exit code 3` or `signal 9`.
+pub(super) fn ending(attempt: &AttemptView) -> String {
+    if let Some(reason) = &attempt.reason {
         return reason.clone();
     }
-    match (tried.exit_code.filter(|&code| code != 0), tried.signal) {
+    match (attempt.exit_code.filter(|&code| code != 0), attempt.signal) {
         (Some(code), _) => format!("exit code {code}"),
         (None, Some(signal)) => format!("signal {signal}"),
         (None, None) => String::new(),
     }
 }
 
-/// What a schedule that is paused does as soon as it goes on.
+/// Describes the catch-up that a paused schedule performs when it is resumed.
 pub(super) fn backlog(backlog: &Backlog) -> String {
     if *backlog == Backlog::default() {
         return "starts no catch-up runs".to_owned();
@@ -105,7 +105,7 @@ pub(super) fn backlog(backlog: &Backlog) -> String {
     format!("starts {least}{runs} immediately and skips {least}{instants}")
 }
 
-/// What keeps the processes of a task together, so that none outlives it.
+/// Names the mechanism that keeps a task's processes from outliving it.
 pub(super) fn isolation(found: &Containment) -> &'static str {
     match found {
         Containment::Pidns => "PID namespace",
@@ -114,7 +114,7 @@ pub(super) fn isolation(found: &Containment) -> &'static str {
     }
 }
 
-/// How a worker does.
+/// Renders a worker's state.
 pub(super) fn worker(worker: &WorkerView) -> Markup {
     match (worker.state, worker.eligible) {
         (WorkerState::Gone, _) => state("cancelled", "gone"),
@@ -123,7 +123,7 @@ pub(super) fn worker(worker: &WorkerView) -> Markup {
     }
 }
 
-/// Whether a schedule comes: `active`, `paused` or `over`.
+/// Renders a schedule's state: `active`, `paused` or `over`.
 pub(super) fn schedule(found: &str) -> Markup {
     match found {
         "active" => state("succeeded", "active"),
@@ -132,7 +132,7 @@ pub(super) fn schedule(found: &str) -> Markup {
     }
 }
 
-/// How a backfill does.
+/// Renders a backfill's state.
 pub(super) fn backfill(found: &str) -> Markup {
     match found {
         "stopping" => state("cancelled", "stopping"),
@@ -145,7 +145,7 @@ pub(super) fn backfill(found: &str) -> Markup {
     }
 }
 
-/// What became of an instant: `fired`, `skipped` or `missed`; or would, `coming`.
+/// Renders a scheduled time's outcome: `fired`, `skipped`, `missed`, or `coming` in a preview.
 pub(super) fn tick(found: &str) -> Markup {
     match found {
         "fired" => state("succeeded", "fired"),
@@ -155,33 +155,32 @@ pub(super) fn tick(found: &str) -> Markup {
     }
 }
 
-/// What happened, in words: `attempt assigned #2`.
+/// Describes an event, such as `attempt assigned #2`.
 pub(super) fn event(event: &TransitionView) -> String {
     let name = serde_json::to_value(event.event).unwrap_or_default();
     let name = value(&name).replace('.', " ");
     event.attempt.map_or_else(|| name.clone(), |attempt| format!("{name} #{attempt}"))
 }
 
-/// How much of something is taken, in hundredths; all of it at most.
+/// Returns `taken` as a percentage of `of`, capped at 100.
 pub(super) fn part(taken: &u32, of: &u32) -> u32 {
     (taken.saturating_mul(100) / (*of).max(1)).min(100)
 }
 
-/// What is left of a worker's lease. The leader allows it some more, which is none of it.
+/// Formats a worker's remaining lease, capped to hide the leader's extra safety margin.
 pub(super) fn lease_left(worker: &WorkerView) -> Option<String> {
     worker.lease_left_ms.map(|left| brief(left.min(worker.lease_ms)))
 }
 
-/// How far a run has come, for a bar of three colours: hundredths that did well, badly, and
-/// are under way.
+/// Returns the percentages of successful, failed and running tasks, for a progress bar.
 pub(super) fn progress(run: &RunView) -> [u32; 3] {
     let counts = &run.tasks;
     let bad = counts.failed + counts.timed_out + counts.lost + counts.upstream_failed;
     parts([counts.ended().saturating_sub(bad), bad, counts.running], counts.total)
 }
 
-/// Counts in hundredths of a whole. What is rounded off one is added to the next, so that all of
-/// them fill it.
+/// Converts counts to percentages. Rounding errors carry over to the next count, so that counts
+/// that add up to the whole give 100.
 fn parts(counts: [u32; 3], whole: u32) -> [u32; 3] {
     let (mut sum, mut begin) = (0, 0);
     counts.map(|count| {
@@ -195,11 +194,11 @@ fn words(name: &str) -> String {
     name.replace('_', " ")
 }
 
-/// How long ago something was, or how soon it is; exactly on hover. Scripts let it pass.
+/// Renders a relative time, with the exact time on hover. A script keeps it up to date.
 pub(super) fn ago(at: &Time, now: &Time) -> Markup {
     let text = match (now.since(*at).0, at.since(*now).0) {
         (DurationMs(0), DurationMs(0)) => "now".to_owned(),
-        // What comes today is told apart by minutes.
+        // Times within the next day are shown to the minute.
         (DurationMs(0), DurationMs(ms @ 3_600_000..86_400_000)) => format!("in {}", brief(ms)),
         (DurationMs(0), DurationMs(ms)) => format!("in {}", age(ms)),
         (DurationMs(ms), _) => format!("{} ago", age(ms)),
@@ -208,8 +207,8 @@ pub(super) fn ago(at: &Time, now: &Time) -> Markup {
     Markup(format!("<time class=\"ago\" datetime=\"{at}\" title=\"{exactly}\">{text}</time>"))
 }
 
-/// What the API says in words, with its instants as people take them: what happens `at` one is told
-/// by how soon that is, any other exactly.
+/// Renders a message from the API with readable timestamps. A timestamp after the word `at`
+/// becomes a relative time, and any other becomes an exact time.
 pub(super) fn said(text: &str, now: &Time) -> Markup {
     let mut words: Vec<String> = Vec::new();
     for word in text.split(' ') {
@@ -225,18 +224,18 @@ pub(super) fn said(text: &str, now: &Time) -> Markup {
     Markup(words.join(" "))
 }
 
-/// How long something has been going on; scripts let it grow.
+/// Renders the time elapsed since `since`. A script keeps it up to date.
 pub(super) fn lasting(since: &Time, now: &Time) -> Markup {
     let text = span(&now.since(*since).0.0);
     Markup(format!("<time class=\"lasting\" datetime=\"{since}\">{text}</time>"))
 }
 
-/// What channels were told of a run: several that were told the same are named together.
+/// Groups a run's alerts, so that channels notified of the same event are listed together.
 pub(super) fn told(alerts: &[AlertView]) -> Vec<&[AlertView]> {
     alerts.chunk_by(|one, next| (one.event, one.at) == (next.event, next.at)).collect()
 }
 
-/// How long after another something was.
+/// Formats the time from `begin` to `at`.
 pub(super) fn after(at: &Time, begin: &Time) -> String {
     brief(at.since(*begin).0.0)
 }
@@ -245,7 +244,7 @@ pub(super) fn span(ms: &u64) -> String {
     brief(*ms)
 }
 
-/// The time of all processors together.
+/// Formats the total CPU time.
 pub(super) fn cpu(usage: &UsageView) -> String {
     brief((usage.user_us + usage.system_us) / 1_000)
 }
@@ -254,28 +253,28 @@ pub(super) fn memory(usage: &UsageView) -> String {
     bytes(&usage.memory_kib_max.saturating_mul(1_024))
 }
 
-/// `2026-11-20 09:30:00 UTC`.
+/// Formats a time as `2026-11-20 09:30:00 UTC`.
 pub(super) fn exact(at: Time) -> String {
     let text = at.to_string();
     let (day, time) = text.split_once('T').unwrap_or((&text, ""));
     format!("{day} {} UTC", time.split('.').next().unwrap_or_default())
 }
 
-/// An instant by the clocks of its schedule: `Fri 20 Nov 2026, 09:30`, and how far those are from
-/// UTC, which tells when they change.
+/// Renders a scheduled time in its schedule's time zone, such as `Fri 20 Nov 2026, 09:30`. The UTC
+/// offset follows, which makes daylight saving changes visible.
 pub(super) fn local(instant: &InstantView) -> Markup {
     let (wall, offset) =
         instant.local.split_at_checked("2026-11-20T09:30:00".len()).unwrap_or_default();
-    let said = wall.parse::<DateTime>().map(|wall| {
+    let formatted = wall.parse::<DateTime>().map(|wall| {
         let seconds = if wall.second() == 0 { "" } else { ":%S" };
         wall.strftime(&format!("%a %-d %b %Y, %H:%M{seconds}")).to_string()
     });
-    let said = said.unwrap_or_else(|_| instant.local.clone());
+    let formatted = formatted.unwrap_or_else(|_| instant.local.clone());
     let offset = if offset == "Z" { "UTC" } else { offset };
-    Markup(format!("<time datetime=\"{}\">{said}</time> <small>{offset}</small>", instant.at))
+    Markup(format!("<time datetime=\"{}\">{formatted}</time> <small>{offset}</small>", instant.at))
 }
 
-/// One unit is enough for what is past.
+/// Formats a duration in its largest unit.
 fn age(ms: u64) -> String {
     match ms / 1_000 {
         seconds @ 0..=59 => format!("{seconds}s"),
@@ -285,13 +284,13 @@ fn age(ms: u64) -> String {
     }
 }
 
-/// The end of an id, which tells runs apart: they begin with the time.
+/// Returns the last digits of an ID. They distinguish runs, whose IDs start with a timestamp.
 pub(super) fn short(id: &impl fmt::Display) -> String {
     let id = id.to_string();
     id.get(id.len().saturating_sub(8)..).unwrap_or_default().to_owned()
 }
 
-/// Bytes in a unit that leaves few digits.
+/// Formats a byte count in a suitable binary unit.
 pub(super) fn bytes(count: &u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut unit = 0;
@@ -306,7 +305,7 @@ pub(super) fn bytes(count: &u64) -> String {
     }
 }
 
-/// One side of a change, as text.
+/// Formats one side of a diff.
 pub(super) fn side(value: &Option<Value>) -> String {
     match value {
         None => String::new(),
@@ -315,7 +314,7 @@ pub(super) fn side(value: &Option<Value>) -> String {
     }
 }
 
-/// A value as people would write it: texts bare, all else as JSON.
+/// Formats a value: strings without quotes, and everything else as JSON.
 pub(super) fn value(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
@@ -327,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_past_is_told_in_one_unit_and_exactly_on_hover() {
+    fn formats_relative_and_exact_times() {
         let (now, text) = (Time(UnixMs(1_795_167_000_000)), |at| {
             let shown = ago(&Time(UnixMs(at)), &Time(UnixMs(1_795_167_000_000))).0;
             shown.split(['<', '>']).nth(2).unwrap_or_default().to_owned()
@@ -342,19 +341,19 @@ mod tests {
     }
 
     #[test]
-    fn an_instant_is_said_by_the_clocks_of_its_schedule() {
-        let said = |local: &str| {
+    fn scheduled_time_is_shown_in_local_time() {
+        let formatted = |local: &str| {
             let instant =
                 InstantView { at: Time(UnixMs(0)), local: local.to_owned(), schedule: None };
             let shown = super::local(&instant).0;
             shown.split(['<', '>']).nth(2).unwrap_or_default().to_owned()
         };
-        assert_eq!(said("2026-11-20T09:30:00+01:00"), "Fri 20 Nov 2026, 09:30");
-        assert_eq!(said("2026-11-20T09:30:15Z"), "Fri 20 Nov 2026, 09:30:15");
+        assert_eq!(formatted("2026-11-20T09:30:00+01:00"), "Fri 20 Nov 2026, 09:30");
+        assert_eq!(formatted("2026-11-20T09:30:15Z"), "Fri 20 Nov 2026, 09:30:15");
     }
 
     #[test]
-    fn what_is_said_of_instants_is_said_for_people() {
+    fn timestamps_in_messages_become_readable() {
         let now = Time(UnixMs(1_795_167_000_000));
         let shown = |text: &str| said(text, &now).0;
         let next = shown("its next try at 2026-11-20T09:30:20.000Z");
@@ -367,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_whole_fill_it() {
+    fn percentages_carry_rounding_errors_over() {
         assert_eq!(parts([2, 1, 0], 3), [66, 34, 0]);
         assert_eq!(parts([1, 1, 1], 7), [14, 14, 14]);
         assert_eq!(parts([0, 0, 0], 0), [0, 0, 0]);

@@ -1,13 +1,13 @@
-//! The console: pages that this process draws itself. Each is complete HTML and works without
-//! scripts; scripts only keep it up to date and spare clicks.
+//! The web console. Pages are rendered on the server and work without JavaScript. Scripts only add
+//! live updates and shortcuts.
 //!
-//! It is a client of the API like any other: what a page shows it has asked of the routes of
-//! `/v1`, and what a form says it sends there. So there is one way to read and one to change.
+//! The console is an ordinary API client: pages read from the `/v1` routes, and forms write to
+//! them. There is therefore only one read path and one write path.
 //!
 //! ```text
 //! browser ─► dress ─► page ─► Api ─► the routes of /v1
-//!             │                  │ asks for whoever has signed in
-//!             │ refuses other sites, draws what went wrong
+//!             │                  │ calls the API as the signed-in user
+//!             │ rejects cross-site requests, renders error pages
 //! ```
 
 mod act;
@@ -61,17 +61,17 @@ use api::Api;
 use picture::Pictures;
 use piece::Drawings;
 
-/// What every page has at hand.
+/// State shared by all page handlers.
 #[derive(Clone, Debug)]
 struct Console {
     api: Api,
-    /// For the bell alone, which tells that something changed and not what.
+    /// Bypasses the API. It is for live reload, which reveals only that something changed.
     edge: Arc<Edge>,
     pictures: Arc<Pictures>,
     drawings: Arc<Drawings>,
 }
 
-/// The console in front of the API, which answers whatever is no page.
+/// Builds the console's router. Requests that match no page go to the API.
 #[rustfmt::skip]
 pub(crate) fn before(api: Router, edge: Arc<Edge>) -> Router {
     let (pictures, drawings) = (Arc::default(), Arc::default());

@@ -1,4 +1,4 @@
-//! The DAG as a picture: each task where it stands, how it fares, and the way to it.
+//! The DAG view: each task with its position, state and link.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,16 +12,16 @@ use crate::error::{Code, Failure};
 use crate::graph::{Graph, Layout, layout};
 use crate::view::{TaskDefinitionView, TaskView};
 
-/// Layouts that are remembered. A page that many look at is laid out once.
+/// Size of the layout cache. A page with many viewers is laid out only once.
 const LAYOUTS_MAX: usize = 64;
 
-/// Tasks that are drawn; of more a list tells more than a picture.
+/// Maximum tasks drawn. Beyond this, a list is more useful than a graph.
 pub(super) const NODES_MAX: usize = 400;
 
-/// The width of the icon of a state, which a layout leaves no room for but between the boxes.
+/// Width of the state icon. The layout ignores it, so it is taken from the gap between boxes.
 const ICON: f64 = 16.0;
 
-/// Layouts of the graphs that were looked at last.
+/// A cache of recent graph layouts.
 #[derive(Debug, Default)]
 pub(super) struct Pictures(Mutex<VecDeque<(Graph, Arc<Layout>)>>);
 
@@ -42,7 +42,7 @@ impl Pictures {
     }
 }
 
-/// A graph to be seen.
+/// A graph that is ready to render.
 #[derive(Clone, Debug, Template)]
 #[template(path = "picture.html")]
 pub(super) struct Picture {
@@ -54,13 +54,13 @@ pub(super) struct Picture {
 
 impl HtmlSafe for Picture {}
 
-/// Whatever leads away from a task, as one line.
+/// All outgoing edges of a task, as one SVG path.
 #[derive(Clone, Debug)]
 struct Edge {
-    /// The task.
+    /// The upstream task.
     from: String,
     path: String,
-    /// Whether it has ended.
+    /// Whether the upstream task has finished.
     is_done: bool,
 }
 
@@ -72,7 +72,7 @@ struct Node {
     /// Shown unless it is `run`.
     kind: String,
     state: &'static str,
-    /// Where it leads; empty in a workflow that does not run.
+    /// The link target. Empty in the graph of a workflow definition.
     href: String,
     x: f64,
     y: f64,
@@ -85,50 +85,50 @@ impl Node {
         self.y + self.height / 2.0
     }
 
-    /// Makes room for the icon of the state.
+    /// Returns the label's horizontal offset, which leaves space for the state icon.
     fn shift(&self) -> f64 {
         if self.state.is_empty() { 0.0 } else { 8.0 }
     }
 
-    /// Makes room for the kind, below.
+    /// Returns the label's vertical offset, which leaves space for the task kind below.
     fn rise(&self) -> f64 {
         if self.kind == "run" { 0.0 } else { 5.0 }
     }
 }
 
-/// The tasks of a run and how they fare; `None` where there is nothing to see in a picture.
+/// Builds the graph of a run with task states. Returns `None` for too few or too many tasks.
 pub(super) async fn of_run(
     pictures: &Pictures,
     run: RunId,
     tasks: &[TaskView],
 ) -> Result<Option<Picture>, Trouble> {
     let shown: Vec<&TaskView> = tasks.iter().filter(|task| task.hook.is_none()).collect();
-    let looks = shown.iter().map(|task| {
+    let states = shown.iter().map(|task| {
         let state = match task {
             TaskView { held: true, .. } => "asking",
-            // As in the table: nothing is wrong with the run.
+            // As in the table, a handled failure is not shown as an error.
             TaskView { is_handled: true, .. } => "skipped",
             TaskView { state, .. } => state.text(),
         };
         (state, format!("/runs/{run}/tasks/{}", task.id))
     });
-    draw(pictures, &Graph::of_run(tasks), looks.collect()).await
+    draw(pictures, &Graph::of_run(tasks), states.collect()).await
 }
 
-/// The tasks of a workflow.
+/// Builds the graph of a workflow definition.
 pub(super) async fn of_workflow(
     pictures: &Pictures,
     tasks: &[TaskDefinitionView],
 ) -> Result<Option<Picture>, Trouble> {
     let graph = Graph::of(tasks);
-    let looks = vec![("", String::new()); graph.nodes.len()];
-    draw(pictures, &graph, looks).await
+    let states = vec![("", String::new()); graph.nodes.len()];
+    draw(pictures, &graph, states).await
 }
 
 async fn draw(
     pictures: &Pictures,
     graph: &Graph,
-    looks: Vec<(&'static str, String)>,
+    states: Vec<(&'static str, String)>,
 ) -> Result<Option<Picture>, Trouble> {
     if !(2..=NODES_MAX).contains(&graph.nodes.len()) {
         return Ok(None);
@@ -142,10 +142,10 @@ async fn draw(
     let edges = lines.into_iter().map(|(from, path)| Edge {
         from: graph.nodes[from].id.clone(),
         path,
-        is_done: looks.get(from).is_some_and(|(state, _)| !open.contains(state)),
+        is_done: states.get(from).is_some_and(|(state, _)| !open.contains(state)),
     });
     let edges = edges.collect();
-    let nodes = graph.nodes.iter().zip(&layout.nodes).zip(looks);
+    let nodes = graph.nodes.iter().zip(&layout.nodes).zip(states);
     let nodes = nodes.map(|((node, place), (state, href))| Node {
         id: node.id.clone(),
         label: node.label(),

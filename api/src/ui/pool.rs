@@ -1,4 +1,4 @@
-//! The queue, and the pools: slots that tasks of all workflows share, and who has them.
+//! The queue and pool pages. A pool has slots that the tasks of all workflows share.
 
 use askama::Template;
 use axum::http::Method;
@@ -17,7 +17,7 @@ use crate::error::{Code, Failure};
 use crate::page::Page;
 use crate::view::{PoolAccepted, PoolView, QueuedView, RunView};
 
-/// Tasks that are shown of those that wait to begin, and runs.
+/// Maximum queued tasks, and queued runs, shown.
 const QUEUED: &str = "20";
 
 #[derive(Template)]
@@ -25,9 +25,9 @@ const QUEUED: &str = "20";
 struct PoolsPage<'a> {
     visit: &'a Visit,
     pools: Page<PoolView>,
-    /// The tasks that come first.
+    /// The tasks at the front of the queue.
     queued: Vec<QueuedView>,
-    /// Runs that their workflow lets begin only after others.
+    /// Runs queued by a concurrency limit.
     runs: Page<RunView>,
     chart: Option<Chart>,
 }
@@ -54,11 +54,11 @@ pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     draw(&PoolPage { visit: &visit, pool })
 }
 
-/// `POST /pools`: makes one, or changes how many slots it has.
+/// `POST /pools`: creates a pool or changes its number of slots.
 pub(super) async fn set(visit: Visit, form: Form) -> Drawn {
     let name: Result<Name, NameError> = form.one("name").parse();
     let name = name.map_err(|error| Failure::new(Code::Validation, error.to_string()))?;
-    // What is no number is refused by the API, in its words.
+    // An invalid number is passed on, so that the API reports the error.
     let slots = form.one("slots");
     let slots = slots.parse::<u32>().map_or_else(|_| Value::from(slots), Value::from);
     let (path, body) = (format!("/v1/pools/{name}"), json!({ "slots": slots }));

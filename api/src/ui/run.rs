@@ -1,4 +1,4 @@
-//! A run: its tasks as a picture and in time, what happened, and what went in and came out.
+//! The pages of a run: graph and timeline, logs, events, and inputs and outputs.
 
 use askama::Template;
 use futures_util::future::{OptionFuture, join_all};
@@ -19,17 +19,17 @@ use crate::error::Problem;
 use crate::page::Page;
 use crate::view::{ArtifactView, RunState, RunView, TaskState, TaskView, TransitionView};
 
-/// Tasks of a run that are read for its page.
+/// Maximum tasks fetched for a run page.
 const TASKS_MAX: &str = "1000";
 
-/// Tasks in the table at once.
+/// Maximum rows in the task table.
 const ROWS_MAX: usize = 200;
 
-/// Lines around the one that says what went wrong.
+/// Lines of context around the error line.
 const LINES_BEFORE: usize = 4;
 const LINES_AFTER: usize = 1;
 
-/// Logs on a page, and lines of each.
+/// Maximum logs per page, and lines per log.
 const LOGS_MAX: usize = 40;
 const LOG_LINES: usize = 50;
 
@@ -40,17 +40,17 @@ struct RunPage<'a> {
     run: &'a RunView,
     picture: Option<Picture>,
     timeline: Timeline<'a>,
-    /// Tasks that are not in the table.
+    /// Number of tasks omitted from the table.
     more: usize,
-    /// Where the list of all tasks goes on.
+    /// The next page token of the full task list.
     next: Option<String>,
-    /// The first task that failed, and what it said last.
+    /// The first failed task and an excerpt of its log.
     failure: Option<(&'a TaskView, LastWords)>,
     questions: Vec<Question<'a>>,
 }
 
 impl RunPage<'_> {
-    /// Where there is a failure, its key is `l`: it leads to the line that says why.
+    /// Returns the shortcut of the logs tab. After a failure, `l` jumps to the error line instead.
     fn logs_key(&self) -> &'static str {
         if self.failure.is_some() { "o" } else { "l" }
     }
@@ -64,7 +64,7 @@ pub(super) struct Question<'a> {
     run: RunId,
     task: TaskView,
     fields: Vec<Field>,
-    /// Where to go on once it is answered.
+    /// The page to return to afterwards.
     back: String,
     by: String,
     comment: String,
@@ -73,7 +73,7 @@ pub(super) struct Question<'a> {
 impl askama::filters::HtmlSafe for Question<'_> {}
 
 impl<'a> Question<'a> {
-    /// All that a run asks.
+    /// Fetches all tasks of a run that wait for a person.
     pub(super) async fn all(visit: &'a Visit, run: &RunView) -> Result<Vec<Self>, Trouble> {
         if run.tasks.asking + run.tasks.held == 0 {
             return Ok(Vec::new());
@@ -84,7 +84,7 @@ impl<'a> Question<'a> {
         Ok(Self::of(visit, run.id, &tasks.items))
     }
 
-    /// What it comes to, in a sentence.
+    /// Returns the prompt.
     pub(super) fn words(&self) -> &str {
         if self.task.held {
             return "The task's worker was lost, so its progress is unknown.";
@@ -92,28 +92,27 @@ impl<'a> Question<'a> {
         self.task.question.as_deref().unwrap_or("Continue?")
     }
 
-    /// Those of some tasks that ask, or are held.
+    /// Builds a form for each task that awaits approval or is held.
     pub(super) fn of(visit: &'a Visit, run: RunId, tasks: &[TaskView]) -> Vec<Self> {
-        let asks = tasks.iter().filter(|task| task.held || task.state == TaskState::Asking);
+        let pending = tasks.iter().filter(|task| task.held || task.state == TaskState::Asking);
         let question = |task: &TaskView| {
             let (fields, back) = (fields(INPUT, &task.inputs), visit.path.clone());
             let (task, by, comment) = (task.clone(), visit.by.clone(), String::new());
             Self { visit, run, task, fields, back, by, comment }
         };
-        asks.map(question).collect()
+        pending.map(question).collect()
     }
 
-    /// The same once it was answered in a way that is refused: with what was filled in.
+    /// Refills the form after a rejected submission, with the user's input and the errors.
     pub(super) fn refused(mut self, form: &Form, problem: &Problem) -> Self {
-        let said = |name: &str| form.one(name).to_owned();
-        self.fields.iter_mut().for_each(|field| field.value = said(&field.name));
+        let value = |name: &str| form.one(name).to_owned();
+        self.fields.iter_mut().for_each(|field| field.value = value(&field.name));
         problem.errors.iter().for_each(|fault| blame(&mut self.fields, fault));
-        Self { back: said(BACK), by: said("by"), comment: said("comment"), ..self }
+        Self { back: value(BACK), by: value("by"), comment: value("comment"), ..self }
     }
 }
 
-/// `GET /runs/{run}`; with `tasks=all` a list of all its tasks, where this page has no room for
-/// them.
+/// `GET /runs/{run}`. With `tasks=all`, lists all tasks of a run that is too large for this page.
 pub(super) async fn page(At(id): At<RunId>, visit: Visit) -> Drawn {
     let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
     let path = format!("/v1/runs/{id}/tasks");
@@ -124,14 +123,14 @@ pub(super) async fn page(At(id): At<RunId>, visit: Visit) -> Drawn {
     let has_more = tasks.next_page_token.is_some();
     let mut tasks = tasks.items;
     if has_more {
-        tasks.extend(news_behind(&visit, &path, &tasks).await?);
+        tasks.extend(notable_tasks_after(&visit, &path, &tasks).await?);
     }
     let failed = tasks.iter().find(|task| {
         let is_bad = [TaskState::Failed, TaskState::TimedOut, TaskState::Lost];
         is_bad.contains(&task.state) && !task.is_handled && !task.held
     });
     let failed = failed.filter(|_| run.state.is_final() || !run.failed_tasks.is_empty());
-    let said = OptionFuture::from(failed.map(|task| last_words(&visit, id, task))).await;
+    let excerpt = OptionFuture::from(failed.map(|task| error_excerpt(&visit, id, task))).await;
     let mut timeline = Timeline::of(&run, &tasks, visit.now);
     timeline.shorten(ROWS_MAX);
     let shown = timeline.rows.len();
@@ -142,12 +141,12 @@ pub(super) async fn page(At(id): At<RunId>, visit: Visit) -> Drawn {
         more: (run.tasks.total as usize).saturating_sub(shown),
         next: None,
         timeline,
-        failure: failed.zip(said),
+        failure: failed.zip(excerpt),
         questions: Question::all(&visit, &run).await?,
     })
 }
 
-/// The tasks of a run in their order, page by page.
+/// Renders a paginated list of a run's tasks, in workflow order.
 async fn list(visit: &Visit, run: &RunView, path: &str) -> Drawn {
     let limit = ROWS_MAX.to_string();
     let tasks: Page<TaskView> = visit.get_page(path, &[("limit", &limit)]).await?;
@@ -157,36 +156,36 @@ async fn list(visit: &Visit, run: &RunView, path: &str) -> Drawn {
     draw(&RunPage { visit, run, picture, timeline, more: 0, next, failure, questions: Vec::new() })
 }
 
-/// Of the tasks that come after these in a large run, those that one looks for.
-async fn news_behind(
+/// Fetches the failed and active tasks that come after the first page of a large run.
+async fn notable_tasks_after(
     visit: &Visit,
     path: &str,
     tasks: &[TaskView],
 ) -> Result<Vec<TaskView>, Trouble> {
     use TaskState::{Asking, Failed, Lost, Retrying, Running, TimedOut};
     let last = tasks.last().map(|task| task.position);
-    let mut news = Vec::new();
+    let mut notable = Vec::new();
     for states in [[Failed, TimedOut, Lost], [Running, Retrying, Asking]] {
         let states = states.map(|state| ("state", state.text()));
         let query = [&states[..], &[("limit", TASKS_MAX)]].concat();
         let found: Page<TaskView> = visit.get(path, &query).await?;
-        news.extend(found.items.into_iter().filter(|task| Some(task.position) > last));
+        notable.extend(found.items.into_iter().filter(|task| Some(task.position) > last));
     }
-    Ok(news)
+    Ok(notable)
 }
 
-/// The end of a log, as far as it says what went wrong.
+/// The log excerpt that explains a failure.
 #[derive(Clone, Debug, Default)]
 struct LastWords {
     rows: Vec<Row>,
-    /// The line that says it.
+    /// Byte offset of the error line.
     at: Option<u64>,
 }
 
-/// The lines of a task's log around the one that says what went wrong; none if nobody has them.
-async fn last_words(visit: &Visit, run: RunId, task: &TaskView) -> LastWords {
-    let Some(tried) = task.attempts.last() else { return LastWords::default() };
-    let log = format!("/v1/runs/{run}/tasks/{}/attempts/{}/log", task.id, tried.attempt);
+/// Reads the lines around the error line of a task's log. Empty if the log is unavailable.
+async fn error_excerpt(visit: &Visit, run: RunId, task: &TaskView) -> LastWords {
+    let Some(attempt) = task.attempts.last() else { return LastWords::default() };
+    let log = format!("/v1/runs/{run}/tasks/{}/attempts/{}/log", task.id, attempt.attempt);
     let Ok(mut part) = Part::read(visit, &log, None, "").await else {
         return LastWords::default();
     };
@@ -201,33 +200,33 @@ async fn last_words(visit: &Visit, run: RunId, task: &TaskView) -> LastWords {
 struct LogsPage<'a> {
     visit: &'a Visit,
     run: &'a RunView,
-    /// Each task that has begun, with the end of its log, or why there is none.
+    /// Each started task, with the tail of its log or the error from reading it.
     logs: Vec<(&'a TaskView, Part, Option<Box<Problem>>)>,
-    /// Where the tasks begin that are on the next page.
+    /// Position of the first task on the next page.
     next: Option<usize>,
 }
 
-/// `GET /runs/{run}/logs`: what all tasks said last, in the order in which they began.
+/// `GET /runs/{run}/logs`: the log tail of each task, in start order.
 pub(super) async fn logs(At(id): At<RunId>, visit: Visit) -> Drawn {
     let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
     let path = format!("/v1/runs/{id}/tasks");
     let tasks: Page<TaskView> = visit.get(&path, &[("limit", TASKS_MAX)]).await?;
-    let mut begun: Vec<_> = tasks.items.iter().filter(|task| !task.attempts.is_empty()).collect();
-    begun.sort_by_key(|task| (task.started_at, task.position));
+    let mut started: Vec<_> = tasks.items.iter().filter(|task| !task.attempts.is_empty()).collect();
+    started.sort_by_key(|task| (task.started_at, task.position));
     let from: usize = visit.asked("from").parse().unwrap_or(0);
-    let next = Some(from.saturating_add(LOGS_MAX)).filter(|&next| next < begun.len());
-    let shown = begun.into_iter().skip(from).take(LOGS_MAX);
+    let next = Some(from.saturating_add(LOGS_MAX)).filter(|&next| next < started.len());
+    let shown = started.into_iter().skip(from).take(LOGS_MAX);
     let logs = join_all(shown.map(|task| end_of_log(&visit, id, task))).await;
     draw(&LogsPage { visit: &visit, run: &run, logs, next })
 }
 
-/// A task and the end of its log, or why nobody has it.
+/// Returns a task with the tail of its log, or with the error from reading it.
 async fn end_of_log<'a>(
     visit: &Visit,
     run: RunId,
     task: &'a TaskView,
 ) -> (&'a TaskView, Part, Option<Box<Problem>>) {
-    let number = task.attempts.last().map_or(1, |tried| tried.attempt);
+    let number = task.attempts.last().map_or(1, |attempt| attempt.attempt);
     let path = format!("/runs/{run}/tasks/{}", task.id);
     match Part::end(visit, &format!("/v1{path}/attempts/{number}/log"), LOG_LINES).await {
         Ok(mut log) => {
@@ -258,7 +257,7 @@ pub(super) async fn events(At(id): At<RunId>, visit: Visit) -> Drawn {
 struct DataPage<'a> {
     visit: &'a Visit,
     run: &'a RunView,
-    /// Title, and names with their values.
+    /// Each section's title, with its names and values.
     groups: Vec<(&'static str, Vec<(String, String)>)>,
     artifacts: Vec<ArtifactView>,
 }
@@ -278,7 +277,7 @@ pub(super) async fn data(At(id): At<RunId>, visit: Visit) -> Drawn {
     draw(&DataPage { visit: &visit, run: &run, groups, artifacts: artifacts.items })
 }
 
-/// The fields of an object, each as text.
+/// Returns the fields of an object, formatted as strings.
 pub(super) fn pairs(value: Option<&serde_json::Value>) -> Vec<(String, String)> {
     let fields = value.and_then(serde_json::Value::as_object).into_iter().flatten();
     fields.map(|(name, value)| (name.clone(), mark::value(value))).collect()

@@ -1,4 +1,4 @@
-//! The runs, newest first.
+//! The list of runs, newest first.
 
 use askama::Template;
 use quorate_model::Name;
@@ -11,7 +11,7 @@ use crate::error::Problem;
 use crate::page::Page;
 use crate::view::{RunView, WorkflowSummary};
 
-/// What people look for, and the words for that.
+/// The value and label of each state filter.
 const STATES: [(&str, &str); 7] = [
     ("", "All"),
     (UNDER_WAY, "Active"),
@@ -22,11 +22,11 @@ const STATES: [(&str, &str); 7] = [
     ("cancelled", "Cancelled"),
 ];
 
-/// Whatever has not ended.
+/// The filter for all unfinished runs.
 const UNDER_WAY: &str = "under_way";
 
-/// The states that a word of [`STATES`] means.
-fn meant(word: &str) -> Vec<&str> {
+/// Expands a filter from [`STATES`] to run states.
+fn states_of(word: &str) -> Vec<&str> {
     match word {
         "" => Vec::new(),
         UNDER_WAY => vec!["queued", "running", "paused"],
@@ -41,20 +41,20 @@ struct RunsPage<'a> {
     visit: &'a Visit,
     states: &'static [(&'static str, &'static str)],
     runs: Page<RunView>,
-    /// Why there is no list: a filter that makes no sense.
+    /// The error from an invalid filter.
     problem: Option<Box<Problem>>,
 }
 
 /// `GET /runs`.
 pub(super) async fn page(visit: Visit) -> Drawn {
     let filters = ["workflow", "label", "id", "page_token"];
-    let asked = filters.map(|name| (name, visit.asked(name)));
+    let given = filters.map(|name| (name, visit.asked(name)));
     let names = workflows(&visit).await?;
-    let asked = asked.into_iter().filter(|(_, value)| !value.is_empty());
-    let asked = asked.filter(|(name, _)| names.is_empty() || *name != "workflow");
-    let states = meant(visit.asked("state")).into_iter().map(|state| ("state", state));
+    let given = given.into_iter().filter(|(_, value)| !value.is_empty());
+    let given = given.filter(|(name, _)| names.is_empty() || *name != "workflow");
+    let states = states_of(visit.asked("state")).into_iter().map(|state| ("state", state));
     let named = names.iter().map(|name| ("workflow", name.as_str()));
-    let query: Vec<_> = asked.chain(states).chain(named).collect();
+    let query: Vec<_> = given.chain(states).chain(named).collect();
     let (runs, problem) = match visit.get("/v1/runs", &query).await {
         Ok(runs) => (runs, None),
         Err(Trouble(problem)) if problem.status == 400 => (Page::whole(Vec::new()), Some(problem)),
@@ -63,8 +63,7 @@ pub(super) async fn page(visit: Visit) -> Drawn {
     draw(&RunsPage { visit: &visit, states: &STATES, runs, problem })
 }
 
-/// The workflows that are meant by a piece of a name; none if there are none. A whole name means
-/// that one alone.
+/// Returns the workflows whose name contains the filter text. An exact match excludes all others.
 async fn workflows(visit: &Visit) -> Result<Vec<Name>, Trouble> {
     let piece = visit.asked("workflow").trim();
     if piece.is_empty() {
@@ -86,7 +85,7 @@ async fn workflows(visit: &Visit) -> Result<Vec<Name>, Trouble> {
     Ok(names)
 }
 
-/// Runs as bars from the oldest to the newest, as high as they took long.
+/// A bar chart of run durations, oldest first.
 #[derive(Clone, Debug, Template)]
 #[template(path = "bars.html")]
 pub(super) struct Bars {
@@ -100,19 +99,19 @@ impl askama::filters::HtmlSafe for Bars {}
 struct Bar {
     run: RunView,
     x: usize,
-    /// Of [`Bars::HEIGHT`].
+    /// At most [`Bars::HEIGHT`].
     height: u32,
 }
 
 impl Bars {
-    /// From one bar to the next, in pixels.
+    /// Distance between bars, in pixels.
     const STEP: usize = 7;
-    /// The highest.
+    /// Maximum bar height.
     const HEIGHT: u32 = 28;
 
-    /// Of runs as they are listed, the newest first.
+    /// Builds the chart from runs that are sorted newest first.
     pub(super) fn of(runs: Vec<RunView>) -> Self {
-        // By the logarithm: a second and an hour are both to be seen.
+        // A logarithmic scale keeps both a second and an hour visible.
         let log = |run: &RunView| run.duration_ms.map_or(0, |ms| (ms + 2).ilog2());
         let most = runs.iter().map(log).max().unwrap_or(0).max(1);
         let width = runs.len() * Self::STEP;

@@ -1,4 +1,4 @@
-//! The schedules: what begins by itself and when, and what became of it.
+//! The schedule pages: upcoming scheduled times, past outcomes and catch-up.
 
 use askama::Template;
 use quorate_expression::Zone;
@@ -16,21 +16,21 @@ use crate::page::Page;
 use crate::time::Time;
 use crate::view::{InstantView, ScheduleView, TickView};
 
-/// Instants to come that are shown: enough to see a week of days, and a change of the clocks.
-const COMING: &str = "12";
+/// Upcoming times shown: enough for a week of daily runs and a daylight saving change.
+const UPCOMING_COUNT: &str = "12";
 
 /// An hour in milliseconds.
 const HOUR_MS: u64 = 3_600_000;
 
-/// Instants of a day on which clocks are changed. What comes more often comes whatever they show.
+/// Maximum times listed for the day of a clock change. More frequent schedules get no such list.
 const DAILY_MAX: usize = 12;
 
-/// How long nobody may have led the cluster, in words and in milliseconds.
+/// The outage durations offered in the catch-up preview, as labels and milliseconds.
 const OUTAGES: [(&str, u64); 3] =
     [("an hour", HOUR_MS), ("a day", 24 * HOUR_MS), ("a week", 7 * 24 * HOUR_MS)];
 
-/// Instants that are shown of those that it makes up for, or leaves out.
-const MADE_UP_MAX: usize = 12;
+/// Maximum scheduled times shown in the catch-up preview.
+const CATCH_UP_MAX: usize = 12;
 
 #[derive(Template)]
 #[template(path = "schedules.html")]
@@ -56,33 +56,33 @@ struct SchedulePage<'a> {
     clock_change: Option<ClockChange>,
     past: Vec<TickView>,
     chart: Option<Chart>,
-    /// What it makes up for: of its rest if it is paused, else of an outage.
+    /// The catch-up preview: for the current pause if there is one, else for an assumed outage.
     made_up_for: Vec<TickView>,
-    /// How many of those are not shown.
+    /// Number of preview entries that are not shown.
     more: usize,
 }
 
-/// A day on which clocks are changed, and the times at which a schedule comes with them.
+/// The day of a clock change, with the scheduled times on that day.
 struct ClockChange {
-    /// As `2027-03-28`.
+    /// A date such as `2027-03-28`.
     day: String,
     comes: Vec<InstantView>,
 }
 
 impl ClockChange {
-    /// The next change that has a schedule come at other times than a week later.
+    /// Returns the next clock change, if that day's times differ from those a week later.
     async fn next(visit: &Visit, schedule: &ScheduleView) -> Result<Option<Self>, Trouble> {
         let zone = Zone::named(&schedule.timezone).unwrap_or_default();
-        // Only a pattern has times of day.
+        // Only a cron pattern has times of day.
         let has_times = !["every ", "at "].iter().any(|word| schedule.when.starts_with(word));
         let change = zone.next_change(visit.now.0.0).filter(|_| has_times);
         let Some(change) = change else { return Ok(None) };
         let found = Self::on_day_of(change, visit, schedule, &zone).await?;
         let usual = Self::on_day_of(change + 7 * 24 * HOUR_MS, visit, schedule, &zone).await?;
-        let is_seldom = found.comes.len() <= DAILY_MAX;
-        // One that does not come each week would differ in any week.
+        let is_infrequent = found.comes.len() <= DAILY_MAX;
+        // A schedule that does not fire weekly would differ even without a clock change.
         let is_weekly = !usual.comes.is_empty();
-        Ok((is_seldom && is_weekly && found.times() != usual.times()).then_some(found))
+        Ok((is_infrequent && is_weekly && found.times() != usual.times()).then_some(found))
     }
 
     async fn on_day_of(
@@ -101,7 +101,7 @@ impl ClockChange {
         Ok(Self { comes: comes.collect(), day })
     }
 
-    /// What clocks show then, without the day and how far they are from UTC.
+    /// Returns the local times of day, without date and offset.
     fn times(&self) -> Vec<&str> {
         let times = self.comes.iter().map(|one| one.local.get("2027-03-28T".len()..)?.get(..8));
         times.map(Option::unwrap_or_default).collect()
@@ -109,7 +109,7 @@ impl ClockChange {
 }
 
 impl SchedulePage<'_> {
-    /// How long an outage is looked at, in words, and whether it is the one that is shown.
+    /// Returns the label of each outage duration, and whether it is selected.
     fn outages(&self) -> impl Iterator<Item = (&'static str, bool)> {
         let shown = outage(self.visit).0;
         OUTAGES.into_iter().map(move |(words, _)| (words, words == shown))
@@ -117,8 +117,8 @@ impl SchedulePage<'_> {
 }
 
 fn outage(visit: &Visit) -> (&'static str, u64) {
-    let asked = OUTAGES.into_iter().find(|(words, _)| *words == visit.asked("after"));
-    asked.unwrap_or(OUTAGES[1])
+    let selected = OUTAGES.into_iter().find(|(words, _)| *words == visit.asked("after"));
+    selected.unwrap_or(OUTAGES[1])
 }
 
 /// `GET /schedules/{schedule}`.
@@ -126,16 +126,16 @@ pub(super) async fn page(At(id): At<ScheduleId>, visit: Visit) -> Drawn {
     let path = format!("/v1/schedules/{id}");
     let schedule: ScheduleView = visit.get(&path, &[]).await?;
     let coming: Page<InstantView> =
-        visit.get(&format!("{path}/next"), &[("count", COMING)]).await?;
+        visit.get(&format!("{path}/next"), &[("count", UPCOMING_COUNT)]).await?;
     let past: Page<TickView> = visit.get(&format!("{path}/history"), &[]).await?;
     let since = Time(UnixMs(visit.now.0.0.saturating_sub(outage(&visit).1))).to_string();
     let since = [("since", since.as_str())];
-    // If it is paused, what it makes up for is told since then.
+    // For a paused schedule, the API computes the catch-up from the start of the pause.
     let since = if schedule.pause.is_some() { &since[..0] } else { &since[..] };
     let made_up_for: Page<TickView> = visit.get(&format!("{path}/backlog"), since).await?;
     let mut made_up_for = made_up_for.items;
-    let more = made_up_for.len().saturating_sub(MADE_UP_MAX);
-    made_up_for.truncate(MADE_UP_MAX);
+    let more = made_up_for.len().saturating_sub(CATCH_UP_MAX);
+    made_up_for.truncate(CATCH_UP_MAX);
     draw(&SchedulePage {
         visit: &visit,
         chart: lateness(&past.items),
@@ -148,7 +148,7 @@ pub(super) async fn page(At(id): At<ScheduleId>, visit: Visit) -> Drawn {
     })
 }
 
-/// How late its last runs began; `None` if none did.
+/// Charts the start delay of recent runs. Returns `None` if none was late.
 fn lateness(past: &[TickView]) -> Option<Chart> {
     let column = |tick: &TickView| {
         let most = tick.late_ms?;

@@ -1,4 +1,4 @@
-//! Variables, environments, secrets and calendars: what there is, and not what it says.
+//! The settings page. It lists variables, environments, secrets and calendars, without values.
 
 use askama::Template;
 use axum::http::Method;
@@ -15,7 +15,7 @@ use crate::error::{Code, Failure};
 use crate::page::Page;
 use crate::time::Time;
 
-/// The kinds as the API has them, with what each is for.
+/// The API path, title and description of each kind.
 const KINDS: [(&str, &str, &str); 4] = [
     ("variables", "Variables", "available as vars.NAME in templates"),
     ("secrets", "Secrets", "available only to tasks that request them"),
@@ -23,7 +23,7 @@ const KINDS: [(&str, &str, &str); 4] = [
     ("calendars", "Calendars", "limit the days of schedules that set calendar: NAME"),
 ];
 
-/// What there is to show of a setting: its value does not come as far as this.
+/// The displayed fields of a setting. The value is deliberately not deserialized.
 #[derive(Clone, Debug, Deserialize)]
 struct Setting {
     name: Name,
@@ -56,7 +56,7 @@ pub(super) async fn list(visit: Visit) -> Drawn {
     draw(&SettingsPage { visit: &visit, kinds })
 }
 
-/// `POST /settings/{kind}`: a variable or a secret.
+/// `POST /settings/{kind}`: sets a variable or a secret.
 pub(super) async fn set(At(kind): At<String>, visit: Visit, form: Form) -> Drawn {
     let path = path(&kind, &form)?;
     let body = json!({ "value": form.one("value") });

@@ -1,4 +1,4 @@
-//! Starting a run of a workflow that is there.
+//! The form that starts a run of a stored workflow.
 
 use askama::Template;
 use axum::http::Method;
@@ -18,7 +18,7 @@ use crate::request::IDEMPOTENCY_KEY;
 use crate::spec::{self, Parsed};
 use crate::view::{RunView, Started, WorkflowView};
 
-/// Before the names of parameters, so that none is taken for another field.
+/// Prefix of the parameter fields, which keeps them from clashing with other fields.
 const PARAM: &str = "params.";
 
 #[derive(Template)]
@@ -29,12 +29,12 @@ struct StartPage<'a> {
     fields: Vec<Field>,
     logical_time: &'a str,
     labels: &'a str,
-    /// Names the run for repeats: to press a button twice starts one.
+    /// The idempotency key, so that a double click starts only one run.
     key: Uuid,
     problem: Option<Box<Problem>>,
 }
 
-/// `GET /workflows/{name}/run`; with `from` it is filled in as that run was.
+/// `GET /workflows/{name}/run`. With `from`, the form is prefilled from that run.
 pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let mut fields = fields(PARAM, &workflow.params);
@@ -84,16 +84,16 @@ pub(super) async fn submit(At(name): At<Name>, visit: Visit, form: Form) -> Draw
     })
 }
 
-/// What was filled in, each of its type; what cannot be is said at its field.
+/// Parses the submitted parameters by type. Errors are attached to their fields.
 fn fill_in(
     workflow: &WorkflowView,
     fields: &mut [Field],
     form: &Form,
 ) -> Result<Map<String, Value>, Failure> {
     let mut params = Map::new();
-    // As the command line does, so that both mean the same.
+    // Parse values as the CLI does, so that both interpret them the same way.
     let parsed = spec::parse(&workflow.source, Some(workflow.name.as_str()));
-    // It was valid when it was put, by the rules of that release.
+    // The workflow may have been stored by a release with other validation rules.
     let Parsed { definition, .. } = parsed.map_err(|_| {
         let text = "is no longer valid; open it in the editor to see the errors";
         Failure::new(Code::Validation, format!("{} {text}", workflow.name))
@@ -111,7 +111,7 @@ fn fill_in(
     Ok(params)
 }
 
-/// `team=data, tier=gold`; without a value it is empty.
+/// Parses labels such as `team=data, tier=gold`. A label without `=` has an empty value.
 fn labels(text: &str) -> Map<String, Value> {
     let pairs = text.split(',').map(str::trim).filter(|pair| !pair.is_empty());
     let pair = |pair: &str| {

@@ -1,4 +1,4 @@
-//! A task of a run: its attempts, and what one of them wrote.
+//! The task page: a task's attempts and the log of one attempt.
 
 use askama::Template;
 use quorate_model::{Name, RunId};
@@ -23,40 +23,40 @@ struct TaskPage<'a> {
     tried: Option<&'a AttemptView>,
     outputs: Vec<(String, String)>,
     log: Part,
-    /// Where the API has the whole log.
+    /// The API path of the full log.
     path: String,
-    /// The way to the line that says what went wrong, or to those that may.
+    /// A link to the error line, or to a search for error lines.
     trouble: Option<String>,
-    /// Why there is no log: nobody has it, or nobody can be asked.
+    /// The error from reading the log, if it is missing or its worker is unreachable.
     problem: Option<Box<Problem>>,
     questions: Vec<Question<'a>>,
 }
 
 impl TaskPage<'_> {
-    /// Whether more may be written behind what is shown.
+    /// Whether the page should follow the log for new lines.
     fn is_followed(&self) -> bool {
-        let runs = self.tried.is_some_and(|tried| tried.state == AttemptState::Running);
+        let runs = self.tried.is_some_and(|attempt| attempt.state == AttemptState::Running);
         runs && self.visit.asked("find").is_empty() && !self.log.has_more
     }
 }
 
-/// `GET /runs/{run}/tasks/{task}?attempt=1`: the last attempt unless one is named. `find` shows
-/// the lines that contain it, `from` those after a place.
+/// `GET /runs/{run}/tasks/{task}?attempt=1`. Defaults to the last attempt. `find` filters the log
+/// lines, and `from` is the byte offset to start at.
 pub(super) async fn page(At((id, name)): At<(RunId, Name)>, visit: Visit) -> Drawn {
     let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
     let task: TaskView = visit.get(&format!("/v1/runs/{id}/tasks/{name}"), &[]).await?;
     let wanted: Option<u32> = visit.asked("attempt").parse().ok();
-    let is_wanted = |tried: &&AttemptView| wanted.is_none_or(|wanted| tried.attempt == wanted);
-    let tried = task.attempts.iter().rfind(is_wanted);
-    let number = tried.map_or(1, |tried| tried.attempt);
+    let is_wanted = |attempt: &&AttemptView| wanted.is_none_or(|wanted| attempt.attempt == wanted);
+    let attempt = task.attempts.iter().rfind(is_wanted);
+    let number = attempt.map_or(1, |attempt| attempt.attempt);
     let path = format!("/v1/runs/{id}/tasks/{name}/attempts/{number}/log");
-    let (mut log, problem) = match tried {
+    let (mut log, problem) = match attempt {
         None => (Part::default(), None),
         Some(_) => read(&visit, &path).await,
     };
-    let has_failed = tried.is_some_and(|tried| match tried.state {
+    let has_failed = attempt.is_some_and(|attempt| match attempt.state {
         AttemptState::Failed | AttemptState::Lost => true,
-        // Nobody asks what went wrong with what was cancelled.
+        // A cancelled attempt has no error to look for.
         AttemptState::Stopped => task.state == TaskState::TimedOut,
         AttemptState::Running
         | AttemptState::Succeeded
@@ -73,7 +73,18 @@ pub(super) async fn page(At((id, name)): At<(RunId, Name)>, visit: Visit) -> Dra
     let outputs = pairs(task.outputs.as_ref());
     let questions = Question::of(&visit, id, std::slice::from_ref(&task));
     let (visit, task) = (&visit, &task);
-    draw(&TaskPage { visit, run, task, tried, outputs, log, path, trouble, problem, questions })
+    draw(&TaskPage {
+        visit,
+        run,
+        task,
+        tried: attempt,
+        outputs,
+        log,
+        path,
+        trouble,
+        problem,
+        questions,
+    })
 }
 
 async fn read(visit: &Visit, path: &str) -> (Part, Option<Box<Problem>>) {

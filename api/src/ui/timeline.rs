@@ -1,4 +1,4 @@
-//! When each task of a run waited and worked, and which of them made it take as long.
+//! The timeline (Gantt chart) of a run, with its critical path.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -7,11 +7,11 @@ use quorate_model::UnixMs;
 use crate::time::{Time, brief};
 use crate::view::{AttemptState, AttemptView, RunState, RunView, TaskState, TaskView};
 
-/// The tasks of a run, in the order in which they began.
+/// The tasks of a run, in start order.
 #[derive(Clone, Debug)]
 pub(super) struct Timeline<'a> {
     pub(super) rows: Vec<Row<'a>>,
-    /// What stands above: nothing, half and all of the time.
+    /// The axis labels: start, middle and end.
     pub(super) scale: [String; 3],
 }
 
@@ -20,11 +20,11 @@ pub(super) struct Timeline<'a> {
 pub(super) struct Row<'a> {
     pub(super) task: &'a TaskView,
     pub(super) bars: Vec<Bar>,
-    /// Had it been faster, so had the run.
+    /// Whether the task is on the critical path.
     pub(super) is_critical: bool,
 }
 
-/// A stretch of time, in hundredths of the whole.
+/// A time interval, in percent of the scale.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Bar {
     pub(super) from: f64,
@@ -32,9 +32,8 @@ pub(super) struct Bar {
     pub(super) state: &'static str,
 }
 
-/// The states of tasks that nobody looks for in a long list, the least first; and whether that is
-/// over.
-const DULL: [(TaskState, bool); 6] = [
+/// The task states to drop from a long list, least interesting first, and whether each is final.
+const DROP_ORDER: [(TaskState, bool); 6] = [
     (TaskState::Succeeded, true),
     (TaskState::Skipped, true),
     (TaskState::UpstreamFailed, true),
@@ -43,14 +42,14 @@ const DULL: [(TaskState, bool); 6] = [
     (TaskState::Queued, false),
 ];
 
-/// A bar shorter than this could not be seen, in hundredths of the whole.
+/// Minimum visible bar length, in percent.
 const LENGTH_MIN: f64 = 0.4;
 
 impl<'a> Timeline<'a> {
     pub(super) fn of(run: &RunView, tasks: &'a [TaskView], now: Time) -> Self {
         let begin = run.created_at;
         let now = run.ended_at.unwrap_or(now).max(begin);
-        let end = if run.ended_at.is_some() { now } else { ahead(begin, now) };
+        let end = if run.ended_at.is_some() { now } else { scale_end(begin, now) };
         let critical = if run.ended_at.is_some() { critical(tasks) } else { BTreeSet::new() };
         let row = |task: &'a TaskView| Row {
             task,
@@ -58,7 +57,7 @@ impl<'a> Timeline<'a> {
             is_critical: critical.contains(&task.position),
         };
         let mut rows: Vec<Row<'_>> = tasks.iter().map(row).collect();
-        // What has not begun comes last, in the order of the workflow.
+        // Tasks that have not started come last, in workflow order.
         rows.sort_by_key(|row| {
             let started = row.task.started_at.or(row.task.ended_at);
             (started.is_none(), started, row.task.position)
@@ -69,24 +68,24 @@ impl<'a> Timeline<'a> {
 }
 
 impl Timeline<'_> {
-    /// Leaves out what there is no room for: first what went well, the longest ago, then what is to
-    /// come, the last of it.
+    /// Drops rows to fit `rows_max`: first the oldest uneventful finished tasks, then the last
+    /// pending ones.
     pub(super) fn shorten(&mut self, rows_max: usize) {
-        for (state, is_past) in DULL {
+        for (state, is_past) in DROP_ORDER {
             let surplus = self.rows.len().saturating_sub(rows_max);
             let alike = self.rows.iter().filter(|row| row.task.state == state).count();
             let mut seen = 0;
             self.rows.retain(|row| {
                 let is_alike = row.task.state == state;
                 seen += usize::from(is_alike);
-                let goes = if is_past { seen <= surplus } else { seen + surplus > alike };
-                !(is_alike && goes)
+                let is_dropped = if is_past { seen <= surplus } else { seen + surplus > alike };
+                !(is_alike && is_dropped)
             });
         }
         self.rows.truncate(rows_max);
     }
 
-    /// Has the tasks in the order of the workflow. What kept the run waiting is not known of a part.
+    /// Sorts the rows in workflow order. Clears the critical path, which needs all tasks.
     pub(super) fn list(&mut self) {
         self.rows.sort_by_key(|row| row.task.position);
         self.rows.iter_mut().for_each(|row| row.is_critical = false);
@@ -97,16 +96,16 @@ impl Timeline<'_> {
     }
 }
 
-/// Where the scale of a run ends that goes on: some way ahead, or every bar of it would be another
-/// one whenever somebody looks.
-fn ahead(begin: Time, now: Time) -> Time {
+/// Returns the end of an active run's scale. It is rounded up, because otherwise every bar would
+/// change on every refresh.
+fn scale_end(begin: Time, now: Time) -> Time {
     let past_ms = now.since(begin).0.0.max(1);
     let step_ms = (10_u64.pow(past_ms.ilog10()) / 2).max(1);
     Time(UnixMs(begin.0.0.saturating_add(past_ms.next_multiple_of(step_ms))))
 }
 
-/// What is over is as long as it took, and what works has come as far as now. A task that is still
-/// queued waits to the end of the scale.
+/// Builds a task's bars. A running attempt extends to `now`, and a queued task to the end of the
+/// scale.
 fn bars(task: &TaskView, begin: Time, now: Time, end: Time) -> Vec<Bar> {
     let whole = end.since(begin).0.0.max(1) as f64;
     let bar = |from: Time, to: Time, state| {
@@ -114,22 +113,22 @@ fn bars(task: &TaskView, begin: Time, now: Time, end: Time) -> Vec<Bar> {
         let from = (from.since(begin).0.0 as f64 / whole * 100.0).min(100.0 - LENGTH_MIN);
         Bar { from, length: length.min(100.0 - from), state }
     };
-    // One wait, however often somebody looked whether it is over.
-    let looks = task.attempts.iter().any(AttemptView::is_vain);
-    let wait = task.started_at.filter(|_| looks);
+    // All unsuccessful sensor polls are shown as one wait.
+    let has_polls = task.attempts.iter().any(AttemptView::is_vain);
+    let wait = task.started_at.filter(|_| has_polls);
     let wait = wait.map(|since| bar(since, task.ended_at.unwrap_or(now), "waiting"));
-    let tries = task.attempts.iter().filter(|tried| !tried.is_vain()).map(|tried| {
-        let state = match tried.state {
+    let tries = task.attempts.iter().filter(|attempt| !attempt.is_vain()).map(|attempt| {
+        let state = match attempt.state {
             AttemptState::Running => "running",
             AttemptState::Succeeded => "succeeded",
             AttemptState::Failed => "failed",
             AttemptState::Stopped | AttemptState::Returned | AttemptState::Preempted => "cancelled",
             AttemptState::Lost => "lost",
         };
-        bar(tried.assigned_at, tried.ended_at.unwrap_or(now), state)
+        bar(attempt.assigned_at, attempt.ended_at.unwrap_or(now), state)
     });
     let runs = task.runs.iter().map(|child| {
-        // Of one that the task does not wait for, its end is not known here.
+        // The state of a sub-workflow run is unknown if the task does not wait for it.
         let of_task = if task.ended_at.is_some() { task.state.text() } else { "running" };
         let state = child.state.map_or(of_task, RunState::text);
         bar(child.started_at, child.ended_at.or(task.ended_at).unwrap_or(now), state)
@@ -140,7 +139,7 @@ fn bars(task: &TaskView, begin: Time, now: Time, end: Time) -> Vec<Bar> {
     queued.into_iter().chain(wait).chain(tries).collect()
 }
 
-/// The chain of tasks that ended last, each the last that the next one waited for.
+/// Returns the critical path: the last task to finish, its last dependency to finish, and so on.
 fn critical(tasks: &[TaskView]) -> BTreeSet<u32> {
     let by_id: HashMap<&str, &TaskView> =
         tasks.iter().map(|task| (task.id.as_str(), task)).collect();
@@ -151,7 +150,7 @@ fn critical(tasks: &[TaskView]) -> BTreeSet<u32> {
         let needs = task.needs.iter().filter_map(|need| by_id.get(need.as_str()).copied());
         last = needs.filter(ran).max_by_key(|task| task.ended_at);
     }
-    // All of a run that is one chain says nothing.
+    // Highlighting is useless if every task is on the path.
     if chain.len() == tasks.iter().filter(ran).count() { BTreeSet::new() } else { chain }
 }
 
@@ -162,20 +161,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn looks_that_find_nothing_are_one_wait() {
+    fn unsuccessful_polls_form_one_wait_bar() {
         let at = |second: u32| format!("2026-11-20T09:30:{second:02}.000Z");
-        let look = |number: u32, state: &str, reason: Option<&str>| {
+        let poll = |number: u32, state: &str, reason: Option<&str>| {
             json!({
                 "attempt": number, "state": state, "worker": 1, "token": number, "reason": reason,
                 "assigned_at": at(number * 10), "ended_at": at(number * 10 + 1),
             })
         };
-        let vain = Some("the condition is not met yet");
+        let unmet = Some("the condition is not met yet");
         let task = json!({
             "id": "file", "position": 0, "title": "file", "kind": "file", "state": "succeeded",
             "stopping": false, "needs": [], "trigger_rule": "all_success", "attempts_begun": 3,
             "failures": 0, "losses": 0, "retries_max": 0, "started_at": at(0), "ended_at": at(40),
-            "attempts": [look(1, "failed", vain), look(2, "failed", vain), look(3, "succeeded", None)],
+            "attempts": [
+                poll(1, "failed", unmet), poll(2, "failed", unmet), poll(3, "succeeded", None),
+            ],
         });
         let task: TaskView = serde_json::from_value(task).unwrap();
         let [begin, end] = [at(0), at(40)].map(|text| text.parse().unwrap());
@@ -186,9 +187,9 @@ mod tests {
     }
 
     #[test]
-    fn the_scale_of_a_run_that_goes_on_seldom_changes() {
+    fn scale_of_active_run_grows_in_steps() {
         let begin = Time(UnixMs(7));
-        let end = |past_ms: u64| ahead(begin, Time(UnixMs(7 + past_ms))).since(begin).0.0;
+        let end = |past_ms: u64| scale_end(begin, Time(UnixMs(7 + past_ms))).since(begin).0.0;
         let ends = [0, 9, 1_001, 1_499, 9_300, 10_001, 61_000].map(end);
         assert_eq!(ends, [1, 9, 1_500, 1_500, 9_500, 15_000, 65_000]);
     }

@@ -1,4 +1,4 @@
-//! The tokens: who may ask for something, and what for.
+//! The API tokens page.
 
 use askama::Template;
 use axum::http::Method;
@@ -20,7 +20,7 @@ use crate::view::{NewToken, TokenView};
 struct TokensPage<'a> {
     visit: &'a Visit,
     tokens: Page<TokenView>,
-    /// Just now: its text is shown on this page and never again.
+    /// A token that was just created. Its value is shown only this once.
     made: Option<NewToken>,
     problem: Option<Box<Problem>>,
 }
@@ -45,7 +45,7 @@ pub(super) async fn list(visit: Visit) -> Drawn {
     show(&visit, Ok(None)).await
 }
 
-/// `POST /tokens`: makes one.
+/// `POST /tokens`: creates a token.
 pub(super) async fn create(visit: Visit, form: Form) -> Drawn {
     let patterns = form.one("workflows").split([',', ' ']).filter(|pattern| !pattern.is_empty());
     let patterns: Vec<&str> = patterns.collect();

@@ -1,4 +1,4 @@
-//! How the runs of a workflow went over a year.
+//! The trend page: a workflow's run results and durations over a year.
 
 use askama::Template;
 use quorate_model::Name;

@@ -1,4 +1,4 @@
-//! The versions of a workflow, and what one does that another did not.
+//! The versions page: a workflow's versions and the diff between two of them.
 
 use askama::Template;
 use quorate_model::Name;
@@ -18,14 +18,14 @@ struct VersionsPage<'a> {
     visit: &'a Visit,
     workflow: &'a WorkflowView,
     versions: Page<VersionSummary>,
-    /// The version that is looked at, and the one that it is compared with.
+    /// The selected version, and the version that it is compared with.
     shown: &'a WorkflowView,
     before: Option<&'a WorkflowView>,
     changes: Vec<Change>,
 }
 
-/// `GET /workflows/{name}/versions?version=3&before=1`: the newest against the one before it,
-/// unless others are named.
+/// `GET /workflows/{name}/versions?version=3&before=1`. By default, compares the latest version
+/// with the previous one.
 pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let path = format!("/v1/workflows/{name}");
     let workflow: WorkflowView = visit.get(&path, &[]).await?;

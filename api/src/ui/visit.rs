@@ -1,4 +1,4 @@
-//! Somebody who looks at a page, and what every page shows around what it is about.
+//! The context of a page request: the user, the cluster status, the query and the navigation.
 
 use axum::extract::FromRequestParts;
 use axum::http::header;
@@ -15,16 +15,16 @@ use crate::site::cookie;
 use crate::time::{Time, now};
 use crate::view::{CallerView, ClusterView, MemberView};
 
-/// A place in the navigation.
+/// A navigation entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub(super) path: &'static str,
     pub(super) name: &'static str,
     /// A symbol of `symbols.html`.
     pub(super) icon: &'static str,
-    /// Goes there after `g`.
+    /// The keyboard shortcut, pressed after `g`.
     pub(super) key: char,
-    /// Whoever may not see it is not shown the way.
+    /// The minimum role. The entry is hidden from other users.
     pub(super) role: Role,
 }
 
@@ -32,11 +32,16 @@ const fn place(path: &'static str, name: &'static str, icon: &'static str, key: 
     Place { path, name, icon, key, role: Role::Viewer }
 }
 
-const fn office(path: &'static str, name: &'static str, icon: &'static str, key: char) -> Place {
+const fn admin_place(
+    path: &'static str,
+    name: &'static str,
+    icon: &'static str,
+    key: char,
+) -> Place {
     Place { path, name, icon, key, role: Role::Admin }
 }
 
-/// The navigation: what people do all day, then what it runs on.
+/// The navigation, in two groups: daily work and infrastructure.
 const PLACES: [&[Place]; 2] = [
     &[
         place("/", "Home", "home", 'h'),
@@ -53,28 +58,28 @@ const PLACES: [&[Place]; 2] = [
         place("/channels", "Alerts", "channels", 'l'),
         place("/cluster", "Cluster", "cluster", 'c'),
         place("/docs", "API docs", "api", 'd'),
-        office("/tokens", "Tokens", "tokens", 't'),
-        office("/audit", "Audit", "audit", 'u'),
+        admin_place("/tokens", "Tokens", "tokens", 't'),
+        admin_place("/audit", "Audit", "audit", 'u'),
     ],
 ];
 
-/// How long a browser remembers a choice, in seconds: a year.
-const REMEMBERED: u32 = 365 * 24 * 3_600;
+/// Cookie lifetime in seconds: one year.
+const COOKIE_MAX_AGE: u32 = 365 * 24 * 3_600;
 
-/// Somebody who looks at a page.
+/// The context of a page request.
 #[derive(Clone, Debug)]
 pub(super) struct Visit {
-    /// Asks the API for them.
+    /// The console, with an API client that acts as this user.
     pub(super) console: Console,
-    /// Whom the cluster takes them for.
+    /// The user's identity and permissions.
     pub(super) me: CallerView,
-    /// As this node sees it.
+    /// This node's view of the cluster.
     pub(super) cluster: ClusterView,
-    /// By the clock of this node.
+    /// The current time on this node.
     pub(super) now: Time,
-    /// `light` or `dark`; what the system prefers if they never chose.
+    /// `light` or `dark`. `None` follows the system preference.
     pub(super) theme: Option<&'static str>,
-    /// What they called themselves last.
+    /// The name that the user last entered in a form.
     pub(super) by: String,
     pub(super) path: String,
     pairs: Vec<(String, String)>,
@@ -107,8 +112,8 @@ impl Visit {
         })
     }
 
-    /// Reads something as this node knows it. A page must not wait for a leader: it says by
-    /// itself that there is none.
+    /// Performs a stale read. A page must not wait for a leader; it shows a warning if there is
+    /// none.
     pub(super) async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -119,7 +124,7 @@ impl Visit {
         self.console.api.get(path, &all).await
     }
 
-    /// Reads that part of a list which the page is asked for.
+    /// Reads the page of a list that the request's `page_token` selects.
     pub(super) async fn get_page<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -131,13 +136,13 @@ impl Visit {
         self.get(path, &query).await
     }
 
-    /// What the query of the page says; empty if it says nothing.
+    /// Returns a query parameter, or an empty string if it is missing.
     pub(super) fn asked(&self, name: &str) -> &str {
         let pair = self.pairs.iter().find(|pair| pair.0 == name);
         pair.map_or("", |pair| pair.1.as_str())
     }
 
-    /// This page with another value in its query, from its first page on.
+    /// Returns this page's URL with one query parameter replaced and pagination reset.
     pub(super) fn with(&self, name: &str, value: &str) -> String {
         let kept = self.pairs.iter().filter(|(known, _)| known != name && known != "page_token");
         let mut query = form_urlencoded::Serializer::new(String::new());
@@ -165,18 +170,18 @@ impl Visit {
         self.cluster.quorate && self.cluster.leader.is_some()
     }
 
-    /// For buttons that change something.
+    /// Returns the `disabled` attribute for buttons if the user cannot make changes now.
     pub(super) fn lock(&self) -> &'static str {
         if self.can_change() && self.me.role > Role::Viewer { "" } else { "disabled" }
     }
 
-    /// Nodes to ask when this one is gone.
+    /// Returns the other members, for failover.
     pub(super) fn others(&self) -> impl Iterator<Item = &MemberView> {
         self.cluster.members.iter().filter(|member| member.id != self.cluster.node)
     }
 
-    /// Which themes to offer: both until one is chosen, of which the page shows the one that the
-    /// system does not have.
+    /// Returns the themes to offer. Until the user chooses, both are returned, and the stylesheet
+    /// hides the one that matches the system preference.
     pub(super) fn other_themes(&self) -> &'static [&'static str] {
         match self.theme {
             Some("dark") => &["light"],
@@ -185,17 +190,17 @@ impl Visit {
         }
     }
 
-    /// When this node last heard a leader with a quorum.
+    /// Returns when this node last heard from a leader with a quorum.
     pub(super) fn heard_at(&self) -> Option<Time> {
         let silence_ms = self.cluster.last_contact_ms?;
         Some(Time(UnixMs(self.now.0.0.saturating_sub(silence_ms))))
     }
 }
 
-/// Has the browser remember something for the console; nothing has it forget.
+/// Sets a cookie. An empty value deletes it.
 pub(super) fn remember(response: &mut Response, name: &str, value: &str) {
     let pair = form_urlencoded::Serializer::new(String::new()).append_pair(name, value).finish();
-    let seconds = if value.is_empty() { 0 } else { REMEMBERED };
+    let seconds = if value.is_empty() { 0 } else { COOKIE_MAX_AGE };
     let cookie = format!("{pair}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax");
     if let Ok(cookie) = cookie.parse() {
         response.headers_mut().append(header::SET_COOKIE, cookie);

@@ -1,4 +1,4 @@
-//! How this node did lately, as pictures.
+//! Charts of this node's recent health samples.
 
 use super::api::Trouble;
 use super::chart::{Chart, Column};
@@ -7,38 +7,39 @@ use super::visit::Visit;
 use crate::page::Page;
 use crate::view::VitalView;
 
-/// What of it is shown.
+/// The metric to chart.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Vital {
-    /// Syncs of the log, and who led.
+    /// Log fsync latency and leader changes.
     Log,
     /// How long tasks waited for a worker.
     Queue,
     /// How late schedules were.
     Schedules,
-    /// What was left of the leases of workers.
+    /// The shortest remaining worker lease.
     Leases,
 }
 
-/// The last half day; `None` where nothing is remembered, or nothing was.
+/// Charts the last 12 hours. Returns `None` if there are no samples or nothing notable happened.
 pub(super) async fn picture(visit: &Visit, shown: Vital) -> Result<Option<Chart>, Trouble> {
     let vitals: Page<VitalView> = visit.get("/v1/cluster/vitals", &[]).await?;
     let mut vitals = vitals.items;
-    // A node that has just begun knows no quorum yet, which is no news.
-    vitals.drain(..vitals.iter().position(|one| one.quorate).unwrap_or(0));
-    let knows = |one: &VitalView| !matches!(shown, Vital::Leases) || one.lease_min_ms.is_some();
-    if !vitals.iter().any(knows) {
+    // Skip the samples from startup, when having no quorum is normal.
+    vitals.drain(..vitals.iter().position(|sample| sample.quorate).unwrap_or(0));
+    let has_value =
+        |sample: &VitalView| !matches!(shown, Vital::Leases) || sample.lease_min_ms.is_some();
+    if !vitals.iter().any(has_value) {
         return Ok(None);
     }
-    let terms = vitals
-        .iter()
-        .scan(vitals[0].term, |last, one| Some(std::mem::replace(last, one.term) != one.term));
-    let columns = vitals.iter().zip(terms).map(|(one, is_new)| column(one, is_new, shown));
+    let terms = vitals.iter().scan(vitals[0].term, |last, sample| {
+        Some(std::mem::replace(last, sample.term) != sample.term)
+    });
+    let columns = vitals.iter().zip(terms).map(|(sample, is_new)| column(sample, is_new, shown));
     let columns: Vec<Column> = columns.collect();
     let is_quiet = match shown {
-        Vital::Log => columns.iter().all(|one| one.most == 0 && one.state == "running"),
-        Vital::Queue | Vital::Schedules => columns.iter().all(|one| one.most == 0),
-        // Nothing left is the worst of all.
+        Vital::Log => columns.iter().all(|sample| sample.most == 0 && sample.state == "running"),
+        Vital::Queue | Vital::Schedules => columns.iter().all(|sample| sample.most == 0),
+        // For leases, zero is the worst value.
         Vital::Leases => false,
     };
     if is_quiet {
@@ -63,24 +64,24 @@ pub(super) async fn picture(visit: &Visit, shown: Vital) -> Result<Option<Chart>
     Ok(Some(Chart::new(title, legend, heads, columns)))
 }
 
-fn column(one: &VitalView, is_new_term: bool, shown: Vital) -> Column {
+fn column(sample: &VitalView, is_new_term: bool, shown: Vital) -> Column {
     let value = match shown {
-        Vital::Log => one.sync_max_ms,
-        Vital::Queue => one.wait_max_ms,
-        Vital::Schedules => one.late_max_ms,
-        Vital::Leases => one.lease_min_ms.unwrap_or(0),
+        Vital::Log => sample.sync_max_ms,
+        Vital::Queue => sample.wait_max_ms,
+        Vital::Schedules => sample.late_max_ms,
+        Vital::Leases => sample.lease_min_ms.unwrap_or(0),
     };
-    let state = match (one.quorate, is_new_term) {
+    let state = match (sample.quorate, is_new_term) {
         (false, _) => "failed",
         (true, true) if matches!(shown, Vital::Log) => "asking",
         (true, _) => "running",
     };
-    let mut cells = vec![mark::exact(one.at), mark::span(&value)];
+    let mut cells = vec![mark::exact(sample.at), mark::span(&value)];
     if let Vital::Log = shown {
         let leader =
-            one.leader.map_or_else(|| "none".to_owned(), |leader| format!("node {leader}"));
-        cells.extend([leader, format!("term {}", one.term)]);
+            sample.leader.map_or_else(|| "none".to_owned(), |leader| format!("node {leader}"));
+        cells.extend([leader, format!("term {}", sample.term)]);
     }
-    cells.push(if one.quorate { "quorum OK" } else { "no quorum" }.to_owned());
+    cells.push(if sample.quorate { "quorum OK" } else { "no quorum" }.to_owned());
     Column { most: value, usual: value, state, cells }
 }

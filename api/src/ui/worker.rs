@@ -1,4 +1,4 @@
-//! The workers: what they run, how their lease stands, and whether they are given more.
+//! The worker pages: running tasks, leases and eligibility.
 
 use askama::Template;
 use futures_util::future::try_join_all;
@@ -30,7 +30,7 @@ pub(super) async fn list(visit: Visit) -> Drawn {
     draw(&WorkersPage { visit: &visit, live, gone, chart })
 }
 
-/// Runs that are shown of those that it works for.
+/// Maximum runs shown for a worker.
 const RUNS_MAX: usize = 20;
 
 #[derive(Template)]
@@ -38,7 +38,7 @@ const RUNS_MAX: usize = 20;
 struct WorkerPage<'a> {
     visit: &'a Visit,
     worker: WorkerView,
-    /// Those that it works for.
+    /// The runs with tasks on this worker.
     runs: Vec<RunView>,
 }
 

@@ -1,4 +1,4 @@
-//! The workflows: how each fared lately, and what one of them is made of.
+//! The workflow list with recent results, and the page of one workflow.
 
 use askama::Template;
 use futures_util::future::try_join_all;
@@ -16,13 +16,13 @@ use crate::answer::At;
 use crate::page::Page;
 use crate::view::{InstantView, RunView, ScheduleView, WorkflowSummary, WorkflowView};
 
-/// Workflows on a page: what it takes is to look up the runs of each.
+/// Workflows per page. Each costs a query for its runs.
 const LIMIT: &str = "25";
 
-/// Schedules of all of them together, of which the next to come is shown.
+/// Maximum schedules fetched for the page, to find each workflow's next scheduled time.
 const SCHEDULES: &str = "1000";
 
-/// Runs shown with each of them.
+/// Recent runs shown per workflow.
 const LATEST: &str = "14";
 
 #[derive(Template)]
@@ -37,9 +37,9 @@ struct WorkflowsPage<'a> {
 struct Listed {
     workflow: WorkflowSummary,
     newest: Option<RunView>,
-    /// Its last few runs.
+    /// The most recent runs.
     bars: Bars,
-    /// When it begins by itself.
+    /// The next scheduled time.
     coming: Option<InstantView>,
 }
 
@@ -57,17 +57,17 @@ impl Listed {
         Ok(Self { workflow, newest, bars: Bars::of(runs.items), coming })
     }
 
-    /// What its button does.
+    /// Returns the label of the pause or resume button.
     fn switch(&self) -> &'static str {
         if self.workflow.pause.is_some() { "Resume" } else { "Pause" }
     }
 }
 
-/// `GET /workflows`; with `q` those that have it in their name, with `label` those that have it.
+/// `GET /workflows`. `q` filters by part of the name, and `label` by label.
 pub(super) async fn list(visit: Visit) -> Drawn {
-    let asked = ["q", "label", "page_token"].map(|name| (name, visit.asked(name)));
-    let asked = asked.into_iter().filter(|(_, value)| !value.is_empty());
-    let query: Vec<_> = asked.chain([("limit", LIMIT)]).collect();
+    let pairs = ["q", "label", "page_token"].map(|name| (name, visit.asked(name)));
+    let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
+    let query: Vec<_> = pairs.chain([("limit", LIMIT)]).collect();
     let found: Page<WorkflowSummary> = visit.get("/v1/workflows", &query).await?;
     let names = found.items.iter().map(|workflow| ("workflow", workflow.name.as_str()));
     let query: Vec<_> = names.chain([("limit", SCHEDULES)]).collect();
@@ -101,7 +101,7 @@ pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let schedules: Page<ScheduleView> =
         visit.get("/v1/schedules", &[("workflow", name.as_str())]).await?;
     let mut schedules = schedules.items;
-    // What they make up for is told of each by itself.
+    // The list omits the pending catch-up, so fetch each paused schedule separately.
     for one in schedules.iter_mut().filter(|one| one.pause.is_some()) {
         *one = visit.get(&format!("/v1/schedules/{}", one.id), &[]).await?;
     }
