@@ -30,7 +30,7 @@ use uuid::Uuid;
 use crate::worker::find_files;
 
 /// How often to check which triggers are due.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// Files changed longer ago than this start no run. By then, users have noticed that it is missing.
 const AGE_MAX: DurationMs = DurationMs(7 * 24 * 3_600_000);
@@ -43,23 +43,23 @@ const AGE_MAX_UNKNOWN: DurationMs = DurationMs(20 * 3_600_000);
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// A trigger's next poll time, and the files that it has already handled.
-type Looked = (Instant, BTreeSet<String>);
+type PollState = (Instant, BTreeSet<String>);
 
 /// Polls for files until the node stops.
 pub(crate) async fn watch(node: Node, stop: CancellationToken) {
-    let mut looked: BTreeMap<TriggerName, Looked> = BTreeMap::new();
+    let mut polls: BTreeMap<TriggerName, PollState> = BTreeMap::new();
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_EVERY) => {}
         }
         let (found, vars) = node.with_state(triggers);
-        looked.retain(|id, _| found.iter().any(|(known, ..)| known == id));
+        polls.retain(|id, _| found.iter().any(|(known, ..)| known == id));
         for (id, trigger, state) in found {
             let now = Instant::now();
-            let (due, told) = looked.entry(id).or_insert_with(|| (now, BTreeSet::new()));
+            let (due, handled) = polls.entry(id).or_insert_with(|| (now, BTreeSet::new()));
             if *due <= now {
-                *due = now + look(&node, &trigger, &state, &vars, told).await;
+                *due = now + poll(&node, &trigger, &state, &vars, handled).await;
             }
         }
     }
@@ -75,17 +75,17 @@ fn triggers(state: &State) -> (Vec<(TriggerName, FoundTrigger, TriggerState)>, S
 }
 
 /// Starts a run for each new file. Returns the delay until the next poll.
-async fn look(
+async fn poll(
     node: &Node,
     trigger: &FoundTrigger,
     known: &TriggerState,
     vars: &Settings,
-    told: &mut BTreeSet<String>,
+    handled: &mut BTreeSet<String>,
 ) -> Duration {
     let Some(EventSource::File { path, unchanged_for, every }) =
-        trigger.said().map(|said| said.source.clone())
+        trigger.said().map(|definition| definition.source.clone())
     else {
-        return LOOK_EVERY;
+        return POLL_EVERY;
     };
     let Ok(files) = machine::blocking(move || find_files(&path)).await else {
         return Duration::from_millis(every.0);
@@ -94,35 +94,35 @@ async fn look(
     let since = known.since.at;
     let age_max = if known.has_forgotten() { AGE_MAX_UNKNOWN } else { AGE_MAX };
     let oldest = since.max(UnixMs(now.0.saturating_sub(age_max.0)));
-    let (mut seen, mut late, mut taken) = (BTreeSet::new(), 0, BTreeSet::new());
-    for (file, about) in files {
-        let seconds = u64::try_from(about.ctime()).unwrap_or_default();
-        let nanoseconds = u64::try_from(about.ctime_nsec()).unwrap_or_default();
+    let (mut seen, mut late, mut blocked_keys) = (BTreeSet::new(), 0, BTreeSet::new());
+    for (file, metadata) in files {
+        let seconds = u64::try_from(metadata.ctime()).unwrap_or_default();
+        let nanoseconds = u64::try_from(metadata.ctime_nsec()).unwrap_or_default();
         let changed = UnixMs(seconds.saturating_mul(1_000) + nanoseconds / 1_000_000);
-        let modified = about.modified().map_or(changed, unix_ms);
-        let name = format!("{} {} {}", file.display(), about.len(), modified);
+        let modified = metadata.modified().map_or(changed, unix_ms);
+        let name = format!("{} {} {}", file.display(), metadata.len(), modified);
         // Ignore files that predate the trigger or may still be changing.
         if changed < since || now.since(changed) < unchanged_for {
             continue;
         }
-        let has_begun = told.contains(&name) || known.has_begun(&name);
-        if has_begun || changed < oldest {
-            late += u32::from(!has_begun);
+        let has_started = handled.contains(&name) || known.has_begun(&name);
+        if has_started || changed < oldest {
+            late += u32::from(!has_started);
             seen.insert(name);
             continue;
         }
         let event = Event {
-            about: json!({"path": file, "size": about.len()}),
+            about: json!({"path": file, "size": metadata.len()}),
             id: name.clone(),
             logical_time: now,
             since: now,
             depth: 0,
         };
-        if start(node, trigger, event, vars, &mut taken).await {
+        if start(node, trigger, event, vars, &mut blocked_keys).await {
             seen.insert(name);
         }
     }
-    *told = seen;
+    *handled = seen;
     if late > 0 {
         let (workflow, trigger, hours) = (&trigger.workflow, &trigger.name, age_max.0 / 3_600_000);
         warn!(
@@ -134,22 +134,22 @@ async fn look(
 }
 
 /// Starts a run for an event, unless one exists. Returns `false` if it should be retried.
-/// `taken` holds the concurrency keys found blocked during this poll. Only the first file per
-/// blocked key is proposed, because every proposal costs a log entry.
+/// `blocked_keys` holds the concurrency keys found blocked during this poll. Only the first file
+/// per blocked key is proposed, because every proposal costs a log entry.
 async fn start(
     node: &Node,
     trigger: &FoundTrigger,
     event: Event,
     vars: &Settings,
-    taken: &mut BTreeSet<String>,
+    blocked_keys: &mut BTreeSet<String>,
 ) -> bool {
     let key = Some(event.key(trigger));
     let start = match run_of_event(trigger, RunId(Uuid::now_v7()), event, vars) {
         Ok(start) => start,
-        Err(found) => return refuse(node, trigger, one_line(found), false).await,
+        Err(found) => return record_refusal(node, trigger, one_line(found), false).await,
     };
-    let turn = start.concurrency_key.clone();
-    if taken.contains(&turn) {
+    let concurrency_key = start.concurrency_key.clone();
+    if blocked_keys.contains(&concurrency_key) {
         return false;
     }
     let request = Request { key, ..Command::StartRun(Box::new(start)).into() };
@@ -160,27 +160,34 @@ async fn start(
             return false;
         }
     };
-    let Some(rejection) = rejection.filter(|why| !matches!(why, Rejection::EventRepeated { .. }))
+    let Some(rejection) =
+        rejection.filter(|error| !matches!(error, Rejection::EventRepeated { .. }))
     else {
         return true;
     };
-    let may_begin_later =
+    let is_retryable =
         matches!(rejection, Rejection::RunSkipped { .. } | Rejection::QueueFull { .. });
-    if may_begin_later {
-        taken.insert(turn);
+    if is_retryable {
+        blocked_keys.insert(concurrency_key);
     }
-    let is_told = refuse(node, trigger, rejection.to_string(), rejection.is_meant()).await;
-    is_told && !may_begin_later
+    let is_recorded =
+        record_refusal(node, trigger, rejection.to_string(), rejection.is_meant()).await;
+    is_recorded && !is_retryable
 }
 
 /// Records on the trigger why no run started, unless that reason is already recorded. Returns
 /// `false` if the proposal fails.
-async fn refuse(node: &Node, trigger: &FoundTrigger, reason: String, is_meant: bool) -> bool {
+async fn record_refusal(
+    node: &Node,
+    trigger: &FoundTrigger,
+    reason: String,
+    is_meant: bool,
+) -> bool {
     let (workflow, name) = (trigger.workflow.clone(), trigger.name.clone());
     warn!(%workflow, trigger = %name, %reason, "file trigger did not start a run");
-    let is_said = node.with_state(|state| state.says_refusal(&workflow, &name, &reason));
+    let is_recorded = node.with_state(|state| state.says_refusal(&workflow, &name, &reason));
     let refuse = RefuseEvent { workflow, trigger: name, reason, is_meant };
-    is_said || node.propose(Command::RefuseEvent(refuse).into(), DEADLINE).await.is_ok()
+    is_recorded || node.propose(Command::RefuseEvent(refuse).into(), DEADLINE).await.is_ok()
 }
 
 fn unix_ms(at: SystemTime) -> UnixMs {

@@ -1,4 +1,4 @@
-//! What the edge asks for, answered by this node and, where that is another, by the leader.
+//! The API server's backend. Requests are served by this node or forwarded to the leader.
 
 mod files;
 
@@ -32,14 +32,14 @@ use crate::telemetry;
 use crate::vitals::Vitals;
 use crate::worker::Probe;
 
-/// How long a write or a linearizable read may take before it is answered without a result.
-/// Longer than an election, shorter than the patience of clients.
+/// Timeout of a write or a linearizable read. It is longer than an election and shorter than the
+/// client's timeout.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// How long a change of the membership may take.
+/// Timeout of a membership change.
 const MEMBERSHIP_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Answers the edge on behalf of this node.
+/// Implements the API's [`Backend`] on top of this node.
 #[derive(Debug)]
 pub(crate) struct NodeBackend {
     node: Node,
@@ -54,7 +54,7 @@ pub(crate) struct NodeBackend {
 }
 
 impl NodeBackend {
-    /// Answers for `node`, whose workers are connected to `sessions`.
+    /// Creates the backend of `node`, whose workers are connected to `sessions`.
     #[must_use]
     pub(crate) fn new(
         node: Node,
@@ -73,16 +73,16 @@ impl NodeBackend {
 #[async_trait]
 impl Backend for NodeBackend {
     async fn propose(&self, request: Request) -> Result<Committed, ProposeError> {
-        let committed = self.node.propose(request, DEADLINE).await.map_err(refused)?;
+        let committed = self.node.propose(request, DEADLINE).await.map_err(propose_error)?;
         Ok(Committed { index: committed.index, answer: committed.answer })
     }
 
     async fn catch_up(&self) -> Result<LogIndex, ProposeError> {
-        self.node.catch_up(DEADLINE).await.map_err(refused)
+        self.node.catch_up(DEADLINE).await.map_err(propose_error)
     }
 
-    fn with_state(&self, look: &mut dyn FnMut(&State)) {
-        self.node.with_state(look);
+    fn with_state(&self, read: &mut dyn FnMut(&State)) {
+        self.node.with_state(read);
     }
 
     fn events(&self) -> broadcast::Receiver<(LogIndex, Event)> {
@@ -135,24 +135,24 @@ impl Backend for NodeBackend {
 
     async fn add_member(&self, join: Join) -> Result<Joined, ProposeError> {
         let joined = self.node.announce(&join.address, join.voter, MEMBERSHIP_DEADLINE).await;
-        let joined = joined.map_err(refused)?;
+        let joined = joined.map_err(propose_error)?;
         Ok(Joined { node: joined.node, cluster: joined.cluster.to_string() })
     }
 
     async fn promote_member(&self, node: u64) -> Result<(), ProposeError> {
-        self.node.promote(node, MEMBERSHIP_DEADLINE).await.map_err(refused)
+        self.node.promote(node, MEMBERSHIP_DEADLINE).await.map_err(propose_error)
     }
 
     async fn remove_member(&self, node: u64) -> Result<(), ProposeError> {
-        self.node.remove(node, MEMBERSHIP_DEADLINE).await.map_err(refused)
+        self.node.remove(node, MEMBERSHIP_DEADLINE).await.map_err(propose_error)
     }
 
     async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), ProposeError> {
-        self.node.transfer_leadership(to, MEMBERSHIP_DEADLINE).await.map_err(refused)
+        self.node.transfer_leadership(to, MEMBERSHIP_DEADLINE).await.map_err(propose_error)
     }
 
     async fn backup(&self, at: Option<LogIndex>) -> Result<Pieces, PastError> {
-        self.node.backup(at, DEADLINE).await.map_err(past)
+        self.node.backup(at, DEADLINE).await.map_err(past_error)
     }
 
     async fn entries(
@@ -160,7 +160,7 @@ impl Backend for NodeBackend {
         from: Option<LogIndex>,
         limit: usize,
     ) -> Result<Vec<Logged>, PastError> {
-        let entries = self.node.entries(from, limit).await.map_err(past)?;
+        let entries = self.node.entries(from, limit).await.map_err(past_error)?;
         let logged = |entry: quorate_raft::Logged| {
             let quorate_raft::Logged { index, term, leader, entry } = entry;
             Logged { index, term, leader, entry }
@@ -174,8 +174,9 @@ impl Backend for NodeBackend {
 
     fn seal(&self, name: &Name, value: &str) -> Result<Sealed, KeyError> {
         let key = self.node.with_state(State::secret_key);
-        let key = key.map_or_else(|| self.keyring.newest(), Ok).map_err(|error| no_key(&error))?;
-        self.keyring.seal(key, name, &Secret::new(value)).map_err(|error| no_key(&error))
+        let key =
+            key.map_or_else(|| self.keyring.newest(), Ok).map_err(|error| key_error(&error))?;
+        self.keyring.seal(key, name, &Secret::new(value)).map_err(|error| key_error(&error))
     }
 
     fn signs(&self, secret: &Name, message: &[u8], tag: &[u8]) -> Result<bool, KeyError> {
@@ -185,19 +186,20 @@ impl Backend for NodeBackend {
                 "secret {secret} does not exist; set it with `quorate secret set {secret}`"
             ))
         })?;
-        let opened = self.keyring.open(secret, &sealed).map_err(|error| no_key(&error))?;
-        Ok(is_tag_of(opened.reveal(), message, tag))
+        let opened = self.keyring.open(secret, &sealed).map_err(|error| key_error(&error))?;
+        Ok(verify_hmac(opened.reveal(), message, tag))
     }
 
     fn rewrap(&self) -> Result<RewrapSecrets, KeyError> {
-        let key = self.keyring.newest().map_err(|error| no_key(&error))?;
+        let key = self.keyring.newest().map_err(|error| key_error(&error))?;
         let mut wrapped = BTreeMap::new();
         for (name, setting) in
             self.node.with_state(|state| state.settings(SettingKind::Secret)).iter()
         {
             if let SettingValue::Secret(sealed) = &setting.value {
-                let own = self.keyring.rewrap(key, name, sealed).map_err(|error| no_key(&error))?;
-                wrapped.insert(name.clone(), (setting.changed.index, own));
+                let data_key =
+                    self.keyring.rewrap(key, name, sealed).map_err(|error| key_error(&error))?;
+                wrapped.insert(name.clone(), (setting.changed.index, data_key));
             }
         }
         Ok(RewrapSecrets { key, wrapped })
@@ -215,8 +217,8 @@ impl Backend for NodeBackend {
         let notices = [Notice { kind: AlertKind::Test, at, about, detail: String::new() }];
         let key = self.courier.key(format_args!("test-{at}"));
         let parcel = Parcel { key: &key, notices: &notices, count: 1 };
-        let told = tokio::time::timeout(DEADLINE, self.courier.deliver(&to, parcel)).await;
-        told.unwrap_or_else(|_| Err(format!("delivery timed out after {DEADLINE:?}")))
+        let delivered = tokio::time::timeout(DEADLINE, self.courier.deliver(&to, parcel)).await;
+        delivered.unwrap_or_else(|_| Err(format!("delivery timed out after {DEADLINE:?}")))
     }
 
     fn metrics(&self) -> String {
@@ -237,11 +239,11 @@ fn unix_ms(time: SystemTime) -> Option<UnixMs> {
     u64::try_from(since.as_millis()).ok().map(UnixMs)
 }
 
-/// Finished runs of a history, as the edge asks for them.
+/// Lists finished runs from the history.
 ///
 /// # Errors
 ///
-/// If it cannot be read.
+/// Fails if the history cannot be read.
 pub(crate) fn finished_runs(
     history: &History,
     query: &FinishedQuery,
@@ -251,11 +253,11 @@ pub(crate) fn finished_runs(
     history.list(&query).map_err(|error| StoreError(error.to_string()))
 }
 
-/// How runs went by a history, as the edge asks for it.
+/// Lists the summaries of a workflow's finished runs from the history.
 ///
 /// # Errors
 ///
-/// If it cannot be read.
+/// Fails if the history cannot be read.
 pub(crate) fn courses(
     history: &History,
     workflow: &Name,
@@ -264,11 +266,11 @@ pub(crate) fn courses(
     history.courses(workflow.as_str(), since).map_err(|error| StoreError(error.to_string()))
 }
 
-/// What people did by a history, as the edge asks for it.
+/// Lists audit records from the history.
 ///
 /// # Errors
 ///
-/// If it cannot be read.
+/// Fails if the history cannot be read.
 pub(crate) fn deeds(
     history: &History,
     before: Option<u64>,
@@ -308,21 +310,21 @@ fn member(member: quorate_raft::Member) -> Member {
     }
 }
 
-fn no_key(error: &keyring::KeyError) -> KeyError {
+fn key_error(error: &keyring::KeyError) -> KeyError {
     KeyError(error.to_string())
 }
 
-fn past(error: quorate_raft::PastError) -> PastError {
+fn past_error(error: quorate_raft::PastError) -> PastError {
     use quorate_raft::PastError as Refused;
     let reason = error.to_string();
     match error {
         Refused::NotKept { .. } => PastError::NotKept(reason),
-        Refused::Propose(error) => refused(error).into(),
+        Refused::Propose(error) => propose_error(error).into(),
         Refused::Refilling | Refused::Storage(_) => StoreError(reason).into(),
     }
 }
 
-fn refused(error: quorate_raft::ProposeError) -> ProposeError {
+fn propose_error(error: quorate_raft::ProposeError) -> ProposeError {
     use quorate_raft::ProposeError as Refused;
     let reason = error.to_string();
     match error {
@@ -338,8 +340,8 @@ fn refused(error: quorate_raft::ProposeError) -> ProposeError {
 }
 
 /// Whether `tag` is the HMAC-SHA256 of a message.
-fn is_tag_of(secret: &str, message: &[u8], tag: &[u8]) -> bool {
-    // Whoever makes such secrets means the bytes that they stand for.
+fn verify_hmac(secret: &str, message: &[u8], tag: &[u8]) -> bool {
+    // In Standard Webhooks, a `whsec_` secret is the base64 encoding of the key.
     let encoded = secret.strip_prefix("whsec_").and_then(base64);
     let bytes = encoded.unwrap_or_else(|| secret.as_bytes().to_vec());
     hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &bytes), message, tag).is_ok()
@@ -351,15 +353,15 @@ mod tests {
 
     use super::*;
 
-    /// What the documents of Standard Webhooks and of GitHub have for an example.
+    /// Uses the examples from the Standard Webhooks and GitHub documentation.
     #[test]
-    fn checks_signatures_as_their_inventors_do() {
+    fn verifies_standard_webhooks_and_github_signatures() {
         let message = br#"msg_p5jXN8AQM9LWM0D4loKWxJek.1614265330.{"test": 2432232314}"#;
         let tag = base64("g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=").unwrap();
-        assert!(is_tag_of("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", message, &tag));
-        assert!(!is_tag_of("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSx", message, &tag));
+        assert!(verify_hmac("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", message, &tag));
+        assert!(!verify_hmac("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSx", message, &tag));
         let tag = "757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17";
         let secret = "It's a Secret to Everybody";
-        assert!(is_tag_of(secret, b"Hello, World!", &hex(tag).unwrap()));
+        assert!(verify_hmac(secret, b"Hello, World!", &hex(tag).unwrap()));
     }
 }

@@ -87,11 +87,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offers_what_is_said_and_else_what_there_is() {
-        let said = offered("1.5".parse().ok(), "2Gi".parse().ok());
-        assert_eq!(said, Resources { cpu_millis: 1_500, memory_bytes: 2 << 30 });
-        let found = offered(None, None);
-        assert!(found.cpu_millis >= 1_000 && found.memory_bytes > 1 << 20, "{found}");
+    fn offers_configured_capacity_or_defaults_to_the_machine() {
+        let configured = offered("1.5".parse().ok(), "2Gi".parse().ok());
+        assert_eq!(configured, Resources { cpu_millis: 1_500, memory_bytes: 2 << 30 });
+        let detected = offered(None, None);
+        assert!(detected.cpu_millis >= 1_000 && detected.memory_bytes > 1 << 20, "{detected}");
         assert_eq!(total("MemFree: 1 kB\nMemTotal:  2 kB\n"), Some(2_048));
         assert!("4Gi".parse::<Cores>().is_err() && "4".parse::<Memory>().is_err());
     }

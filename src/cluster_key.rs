@@ -27,7 +27,7 @@ pub(crate) fn file_in(folder: &Path) -> PathBuf {
 
 /// Returns a node's key: the configured one or the stored one. A configured key never replaces a
 /// stored key. The first node of a cluster generates one. Returns `None` if no key is configured
-/// and either authentication is off (`is_asked` is false) or a later node has no stored key.
+/// and either authentication is off (`requires_auth` is false) or a later node has no stored key.
 ///
 /// # Errors
 ///
@@ -35,26 +35,26 @@ pub(crate) fn file_in(folder: &Path) -> PathBuf {
 /// readable by other users.
 pub(crate) fn of_node(
     config: &Config,
-    is_asked: bool,
+    requires_auth: bool,
     is_first: bool,
 ) -> Result<Option<ClusterKey>, KeyError> {
-    let own = file_in(&config.data);
+    let stored = file_in(&config.data);
     match &config.cluster_key {
         Some(given) => {
             let key = read(given)?;
-            if own.exists() && read(&own)? != key {
-                return Err(KeyError::Another { own, given: given.clone() });
+            if stored.exists() && read(&stored)? != key {
+                return Err(KeyError::Another { own: stored, given: given.clone() });
             }
             return Ok(Some(key));
         }
-        None if is_asked && is_first && !own.exists() => {
-            make_folder(&config.data, &own)?;
-            add_key(&own)?;
+        None if requires_auth && is_first && !stored.exists() => {
+            make_folder(&config.data, &stored)?;
+            add_key(&stored)?;
         }
-        None if is_asked && own.exists() => {}
+        None if requires_auth && stored.exists() => {}
         None => return Ok(None),
     }
-    read(&own).map(Some)
+    read(&stored).map(Some)
 }
 
 /// Stores the configured key in the data directory. Call this only after the cluster has accepted
@@ -64,13 +64,15 @@ pub(crate) fn of_node(
 ///
 /// Fails if the key cannot be stored.
 pub(crate) fn keep(config: &Config) -> Result<(), KeyError> {
-    let own = file_in(&config.data);
-    let Some(given) = config.cluster_key.as_ref().filter(|_| !own.exists()) else { return Ok(()) };
-    make_folder(&config.data, &own)?;
-    write_keys(&own, &read_keys(given)?)
+    let stored = file_in(&config.data);
+    let Some(given) = config.cluster_key.as_ref().filter(|_| !stored.exists()) else {
+        return Ok(());
+    };
+    make_folder(&config.data, &stored)?;
+    write_keys(&stored, &read_keys(given)?)
 }
 
-fn make_folder(folder: &Path, own: &Path) -> Result<(), KeyError> {
-    let failed = |reason| KeyError::Write { path: own.to_owned(), reason };
+fn make_folder(folder: &Path, stored: &Path) -> Result<(), KeyError> {
+    let failed = |reason| KeyError::Write { path: stored.to_owned(), reason };
     fs::create_dir_all(folder).map_err(failed)
 }

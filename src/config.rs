@@ -230,15 +230,15 @@ fn read(path: &Path) -> Result<Overrides, ConfigError> {
 impl Overrides {
     /// Reads `QUORATE_*` variables. Ignores those meant for the client or for tasks.
     fn from_env(variables: impl Iterator<Item = (String, String)>) -> Result<Self, ConfigError> {
-        let mut said = Self::default();
+        let mut overrides = Self::default();
         for (name, value) in variables {
-            said.set(&name, &value).map_err(|reason| ConfigError::Variable {
+            overrides.set(&name, &value).map_err(|reason| ConfigError::Variable {
                 name: name.clone(),
                 value: value.clone(),
                 reason,
             })?;
         }
-        Ok(said)
+        Ok(overrides)
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
@@ -411,8 +411,8 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_says_every_setting_and_the_defaults() {
-        let said: toml::Table = toml::from_str(SETTINGS).expect("it is TOML");
+    fn sample_config_lists_every_setting_with_its_default() {
+        let table: toml::Table = toml::from_str(SETTINGS).expect("it is TOML");
         let named =
             |line: &str| Some(line.trim_start_matches("# ").split_once(" = ")?.0.to_owned());
         let keys: std::collections::BTreeSet<String> = SETTINGS.lines().filter_map(named).collect();
@@ -426,20 +426,20 @@ mod tests {
         for key in known {
             assert!(keys.contains(key), "{key} is not in the sample");
         }
-        assert!(!said.is_empty());
+        assert!(!table.is_empty());
         let file: Overrides = toml::from_str(SETTINGS).expect("its keys are known");
         assert_eq!(file.complete().ok(), Overrides::default().complete().ok());
     }
 
     #[test]
-    fn refuses_unknown_keys_and_spans_without_a_unit() {
+    fn rejects_unknown_keys_and_durations_without_a_unit() {
         assert!(toml::from_str::<Overrides>("liste = 'a'").is_err());
         let error = toml::from_str::<Overrides>("lease = '10'").expect_err("no unit");
         assert!(error.to_string().contains("10s"), "{error}");
     }
 
     #[test]
-    fn refuses_a_lease_that_pauses_would_end() {
+    fn rejects_a_lease_below_the_minimum() {
         let short =
             Overrides { lease: Some(Span(Duration::from_millis(10))), ..Overrides::default() };
         assert!(short.complete().is_err());

@@ -19,17 +19,17 @@ use crate::protocol::{FromWorker, Heard, ToWorker};
 
 /// The first byte selects the sender, and the rest is the frame's payload.
 fn read_message(input: &[u8]) -> String {
-    let Some((&speaker, payload)) = input.split_first() else { return "nothing".to_owned() };
-    let (who, is_understood) = if speaker.is_multiple_of(2) {
-        ("a worker", is_stable::<FromWorker>(payload))
+    let Some((&sender, payload)) = input.split_first() else { return "nothing".to_owned() };
+    let (sender_name, is_understood) = if sender.is_multiple_of(2) {
+        ("a worker", round_trips::<FromWorker>(payload))
     } else {
-        ("a leader", is_stable::<ToWorker>(payload))
+        ("a leader", round_trips::<ToWorker>(payload))
     };
-    let what = if is_understood { "understood" } else { "not understood" };
-    format!("{who}, {what}")
+    let outcome = if is_understood { "understood" } else { "not understood" };
+    format!("{sender_name}, {outcome}")
 }
 
-fn is_stable<T>(payload: &[u8]) -> bool
+fn round_trips<T>(payload: &[u8]) -> bool
 where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {
@@ -99,9 +99,9 @@ fn to_worker() -> Vec<ToWorker> {
 fn seeds() -> Vec<Vec<u8>> {
     /// The size of a frame header.
     const HEADER_BYTES: usize = 8;
-    let said = |speaker: u8, frame: Vec<u8>| [&[speaker], &frame[HEADER_BYTES..]].concat();
-    let workers = from_worker().into_iter().map(|message| said(0, send(&message)));
-    workers.chain(to_worker().into_iter().map(|message| said(1, send(&message)))).collect()
+    let seed = |sender: u8, frame: Vec<u8>| [&[sender], &frame[HEADER_BYTES..]].concat();
+    let workers = from_worker().into_iter().map(|message| seed(0, send(&message)));
+    workers.chain(to_worker().into_iter().map(|message| seed(1, send(&message)))).collect()
 }
 
 #[test]

@@ -152,7 +152,10 @@ impl Keyring {
     /// Logs an error if this node cannot decrypt the cluster's secrets.
     pub(crate) fn warn_of(&self, id: Option<KeyId>) {
         if let Some(Err(error)) = id.map(|id| self.key(id)) {
-            tracing::error!(%error, "tasks that use secrets will fail while this node is the leader");
+            tracing::error!(
+                %error,
+                "tasks that use secrets will fail while this node is the leader"
+            );
         }
     }
 
@@ -167,13 +170,14 @@ impl Keyring {
     ///
     /// Fails if this node does not have that key.
     pub(crate) fn seal(&self, id: KeyId, name: &Name, value: &Secret) -> Result<Sealed, KeyError> {
-        let own: [u8; KEY_BYTES] = random();
+        let data_key: [u8; KEY_BYTES] = random();
         let mut body = value.reveal().as_bytes().to_vec();
         // A fixed nonce is safe, because the data key is used only once.
         let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
-        let sealed = key(&own).seal_in_place_append_tag(nonce, about(name), &mut body);
+        let sealed =
+            key(&data_key).seal_in_place_append_tag(nonce, associated_data(name), &mut body);
         sealed.expect("a secret is within the AES-GCM size limit");
-        Ok(Sealed { key: id, wrapped: self.key(id)?.wrap(name, own), body })
+        Ok(Sealed { key: id, wrapped: self.key(id)?.wrap(name, data_key), body })
     }
 
     /// Decrypts a secret.
@@ -182,9 +186,9 @@ impl Keyring {
     ///
     /// Fails if this node does not have the key, or the secret was tampered with.
     pub(crate) fn open(&self, name: &Name, sealed: &Sealed) -> Result<Secret, KeyError> {
-        let own = self.key(sealed.key)?.unwrapped(name, &sealed.wrapped)?;
+        let data_key = self.key(sealed.key)?.unwrap_key(name, &sealed.wrapped)?;
         let (nonce, mut body) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), sealed.body.clone());
-        let opened = key(&own).open_in_place(nonce, about(name), &mut body);
+        let opened = key(&data_key).open_in_place(nonce, associated_data(name), &mut body);
         let opened = opened.ok().and_then(|text| String::from_utf8(text.to_vec()).ok());
         opened.map(Secret::new).ok_or_else(|| KeyError::Tampered { name: name.clone() })
     }
@@ -200,8 +204,8 @@ impl Keyring {
         name: &Name,
         sealed: &Sealed,
     ) -> Result<Vec<u8>, KeyError> {
-        let own = self.key(sealed.key)?.unwrapped(name, &sealed.wrapped)?;
-        Ok(self.key(id)?.wrap(name, own))
+        let data_key = self.key(sealed.key)?.unwrap_key(name, &sealed.wrapped)?;
+        Ok(self.key(id)?.wrap(name, data_key))
     }
 
     /// Returns a key. Reloads the key source if the key is unknown.
@@ -218,19 +222,20 @@ impl Keyring {
 }
 
 impl Key {
-    fn wrap(&self, name: &Name, own: [u8; KEY_BYTES]) -> Vec<u8> {
-        let (nonce, mut sealed): ([u8; NONCE_LEN], _) = (random(), own.to_vec());
-        let by = Nonce::assume_unique_for_key(nonce);
-        let done = self.key.seal_in_place_append_tag(by, about(name), &mut sealed);
+    fn wrap(&self, name: &Name, data_key: [u8; KEY_BYTES]) -> Vec<u8> {
+        let (nonce, mut sealed): ([u8; NONCE_LEN], _) = (random(), data_key.to_vec());
+        let unique_nonce = Nonce::assume_unique_for_key(nonce);
+        let done =
+            self.key.seal_in_place_append_tag(unique_nonce, associated_data(name), &mut sealed);
         done.expect("a key is within the AES-GCM size limit");
         [&nonce[..], &sealed].concat()
     }
 
-    fn unwrapped(&self, name: &Name, wrapped: &[u8]) -> Result<[u8; KEY_BYTES], KeyError> {
+    fn unwrap_key(&self, name: &Name, wrapped: &[u8]) -> Result<[u8; KEY_BYTES], KeyError> {
         let opened = wrapped.split_first_chunk().and_then(|(nonce, rest)| {
             let (nonce, mut rest) = (Nonce::assume_unique_for_key(*nonce), rest.to_vec());
-            let own = self.key.open_in_place(nonce, about(name), &mut rest).ok()?;
-            <[u8; KEY_BYTES]>::try_from(&*own).ok()
+            let data_key = self.key.open_in_place(nonce, associated_data(name), &mut rest).ok()?;
+            <[u8; KEY_BYTES]>::try_from(&*data_key).ok()
         });
         opened.ok_or_else(|| KeyError::Tampered { name: name.clone() })
     }
@@ -287,15 +292,15 @@ pub(crate) fn add_key(path: &Path) -> Result<KeyId, KeyError> {
 ///
 /// Fails if the file cannot be written.
 pub(crate) fn write_keys(path: &Path, text: &str) -> Result<(), KeyError> {
-    let mut whole = path.as_os_str().to_owned();
-    whole.push(".new");
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
     let write = || {
         // Remove any leftover from an interrupted write.
-        drop(fs::remove_file(&whole));
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&whole)?;
+        drop(fs::remove_file(&temporary));
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&whole, path)
+        fs::rename(&temporary, path)
     };
     write().map_err(|reason| KeyError::Write { path: path.to_owned(), reason })
 }
@@ -329,7 +334,7 @@ fn key(bytes: &[u8; KEY_BYTES]) -> LessSafeKey {
     LessSafeKey::new(key)
 }
 
-fn about(name: &Name) -> Aad<&[u8]> {
+fn associated_data(name: &Name) -> Aad<&[u8]> {
     Aad::from(name.as_str().as_bytes())
 }
 
@@ -353,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_has_the_key_opens_and_only_under_the_name() {
+    fn decryption_needs_the_same_key_and_name() {
         let (one, other) = (new_key(), new_key());
         let ring = given(one.reveal());
         let id = ring.newest().unwrap();
@@ -365,8 +370,8 @@ mod tests {
         assert!(matches!(ring.open(&name("A"), &changed), Err(KeyError::Tampered { .. })));
         let stranger = given(other.reveal());
         assert!(matches!(stranger.open(&name("A"), &sealed), Err(KeyError::Unknown { .. })));
-        let nobody = Keyring::new(KeySource::None).unwrap();
-        assert!(matches!(nobody.open(&name("A"), &sealed), Err(KeyError::None)));
+        let keyless = Keyring::new(KeySource::None).unwrap();
+        assert!(matches!(keyless.open(&name("A"), &sealed), Err(KeyError::None)));
 
         // Key rotation: the new key comes first and the old one second.
         let both = given(&format!("{},{}", other.reveal(), one.reveal()));
@@ -377,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_found_once_it_is_in_the_file() {
+    fn key_added_to_the_file_is_found_without_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keys");
         let own = Keyring::new(KeySource::Own(path.clone())).unwrap();

@@ -1,4 +1,4 @@
-//! Two ends of a conversation, as channels: what is behind them is a connection, or a test.
+//! A bidirectional message link made of two channels, backed by a connection or an in-memory peer.
 
 use quorate_model::FormatVersion;
 use quorate_raft::codec::Connection;
@@ -9,23 +9,23 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tracing::debug;
 
-/// Messages that may wait in one direction. A peer that is further behind is cut off: it
-/// learns all it needs when it connects again.
+/// The maximum number of queued messages per direction. A peer that falls further behind is
+/// disconnected, and resynchronizes when it reconnects.
 pub(crate) const LINK_QUEUE_MAX: usize = 4_096;
 
-/// One end: hears `I`, says `O`. The connection ends when both channels do.
+/// One end of a link, which receives `I` and sends `O`. Closing both channels ends the connection.
 #[derive(Debug)]
 pub(crate) struct Link<I, O> {
-    /// What the other side says.
+    /// Messages from the peer.
     pub(crate) incoming: mpsc::Receiver<I>,
-    /// What to say to it.
+    /// Messages to the peer.
     pub(crate) outgoing: mpsc::Sender<O>,
     /// The newest format that both ends support.
     pub(crate) format: FormatVersion,
 }
 
 impl<I, O> Link<I, O> {
-    /// Two ends that are joined without a connection.
+    /// Creates two ends that are connected in memory.
     #[must_use]
     pub(crate) fn pair() -> (Self, Link<O, I>) {
         let (outgoing, theirs) = mpsc::channel(LINK_QUEUE_MAX);
@@ -38,7 +38,7 @@ impl<I, O> Link<I, O> {
     }
 }
 
-/// The end of a connection on which each message is a frame.
+/// Creates a link over a connection, with one frame per message.
 #[must_use]
 pub(crate) fn over<I, O, S>(connection: Connection<S>) -> Link<I, O>
 where

@@ -1,4 +1,4 @@
-//! Quorate: attended by a quorum, and so able to act.
+//! The `quorate` binary: the server, the worker and the command-line client.
 
 mod arrivals;
 mod backend;

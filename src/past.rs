@@ -18,7 +18,7 @@ use tokio::sync::broadcast;
 use crate::backend::{courses, deeds, finished_runs};
 
 /// The error for any operation that needs the live cluster.
-const OVER: &str = "this operation is not available on a read-only view of past state";
+const READ_ONLY: &str = "this operation is not available on a read-only view of past state";
 
 /// A past state, with the runs that had finished by then.
 #[derive(Debug)]
@@ -38,15 +38,15 @@ impl Past {
 #[async_trait]
 impl Backend for Past {
     async fn propose(&self, _: Request) -> Result<Committed, ProposeError> {
-        Err(ProposeError::Membership(OVER.to_owned()))
+        Err(ProposeError::Membership(READ_ONLY.to_owned()))
     }
 
     async fn catch_up(&self) -> Result<LogIndex, ProposeError> {
         Ok(self.then.state.applied())
     }
 
-    fn with_state(&self, look: &mut dyn FnMut(&State)) {
-        look(&self.then.state);
+    fn with_state(&self, read: &mut dyn FnMut(&State)) {
+        read(&self.then.state);
     }
 
     fn events(&self) -> broadcast::Receiver<(LogIndex, Event)> {
@@ -84,27 +84,27 @@ impl Backend for Past {
     }
 
     async fn add_member(&self, _: Join) -> Result<Joined, ProposeError> {
-        Err(ProposeError::Membership(OVER.to_owned()))
+        Err(ProposeError::Membership(READ_ONLY.to_owned()))
     }
 
     async fn promote_member(&self, _: u64) -> Result<(), ProposeError> {
-        Err(ProposeError::Membership(OVER.to_owned()))
+        Err(ProposeError::Membership(READ_ONLY.to_owned()))
     }
 
     async fn remove_member(&self, _: u64) -> Result<(), ProposeError> {
-        Err(ProposeError::Membership(OVER.to_owned()))
+        Err(ProposeError::Membership(READ_ONLY.to_owned()))
     }
 
     async fn transfer_leadership(&self, _: Option<u64>) -> Result<(), ProposeError> {
-        Err(ProposeError::Membership(OVER.to_owned()))
+        Err(ProposeError::Membership(READ_ONLY.to_owned()))
     }
 
     async fn backup(&self, _: Option<LogIndex>) -> Result<Pieces, PastError> {
-        Err(PastError::NotKept(OVER.to_owned()))
+        Err(PastError::NotKept(READ_ONLY.to_owned()))
     }
 
     async fn entries(&self, _: Option<LogIndex>, _: usize) -> Result<Vec<Logged>, PastError> {
-        Err(PastError::NotKept(OVER.to_owned()))
+        Err(PastError::NotKept(READ_ONLY.to_owned()))
     }
 
     async fn read(&self, _: Read) -> Result<Chunk, ReadError> {
@@ -114,15 +114,15 @@ impl Backend for Past {
     }
 
     fn seal(&self, _: &Name, _: &str) -> Result<Sealed, KeyError> {
-        Err(KeyError(OVER.to_owned()))
+        Err(KeyError(READ_ONLY.to_owned()))
     }
 
     fn signs(&self, _: &Name, _: &[u8], _: &[u8]) -> Result<bool, KeyError> {
-        Err(KeyError(OVER.to_owned()))
+        Err(KeyError(READ_ONLY.to_owned()))
     }
 
     fn rewrap(&self) -> Result<RewrapSecrets, KeyError> {
-        Err(KeyError(OVER.to_owned()))
+        Err(KeyError(READ_ONLY.to_owned()))
     }
 
     fn has_key(&self, _: KeyId) -> bool {
@@ -130,7 +130,7 @@ impl Backend for Past {
     }
 
     async fn try_channel(&self, _: &Name) -> Result<(), String> {
-        Err(OVER.to_owned())
+        Err(READ_ONLY.to_owned())
     }
 
     fn metrics(&self) -> String {

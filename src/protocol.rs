@@ -1,7 +1,7 @@
-//! What a worker and the leader say to each other, each in frames of one connection.
+//! The protocol between a worker and the leader: framed messages on one connection.
 //!
-//! The worker opens it, so that it needs no port of its own. The same on a single node and
-//! across machines: leader and worker know nothing of each other but this.
+//! The worker opens the connection, so it needs no port of its own. This protocol is the only
+//! interface between the two, both on a single node and across machines.
 
 use std::collections::BTreeMap;
 
@@ -15,141 +15,142 @@ use serde::{Deserialize, Serialize};
 
 use crate::secret::Secrets;
 
-/// What a worker says.
+/// A message from a worker to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum FromWorker {
-    /// Asks for a registration. Of what it was assigned before nothing runs any more, but what goes on
-    /// without a leader.
+    /// Requests a registration. All previously assigned attempts have stopped, except those that
+    /// are allowed to continue without a leader.
     Register {
-        /// Tells a question that is asked again from a new one.
+        /// An idempotency key, which distinguishes a retry from a new request.
         key: String,
-        /// The registration that it held last, if any.
+        /// The worker's previous registration, if any.
         last: Option<Registration>,
-        /// For people.
+        /// A human-readable name.
         name: Name,
-        /// Matched against those that tasks ask for.
+        /// Matched against the labels that tasks require.
         labels: BTreeMap<Name, String>,
-        /// How many tasks it runs at once.
+        /// The maximum number of concurrent tasks.
         slots: u32,
-        /// What it has for tasks that say how much they take.
+        /// The capacity available to tasks with resource requests.
         resources: Resources,
-        /// How it holds the processes of a task together.
+        /// How the worker contains a task's processes.
         containment: Containment,
     },
-    /// Goes on under a registration whose lease has not ended, with another leader or on
-    /// another connection.
+    /// Resumes a registration with an unexpired lease, after a leader change or a reconnect.
     Resume {
-        /// Who.
+        /// The worker's id.
         worker: WorkerId,
-        /// Under which registration.
+        /// The registration's epoch.
         epoch: Epoch,
     },
-    /// Asks for the lease to be extended.
+    /// Requests a lease renewal.
     Renew {
-        /// When this was sent, by the worker's clock; comes back unchanged.
+        /// The send time on the worker's clock. The response echoes it.
         sent_at: u64,
-        /// The last answer that came, if one came since the last renewal.
+        /// The latest response, if one arrived since the previous renewal.
         heard: Option<Heard>,
     },
-    /// How an attempt ended. Repeated, on any connection, until it is recorded.
+    /// Reports an attempt's outcome. It is resent, on any connection, until it is recorded.
     Report {
-        /// Names the report in the answer.
+        /// Identifies the report in the response.
         sequence: u64,
-        /// To be proposed.
+        /// The command to propose.
         report: ReportTask,
     },
-    /// It stops: it finishes what it has and takes nothing more. A `Start` that crosses this
-    /// comes back as [`Returned`](quorate_model::Outcome::Returned). Said in every session.
+    /// The worker is draining: it finishes its attempts and accepts no more. A `Start` that is
+    /// already in flight is reported as [`Returned`](quorate_model::Outcome::Returned). This
+    /// message is repeated in every session.
     Leaving,
-    /// It stops, and nothing runs any more: the lease may end at once.
+    /// The worker is stopping and runs nothing, so its lease can end immediately.
     Release,
-    /// Whether it lacks what it takes to begin anything, such as room on its disk: whenever that
-    /// changes, and at the beginning of a session if it does. Then it is to be given nothing.
+    /// Whether the worker is short of a resource, such as disk space, and must get no new tasks.
+    /// Sent on every change, and at the start of a session if true.
     Lacking(bool),
-    /// Answers [`ToWorker::Read`].
+    /// The response to [`ToWorker::Read`].
     ReadDone {
-        /// Of which request.
+        /// The request's id.
         request: u64,
-        /// What was found.
+        /// The data, or the error.
         result: Result<Chunk, ReadError>,
     },
 }
 
-/// That an answer to a renewal came. With it the leader compares the clocks.
+/// The timestamps of a renewal's round trip. The leader uses them to measure clock drift.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Heard {
-    /// When that renewal was sent, by the worker's clock.
+    /// When the renewal was sent, on the worker's clock.
     pub(crate) sent_at: u64,
-    /// When the answer came, by the same clock.
+    /// When the response arrived, on the same clock.
     pub(crate) at: u64,
 }
 
-/// What the leader says.
+/// A message from the leader to a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ToWorker {
-    /// This node does not lead. The connection ends here.
+    /// This node is not the leader. Ends the connection.
     NotLeader {
-        /// Where to go instead, if known.
+        /// The leader's address, if known.
         leader: Option<String>,
     },
-    /// Answers [`FromWorker::Register`] and [`FromWorker::Resume`].
+    /// The response to [`FromWorker::Register`] and [`FromWorker::Resume`].
     Registered {
-        /// Its id from now on.
+        /// The worker's id.
         worker: WorkerId,
-        /// Its registration.
+        /// The registration's epoch.
         epoch: Epoch,
-        /// How long each renewal holds, counted from when it was sent.
+        /// The lease duration, measured from when a renewal was sent.
         lease: DurationMs,
     },
-    /// The registration is void, or cannot be had. The worker kills what it runs under it and
-    /// registers anew. The connection ends here.
+    /// The registration is invalid or was denied. The worker kills the attempts that run under it
+    /// and registers again. Ends the connection.
     Refused {
-        /// For people.
+        /// A human-readable reason.
         reason: String,
-        /// The id itself is unknown: register without one.
+        /// The id is unknown, so the worker must register without one.
         forget_id: bool,
     },
-    /// Answers a [`FromWorker::Register`] that was answered before, by this registration. It may be
-    /// over, or the worker's by now, if these words come late: whoever still waits for them registers
-    /// anew, and names it. The connection ends here.
+    /// The response to a duplicate [`FromWorker::Register`], with the registration that the
+    /// original created. That registration may have ended, or the worker may already hold it if
+    /// this message is late. A worker that is still waiting registers again and passes it as
+    /// `last`. Ends the connection.
     Known {
-        /// Its id.
+        /// The worker's id.
         worker: WorkerId,
-        /// That registration.
+        /// The epoch of the original registration.
         epoch: Epoch,
     },
-    /// The lease is extended.
+    /// The lease was renewed.
     Renewed {
-        /// As it was sent.
+        /// Echoed from the request.
         sent_at: u64,
     },
-    /// Start an attempt, unless it was started before.
+    /// Starts an attempt, unless it was already started.
     Start(Box<StartTask>),
-    /// Kill an attempt, or never begin it; then report.
+    /// Kills an attempt or prevents it from starting. The worker then reports the outcome.
     Stop {
-        /// Which.
+        /// The attempt to stop.
         dispatch: Dispatch,
-        /// Why.
+        /// Why it is stopped.
         reason: StopReason,
     },
-    /// The report is in the log, or will never count. Forget it.
+    /// The report is in the log or will never be accepted, so the worker can discard it.
     Recorded {
-        /// As it was sent.
+        /// Echoed from the report.
         sequence: u64,
     },
-    /// Asks for bytes of an attempt.
+    /// Requests part of an attempt's log or artifact.
     Read {
-        /// Names the request in the answer.
+        /// Identifies the request in the response.
         request: u64,
-        /// What to read.
+        /// The file and range to read.
         read: Read,
     },
 }
 
-/// All that a worker needs to know of an attempt.
+/// Everything that a worker needs to run an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StartTask {
-    /// What, and by whose authority.
+    /// The attempt, its fencing token and the registration that it is assigned to.
     pub(crate) dispatch: Dispatch,
     /// The workflow's name.
     pub(crate) workflow: Name,
@@ -157,14 +158,14 @@ pub(crate) struct StartTask {
     pub(crate) id: Name,
     /// The task kind.
     pub(crate) kind: Name,
-    /// What the kind is told; templates evaluated.
+    /// The parameters of the task kind, with templates rendered.
     pub(crate) params: Json,
-    /// Templates evaluated.
+    /// The environment variables, with templates rendered.
     pub(crate) env: BTreeMap<String, String>,
     /// Files to keep.
     pub(crate) artifacts: Vec<String>,
-    /// What becomes of it when the lease ends.
+    /// What happens to the attempt when the lease expires.
     pub(crate) on_master_loss: OnMasterLoss,
-    /// The secrets that belong in that, or why they cannot be had. Told to nobody else.
+    /// The secrets for `params` and `env`, or why they are unavailable. Only this worker gets them.
     pub(crate) secrets: Result<Secrets, String>,
 }

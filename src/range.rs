@@ -56,8 +56,8 @@ pub(crate) fn read(
         ReadFrom::Offset(offset) => offset,
         ReadFrom::Tail(lines) => last_lines(source, size, lines)?,
     };
-    let there = size.saturating_sub(offset).min(u64::from(bytes_max.min(READ_BYTES_MAX)));
-    let mut bytes = vec![0; usize::try_from(there).unwrap_or(0)];
+    let length = size.saturating_sub(offset).min(u64::from(bytes_max.min(READ_BYTES_MAX)));
+    let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
     source.read_exact_at(&mut bytes, offset.min(size))?;
     Ok(Chunk { offset, bytes, size, complete })
 }

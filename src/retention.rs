@@ -105,7 +105,10 @@ fn sweep(kept: &impl Kept, retention: Retention, now: SystemTime) -> io::Result<
         if kept.is_in_use(run.id) {
             continue;
         }
-        tracing::info!(path = %run.path.display(), ?age, bytes = run.bytes, "removing old task logs and artifacts");
+        tracing::info!(
+            path = %run.path.display(), ?age, bytes = run.bytes,
+            "removing old task logs and artifacts"
+        );
         fs::remove_dir_all(&run.path)?;
         bytes -= run.bytes;
         left -= 1;
@@ -201,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_less_only_where_room_is_short() {
+    fn lowers_the_size_limit_only_when_disk_space_is_low() {
         let kept = |bytes_total, bytes_free| {
             let (runs, now) = fixture();
             left(&runs, ALL.on(Usage { bytes_total, bytes_free }), now)
@@ -212,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_what_runs() {
+    fn keeps_runs_that_are_in_use() {
         let (mut runs, now) = fixture();
         runs.in_use = Some(run(1));
         assert_eq!(left(&runs, Retention { bytes_max: 0, ..ALL }, now), [1]);

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_put_in_from_the_end() {
+    fn fills_several_secrets_at_their_original_offsets() {
         let name = |text: &str| text.parse::<Name>().unwrap();
         let slot = |secret, place, at| SecretSlot { secret: name(secret), place, at };
         let (url, env) = (SecretPlace::Params("/url".to_owned()), SecretPlace::Env("A".to_owned()));

@@ -1,4 +1,4 @@
-//! How the worker of this process finds the leader, and what it calls itself.
+//! The seed servers through which this process's worker finds the leader, and the worker's profile.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,10 +13,10 @@ use crate::copies::{self, Line};
 use crate::link;
 use crate::worker::{Link, Profile, Servers, default_slots};
 
-/// How long a connection may take before the next server is tried.
+/// The connect timeout, after which the next server is tried.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// Servers that are known from the start. Any of them names the leader.
+/// The servers known at startup. Each of them can redirect to the leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Seeds {
     addresses: Vec<String>,
@@ -24,7 +24,7 @@ pub(crate) struct Seeds {
 }
 
 impl Seeds {
-    /// These servers, and what to say to them.
+    /// Creates a seed list with the credentials for connecting to it.
     pub(crate) fn new(addresses: Vec<String>, credentials: Credentials) -> Self {
         Self { addresses, credentials }
     }
@@ -49,12 +49,12 @@ impl Servers for Seeds {
     }
 }
 
-/// What a worker registers as, with defaults for what is not said: the host's name, and slots
-/// by the number of cores.
+/// Builds a worker's profile. The name defaults to the hostname, and the default number of slots
+/// depends on the core count.
 ///
 /// # Errors
 ///
-/// If the name or a label is no [`Name`].
+/// Fails if the name or a label key is not a valid [`Name`].
 pub(crate) fn profile(
     name: Option<&str>,
     labels: &BTreeMap<String, String>,
@@ -71,9 +71,9 @@ pub(crate) fn profile(
     Ok(Profile { name, labels, slots, resources })
 }
 
-/// The host's name; `worker` if it has none that can be used.
+/// Returns the hostname, or `worker` if it is not a valid name.
 fn host_name() -> Name {
     let text = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let found = text.trim().parse().ok();
-    found.unwrap_or_else(|| "worker".parse().expect("this is a name"))
+    found.unwrap_or_else(|| "worker".parse().expect("the default name is valid"))
 }

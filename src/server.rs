@@ -1,4 +1,4 @@
-//! A node: the replicated log, the leader's duties, a worker and the edge, behind one port.
+//! A server: the Raft node, the leader's duties, a worker and the HTTP API, all behind one port.
 
 #[cfg(test)]
 mod tests;
@@ -47,101 +47,101 @@ use crate::vigil;
 use crate::vitals::Vitals;
 use crate::worker::{self, Worker, WorkerHandle, WorkerOptions};
 
-/// The folder with copies of what tasks on other nodes left, in that of the node.
+/// The subdirectory of the data directory that holds replicas of task logs and artifacts.
 const COPIES: &str = "copies";
 
-/// How long a connection may take to say what it is.
+/// How long a new connection may take to identify its protocol.
 const FIRST_BYTES_MAX: Duration = Duration::from_secs(10);
 
-/// Between two looks at a connection that has said too little: it is rare, and on its way.
+/// The poll interval while only part of the magic bytes has arrived, which is rare and brief.
 const PEEK_AGAIN: Duration = Duration::from_millis(10);
 
-/// How long the head of an HTTP request may take, and how long a connection may wait for the
-/// next: those who dawdle must not use up the connections.
+/// The timeout for HTTP request headers and for idle connections. It keeps slow clients from using
+/// up the connection limit.
 const HEADERS_MAX: Duration = Duration::from_secs(30);
 
-/// Connections at once, of any kind: well below the descriptors that a process may have.
+/// The limit on concurrent connections of all kinds, well below the file descriptor limit.
 const CONNECTIONS_MAX: usize = 8_192;
 
-/// Between two tries to accept after the system refused one: it has no descriptors left.
+/// The delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// How long a connection may be quiet before the other end is asked whether it is there, and between
-/// two of these questions. After nine of them the system gives it up.
+/// The TCP keepalive idle time and probe interval. The kernel drops the connection after nine
+/// unanswered probes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// How long the nodes given by `--join` may take to say which cluster they belong to, where that
-/// is known: a node starts without them, too.
+/// How long an existing node waits for the `--join` nodes to report their cluster id. It is short
+/// because the node can start without them.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
-/// How long asking to join may take before the next node is asked.
+/// Timeout of a join request, after which the next node is tried.
 const JOIN_DEADLINE: Duration = Duration::from_secs(20);
 
-/// How long running tasks may go on once the node was told to stop. They run again elsewhere,
-/// so none is waited for; what has just ended is still reported.
+/// The grace period for running tasks on shutdown. It is zero because they are rerun elsewhere.
+/// Attempts that have just finished are still reported.
 const DRAIN: Duration = Duration::ZERO;
 
-/// How often the nodes given by `--join` are asked before a start counts as failed.
+/// How many times each `--join` node is tried before startup fails.
 const JOIN_ROUNDS_MAX: u32 = 10;
 
-/// Why a node did not start.
+/// A startup error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
-    /// Its address is not free, or not its own.
+    /// The address is in use or does not belong to this machine.
     #[error("could not listen on {address}; choose another address with --listen")]
     Listen {
-        /// As configured.
+        /// The configured address.
         address: String,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// Others could listen to what is said to it.
+    /// Traffic to the address would cross the network unencrypted.
     #[error(
         "traffic to {0} is not encrypted, including tokens and secrets: listen on loopback, or \
          pass --insecure on a trusted network"
     )]
     Insecure(SocketAddr),
-    /// There is no place for its own token, or nobody took the first of the cluster.
+    /// The node's own token or the cluster's first token could not be stored.
     #[error("could not create a token: {0}")]
     Token(String),
-    /// Its address means every interface, which is nowhere to connect to.
+    /// The listen address is a wildcard, which others cannot connect to.
     #[error("other machines cannot connect to {0}; pass --advertise HOST:PORT")]
     Advertise(SocketAddr),
-    /// None of the nodes given let it in.
+    /// No `--join` node accepted the join request.
     #[error("could not join a cluster: {0}")]
     Join(String),
-    /// It has a cluster, and is to join another.
+    /// The node belongs to one cluster, but `--join` points to another.
     #[error(
         "{folder} contains a node of cluster {own}, but {seed} belongs to another cluster: omit \
          --join to start that node, or join with an empty data directory (--data)"
     )]
     OtherCluster {
-        /// Its folder.
+        /// The data directory.
         folder: PathBuf,
-        /// The cluster that it stays with.
+        /// The cluster that the node belongs to.
         own: ClusterId,
-        /// Whom it was to join.
+        /// The `--join` address.
         seed: String,
     },
-    /// Its storage refused.
+    /// The storage could not be opened.
     #[error(transparent)]
     Open(#[from] quorate_raft::OpenError),
-    /// Its worker cannot be called so.
+    /// The worker's name or a label is invalid.
     #[error(transparent)]
     Name(#[from] quorate_model::NameError),
-    /// There is no place for the output of other nodes' tasks.
+    /// The directory for replicas of logs and artifacts is unusable.
     #[error("cannot use the directory {0}")]
     Copies(PathBuf, #[source] io::Error),
-    /// Its keys cannot be used.
+    /// The cluster key or the secret keys are unusable.
     #[error(transparent)]
     Keys(#[from] KeyError),
-    /// Its worker did not start.
+    /// The worker failed to start.
     #[error(transparent)]
     Worker(#[from] worker::StartError),
 }
 
-/// A node that runs.
+/// A running server.
 #[derive(Debug)]
 pub(crate) struct Server {
     address: SocketAddr,
@@ -155,11 +155,12 @@ pub(crate) struct Server {
 impl Server {
     /// Starts a node and waits until it serves.
     ///
-    /// A folder that already holds a node is that node. `join` may still name its cluster.
+    /// If the data directory already holds a node, that node resumes. `join` may still point to
+    /// its cluster.
     ///
     /// # Errors
     ///
-    /// If it can't listen, join, or open its storage.
+    /// Fails if the server cannot listen, join the cluster or open its storage.
     pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
         let resident = resident(&config).await?;
         let keyring = Arc::new(Keyring::new(config.secret_keys.clone())?);
@@ -172,12 +173,12 @@ impl Server {
         let advertised = advertised(&config, address)?;
         let stop = CancellationToken::new();
         let is_first = config.join.is_empty() && resident.is_none();
-        let is_asked = config.asks_for_tokens(address.ip().is_loopback());
-        let key = cluster_key::of_node(&config, is_asked, is_first)?;
+        let requires_auth = config.asks_for_tokens(address.ip().is_loopback());
+        let key = cluster_key::of_node(&config, requires_auth, is_first)?;
         let node = open(&config, resident, key, &advertised).await?;
         let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease);
         let sessions = Arc::new(sessions);
-        // Connects to this node, which does not answer yet: the system holds the connection.
+        // The worker connects before this node accepts; the connection waits in the listen backlog.
         let worker = if config.worker {
             Some(Worker::start(worker_options(&config, &node, &advertised)?)?)
         } else {
@@ -202,17 +203,17 @@ impl Server {
         ));
 
         let tasks = TaskTracker::new();
-        let edge: Arc<dyn Backend> = backend.clone();
+        let api_backend: Arc<dyn Backend> = backend.clone();
         let tokens = Tokens::make(&config, address, &node, is_first).await;
         let tokens = tokens.map_err(StartError::Token)?;
-        let door = Door {
+        let acceptor = Acceptor {
             node: node.clone(),
             sessions: Arc::clone(&sessions),
             backend,
-            app: quorate_api::router(edge, tokens.gate()),
+            app: quorate_api::router(api_backend, tokens.gate()),
             free: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         };
-        tasks.spawn(Arc::new(door).accept(listener, stop.clone()));
+        tasks.spawn(Arc::new(acceptor).accept(listener, stop.clone()));
         tasks.spawn(vitals.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
         tasks.spawn(arrivals::watch(node.clone(), stop.clone()));
         tasks.spawn(leader::run(node.clone(), sessions, Arc::clone(&courier), stop.clone()));
@@ -222,26 +223,26 @@ impl Server {
         Ok(Self { address, node, tokens, worker, stop, tasks })
     }
 
-    /// Where its API is.
+    /// Returns the API's base URL.
     #[must_use]
     pub(crate) fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// The first token of the cluster, if this start made it. Nobody can be told again.
+    /// Returns the cluster's first token, if this start created it. It cannot be retrieved later.
     pub(crate) fn first_token(&self) -> Option<&Secret> {
         self.tokens.first.as_ref()
     }
 
-    /// Waits until the node stops by itself, which it does when its storage fails; says why.
+    /// Waits until the node stops on its own after a storage failure, and returns the reason.
     pub(crate) async fn stopped(&self) -> String {
         self.node.stopped().await
     }
 
-    /// Stops: the worker leaves what runs or gives its lease back, then leadership is handed
-    /// over, then the rest.
-    pub(crate) async fn shutdown(self, farewell: Farewell) {
-        match (self.worker, farewell) {
+    /// Shuts down in order: the worker detaches or releases its lease, the node transfers
+    /// leadership, and the remaining tasks stop.
+    pub(crate) async fn shutdown(self, mode: Farewell) {
+        match (self.worker, mode) {
             (Some(worker), Farewell::Leave) => worker.stop(DRAIN).await,
             (Some(worker), Farewell::Return) => worker.detach().await,
             (None, _) => {}
@@ -252,7 +253,7 @@ impl Server {
     }
 }
 
-/// Where others reach this node.
+/// Returns the address that others use to reach this node.
 fn advertised(config: &Config, address: SocketAddr) -> Result<String, StartError> {
     match &config.advertise {
         Some(advertise) => Ok(advertise.clone()),
@@ -261,17 +262,17 @@ fn advertised(config: &Config, address: SocketAddr) -> Result<String, StartError
     }
 }
 
-/// The node that lives in the folder already, locked: nothing there is touched while another
-/// process uses it, or where `--join` means another cluster.
+/// Locks the data directory and returns the identity of its existing node, if any. Fails without
+/// modifying the directory if another process uses it or `--join` points to another cluster.
 async fn resident(config: &Config) -> Result<Option<Identity>, StartError> {
     let Some(resident) = quorate_raft::resident(&config.data)? else { return Ok(None) };
     let own = resident.cluster();
-    let asked = config.join.iter().map(|seed| async move {
-        // Without the key, which is asked for only within a cluster.
-        let greeted = codec::connect(seed, own, Service::Forward, ASK_MAX).await;
-        matches!(greeted, Err(codec::FrameError::OtherCluster { .. })).then_some(seed)
+    let probes = config.join.iter().map(|seed| async move {
+        // No key is needed, because the cluster id is checked before the key.
+        let handshake = codec::connect(seed, own, Service::Forward, ASK_MAX).await;
+        matches!(handshake, Err(codec::FrameError::OtherCluster { .. })).then_some(seed)
     });
-    match future::join_all(asked).await.into_iter().flatten().next() {
+    match future::join_all(probes).await.into_iter().flatten().next() {
         Some(seed) => {
             let (folder, seed) = (config.data.clone(), seed.clone());
             Err(StartError::OtherCluster { folder, own, seed })
@@ -295,7 +296,7 @@ async fn open(
         join(config, key, advertised).await?
     };
     cluster_key::keep(config)?;
-    // The node locks its folder itself.
+    // Release the lock, because the node locks the directory itself.
     drop(resident);
     let max = config.election_timeout;
     let mut options = Options::new(&config.data, advertised, start);
@@ -304,17 +305,17 @@ async fn open(
     options.timing = Timing { heartbeat: max / 6, election_min: max / 2, election_max: max };
     let node = Node::open(options).await?;
     if is_known {
-        tokio::spawn(look_for_refusals(config.join.clone(), node.credentials()));
+        tokio::spawn(warn_on_refused_handshakes(config.join.clone(), node.credentials()));
     }
     Ok(node)
 }
 
-/// Says so where a node given by `--join` does not talk to this one, as when it has another key:
-/// without a word, this one would only seem to wait for the others.
-async fn look_for_refusals(seeds: Vec<String>, own: codec::Credentials) {
+/// Warns if a `--join` node refuses the handshake, for example because its key differs. Otherwise
+/// this node would only appear to be waiting for its peers.
+async fn warn_on_refused_handshakes(seeds: Vec<String>, own: codec::Credentials) {
     for seed in seeds {
-        let greeted = codec::connect(&seed, own, Service::Forward, FIRST_BYTES_MAX).await;
-        if let Err(codec::FrameError::Refused(reason)) = greeted {
+        let handshake = codec::connect(&seed, own, Service::Forward, FIRST_BYTES_MAX).await;
+        if let Err(codec::FrameError::Refused(reason)) = handshake {
             warn!(%seed, %reason, "handshake with a node given in --join was refused");
         }
     }
@@ -343,19 +344,19 @@ async fn join(
     Err(StartError::Join(refusal))
 }
 
-/// How a server goes.
+/// The shutdown mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Farewell {
-    /// For long: its tasks are stopped, and run again elsewhere.
+    /// A long absence: tasks are stopped and rerun elsewhere.
     Leave,
-    /// For a moment, as in an upgrade: its tasks run on, and the next process takes them over
-    /// if it comes within the lease.
+    /// A restart, such as an upgrade: tasks keep running, and the next process adopts them if it
+    /// starts before the lease expires.
     Return,
 }
 
-/// What a connection leads to.
+/// Accepts connections and routes them to the services.
 #[derive(Debug)]
-struct Door {
+struct Acceptor {
     node: Node,
     sessions: Arc<Sessions>,
     backend: Arc<NodeBackend>,
@@ -363,7 +364,7 @@ struct Door {
     free: Arc<Semaphore>,
 }
 
-impl Door {
+impl Acceptor {
     async fn accept(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         loop {
             let free = Arc::clone(&self.free).acquire_owned().await;
@@ -374,12 +375,12 @@ impl Door {
             };
             match accepted {
                 Ok((stream, from)) => {
-                    let (door, stop) = (Arc::clone(&self), stop.clone());
+                    let (acceptor, stop) = (Arc::clone(&self), stop.clone());
                     tokio::spawn(async move {
                         let _free = free;
                         tokio::select! {
                             () = stop.cancelled() => {}
-                            () = door.admit(stream, from) => {}
+                            () = acceptor.serve_connection(stream, from) => {}
                         }
                     });
                 }
@@ -391,15 +392,15 @@ impl Door {
         }
     }
 
-    /// Tells by its first bytes what a connection is, and hands it on.
-    async fn admit(&self, stream: TcpStream, from: SocketAddr) {
-        // Messages are small and wait for answers; held back, each would cost 40 ms.
+    /// Detects a connection's protocol from its first bytes and serves it.
+    async fn serve_connection(&self, stream: TcpStream, from: SocketAddr) {
+        // Messages are small and wait for replies, so Nagle's algorithm would add 40 ms to each.
         drop(stream.set_nodelay(true));
-        // Whoever vanishes without a word would be waited for until this node stops.
+        // Without keepalive, a peer that vanishes would hold its connection until this node stops.
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         drop(SockRef::from(&stream).set_tcp_keepalive(&keepalive));
         match tokio::time::timeout(FIRST_BYTES_MAX, begins_with_magic(&stream)).await {
-            Ok(Ok(true)) => match self.converse(stream).await {
+            Ok(Ok(true)) => match self.serve_internal(stream).await {
                 Ok(()) => {}
                 Err(error @ codec::FrameError::Left) => debug!(%from, %error, "connection lost"),
                 Err(error) => warn!(%from, %error, "connection refused"),
@@ -426,7 +427,7 @@ impl Door {
         }
     }
 
-    async fn converse(&self, stream: TcpStream) -> Result<(), codec::FrameError> {
+    async fn serve_internal(&self, stream: TcpStream) -> Result<(), codec::FrameError> {
         let (connection, hello) = codec::accept_for(
             stream,
             self.node.credentials(),
@@ -447,25 +448,25 @@ impl Door {
 async fn begins_with_magic(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0; codec::MAGIC.len()];
     loop {
-        // Asked first: what has come by then is all.
-        let is_over = stream.ready(Interest::READABLE).await?.is_read_closed();
+        // Check for EOF before peeking, so that the peek sees all the bytes that were sent.
+        let is_closed = stream.ready(Interest::READABLE).await?.is_read_closed();
         let length = stream.peek(&mut first).await?;
-        if is_over || length == first.len() || !codec::MAGIC.starts_with(&first[..length]) {
+        if is_closed || length == first.len() || !codec::MAGIC.starts_with(&first[..length]) {
             return Ok(first == codec::MAGIC);
         }
-        // Part of the magic has come. The system cannot tell when the rest is here.
+        // Only part of the magic has arrived. The socket is already readable, so poll for the rest.
         tokio::time::sleep(PEEK_AGAIN).await;
     }
 }
 
-/// Tells people what has happened, on behalf of this node.
+/// Creates this node's alert sender.
 fn courier(config: &Config, node: &Node, advertised: &str, keyring: Arc<Keyring>) -> Courier {
     let (allowed, scripts) = (config.http_allow.clone(), config.alert_scripts.clone());
     let cluster = node.cluster().to_string();
     Courier::new(keyring, allowed, scripts, cluster, format!("http://{advertised}"))
 }
 
-/// The worker of this node asks this node, since it knows the leader.
+/// Configures the embedded worker. Its only seed is this node, which knows the leader.
 fn worker_options(
     config: &Config,
     node: &Node,

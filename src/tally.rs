@@ -55,15 +55,15 @@ impl Tally {
         let seconds = || Histogram::new(exponential_buckets(0.001, 4.0, 11));
         let (runs, tasks) = (Ends::default(), Ends::default());
         // Create every label up front, so that each series is exported from the start.
-        RUN_ENDS.iter().for_each(|&end| drop(runs.get_or_create(&[("end", word_of_run(end))])));
-        TASK_ENDS.iter().for_each(|&end| drop(tasks.get_or_create(&[("end", word_of_task(end))])));
+        RUN_ENDS.iter().for_each(|&end| drop(runs.get_or_create(&[("end", run_label(end))])));
+        TASK_ENDS.iter().for_each(|&end| drop(tasks.get_or_create(&[("end", task_label(end))])));
         Self { runs, tasks, waits: seconds(), lateness: seconds(), begun }
     }
 
     async fn count(self, mut retired: Receiver<Arc<Vec<Retired>>>) {
         loop {
             match retired.recv().await {
-                Ok(runs) => runs.iter().for_each(|retired| self.note(&retired.run)),
+                Ok(runs) => runs.iter().for_each(|retired| self.record(&retired.run)),
                 Err(RecvError::Lagged(missed)) => {
                     tracing::debug!(missed, "run metrics fell behind and skipped some runs")
                 }
@@ -72,15 +72,15 @@ impl Tally {
         }
     }
 
-    fn note(&self, run: &Run) {
+    fn record(&self, run: &Run) {
         let Some(end) = run.end().filter(|_| run.ended_at() >= Some(self.begun)) else { return };
-        self.runs.get_or_create(&[("end", word_of_run(end))]).inc();
+        self.runs.get_or_create(&[("end", run_label(end))]).inc();
         if let Trigger::Schedule { .. } = run.trigger {
             self.lateness.observe(seconds(run.logical_time, run.created.at));
         }
         for task in &run.tasks {
             if let Some(end) = task.end() {
-                self.tasks.get_or_create(&[("end", word_of_task(end))]).inc();
+                self.tasks.get_or_create(&[("end", task_label(end))]).inc();
             }
             // The queue wait of the last attempt, from ready to assigned.
             if let (Some(ready), Some(last)) = (task.ready, task.attempts.last())
@@ -114,7 +114,7 @@ fn millis(time: u128) -> u64 {
     u64::try_from(time).unwrap_or(u64::MAX)
 }
 
-fn word_of_run(end: RunEnd) -> &'static str {
+fn run_label(end: RunEnd) -> &'static str {
     match end {
         RunEnd::Succeeded => "succeeded",
         RunEnd::Failed => "failed",
@@ -123,7 +123,7 @@ fn word_of_run(end: RunEnd) -> &'static str {
     }
 }
 
-fn word_of_task(end: TaskEnd) -> &'static str {
+fn task_label(end: TaskEnd) -> &'static str {
     match end {
         TaskEnd::Succeeded => "succeeded",
         TaskEnd::Failed => "failed",

@@ -24,14 +24,14 @@ use tracing::warn;
 use crate::courier::{Courier, Destination, Parcel};
 
 /// The interval between checks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// How many election timeouts may pass without a quorum, or without contact to a voter, before an
 /// alert is raised: 9 s by default. Restarts and a few elections in a row should not alert.
 const ELECTIONS_MISSED: u32 = 30;
 
 /// The retry delay after a failed direct delivery.
-const AGAIN_AFTER: Duration = Duration::from_secs(30);
+const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// How long a proposal may take before the node delivers the alert directly.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -43,26 +43,31 @@ pub(crate) async fn keep(
     election_timeout: Duration,
     stop: CancellationToken,
 ) {
-    let mut vigil = Vigil::new(Instant::now(), ELECTIONS_MISSED * election_timeout);
+    let mut monitor = HealthMonitor::new(Instant::now(), ELECTIONS_MISSED * election_timeout);
     // Each alert is sent in its own task, so it blocks neither other alerts nor the next check. The
     // tasks end with this function, and a newer alert about a problem aborts the older one.
-    let (mut telling, mut last) = (JoinSet::new(), BTreeMap::<_, AbortHandle>::new());
+    let (mut deliveries, mut last) = (JoinSet::new(), BTreeMap::<_, AbortHandle>::new());
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(CHECK_EVERY) => {}
         }
         let status = node.status();
         let lost = node.with_state(|state| state.lost_nodes().clone());
-        let found = vigil.look(Instant::now(), &status, &lost);
-        while telling.try_join_next().is_some() {}
-        if let Some(found) = found.or_else(|| vigil.of_clock(node.clock_leap())) {
+        let found = monitor.check(Instant::now(), &status, &lost);
+        while deliveries.try_join_next().is_some() {}
+        if let Some(found) = found.or_else(|| monitor.check_clock(node.clock_leap())) {
             let Finding { kind, other, detail } = &found;
-            let about = other.unwrap_or_else(|| node.id());
-            warn!(kind = kind.text(), node = about, %detail, "node health changed");
-            let trouble = (kind.ended().unwrap_or(*kind), about);
-            let tell = telling.spawn(tell(node.clone(), Arc::clone(&courier), status.term, found));
-            if let Some(before) = last.insert(trouble, tell) {
+            let node_id = other.unwrap_or_else(|| node.id());
+            warn!(kind = kind.text(), node = node_id, %detail, "node health changed");
+            let problem = (kind.ended().unwrap_or(*kind), node_id);
+            let handle = deliveries.spawn(raise_alert(
+                node.clone(),
+                Arc::clone(&courier),
+                status.term,
+                found,
+            ));
+            if let Some(before) = last.insert(problem, handle) {
                 before.abort();
             }
         }
@@ -86,48 +91,48 @@ impl Finding {
 
 /// The monitor's state, which prevents duplicate alerts.
 #[derive(Clone, Copy, Debug)]
-struct Vigil {
-    patience: Duration,
+struct HealthMonitor {
+    alert_after: Duration,
     /// When a quorum was last reachable.
     heard: Instant,
-    told_of_quorum: bool,
-    told_of_disk: bool,
-    told_of_clock: bool,
+    quorum_alerted: bool,
+    disk_alerted: bool,
+    clock_alerted: bool,
     /// When this node became the leader.
     leads_since: Option<Instant>,
-    told_of_difference: bool,
+    divergence_alerted: bool,
 }
 
-impl Vigil {
-    fn new(now: Instant, patience: Duration) -> Self {
+impl HealthMonitor {
+    fn new(now: Instant, alert_after: Duration) -> Self {
         Self {
-            patience,
+            alert_after,
             heard: now,
-            told_of_quorum: false,
-            told_of_disk: false,
-            told_of_clock: false,
+            quorum_alerted: false,
+            disk_alerted: false,
+            clock_alerted: false,
             leads_since: None,
-            told_of_difference: false,
+            divergence_alerted: false,
         }
     }
 
     /// Returns a new finding, if any. `lost` holds the nodes already reported as unreachable.
-    fn look(&mut self, now: Instant, status: &Status, lost: &BTreeSet<u64>) -> Option<Finding> {
-        let of_itself = self.of_quorum(now, status).or_else(|| self.of_disk(status));
-        of_itself.or_else(|| self.of_others(now, status, lost))
+    fn check(&mut self, now: Instant, status: &Status, lost: &BTreeSet<u64>) -> Option<Finding> {
+        let local = self.check_quorum(now, status).or_else(|| self.check_disk(status));
+        local.or_else(|| self.check_peers(now, status, lost))
     }
 
-    fn of_quorum(&mut self, now: Instant, status: &Status) -> Option<Finding> {
+    fn check_quorum(&mut self, now: Instant, status: &Status) -> Option<Finding> {
         let silence = now.duration_since(self.heard);
         if status.quorate {
             self.heard = now;
-            if std::mem::take(&mut self.told_of_quorum) {
+            if std::mem::take(&mut self.quorum_alerted) {
                 let detail = format!("the outage lasted {} s", silence.as_secs());
                 return Some(Finding::new(AlertKind::QuorumBack, detail));
             }
         }
-        if !status.quorate && silence >= self.patience && !self.told_of_quorum {
-            self.told_of_quorum = true;
+        if !status.quorate && silence >= self.alert_after && !self.quorum_alerted {
+            self.quorum_alerted = true;
             let voters = status.members.iter().filter(|member| member.voter).count();
             let detail = format!(
                 "no quorum for {} s; {} of {voters} voters must be reachable",
@@ -139,32 +144,33 @@ impl Vigil {
         None
     }
 
-    fn of_disk(&mut self, status: &Status) -> Option<Finding> {
+    fn check_disk(&mut self, status: &Status) -> Option<Finding> {
         let is_low = status.storage.state != StorageState::Ok;
-        let is_news = is_low != self.told_of_disk;
-        self.told_of_disk = is_low;
+        let has_changed = is_low != self.disk_alerted;
+        self.disk_alerted = is_low;
         let kind = if is_low { AlertKind::Disk } else { AlertKind::DiskFreed };
         let free = status.storage.usage.bytes_free / (1024 * 1024);
         let detail = format!("{free} MiB free; storage state is {}", status.storage.state.as_str());
-        is_news.then(|| Finding::new(kind, detail))
+        has_changed.then(|| Finding::new(kind, detail))
     }
 
     /// Reports a clock jump once, because only an operator can tell which time is correct.
-    fn of_clock(&mut self, leap: Option<Leap>) -> Option<Finding> {
-        let was_told = std::mem::replace(&mut self.told_of_clock, leap.is_some());
-        let (by, way) = match leap.filter(|_| !was_told)? {
+    fn check_clock(&mut self, leap: Option<Leap>) -> Option<Finding> {
+        let was_alerted = std::mem::replace(&mut self.clock_alerted, leap.is_some());
+        let (by, direction) = match leap.filter(|_| !was_alerted)? {
             Leap::On(by) => (by, "ahead"),
             Leap::Back(by) => (by, "behind"),
         };
         let (by, wait) = (Span(by), Span::from(BELIEVED_AFTER));
         let detail = format!(
-            "clock is {by} {way}; the jump is ignored for {wait}, and while most voters disagree"
+            "clock is {by} {direction}; the jump is ignored for {wait}, and while most voters \
+             disagree"
         );
         Some(Finding::new(AlertKind::Clock, detail))
     }
 
     /// Runs the leader's checks of the other nodes.
-    fn of_others(
+    fn check_peers(
         &mut self,
         now: Instant,
         status: &Status,
@@ -172,13 +178,13 @@ impl Vigil {
     ) -> Option<Finding> {
         if !status.leads || !status.quorate {
             self.leads_since = None;
-            self.told_of_difference &= status.agreement.difference.is_some();
+            self.divergence_alerted &= status.agreement.difference.is_some();
             return None;
         }
         let leads_for = now.duration_since(*self.leads_since.get_or_insert(now));
         let difference = status.agreement.difference.as_ref();
-        let was_told = std::mem::replace(&mut self.told_of_difference, difference.is_some());
-        if let Some(found) = difference.filter(|_| !was_told) {
+        let was_alerted = std::mem::replace(&mut self.divergence_alerted, difference.is_some());
+        if let Some(found) = difference.filter(|_| !was_alerted) {
             let nodes: Vec<String> = found.nodes.iter().map(u64::to_string).collect();
             let detail = format!("node {} diverged at entry @{}", nodes.join(", "), found.index);
             return Some(Finding::new(AlertKind::StatesDiffer, detail));
@@ -189,7 +195,7 @@ impl Vigil {
             return Some(Finding { kind: AlertKind::NodeBack, other: Some(gone), detail });
         }
         let voters = status.members.iter().filter(|member| member.voter);
-        let mut news = voters.filter_map(|member| {
+        let mut findings = voters.filter_map(|member| {
             // The leader is always in contact with itself, but a previous leader may have reported
             // it as lost.
             let is_itself = member.id == status.node;
@@ -198,33 +204,34 @@ impl Vigil {
             let (kind, detail) = if !lost.contains(&member.id) {
                 let detail =
                     format!("no response from {} for {} s", member.address, silence.as_secs());
-                (silence >= self.patience).then_some((AlertKind::NodeLost, detail))
+                (silence >= self.alert_after).then_some((AlertKind::NodeLost, detail))
             } else {
                 // A lost node stays lost until it has responded to this leader.
-                let is_heard = last_contact.is_some_and(|silence| silence < self.patience);
-                is_heard.then(|| (AlertKind::NodeBack, "the node is responding again".to_owned()))
+                let is_responding = last_contact.is_some_and(|silence| silence < self.alert_after);
+                is_responding
+                    .then(|| (AlertKind::NodeBack, "the node is responding again".to_owned()))
             }?;
             Some(Finding { kind, other: Some(member.id), detail })
         });
-        news.next()
+        findings.next()
     }
 }
 
 /// Raises an alert through the log, or delivers it directly while that is impossible.
-async fn tell(node: Node, courier: Arc<Courier>, term: u64, found: Finding) {
+async fn raise_alert(node: Node, courier: Arc<Courier>, term: u64, found: Finding) {
     let Finding { kind, other, detail } = found;
-    let about = other.unwrap_or_else(|| node.id());
+    let node_id = other.unwrap_or_else(|| node.id());
     let at = node.log_time();
     let key = format!("alert-{}-{}-{at}", kind.text(), node.id());
     let key = Some(IdempotencyKey { key, request_hash: 0 });
-    let notice = Notice { kind, at, about: Subject::Node(about), detail };
+    let notice = Notice { kind, at, about: Subject::Node(node_id), detail };
     // A new leader starts a new term, so all nodes without a quorum now share this key.
-    let parcel_key = courier.key(format_args!("{}-{term}", kind.text()));
-    let parcel = Parcel { key: &parcel_key, notices: std::slice::from_ref(&notice), count: 1 };
-    let mut left = None;
+    let batch_key = courier.key(format_args!("{}-{term}", kind.text()));
+    let batch = Parcel { key: &batch_key, notices: std::slice::from_ref(&notice), count: 1 };
+    let mut pending = None;
     loop {
         if node.status().quorate {
-            let raise = RaiseAlert { kind, node: about, detail: notice.detail.clone() };
+            let raise = RaiseAlert { kind, node: node_id, detail: notice.detail.clone() };
             let command = Command::RaiseAlert(raise);
             let request = Request { key: key.clone(), asker: None, command };
             // The quorum is back, and the recovery alert will report the outage.
@@ -236,30 +243,30 @@ async fn tell(node: Node, courier: Arc<Courier>, term: u64, found: Finding) {
             // The next leader will detect it again.
             return;
         }
-        let to = left.get_or_insert_with(|| asking(&node, kind));
-        let told = join_all(to.iter().map(|to| courier.deliver(to, parcel))).await;
-        let mut is_refused = told.iter().map(Result::is_err);
+        let to = pending.get_or_insert_with(|| subscribed_channels(&node, kind));
+        let results = join_all(to.iter().map(|to| courier.deliver(to, batch))).await;
+        let mut is_refused = results.iter().map(Result::is_err);
         to.retain(|_| is_refused.next().unwrap_or(false));
         if to.is_empty() {
             return;
         }
-        tokio::time::sleep(AGAIN_AFTER).await;
+        tokio::time::sleep(RETRY_AFTER).await;
     }
 }
 
 /// Returns the channels subscribed to an alert kind, according to this node's local state.
-fn asking(node: &Node, kind: AlertKind) -> Vec<Destination> {
+fn subscribed_channels(node: &Node, kind: AlertKind) -> Vec<Destination> {
     node.with_state(|state| {
         let channels = state.settings(SettingKind::Channel);
-        let asks = |value: &SettingValue| match value {
+        let subscribes = |value: &SettingValue| match value {
             SettingValue::Channel(channel) => kind.is_among(&channel.when),
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
             | SettingValue::Secret(_)
             | SettingValue::Calendar(_) => false,
         };
-        let asking = channels.iter().filter(|(_, found)| asks(&found.value));
-        asking.filter_map(|(name, _)| Destination::find(state, name)).collect()
+        let subscribed = channels.iter().filter(|(_, found)| subscribes(&found.value));
+        subscribed.filter_map(|(name, _)| Destination::find(state, name)).collect()
     })
 }
 
@@ -270,61 +277,61 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_lasts_is_told_once_and_again_when_it_comes_back() {
+    async fn ongoing_problem_alerts_once_and_again_when_it_recurs() {
         let dir = tempfile::tempdir().unwrap();
         let options = Options::new(dir.path(), "127.0.0.1:1", Start::Bootstrap);
         let node = Node::open(options).await.unwrap();
         let mut status = node.status();
         node.shutdown().await;
-        let (begin, patience) = (Instant::now(), Duration::from_secs(9));
-        let mut vigil = Vigil::new(begin, patience);
-        let mut look = |after: u64, quorate: bool, state: StorageState| {
+        let (begin, alert_after) = (Instant::now(), Duration::from_secs(9));
+        let mut monitor = HealthMonitor::new(begin, alert_after);
+        let mut check = |after: u64, quorate: bool, state: StorageState| {
             (status.quorate, status.storage.state) = (quorate, state);
             let now = begin + Duration::from_secs(after);
-            vigil.look(now, &status, &BTreeSet::new()).map(|found| found.kind)
+            monitor.check(now, &status, &BTreeSet::new()).map(|found| found.kind)
         };
         use StorageState::{Low, Ok as Fine};
-        assert_eq!(look(8, false, Fine), None);
-        assert_eq!(look(9, false, Fine), Some(AlertKind::NoQuorum));
-        assert_eq!(look(100, false, Fine), None);
-        assert_eq!(look(101, true, Low), Some(AlertKind::QuorumBack));
-        assert_eq!(look(102, true, Low), Some(AlertKind::Disk));
-        assert_eq!(look(103, true, Low), None);
-        assert_eq!(look(109, false, Fine), Some(AlertKind::DiskFreed));
-        assert_eq!(look(112, false, Low), Some(AlertKind::NoQuorum));
-        assert_eq!(look(113, false, Low), Some(AlertKind::Disk));
-        assert_eq!(look(120, false, Low), None);
+        assert_eq!(check(8, false, Fine), None);
+        assert_eq!(check(9, false, Fine), Some(AlertKind::NoQuorum));
+        assert_eq!(check(100, false, Fine), None);
+        assert_eq!(check(101, true, Low), Some(AlertKind::QuorumBack));
+        assert_eq!(check(102, true, Low), Some(AlertKind::Disk));
+        assert_eq!(check(103, true, Low), None);
+        assert_eq!(check(109, false, Fine), Some(AlertKind::DiskFreed));
+        assert_eq!(check(112, false, Low), Some(AlertKind::NoQuorum));
+        assert_eq!(check(113, false, Low), Some(AlertKind::Disk));
+        assert_eq!(check(120, false, Low), None);
     }
 
     #[tokio::test]
-    async fn a_node_that_is_alone_does_not_miss_itself() {
+    async fn single_node_never_reports_itself_as_lost() {
         let dir = tempfile::tempdir().unwrap();
         let options = Options::new(dir.path(), "127.0.0.1:1", Start::Bootstrap);
         let node = Node::open(options).await.unwrap();
-        let patience = Duration::from_millis(100);
-        let mut vigil = Vigil::new(Instant::now(), patience);
+        let alert_after = Duration::from_millis(100);
+        let mut monitor = HealthMonitor::new(Instant::now(), alert_after);
         let deadline = Instant::now() + Duration::from_secs(30);
         let mut leads_since = None;
-        while leads_since.is_none_or(|since: Instant| since.elapsed() < 5 * patience) {
+        while leads_since.is_none_or(|since: Instant| since.elapsed() < 5 * alert_after) {
             assert!(Instant::now() < deadline, "the node did not become the leader");
-            tokio::time::sleep(patience / 10).await;
+            tokio::time::sleep(alert_after / 10).await;
             let status = node.status();
             if status.leads && status.quorate {
                 leads_since.get_or_insert_with(Instant::now);
                 assert_eq!(status.members[0].last_contact, Some(Duration::ZERO));
-                let found = vigil.look(Instant::now(), &status, &BTreeSet::new());
+                let found = monitor.check(Instant::now(), &status, &BTreeSet::new());
                 assert_eq!(found.filter(|found| found.other.is_some()), None);
             }
         }
         // A previous leader may have reported this node as lost.
         let lost = BTreeSet::from([node.id()]);
-        let found = vigil.look(Instant::now(), &node.status(), &lost);
+        let found = monitor.check(Instant::now(), &node.status(), &lost);
         assert_eq!(found.map(|found| found.kind), Some(AlertKind::NodeBack));
         node.shutdown().await;
     }
 
     #[tokio::test]
-    async fn a_leader_tells_of_a_voter_that_does_not_answer_and_of_its_return() {
+    async fn leader_reports_an_unresponsive_voter_and_its_recovery() {
         let dir = tempfile::tempdir().unwrap();
         let options = Options::new(dir.path(), "127.0.0.1:1", Start::Bootstrap);
         let node = Node::open(options).await.unwrap();
@@ -341,19 +348,19 @@ mod tests {
         };
         status.members = vec![member(1, Some(Duration::ZERO)), member(2, None)];
         let begin = Instant::now();
-        let mut vigil = Vigil::new(begin, Duration::from_secs(9));
-        let mut look = |after: u64, heard: Option<u64>, is_missed: bool| {
-            status.members[1].last_contact = heard.map(Duration::from_secs);
+        let mut monitor = HealthMonitor::new(begin, Duration::from_secs(9));
+        let mut check = |after: u64, contact_secs: Option<u64>, is_missed: bool| {
+            status.members[1].last_contact = contact_secs.map(Duration::from_secs);
             let lost = is_missed.then_some(status.members[1].id).into_iter().collect();
-            let found = vigil.look(begin + Duration::from_secs(after), &status, &lost);
+            let found = monitor.check(begin + Duration::from_secs(after), &status, &lost);
             found.map(|found| found.kind)
         };
-        assert_eq!(look(0, None, false), None);
-        assert_eq!(look(1, None, true), None);
-        assert_eq!(look(9, None, false), Some(AlertKind::NodeLost));
-        assert_eq!(look(10, None, true), None);
-        assert_eq!(look(20, Some(1), true), Some(AlertKind::NodeBack));
-        assert_eq!(look(21, Some(8), false), None);
-        assert_eq!(look(22, Some(9), false), Some(AlertKind::NodeLost));
+        assert_eq!(check(0, None, false), None);
+        assert_eq!(check(1, None, true), None);
+        assert_eq!(check(9, None, false), Some(AlertKind::NodeLost));
+        assert_eq!(check(10, None, true), None);
+        assert_eq!(check(20, Some(1), true), Some(AlertKind::NodeBack));
+        assert_eq!(check(21, Some(8), false), None);
+        assert_eq!(check(22, Some(9), false), Some(AlertKind::NodeLost));
     }
 }

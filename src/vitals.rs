@@ -15,10 +15,10 @@ use crate::leader::Sessions;
 use crate::telemetry::{longest_wait, overdue};
 
 /// The sampling interval. Shorter events may not appear in the charts.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
 /// The period that one stored sample covers.
-const WHILE: DurationMs = DurationMs(10_000);
+const PERIOD: DurationMs = DurationMs(10_000);
 
 /// How many samples are kept: 12 hours, so that last night is visible in the morning. About 300 KB.
 const KEPT_MAX: usize = 4_320;
@@ -31,10 +31,10 @@ impl Vitals {
     /// Samples a node until `stop` is cancelled.
     pub(crate) async fn watch(self, node: Node, sessions: Arc<Sessions>, stop: CancellationToken) {
         loop {
-            self.add(look(&node, &sessions));
+            self.add(take_sample(&node, &sessions));
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(SAMPLE_EVERY) => {}
             }
         }
     }
@@ -43,17 +43,17 @@ impl Vitals {
         self.kept().iter().copied().collect()
     }
 
-    fn add(&self, seen: Vital) {
-        let seen = Vital { at: UnixMs(seen.at.0 - seen.at.0 % WHILE.0), ..seen };
+    fn add(&self, sample: Vital) {
+        let sample = Vital { at: UnixMs(sample.at.0 - sample.at.0 % PERIOD.0), ..sample };
         let mut kept = self.kept();
-        if let Some(last) = kept.back_mut().filter(|last| last.at == seen.at) {
-            *last = last.and(seen);
+        if let Some(last) = kept.back_mut().filter(|last| last.at == sample.at) {
+            *last = last.and(sample);
             return;
         }
         if kept.len() == KEPT_MAX {
             kept.pop_front();
         }
-        kept.push_back(seen);
+        kept.push_back(sample);
     }
 
     fn kept(&self) -> MutexGuard<'_, VecDeque<Vital>> {
@@ -61,7 +61,7 @@ impl Vitals {
     }
 }
 
-fn look(node: &Node, sessions: &Sessions) -> Vital {
+fn take_sample(node: &Node, sessions: &Sessions) -> Vital {
     let status = node.status();
     let (wait, late) = node.with_state(|state| (longest_wait(state), overdue(state)));
     Vital {
@@ -85,22 +85,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worst_of_each_while_is_kept_for_half_a_day() {
+    fn keeps_the_worst_sample_of_each_period_for_twelve_hours() {
         let vitals = Vitals::default();
-        let seen = |at, wait, quorate| Vital {
+        let sample = |at, wait, quorate| Vital {
             at: UnixMs(at),
             wait_max: DurationMs(wait),
             quorate,
             ..Vital::default()
         };
-        vitals.add(seen(20_001, 7, false));
-        vitals.add(seen(29_999, 3, true));
-        vitals.add(seen(30_000, 1, true));
-        assert_eq!(vitals.read(), [seen(20_000, 7, false), seen(30_000, 1, true)]);
+        vitals.add(sample(20_001, 7, false));
+        vitals.add(sample(29_999, 3, true));
+        vitals.add(sample(30_000, 1, true));
+        assert_eq!(vitals.read(), [sample(20_000, 7, false), sample(30_000, 1, true)]);
         for at in 4..=KEPT_MAX as u64 + 2 {
-            vitals.add(seen(at * WHILE.0, 0, true));
+            vitals.add(sample(at * PERIOD.0, 0, true));
         }
         let kept = vitals.read();
-        assert_eq!((kept.len(), kept[0]), (KEPT_MAX, seen(30_000, 1, true)));
+        assert_eq!((kept.len(), kept[0]), (KEPT_MAX, sample(30_000, 1, true)));
     }
 }

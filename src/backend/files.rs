@@ -40,14 +40,16 @@ impl NodeBackend {
     }
 
     fn origin(&self, read: &Read) -> Result<Origin, ReadError> {
-        let live = self.node.with_state(|state| state.task(read.task).ok().map(|t| who(t, read)));
+        let live = self
+            .node
+            .with_state(|state| state.task(read.task).ok().map(|t| attempt_origin(t, read)));
         let found = match live {
             Some(found) => found,
             None => {
                 let unavailable = |error: StoreError| ReadError::Unavailable(error.to_string());
                 let run = self.finished_run(read.task.run).map_err(unavailable)?;
                 let task = run.as_ref().and_then(|run| run.run.tasks.get(read.task.position()));
-                task.and_then(|task| who(task, read))
+                task.and_then(|task| attempt_origin(task, read))
             }
         };
         found.ok_or_else(|| ReadError::NotFound("attempt not found".to_owned()))
@@ -62,8 +64,8 @@ impl NodeBackend {
         let Some((_, leader)) = leadership.leader else {
             return Err(ReadError::Unavailable("no leader is known; try again".to_owned()));
         };
-        let patience = Duration::from_millis(read.wait.0) + READ_MARGIN;
-        let answer = self.ask(&leader, &Question::Original { worker, read }, patience).await;
+        let timeout = Duration::from_millis(read.wait.0) + READ_MARGIN;
+        let answer = self.ask(&leader, &Question::Original { worker, read }, timeout).await;
         let reason = |error| format!("the leader did not respond: {error}");
         answer.unwrap_or_else(|error| Err(ReadError::Unavailable(reason(error))))
     }
@@ -74,10 +76,10 @@ impl NodeBackend {
         if own.is_some() {
             return own;
         }
-        let question = &Question::Copy(read);
+        let request = &Question::Copy(read);
         let others = self.neighbours().into_iter().filter(|other| other.node != self.node.id());
         let mut answers: FuturesUnordered<_> = others
-            .map(|other| async move { self.ask(&other.address, question, COPY_MAX).await })
+            .map(|other| async move { self.ask(&other.address, request, COPY_MAX).await })
             .collect();
         while let Some(answer) = answers.next().await {
             if let Ok(Some(chunk)) = answer {
@@ -102,11 +104,11 @@ impl NodeBackend {
     async fn ask<T: serde::de::DeserializeOwned>(
         &self,
         address: &str,
-        question: &Question,
-        patience: Duration,
+        request: &Question,
+        timeout: Duration,
     ) -> Result<T, FrameError> {
-        let mut line = copies::connect(address, self.node.credentials()).await?;
-        copies::ask(&mut line, question, patience).await
+        let mut connection = copies::connect(address, self.node.credentials()).await?;
+        copies::ask(&mut connection, request, timeout).await
     }
 
     fn neighbours(&self) -> Vec<Neighbour> {
@@ -125,8 +127,8 @@ impl NodeBackend {
     {
         let (mut reader, mut writer) = connection.split();
         let mut incoming = None;
-        while let Some(question) = reader.next().await? {
-            match question {
+        while let Some(request) = reader.next().await? {
+            match request {
                 // Never forward this again: two nodes could otherwise forward it in a loop.
                 Question::Original { worker, read } => {
                     writer.send(&self.sessions.read(worker, read).await).await?;
@@ -147,7 +149,7 @@ impl NodeBackend {
 }
 
 /// Returns the worker that ran the requested attempt.
-fn who(task: &Task, read: &Read) -> Option<Origin> {
+fn attempt_origin(task: &Task, read: &Read) -> Option<Origin> {
     let in_flight = task.flight().filter(|flight| flight.attempt == read.attempt);
     let ended = || task.attempts.iter().find(|one: &&AttemptRecord| one.attempt == read.attempt);
     let in_flight = in_flight.map(|flight| Origin { worker: flight.worker, has_ended: false });

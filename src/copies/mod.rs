@@ -86,21 +86,21 @@ pub(crate) async fn connect(address: &str, own: Credentials) -> Result<Line, Fra
     codec::connect(address, own, Service::Files, CONNECT_MAX).await
 }
 
-/// Sends a request and waits up to `patience` for the response.
+/// Sends a request and waits up to `timeout` for the response.
 ///
 /// # Errors
 ///
 /// Fails if no response arrives in time. The connection must then be discarded.
 pub(crate) async fn ask<T: DeserializeOwned>(
     connection: &mut Line,
-    question: &Question,
-    patience: Duration,
+    request: &Question,
+    timeout: Duration,
 ) -> Result<T, FrameError> {
     let exchange = async {
-        connection.writer.send(question).await?;
+        connection.writer.send(request).await?;
         connection.reader.next().await?.ok_or(FrameError::Torn)
     };
-    tokio::time::timeout(patience, exchange).await.map_err(|_| FrameError::Late(patience))?
+    tokio::time::timeout(timeout, exchange).await.map_err(|_| FrameError::Late(timeout))?
 }
 
 /// The copies stored on this node.
@@ -174,7 +174,7 @@ impl Copies {
         attempt: Attempt,
         piece: &Piece,
     ) -> Result<Option<Incoming>, String> {
-        self.has_room()?;
+        self.check_disk_space()?;
         let append = || -> io::Result<Option<Incoming>> {
             let mut incoming = match begun {
                 Some(begun) => begun,
@@ -196,7 +196,7 @@ impl Copies {
     }
 
     /// Refuses copies as soon as disk space is low, since they are the least important data.
-    fn has_room(&self) -> Result<(), String> {
+    fn check_disk_space(&self) -> Result<(), String> {
         let usage = Usage::of(&self.folder).map_err(|error| error.to_string())?;
         match usage.room(Room::Ample) {
             Room::Ample => Ok(()),
@@ -223,7 +223,7 @@ impl Copies {
             let path = folder.join(NOTHING);
             File::options().append(true).create(true).open(path)?.write_all(&records)
         };
-        self.has_room()?;
+        self.check_disk_space()?;
         let noted = machine::blocking(note).await.map_err(|error| error.to_string())?;
         noted.map_err(|error| error.to_string())
     }
@@ -233,7 +233,10 @@ impl Copies {
         let copies = Arc::clone(self);
         let found = machine::blocking(move || {
             copies.find(&read).unwrap_or_else(|error| {
-                tracing::warn!(task = %read.task, %error, "could not read the copy of a task's log or artifact");
+                tracing::warn!(
+                    task = %read.task, %error,
+                    "could not read the copy of a task's log or artifact"
+                );
                 None
             })
         });
@@ -244,7 +247,7 @@ impl Copies {
         let file = match File::open(self.pack(read.task, read.attempt)) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let is_known = read.artifact.is_none() && self.left_nothing(read)?;
+                let is_known = read.artifact.is_none() && self.is_recorded_empty(read)?;
                 return Ok(is_known.then(|| range::empty(true)));
             }
             Err(error) => return Err(error),
@@ -257,7 +260,7 @@ impl Copies {
         }
     }
 
-    fn left_nothing(&self, read: &Read) -> io::Result<bool> {
+    fn is_recorded_empty(&self, read: &Read) -> io::Result<bool> {
         match fs::read(self.run(read.task.run).join(NOTHING)) {
             Ok(records) => {
                 let wanted = record(read.task.index, read.attempt);
@@ -309,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn gives_back_what_it_was_given_and_nothing_else() {
+    async fn reads_only_the_copies_that_were_stored() {
         let (dir, copies) = store();
         let (log, file) = (piece(dir.path(), None, "log"), piece(dir.path(), Some("a.csv"), "1,2"));
         copies.keep(&mut None, task(1), Attempt(1), log).await.unwrap();
@@ -335,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_copy_is_there_when_all_of_it_is() {
+    async fn copy_is_visible_only_when_complete() {
         let (dir, copies) = store();
         let Piece { bytes, .. } = piece(dir.path(), None, "log");
         let half = bytes.len() / 2;

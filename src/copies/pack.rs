@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_of_a_gigabyte_costs_what_one_of_a_kilobyte_does() {
+    fn range_read_is_fast_in_a_gigabyte_pack() {
         let Pack { file, index } = gigabyte();
         let text = lines(4_000);
         let quickest = (0..10).map(|_| {
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_pack_never_gives_other_bytes() {
+    fn damaged_pack_never_returns_wrong_bytes() {
         let text = lines(40);
         let sound = packed(&[(None, &text)]);
         for at in 0..sound.len() {

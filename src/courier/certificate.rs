@@ -23,19 +23,19 @@ impl Courier {
         before: UnixMs,
     ) -> Result<Option<UnixMs>, String> {
         let (options, masks) = self.open(to)?;
-        let looked = tokio::time::timeout(TIMEOUT, self.look(to, &options, before)).await;
-        let looked = looked.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")));
-        looked.map_err(|reason| masks.text(&reason))
+        let expiry = tokio::time::timeout(TIMEOUT, self.fetch_expiry(to, &options, before)).await;
+        let expiry = expiry.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")));
+        expiry.map_err(|reason| masks.text(&reason))
     }
 
-    async fn look(
+    async fn fetch_expiry(
         &self,
         to: &Destination,
         options: &BTreeMap<String, String>,
         before: UnixMs,
     ) -> Result<Option<UnixMs>, String> {
         let kind = Kind::named(to.channel.kind.as_str())?;
-        let (url, greets_first) = match kind.way {
+        let (url, uses_starttls) = match kind.way {
             By::Http(_) => (kind.url(options).transpose()?.unwrap_or_default(), false),
             By::Mail => {
                 let Server { host, port, guard } = Server::of(options)?;
@@ -54,7 +54,7 @@ impl Courier {
         let way = Way { allowed: &self.allowed, trust: &trust, redirects_max: 0, timeout: TIMEOUT };
         let connected = way.connect(&url).await;
         let mut stream = connected.map_err(|failure| failure.message().to_owned())?;
-        if greets_first {
+        if uses_starttls {
             ask_for_tls(&mut stream).await.map_err(|error| error.to_string())?;
         }
         let lapse = way.lapse(&url, stream, before).await;

@@ -82,8 +82,8 @@ impl<'a> Server<'a> {
 /// Fails if the server refuses it.
 pub(super) async fn ask_for_tls(stream: &mut TcpStream) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
-    for said in ["", "EHLO quorate\r\n", "STARTTLS\r\n"] {
-        stream.write_all(said.as_bytes()).await?;
+    for command in ["", "EHLO quorate\r\n", "STARTTLS\r\n"] {
+        stream.write_all(command.as_bytes()).await?;
         let mut line = String::new();
         // In a multi-line reply, every line but the last has a dash after the status code.
         while line.as_bytes().get(3) != Some(&b' ') {
@@ -122,12 +122,13 @@ pub(super) async fn send(
     };
     // Connect to the address that passed the egress check. The certificate is still verified
     // against the host name.
-    let line = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(first.ip().to_string());
-    let mut line = line.port(port).timeout(Some(TIMEOUT)).tls(tls);
+    let transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(first.ip().to_string());
+    let mut transport = transport.port(port).timeout(Some(TIMEOUT)).tls(tls);
     if let Some(user) = options.get("user") {
-        line = line.credentials(Credentials::new(user.clone(), option("password").to_owned()));
+        transport =
+            transport.credentials(Credentials::new(user.clone(), option("password").to_owned()));
     }
-    let sent = line.build::<Tokio1Executor>().send(mail).await;
+    let sent = transport.build::<Tokio1Executor>().send(mail).await;
     sent.map(drop).map_err(|error| format!("{host}: {error}"))
 }
 
@@ -158,15 +159,15 @@ mod tests {
 
     /// A mock SMTP server that accepts one message or rejects its recipients. Returns all it
     /// received.
-    async fn take(listener: TcpListener, is_open: bool) -> String {
+    async fn mock_server(listener: TcpListener, is_open: bool) -> String {
         let (stream, _) = listener.accept().await.unwrap();
         let (reader, mut writer) = stream.into_split();
-        let (mut lines, mut heard, mut is_body) =
+        let (mut lines, mut received, mut is_body) =
             (BufReader::new(reader).lines(), String::new(), false);
         writer.write_all(b"220 hello\r\n").await.unwrap();
         while let Some(line) = lines.next_line().await.unwrap() {
-            heard.push_str(&line);
-            heard.push('\n');
+            received.push_str(&line);
+            received.push('\n');
             let answer = match line.split([' ', ':']).next().unwrap_or_default() {
                 "." => "250 taken",
                 _ if is_body => continue,
@@ -178,7 +179,7 @@ mod tests {
             is_body = answer.starts_with("354");
             writer.write_all(format!("{answer}\r\n").as_bytes()).await.unwrap();
         }
-        heard
+        received
     }
 
     async fn mail(is_open: bool) -> (Result<(), String>, String) {
@@ -195,20 +196,20 @@ mod tests {
         let notice =
             Notice { kind: AlertKind::Disk, at: UnixMs(0), about: Subject::Node(1), detail };
         let letter = Letter::new("c-m7", "c", "http://x", &[notice], 1);
-        tokio::join!(send(&LOOPBACK, &options, &letter), take(listener, is_open))
+        tokio::join!(send(&LOOPBACK, &options, &letter), mock_server(listener, is_open))
     }
 
     #[tokio::test]
-    async fn a_mail_server_takes_it_or_says_why_not() {
-        let (sent, heard) = mail(true).await;
+    async fn sends_email_and_reports_a_rejection() {
+        let (sent, received) = mail(true).await;
         assert_eq!(sent, Ok(()));
         for line in
             ["RCPT TO:<ann@example.com>", "RCPT TO:<bob@example.com>", "Message-ID: <c-m7@quorate>"]
         {
-            assert!(heard.contains(line), "{line}: {heard}");
+            assert!(received.contains(line), "{line}: {received}");
         }
-        let (head, _) = heard.split_once("\n\n").unwrap();
-        assert!(!head.contains("\nBcc"), "alert text must not inject a header: {heard}");
+        let (head, _) = received.split_once("\n\n").unwrap();
+        assert!(!head.contains("\nBcc"), "alert text must not inject a header: {received}");
         let (sent, _) = mail(false).await;
         assert!(sent.unwrap_err().contains("nobody of that name"));
     }

@@ -114,18 +114,18 @@ impl Courier {
         // Send all messages even if one is rejected. On a retry, the accepted ones are
         // deduplicated.
         let at_once = if kind.is_by_group { AT_ONCE } else { 1 };
-        let mut told = Ok(());
-        for some in letters.chunks(at_once) {
-            let tell = some.iter().map(|letter| self.tell(kind, to, &options, letter));
-            let Ok(answers) = tokio::time::timeout(TIMEOUT, join_all(tell)).await else {
+        let mut result = Ok(());
+        for chunk in letters.chunks(at_once) {
+            let sends = chunk.iter().map(|letter| self.send_one(kind, to, &options, letter));
+            let Ok(answers) = tokio::time::timeout(TIMEOUT, join_all(sends)).await else {
                 // The remaining messages would time out too.
-                told = Err(format!("delivery timed out after {TIMEOUT:?}"));
+                result = Err(format!("delivery timed out after {TIMEOUT:?}"));
                 break;
             };
             let taken = answers.into_iter().collect();
-            told = told.and(taken);
+            result = result.and(taken);
         }
-        told.map_err(|reason| {
+        result.map_err(|reason| {
             let reason = masks.text(&reason);
             warn!(channel = %to.name, %reason, "alert delivery failed");
             reason
@@ -161,7 +161,7 @@ impl Courier {
         self.keyring.open(name, sealed).map_err(|error| error.to_string())
     }
 
-    async fn tell(
+    async fn send_one(
         &self,
         kind: Kind,
         to: &Destination,
@@ -175,8 +175,8 @@ impl Courier {
                     let signature = robot::sign(seal, secret, machine::wall_clock());
                     options.insert(SIGNATURE.to_owned(), signature);
                 }
-                let telling = kind.telling(&options, letter).transpose()?;
-                self.ask(telling.ok_or("this channel kind does not use HTTP")?, letter.key()).await
+                let request = kind.telling(&options, letter).transpose()?;
+                self.post(request.ok_or("this channel kind does not use HTTP")?, letter.key()).await
             }
             By::Mail => mail::send(&self.allowed, options, letter).await,
             By::Script => script::run(self.scripts.as_deref(), options, letter).await,
@@ -189,8 +189,8 @@ impl Courier {
         }
     }
 
-    async fn ask(&self, telling: Telling, key: &str) -> Result<(), String> {
-        let Telling { url, headers: more, body, taken } = telling;
+    async fn post(&self, request: Telling, key: &str) -> Result<(), String> {
+        let Telling { url, headers: more, body, taken } = request;
         let url = address(&url).map_err(|failure| failure.message().to_owned())?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -208,12 +208,12 @@ impl Courier {
         let timeout = 2 * TIMEOUT;
         let way = Way { allowed: &self.allowed, trust: &trust, redirects_max: 0, timeout };
         let response = way.ask(question).await.map_err(|failure| failure.message().to_owned())?;
-        judge(&response, taken)
+        check_response(&response, taken)
     }
 }
 
 /// Checks that a response confirms delivery.
-fn judge(response: &Response, taken: Option<&str>) -> Result<(), String> {
+fn check_response(response: &Response, taken: Option<&str>) -> Result<(), String> {
     let status: StatusCode = response.status;
     let text = response.text();
     let shown: String = text.trim().chars().take(SHOWN_CHARS_MAX).collect();
@@ -242,7 +242,7 @@ mod tests {
     use crate::http::LOOPBACK;
     use crate::keyring::KeySource;
 
-    async fn told(
+    async fn deliver_test_alert(
         kind: &str,
         options: &[(&str, String)],
         allowed: &[Network],
@@ -264,32 +264,37 @@ mod tests {
 
     /// The clock is paused and advances automatically, so the test takes no real time.
     #[tokio::test(start_paused = true)]
-    async fn who_takes_a_message_and_never_says_so_is_left() {
+    async fn delivery_times_out_without_a_response() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let url = ("url", format!("http://{address}"));
-        let reason = told("webhook", &[url], &LOOPBACK).await.unwrap_err();
+        let reason = deliver_test_alert("webhook", &[url], &LOOPBACK).await.unwrap_err();
         assert!(reason.contains("20s"), "{reason}");
     }
 
     #[tokio::test]
-    async fn alerts_reach_no_further_than_tasks() {
+    async fn alerts_obey_the_egress_policy() {
         let url = ("url", "http://127.0.0.1:1".to_owned());
-        let reason = told("webhook", &[url], &[]).await.unwrap_err();
+        let reason = deliver_test_alert("webhook", &[url], &[]).await.unwrap_err();
         assert!(reason.contains("--http-allow 127.0.0.1"), "{reason}");
         let mail = [
             ("server", "127.0.0.1:25".to_owned()),
             ("from", "a@example.com".to_owned()),
             ("to", "b@example.com, c@example.com".to_owned()),
         ];
-        let reason = told("email", &mail, &[]).await.unwrap_err();
+        let reason = deliver_test_alert("email", &mail, &[]).await.unwrap_err();
         assert!(reason.contains("--http-allow 127.0.0.1"), "{reason}");
         let secret = ("url", "http://x/${{ secrets.URL }}".to_owned());
-        assert!(told("slack", &[secret], &[]).await.unwrap_err().contains("secret set URL"));
+        assert!(
+            deliver_test_alert("slack", &[secret], &[])
+                .await
+                .unwrap_err()
+                .contains("secret set URL")
+        );
     }
 
     #[tokio::test]
-    async fn why_a_message_was_not_taken_tells_no_secret_in_any_form() {
+    async fn delivery_error_masks_escaped_secrets() {
         let dir = tempfile::tempdir().unwrap();
         let keyring = Keyring::new(KeySource::Own(dir.path().join("keys"))).unwrap();
         let (key, keyring) = (keyring.newest().unwrap(), Arc::new(keyring));

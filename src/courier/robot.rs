@@ -37,7 +37,7 @@ mod tests {
 
     /// The expected values come from Python's `hmac`, following each service's documentation.
     #[test]
-    fn signs_as_the_robots_do() {
+    fn signs_dingtalk_and_feishu_requests() {
         let at = Duration::from_millis(1_577_262_236_757);
         let secret = "SEC0123";
         assert_eq!(

@@ -62,9 +62,9 @@ impl Response {
             response["json"] = body;
         }
         response["text"] = text.into();
-        let mut known = Context::default();
-        known.set(RESPONSE, &response);
-        known
+        let mut context = Context::default();
+        context.set(RESPONSE, &response);
+        context
     }
 
     /// Returns the URL without its query, and the body size in bytes, for logging.
@@ -96,38 +96,38 @@ impl Way<'_> {
     /// # Errors
     ///
     /// Fails if there is no response, or if the target or a redirect is not allowed.
-    pub(crate) async fn ask(&self, question: Question) -> Result<Response, Failure> {
-        let shown = question.url.clone();
-        let asked = tokio::time::timeout(self.timeout, self.follow(question)).await;
-        asked.unwrap_or_else(|_| {
+    pub(crate) async fn ask(&self, outgoing: Question) -> Result<Response, Failure> {
+        let shown = outgoing.url.clone();
+        let result = tokio::time::timeout(self.timeout, self.follow(outgoing)).await;
+        result.unwrap_or_else(|_| {
             let timeout = self.timeout;
             Err(Failure::passing(format!("{} did not respond within {timeout:?}", origin(&shown))))
         })
     }
 
-    async fn follow(&self, mut question: Question) -> Result<Response, Failure> {
+    async fn follow(&self, mut outgoing: Question) -> Result<Response, Failure> {
         for _ in 0..=self.redirects_max {
-            let response = self.exchange(&question).await?;
+            let response = self.exchange(&outgoing).await?;
             let to = match response.headers.get("location") {
                 Some(to) if response.status.is_redirection() && self.redirects_max > 0 => to,
                 Some(_) | None => return Ok(response),
             };
-            let to = question.url.join(to).map_err(|error| {
+            let to = outgoing.url.join(to).map_err(|error| {
                 Failure::lasting(format!("invalid redirect location {to:?}: {error}"))
             })?;
-            redirect(&mut question, response.status, to)?;
+            redirect(&mut outgoing, response.status, to)?;
         }
         Err(Failure::lasting(format!("more than {} redirects", self.redirects_max)))
     }
 
-    async fn exchange(&self, question: &Question) -> Result<Response, Failure> {
-        let url = &question.url;
+    async fn exchange(&self, outgoing: &Question) -> Result<Response, Failure> {
+        let url = &outgoing.url;
         let stream = self.connect(url).await?;
         if url.scheme() == "http" {
-            return converse(stream, question).await;
+            return send_request(stream, outgoing).await;
         }
         let (stream, _) = self.secure(url, stream).await?;
-        converse(stream, question).await
+        send_request(stream, outgoing).await
     }
 
     /// Performs the TLS handshake and verifies the server.
@@ -158,9 +158,9 @@ impl Way<'_> {
         before: UnixMs,
     ) -> Result<Option<UnixMs>, Failure> {
         let (stream, name) = self.secure(url, stream).await?;
-        let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let before = UnixTime::since_unix_epoch(Duration::from_millis(before.0));
-        let lapse = self.trust.lapse(shown, &name, before)?;
+        let lapse = self.trust.lapse(chain, &name, before)?;
         Ok(lapse.map(|at| UnixMs(at.as_secs().saturating_mul(1_000))))
     }
 
@@ -234,60 +234,60 @@ fn origin(url: &Url) -> String {
 }
 
 /// Rewrites a request to follow a redirect.
-fn redirect(question: &mut Question, status: StatusCode, to: Url) -> Result<(), Failure> {
+fn redirect(outgoing: &mut Question, status: StatusCode, to: Url) -> Result<(), Failure> {
     if !matches!(to.scheme(), "http" | "https") {
         return Err(Failure::lasting(format!(
             "refused a redirect to unsupported scheme {}:",
             to.scheme()
         )));
     }
-    if question.url.scheme() == "https" && to.scheme() == "http" {
+    if outgoing.url.scheme() == "https" && to.scheme() == "http" {
         let message = format!("refused a redirect from HTTPS to unencrypted {}", origin(&to));
         return Err(Failure::lasting(message));
     }
     let keeps_body =
         matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
-    if !keeps_body && question.method != Method::HEAD {
-        question.method = Method::GET;
-        question.body = Bytes::new();
-        question.headers.remove(header::CONTENT_TYPE);
+    if !keeps_body && outgoing.method != Method::HEAD {
+        outgoing.method = Method::GET;
+        outgoing.body = Bytes::new();
+        outgoing.headers.remove(header::CONTENT_TYPE);
     }
-    if question.url.origin() != to.origin() {
+    if outgoing.url.origin() != to.origin() {
         // Never send one origin's headers or body to another: they may contain credentials.
-        if !question.body.is_empty() {
+        if !outgoing.body.is_empty() {
             let message =
                 format!("refused a redirect that would send the request body to {}", origin(&to));
             return Err(Failure::lasting(message));
         }
-        let accept = question.headers.remove(header::ACCEPT);
-        question.headers.clear();
-        question.headers.extend(accept.map(|accept| (header::ACCEPT, accept)));
+        let accept = outgoing.headers.remove(header::ACCEPT);
+        outgoing.headers.clear();
+        outgoing.headers.extend(accept.map(|accept| (header::ACCEPT, accept)));
     }
-    question.url = to;
+    outgoing.url = to;
     Ok(())
 }
 
-async fn converse<S>(stream: S, question: &Question) -> Result<Response, Failure>
+async fn send_request<S>(stream: S, outgoing: &Question) -> Result<Response, Failure>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let url = &question.url;
+    let url = &outgoing.url;
     let failed = |error: hyper::Error| {
         Failure::passing(format!("connection to {} failed: {error}", origin(url)))
     };
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(failed)?;
     let connection = tokio::spawn(connection);
-    let request = request(question).map_err(|error| Failure::lasting(error.to_string()))?;
+    let request = request(outgoing).map_err(|error| Failure::lasting(error.to_string()))?;
     let response = sender.send_request(request).await.map_err(failed)?;
-    let (status, headers) = (response.status(), texts(response.headers()));
+    let (status, headers) = (response.status(), header_strings(response.headers()));
     let body = read(response.into_body(), url).await;
     connection.abort();
     Ok(Response { status, headers, body: body?, url: url.clone() })
 }
 
-fn request(question: &Question) -> http::Result<Request<Full<Bytes>>> {
-    let Question { method, url, headers, body } = question;
+fn request(outgoing: &Question) -> http::Result<Request<Full<Bytes>>> {
+    let Question { method, url, headers, body } = outgoing;
     let host = &url[Position::BeforeHost..Position::AfterPort];
     let mut request = Request::builder()
         .method(method)
@@ -302,7 +302,7 @@ fn request(question: &Question) -> http::Result<Request<Full<Bytes>>> {
 }
 
 /// Converts headers to strings. Values of a repeated header are joined with commas.
-fn texts(headers: &HeaderMap) -> BTreeMap<String, String> {
+fn header_strings(headers: &HeaderMap) -> BTreeMap<String, String> {
     let mut texts: BTreeMap<String, String> = BTreeMap::new();
     for (name, value) in headers {
         let value = String::from_utf8_lossy(value.as_bytes());

@@ -55,7 +55,8 @@ impl FromStr for Network {
     fn from_str(text: &str) -> Result<Self, String> {
         let bad = || {
             format!(
-                "expected an IP address such as 10.1.2.3 or a network such as 10.0.0.0/8, got {text:?}"
+                "expected an IP address such as 10.1.2.3 or a network such as 10.0.0.0/8, \
+                 got {text:?}"
             )
         };
         let (address, bits) = match text.split_once('/') {
@@ -92,7 +93,7 @@ impl fmt::Display for Network {
 /// Returns whether a request may go to an address: either it is in an allowed network, or it
 /// belongs to another machine and is not a metadata service or another special address.
 pub(super) fn admits(allowed: &[Network], address: IpAddr) -> bool {
-    let address = plain(address);
+    let address = unwrap_ipv4(address);
     allowed.iter().any(|network| network.contains(address))
         || !(is_denied(address) || is_own(address))
 }
@@ -113,7 +114,7 @@ fn is_own(address: IpAddr) -> bool {
 }
 
 /// Unwraps an IPv4 address embedded in an IPv6 address.
-fn plain(address: IpAddr) -> IpAddr {
+fn unwrap_ipv4(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(wrapped) => match wrapped.segments() {
             // NAT64 (RFC 6052) translates 64:ff9b::a.b.c.d to a.b.c.d.
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn denies_this_machine_and_services_for_machines_in_every_disguise() {
+    fn denies_local_and_metadata_addresses_in_every_notation() {
         for address in [
             "127.0.0.1",
             "127.9.9.9",
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn denies_this_machine_by_its_address_in_a_network() {
+    fn denies_the_network_address_of_this_machine() {
         // Find this machine's outbound address. Without a network, only loopback exists.
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         let own = match socket.connect(("192.0.2.1", ANY_PORT)) {
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn admits_what_was_allowed_and_nothing_beside() {
+    fn admits_only_the_allowed_networks() {
         assert!(is_admitted(&["127.0.0.1"], "127.0.0.1"));
         assert!(is_admitted(&["127.0.0.1"], "::ffff:127.0.0.1"));
         assert!(!is_admitted(&["127.0.0.1"], "127.0.0.2"));

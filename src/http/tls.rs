@@ -57,7 +57,7 @@ impl Trust {
         let builder = if self.verify {
             builder.with_webpki_verifier(self.verifier(provider)?)
         } else {
-            let verifier = Arc::new(Anyone(provider));
+            let verifier = Arc::new(AcceptAnyCertificate(provider));
             builder.dangerous().with_custom_certificate_verifier(verifier)
         };
         let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
@@ -79,15 +79,15 @@ impl Trust {
     /// Fails if there are no trusted CA certificates.
     pub(super) fn lapse(
         &self,
-        shown: &[CertificateDer<'_>],
+        chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         before: UnixTime,
     ) -> Result<Option<UnixTime>, Failure> {
-        let Some((own, others)) = shown.split_first() else { return Ok(None) };
+        let Some((own, others)) = chain.split_first() else { return Ok(None) };
         let verifier = self.verifier(Arc::new(crypto::ring::default_provider()))?;
-        let judged = verifier.verify_server_cert(own, others, name, &[], before);
+        let verified = verifier.verify_server_cert(own, others, name, &[], before);
         let Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) =
-            judged
+            verified
         else {
             return Ok(None);
         };
@@ -125,9 +125,9 @@ impl Trust {
 
 /// Accepts any server certificate, but still verifies handshake signatures.
 #[derive(Debug)]
-struct Anyone(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

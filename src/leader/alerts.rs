@@ -1,4 +1,4 @@
-//! The leader's courier: has channels take what is to be told, and writes down that they did.
+//! Delivers pending alerts to their channels and records the results in the log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,53 +13,58 @@ use tracing::debug;
 use super::{DEADLINE, RETRY_AFTER};
 use crate::courier::{Courier, Destination, Parcel};
 
-/// A message on its way.
+/// A message and its destination.
 #[derive(Clone, Debug)]
-struct Errand {
+struct Delivery {
     channel: Name,
     to: Destination,
     message: Message,
 }
 
-/// Sends every message that is to go out, until the term ends.
+/// Sends all outgoing messages until the term ends.
 ///
-/// Each on its own: a channel that does not answer holds up no other. A message that was taken and
-/// is not in the log as such, because this leader died in between, is sent again by the next, under
-/// the same key.
+/// Each message has its own task, so an unresponsive channel blocks no other. If this leader dies
+/// after a delivery but before recording it, the next leader resends the message with the same
+/// idempotency key.
 pub(super) async fn run(node: Node, courier: Arc<Courier>, term: u64, stop: CancellationToken) {
     let mut applied = node.applied();
-    let (mut under_way, mut errands) = (BTreeSet::new(), JoinSet::new());
+    let (mut in_flight, mut deliveries) = (BTreeSet::new(), JoinSet::new());
     loop {
         applied.borrow_and_update();
-        for errand in due(&node, &under_way) {
-            under_way.insert(errand.message.id);
-            errands.spawn(machine::task(send(node.clone(), Arc::clone(&courier), term, errand)));
+        for delivery in due(&node, &in_flight) {
+            in_flight.insert(delivery.message.id);
+            deliveries.spawn(machine::task(send(
+                node.clone(),
+                Arc::clone(&courier),
+                term,
+                delivery,
+            )));
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            // One that panicked has said so, and is left to the next leader.
-            Some(done) = errands.join_next() => if let Ok(message) = done {
-                under_way.remove(&message);
+            // A task that panicked has logged the panic. Its message is left to the next leader.
+            Some(done) = deliveries.join_next() => if let Ok(message) = done {
+                in_flight.remove(&message);
             },
             changed = applied.changed() => if changed.is_err() { return },
         }
     }
 }
 
-fn due(node: &Node, under_way: &BTreeSet<MessageId>) -> Vec<Errand> {
+fn due(node: &Node, in_flight: &BTreeSet<MessageId>) -> Vec<Delivery> {
     node.with_state(|state| {
-        let due = state.outgoing().filter(|(_, message)| !under_way.contains(&message.id));
-        let errand = |(channel, message): (&Name, &Message)| {
+        let due = state.outgoing().filter(|(_, message)| !in_flight.contains(&message.id));
+        let delivery = |(channel, message): (&Name, &Message)| {
             let to = Destination::find(state, channel)?;
-            Some(Errand { channel: channel.clone(), to, message: message.clone() })
+            Some(Delivery { channel: channel.clone(), to, message: message.clone() })
         };
-        due.filter_map(errand).collect()
+        due.filter_map(delivery).collect()
     })
 }
 
-/// Sends a message and records what became of it: until that is in the log, or the term is over.
-async fn send(node: Node, courier: Arc<Courier>, term: u64, errand: Errand) -> MessageId {
-    let Errand { channel, to, message: Message { id, notices, count, .. } } = errand;
+/// Sends a message, then retries recording the result until it is committed or the term ends.
+async fn send(node: Node, courier: Arc<Courier>, term: u64, delivery: Delivery) -> MessageId {
+    let Delivery { channel, to, message: Message { id, notices, count, .. } } = delivery;
     let key = courier.key(id);
     let failure = courier.deliver(&to, Parcel { key: &key, notices: &notices, count }).await.err();
     loop {

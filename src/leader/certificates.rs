@@ -1,5 +1,5 @@
-//! The leader's look at the certificates of the servers by which people are told: while they can
-//! still be told.
+//! Checks the TLS certificates of notification channels, and alerts before they expire, while
+//! alerts can still be delivered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,30 +17,30 @@ use tracing::debug;
 use super::DEADLINE;
 use crate::courier::{Courier, Destination};
 
-/// How long before its end a certificate is told of: those that renew themselves do so earlier.
-const AHEAD: DurationMs = DurationMs(14 * DAY_MS);
+/// How long before expiry the alert is raised. Automatic renewal happens earlier than this.
+const WARN_BEFORE: DurationMs = DurationMs(14 * DAY_MS);
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// Between two looks at one and the same channels.
-const LOOK_EVERY: Duration = Duration::from_secs(12 * 3_600);
+/// The interval between certificate checks while the channels are unchanged.
+const CHECK_EVERY: Duration = Duration::from_secs(12 * 3_600);
 
-/// Between two looks whether there are others.
+/// The interval between checks for changed channels.
 const CHANNELS_EVERY: Duration = Duration::from_secs(5);
 
-/// Looks at every channel now and then, and at all when one was changed, until the term ends.
+/// Checks all channels periodically and whenever one changes, until the term ends.
 pub(super) async fn run(node: Node, courier: Arc<Courier>, term: u64, stop: CancellationToken) {
-    let (mut known, mut looked) = (Settings::default(), Instant::now());
+    let (mut known, mut checked_at) = (Settings::default(), Instant::now());
     loop {
         let channels = node.with_state(|state| state.settings(SettingKind::Channel));
-        if channels != known || looked.elapsed() >= LOOK_EVERY {
+        if channels != known || checked_at.elapsed() >= CHECK_EVERY {
             for name in channels.keys() {
                 tokio::select! {
                     () = stop.cancelled() => return,
-                    () = look(&node, &courier, term, name) => {}
+                    () = check_channel(&node, &courier, term, name) => {}
                 }
             }
-            (known, looked) = (channels, Instant::now());
+            (known, checked_at) = (channels, Instant::now());
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -49,23 +49,23 @@ pub(super) async fn run(node: Node, courier: Arc<Courier>, term: u64, stop: Canc
     }
 }
 
-async fn look(node: &Node, courier: &Courier, term: u64, channel: &Name) {
+async fn check_channel(node: &Node, courier: &Courier, term: u64, channel: &Name) {
     let Some(to) = node.with_state(|state| Destination::find(state, channel)) else { return };
     let now = node.log_time();
-    let end = match courier.lapse(&to, now.after(AHEAD)).await {
+    let end = match courier.lapse(&to, now.after(WARN_BEFORE)).await {
         Ok(Some(end)) => end,
         Ok(None) => return,
-        // Whoever is to be told by it finds that out, and says so.
+        // The next delivery to this channel reports the error.
         Err(reason) => return debug!(%channel, %reason, "could not check a certificate"),
     };
-    let request = notice(node.id(), channel, now, end);
+    let request = expiry_alert(node.id(), channel, now, end);
     if let Err(error) = node.propose_as(term, &[request], DEADLINE).await {
         debug!(%error, "could not raise a certificate expiry alert");
     }
 }
 
-/// Told once a day, whoever leads.
-fn notice(node: u64, channel: &Name, now: UnixMs, end: UnixMs) -> Request {
+/// Builds the alert. Its idempotency key limits it to one per day, across leaders.
+fn expiry_alert(node: u64, channel: &Name, now: UnixMs, end: UnixMs) -> Request {
     let key = format!("alert-certificate-{channel}-{end}-{}", now.0 / DAY_MS);
     let detail = format!(
         "the certificate of channel {channel} expires at {}; alerts cannot be delivered after that",

@@ -1,7 +1,7 @@
-//! What the runs of tasks are given, held against what their workflows declare.
+//! Resolves the parameters of sub-workflow runs against their workflow's declarations.
 //!
-//! The plan says what a task gives; this completes it with the defaults before it stands in the
-//! log, by the same rules as the edge does for whoever submits a run.
+//! The plan contains the parameters that the parent task passes. This module validates them and
+//! adds defaults before they enter the log, by the same rules as the API uses for a submitted run.
 
 use quorate_api::spec;
 use quorate_expression::{RunFacts, Zone};
@@ -15,11 +15,13 @@ use tracing::warn;
 
 use super::find_run;
 
-/// A command as it is to be proposed. A run that its workflow would refuse fails its task.
+/// Completes a command for proposal. Invalid sub-workflow parameters fail the parent task instead.
 pub(super) fn complete(state: &State, command: Command) -> Command {
     let Command::StartChild(mut start) = command else { return command };
     let completed = match &start.work {
-        ChildWork::Workflow { version, params, .. } => given(state, &start, *version, params),
+        ChildWork::Workflow { version, params, .. } => {
+            resolve_params(state, &start, *version, params)
+        }
         ChildWork::Items(_) | ChildWork::Rest { .. } => None,
     };
     match completed {
@@ -29,8 +31,8 @@ pub(super) fn complete(state: &State, command: Command) -> Command {
                 *concurrency_key = given.concurrency_key;
             }
         }
-        Some(Err(wrong)) => {
-            let reason = format!("workflow.params: {wrong}");
+        Some(Err(errors)) => {
+            let reason = format!("workflow.params: {errors}");
             return Command::FailTask(FailTask { task: start.task, reason });
         }
         None => {}
@@ -38,7 +40,7 @@ pub(super) fn complete(state: &State, command: Command) -> Command {
     Command::StartChild(start)
 }
 
-/// Leaves out what an earlier run has done. If nobody remembers that, all is done.
+/// Skips the work that an earlier run completed. If that run is no longer stored, all work reruns.
 pub(super) async fn go_on(node: &Node, planned: Vec<Command>) -> Vec<Command> {
     if !planned.iter().any(|command| matches!(command, Command::StartChild(_))) {
         return planned;
@@ -53,7 +55,7 @@ pub(super) async fn go_on(node: &Node, planned: Vec<Command>) -> Vec<Command> {
         return planned;
     }
     let node = node.clone();
-    let go_on = move |(command, begun): (Command, Option<Begun>)| {
+    let skip_completed = move |(command, begun): (Command, Option<Begun>)| {
         let (Command::StartChild(mut start), Some(begun)) = (command.clone(), begun) else {
             return command;
         };
@@ -61,18 +63,22 @@ pub(super) async fn go_on(node: &Node, planned: Vec<Command>) -> Vec<Command> {
             Ok(Some(earlier)) => start.work = plan::go_on(start.work, begun, &earlier),
             Ok(None) => {}
             Err(error) => {
-                warn!(%error, "could not read the previous sub-workflow run; rerunning all its tasks")
+                warn!(
+                    %error,
+                    "could not read the previous sub-workflow run; rerunning all its tasks"
+                )
             }
         }
         Command::StartChild(start)
     };
-    let done = machine::blocking(move || planned.into_iter().zip(earlier).map(go_on).collect());
+    let done =
+        machine::blocking(move || planned.into_iter().zip(earlier).map(skip_completed).collect());
     done.await.unwrap_or_default()
 }
 
-/// What a run is given in the end, or what is wrong with it; `None` if there is no such workflow,
-/// which is for apply to say.
-fn given(
+/// Returns a run's resolved parameters or the validation error. Returns `None` if the workflow
+/// does not exist, which apply reports.
+fn resolve_params(
     state: &State,
     start: &StartChild,
     version: u32,
@@ -85,27 +91,27 @@ fn given(
     let definition = state.definition(pinned.definition);
     let mut given: Map<String, Value> = serde_json::from_str(params.as_str()).unwrap_or_default();
     for (name, value) in &mut given {
-        // What other tasks put out is text, whatever it stands for.
+        // Task outputs are always strings, so coerce them to the declared type.
         let read = value.as_str().map(|text| spec::coerce(definition, name, text));
         if let Some(Ok(read)) = read {
             *value = read;
         }
     }
-    let around = state.runs().get(&start.task.run)?;
-    let trigger = Trigger::Task { since: around.data_since() };
+    let parent = state.runs().get(&start.task.run)?;
+    let trigger = Trigger::Task { since: parent.data_since() };
     let facts = RunFacts {
         id: start.run.to_string(),
         trigger: trigger.to_string(),
-        logical_time_ms: around.logical_time.0,
-        data_since_ms: around.data_since().0,
+        logical_time_ms: parent.logical_time.0,
+        data_since_ms: parent.data_since().0,
         zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
     };
-    let of_all = state.settings(SettingKind::Variable);
-    // As its tasks will see them.
-    let given_around = call.is_awaited.then(|| plan::vars_given(state, around));
-    let vars = Variables::new(of_all, definition, &given_around.unwrap_or_default());
+    let global_vars = state.settings(SettingKind::Variable);
+    // Use the variables that the child's tasks will see.
+    let parent_vars = call.is_awaited.then(|| plan::vars_given(state, parent));
+    let vars = Variables::new(global_vars, definition, &parent_vars.unwrap_or_default());
     Some(spec::given_to_run(&call.workflow, definition, &given, &facts, vars).map_err(|found| {
-        let wrong: Vec<String> = found.into_iter().map(|found| found.message).collect();
-        wrong.join("; ")
+        let errors: Vec<String> = found.into_iter().map(|found| found.message).collect();
+        errors.join("; ")
     }))
 }

@@ -1,4 +1,4 @@
-//! The leader's clock: sleeps until something falls due in the state, then says so.
+//! Fires timers: sleeps until the state's next deadline, then advances the log's clock.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::propose;
 
-/// Sleeps are cut to this, so that a wall clock that is set right is noticed.
+/// The longest sleep, so that a wall clock correction is noticed.
 const SLEEP_MAX: Duration = Duration::from_secs(5);
 
 /// Proposes [`AdvanceClock`] whenever a timer is due, until the term ends.

@@ -1,12 +1,11 @@
-//! How fast the clocks of workers run beside this one.
+//! Measures the drift of each worker's clock against the leader's.
 //!
-//! A lease is a span on two clocks, and its margin allows for a drift of 1 %. Each renewal
-//! gives two facts about a worker's clock `W`, in terms of the leader's: one that was sent at
-//! `w` and received at `l` says that `W(l) >= w`; an answer that was given at `l` and heard at
-//! `w` says that `W(l) <= w`. Two facts bound the rate between their instants, however long
-//! the messages took: delay makes the bounds wide, never wrong. So a worker whose clock is
-//! right is never suspected, and one whose clock is not is found as soon as the bounds are
-//! closer than what it is off by.
+//! A lease is a duration measured on two clocks, and its margin allows for a drift of 1%. Each
+//! renewal gives two facts about the worker's clock `W` as a function of the leader's time. A
+//! renewal sent at `w` and received at `l` implies `W(l) >= w`. A response sent at `l` and
+//! received at `w` implies `W(l) <= w`. Two facts bound the clock rate between them regardless of
+//! network delay, which only widens the bounds. A correct clock is therefore never suspected, and
+//! a drifting clock is detected as soon as the bounds are tighter than its error.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,53 +16,53 @@ use tokio::time::Instant;
 use super::leases::DRIFT_PERCENT;
 use crate::protocol::Heard;
 
-/// A clock that is off by more is not trusted with a lease: half of what the lease allows for.
+/// The drift above which a worker is quarantined: half of what the lease margin allows.
 const DRIFT_PPM_MAX: f64 = DRIFT_PERCENT as f64 * 10_000.0 / 2.0;
 
-/// One that was not trusted must be off by no more than this to be trusted again, so that it
-/// does not go in and out at the limit.
+/// The drift below which a quarantined worker is released. The gap to [`DRIFT_PPM_MAX`] prevents
+/// flapping.
 const DRIFT_PPM_SOUND: f64 = DRIFT_PPM_MAX * 0.8;
 
-/// How long facts are kept. In a minute, bounds from answers within 100 ms are 0.2 % apart.
+/// How long facts are kept. Over a minute, 100 ms round trips give bounds that are 0.2% apart.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// One fact of each kind is kept for every so long: the one that says most.
+/// The period for which only the tightest fact of each kind is kept.
 const BUCKET: Duration = Duration::from_secs(2);
 
-/// Rates over less are not looked at: clocks have a grain.
+/// Rates over shorter periods are ignored, because clocks have limited resolution.
 const SPAN_MIN: Duration = Duration::from_secs(5);
 
-/// A clock must have run right for this long to be trusted again.
+/// How long a clock must be accurate before it is trusted again.
 const SPAN_SOUND: Duration = Duration::from_secs(45);
 
-/// Answers whose hearing is not yet known. A worker has one renewal under way, or a few.
+/// The limit on unacknowledged responses. A worker has at most a few renewals in flight.
 const ANSWERS_MAX: usize = 8;
 
-/// What is known of a clock.
+/// The assessment of a clock.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Finding {
-    /// Nothing for certain.
+    /// Inconclusive.
     Open,
-    /// It is off by more than is allowed; by about so many millionths.
+    /// The drift exceeds the limit. Holds the estimate in parts per million (ppm).
     Unsound(i32),
-    /// It has run right for a while; off by about so many millionths.
+    /// The clock has been accurate for long enough. Holds the estimated drift in ppm.
     Sound(i32),
 }
 
-/// The clocks of all workers that renew.
+/// Drift measurements of all workers that renew their leases.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
     clocks: BTreeMap<WorkerId, Clock>,
 }
 
-/// A worker's clock was at least, or at most, at `worker_ns` when the leader's was at `at`.
+/// A lower or upper bound, `worker_ns`, on the worker's clock at the leader's time `at`.
 #[derive(Clone, Copy, Debug)]
 struct Fact {
     at: Instant,
     worker_ns: u64,
 }
 
-/// What a stretch of time told.
+/// The tightest bounds within one period.
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     begun: Instant,
@@ -74,18 +73,18 @@ struct Bucket {
 #[derive(Debug)]
 struct Clock {
     epoch: Epoch,
-    /// When renewals were answered, by when they were sent.
+    /// The worker's send time of each renewal, and the leader's time of its response.
     answers: VecDeque<(u64, Instant)>,
     /// Oldest first.
     buckets: VecDeque<Bucket>,
-    /// When it was last found to be off. What was before says nothing for it: a mean of bad and
-    /// good may well look good.
+    /// When excessive drift was last detected. Earlier facts cannot clear the clock, because the
+    /// average of a bad and a good period may look good.
     unsound_at: Option<Instant>,
 }
 
 impl Clocks {
-    /// Takes in a renewal: when it was sent and when an earlier answer was heard, by the
-    /// worker's clock, and when it was received, by ours.
+    /// Records a renewal and assesses the clock. `sent_at` and `heard` are on the worker's clock,
+    /// and `received_at` is on the leader's.
     pub(super) fn hear(
         &mut self,
         (worker, epoch): (WorkerId, Epoch),
@@ -101,21 +100,21 @@ impl Clocks {
         };
         let clock = self.clocks.entry(worker).or_insert_with(new);
         if clock.epoch != epoch {
-            // Perhaps after a reboot, and then its clock began anew.
+            // The worker may have rebooted, which resets its monotonic clock.
             *clock = new();
         }
-        clock.forget(received_at);
+        clock.evict_old(received_at);
         let at_least = Fact { at: received_at, worker_ns: sent_at };
         let at_most = heard.and_then(|heard| clock.answered(heard));
-        clock.note(at_least, at_most);
-        let finding = clock.judge(at_least, at_most);
+        clock.record(at_least, at_most);
+        let finding = clock.assess(at_least, at_most);
         if matches!(finding, Finding::Unsound(_)) {
             clock.unsound_at = Some(received_at);
         }
         finding
     }
 
-    /// Notes that a renewal is being answered. `now` must have been read before.
+    /// Records the response to a renewal. `now` must be read before the response is sent.
     pub(super) fn answer(&mut self, worker: WorkerId, sent_at: u64, now: Instant) {
         let Some(clock) = self.clocks.get_mut(&worker) else { return };
         if clock.answers.len() >= ANSWERS_MAX {
@@ -124,38 +123,38 @@ impl Clocks {
         clock.answers.push_back((sent_at, now));
     }
 
-    /// Forgets a worker whose lease is over.
+    /// Removes a worker whose lease has ended.
     pub(super) fn end(&mut self, worker: WorkerId) {
         self.clocks.remove(&worker);
     }
 
-    /// Forgets everything: the term is over.
+    /// Removes all workers at the end of a term.
     pub(super) fn clear(&mut self) {
         self.clocks.clear();
     }
 }
 
 impl Clock {
-    fn forget(&mut self, now: Instant) {
+    fn evict_old(&mut self, now: Instant) {
         let is_old = |bucket: &Bucket| now.saturating_duration_since(bucket.begun) > WINDOW;
         while self.buckets.front().is_some_and(is_old) {
             self.buckets.pop_front();
         }
     }
 
-    /// When the leader gave an answer that the worker has heard.
+    /// Converts an acknowledged response into an upper bound.
     fn answered(&mut self, heard: Heard) -> Option<Fact> {
         let position = self.answers.iter().position(|&(sent_at, _)| sent_at == heard.sent_at)?;
         let (_, at) = self.answers.drain(..=position).next_back()?;
         Some(Fact { at, worker_ns: heard.at })
     }
 
-    /// Keeps facts, if they say more than others of about the same time.
-    fn note(&mut self, at_least: Fact, at_most: Option<Fact>) {
+    /// Stores the facts if they are tighter than those in the current bucket.
+    fn record(&mut self, at_least: Fact, at_most: Option<Fact>) {
         let begun = at_most.map_or(at_least.at, |fact| fact.at.min(at_least.at));
-        let is_over =
+        let is_full =
             |bucket: &Bucket| at_least.at.saturating_duration_since(bucket.begun) > BUCKET;
-        if self.buckets.back().is_none_or(is_over) {
+        if self.buckets.back().is_none_or(is_full) {
             self.buckets.push_back(Bucket { begun, at_least: None, at_most: None });
         }
         let Some(bucket) = self.buckets.back_mut() else { return };
@@ -169,13 +168,13 @@ impl Clock {
         }
     }
 
-    /// What the newest facts say together with those before.
-    fn judge(&self, at_least: Fact, at_most: Option<Fact>) -> Finding {
+    /// Assesses the clock by comparing the newest facts with the stored ones.
+    fn assess(&self, at_least: Fact, at_most: Option<Fact>) -> Finding {
         let (mut unsound, mut sound) = (None, None);
         for bucket in &self.buckets {
             let over_ppm = bucket.at_most.and_then(|old| rate_ppm(old, at_least));
             let under_ppm = at_most.zip(bucket.at_least).and_then(|(new, old)| rate_ppm(old, new));
-            // The oldest come first, and say it best.
+            // The oldest buckets come first and give the tightest bounds on the rate.
             if unsound.is_none() {
                 let too_fast = over_ppm.filter(|&ppm| ppm > DRIFT_PPM_MAX);
                 unsound = too_fast.or_else(|| under_ppm.filter(|&ppm| ppm < -DRIFT_PPM_MAX));
@@ -192,19 +191,19 @@ impl Clock {
             }
         }
         match (unsound, sound) {
-            (Some(ppm), _) => Finding::Unsound(whole(ppm)),
-            (None, Some(ppm)) => Finding::Sound(whole(ppm)),
+            (Some(ppm), _) => Finding::Unsound(round_ppm(ppm)),
+            (None, Some(ppm)) => Finding::Sound(round_ppm(ppm)),
             (None, None) => Finding::Open,
         }
     }
 }
 
-/// By how much a worker's clock gained on ours from one fact to the other, in nanoseconds.
+/// Returns how much the worker's clock gained on the leader's between two facts, in nanoseconds.
 fn lead_ns(from: Fact, to: Fact) -> f64 {
     nanos(from.worker_ns, to.worker_ns) - seconds(from.at, to.at) * 1e9
 }
 
-/// By how many millionths of the time between them; `None` if that is too short.
+/// Returns that gain in ppm of the elapsed time, or `None` if too little time has elapsed.
 fn rate_ppm(from: Fact, to: Fact) -> Option<f64> {
     let span = to.at.checked_duration_since(from.at).filter(|span| *span >= SPAN_MIN)?;
     Some(lead_ns(from, to) / span.as_secs_f64() / 1e3)
@@ -220,8 +219,8 @@ fn seconds(from: Instant, to: Instant) -> f64 {
     to.saturating_duration_since(from).as_secs_f64() - back
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "casts of floats saturate, which will do")]
-fn whole(ppm: f64) -> i32 {
+#[expect(clippy::cast_possible_truncation, reason = "saturating on overflow is acceptable")]
+fn round_ppm(ppm: f64) -> i32 {
     ppm.round() as i32
 }
 
@@ -231,7 +230,7 @@ mod tests {
 
     const WORKER: (WorkerId, Epoch) = (WorkerId(7), Epoch(9));
 
-    /// A worker and a leader, and all that lies between them, in a time of their own.
+    /// A simulated worker, leader and network, in virtual time.
     struct World {
         clocks: Clocks,
         zero: Instant,
@@ -240,52 +239,60 @@ mod tests {
         worker_ns: u64,
         ppm: i64,
         heard: Option<Heard>,
-        chance: u64,
+        rng_state: u64,
     }
 
     impl World {
         fn new(ppm: i64) -> Self {
             let (zero, now, worker_ns) = (Instant::now(), Duration::ZERO, 1_000_000_000_000_000);
-            Self { clocks: Clocks::default(), zero, now, worker_ns, ppm, heard: None, chance: 42 }
+            Self {
+                clocks: Clocks::default(),
+                zero,
+                now,
+                worker_ns,
+                ppm,
+                heard: None,
+                rng_state: 42,
+            }
         }
 
-        /// A number below `below`.
-        fn dice(&mut self, below: u64) -> u64 {
-            self.chance ^= self.chance << 13;
-            self.chance ^= self.chance >> 7;
-            self.chance ^= self.chance << 17;
-            self.chance % below
+        /// Returns a pseudo-random number less than `below`.
+        fn random(&mut self, below: u64) -> u64 {
+            self.rng_state ^= self.rng_state << 13;
+            self.rng_state ^= self.rng_state >> 7;
+            self.rng_state ^= self.rng_state << 17;
+            self.rng_state % below
         }
 
-        fn pass(&mut self, ms: u64) {
+        fn advance(&mut self, ms: u64) {
             self.now += Duration::from_millis(ms);
             self.worker_ns += ms * 1_000_000_u64.saturating_add_signed(self.ppm);
         }
 
-        /// A renewal and its answer, which take so long there and back.
+        /// Simulates a renewal and its response with the given one-way delays.
         fn renew(&mut self, there_ms: u64, back_ms: u64) -> Finding {
             let sent_at = self.worker_ns;
             let heard = self.heard.take();
-            self.pass(there_ms);
+            self.advance(there_ms);
             let finding = self.clocks.hear(WORKER, sent_at, heard, self.zero + self.now);
             self.clocks.answer(WORKER.0, sent_at, self.zero + self.now);
-            self.pass(back_ms);
+            self.advance(back_ms);
             self.heard = Some(Heard { sent_at, at: self.worker_ns });
             finding
         }
 
-        /// Renewals for a while, with delays up to so much, the answers of some never heard.
+        /// Simulates renewals with random delays of up to `delay_ms`. Some responses are lost.
         fn renewals(&mut self, seconds: u64, delay_ms: u64) -> Vec<Finding> {
             let end = self.now + Duration::from_secs(seconds);
             let mut findings = Vec::new();
             while self.now < end {
-                let (there, back) = (self.dice(delay_ms + 1), self.dice(delay_ms + 1));
+                let (there, back) = (self.random(delay_ms + 1), self.random(delay_ms + 1));
                 findings.push(self.renew(there, back));
-                if self.dice(10) == 0 {
+                if self.random(10) == 0 {
                     self.heard = None;
                 }
-                let pause = 500 + self.dice(2_000);
-                self.pass(pause);
+                let pause = 500 + self.random(2_000);
+                self.advance(pause);
             }
             findings
         }
@@ -296,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn no_delay_makes_a_good_clock_suspect() {
+    fn network_delay_never_makes_a_good_clock_suspect() {
         for ppm in [-4_900, -500, 0, 500, 4_900] {
             for delay_ms in [0, 20, 500, 5_000, 30_000] {
                 let findings = World::new(ppm).renewals(1_800, delay_ms);
@@ -306,19 +313,19 @@ mod tests {
     }
 
     #[test]
-    fn delay_in_one_direction_that_grows_is_not_taken_for_drift() {
+    fn growing_one_way_delay_is_not_mistaken_for_drift() {
         let mut world = World::new(0);
         for round in 0..600 {
-            // A queue that fills by 3 %, and then one that drains.
+            // A queue that adds 3% of delay as it fills, and then drains.
             let delay = 60 * if round < 300 { round } else { 600 - round };
             let finding = world.renew(delay, 1);
             assert!(!is_unsound(&finding), "round {round}: {finding:?}");
-            world.pass(2_000);
+            world.advance(2_000);
         }
     }
 
     #[test]
-    fn a_pause_of_either_side_is_not_taken_for_drift() {
+    fn pause_on_either_side_is_not_mistaken_for_drift() {
         for (there_ms, back_ms) in [(20_000, 1), (1, 20_000), (20_000, 20_000)] {
             let mut world = World::new(300);
             world.renewals(120, 5);
@@ -329,19 +336,19 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_off_is_found_within_a_minute() {
+    fn drift_is_detected_within_a_minute() {
         for ppm in [-20_000, -8_000, 8_000, 50_000] {
             let findings = World::new(ppm).renewals(60, 30);
             let Some(&Finding::Unsound(found)) = findings.iter().rfind(|one| is_unsound(one))
             else {
-                panic!("{ppm} ppm is not found: {findings:?}");
+                panic!("a drift of {ppm} ppm was not detected: {findings:?}");
             };
-            assert!((i64::from(found) - ppm).abs() < 3_000, "{ppm} ppm is taken for {found}");
+            assert!((i64::from(found) - ppm).abs() < 3_000, "{ppm} ppm was estimated as {found}");
         }
     }
 
     #[test]
-    fn a_clock_that_runs_right_again_is_trusted_after_a_while_and_not_before() {
+    fn recovered_clock_is_trusted_only_after_the_probation_period() {
         let mut world = World::new(12_000);
         assert!(world.renewals(60, 10).iter().any(is_unsound));
         world.ppm = 100;
@@ -355,7 +362,7 @@ mod tests {
                 break;
             }
             assert!(after < 2 * WINDOW, "not trusted after {after:?}");
-            world.pass(2_000);
+            world.advance(2_000);
         }
         assert!(!world.renewals(300, 10).iter().any(is_unsound));
     }
@@ -368,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_begins_anew_under_another_epoch_is_another_clock() {
+    fn new_epoch_resets_the_drift_measurement() {
         let mut world = World::new(0);
         world.renewals(60, 5);
         let at = world.zero + world.now + Duration::from_secs(10);

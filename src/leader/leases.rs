@@ -1,8 +1,8 @@
-//! When a worker counts as lost: the leader's half of the lease.
+//! The leader's side of worker leases, which decides when a worker is lost.
 //!
-//! Only the leader's own monotonic clock is read, and only spans are compared. What a worker
-//! holds ends on its own clock before it ends here: it counts from when it *sent* a renewal,
-//! this from when one was *received*, and to that come the margins below.
+//! It reads only the leader's monotonic clock and compares only durations. A lease expires on the
+//! worker before it expires here: the worker counts from when it *sent* a renewal, while the leader
+//! counts from when it *received* that renewal and adds the margins below.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,16 +10,16 @@ use std::time::Duration;
 use quorate_model::{DurationMs, Epoch, WorkerId, mutant};
 use tokio::time::Instant;
 
-/// How much slower a worker's clock may run than the leader's, as a part of 100.
+/// How much slower a worker's clock may run than the leader's, in percent.
 pub(super) const DRIFT_PERCENT: u32 = 1;
 
-/// The least time to let pass for the kernel to carry out a SIGKILL. Measured: 4 ms.
+/// The minimum time allowed for the kernel to complete a SIGKILL, which was measured at 4 ms.
 const KILL_MARGIN_MIN: Duration = Duration::from_millis(500);
 
-/// And the most that is added to a long lease.
+/// The maximum of that margin, for long leases.
 const KILL_MARGIN_MAX: Duration = Duration::from_secs(2);
 
-/// Every live worker, and when it was last heard.
+/// The lease of every live worker.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     heard: BTreeMap<WorkerId, Lease>,
@@ -30,8 +30,8 @@ struct Lease {
     epoch: Epoch,
     span: Duration,
     heard_at: Instant,
-    /// Its end is being proposed. From then on no renewal is granted: one that was answered
-    /// while the entry is on its way would outlive it.
+    /// The lease's end is being proposed. No renewal is granted from then on, because it would
+    /// outlast that entry.
     ending: bool,
 }
 
@@ -44,9 +44,9 @@ impl Lease {
 }
 
 impl Leases {
-    /// Takes over the live workers that are not known here, as heard just now: those that were
-    /// there when the term began, of which nobody knows what the last leader granted, and those
-    /// whose registration was committed when nobody waited for that any more.
+    /// Starts a full lease for each live worker that is not yet tracked. These are workers from
+    /// before this term, whose last renewal is unknown, and workers whose registration was
+    /// committed after the proposer had stopped waiting.
     pub(super) fn take_over(&mut self, live: &[(WorkerId, Epoch, DurationMs)], now: Instant) {
         let age = if mutant::is("M2") { Duration::from_secs(60) } else { Duration::ZERO };
         for &(worker, epoch, span) in live {
@@ -56,7 +56,7 @@ impl Leases {
         }
     }
 
-    /// Takes a worker as heard just now, at its registration.
+    /// Starts the lease of a newly registered worker.
     pub(super) fn begin(&mut self, worker: WorkerId, epoch: Epoch, span: DurationMs, now: Instant) {
         let span = Duration::from_millis(span.0);
         self.heard.insert(worker, Lease { epoch, span, heard_at: now, ending: false });
@@ -73,7 +73,7 @@ impl Leases {
         }
     }
 
-    /// Marks the leases that are over as ending, and names them.
+    /// Marks expired leases as ending and returns them.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<(WorkerId, Epoch)> {
         let due = self.heard.iter_mut().filter(|(_, lease)| lease.ends_at() <= now);
         due.map(|(&worker, lease)| {
@@ -83,24 +83,24 @@ impl Leases {
         .collect()
     }
 
-    /// Forgets a lease whose end is in the log.
+    /// Removes a lease whose end is committed.
     pub(super) fn end(&mut self, worker: WorkerId, epoch: Epoch) {
         if self.heard.get(&worker).is_some_and(|lease| lease.epoch == epoch) {
             self.heard.remove(&worker);
         }
     }
 
-    /// When the next lease is over.
+    /// Returns the earliest lease expiry.
     pub(super) fn next_end(&self) -> Option<Instant> {
         self.heard.values().map(Lease::ends_at).min()
     }
 
-    /// When the lease of a worker is over.
+    /// Returns when a worker's lease expires.
     pub(super) fn end_of(&self, worker: WorkerId) -> Option<Instant> {
         self.heard.get(&worker).map(Lease::ends_at)
     }
 
-    /// Forgets everything: the term is over.
+    /// Removes all leases at the end of a term.
     pub(super) fn clear(&mut self) {
         self.heard.clear();
     }
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_ends_only_after_its_span_and_both_margins() {
+    fn lease_expires_only_after_its_duration_and_both_margins() {
         let now = Instant::now();
         let mut leases = begun(now);
         let end = now + Duration::from_millis(12_100);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_waits_for_all_that_others_may_have_granted() {
+    fn new_leader_waits_a_full_lease() {
         let now = Instant::now();
         let mut leases = Leases::default();
         leases.take_over(&[(W, E, LEASE)], now);
@@ -138,13 +138,13 @@ mod tests {
     }
 
     #[test]
-    fn a_registration_that_nobody_waited_for_has_a_lease_too() {
+    fn untracked_registration_gets_a_lease() {
         let now = Instant::now();
         let mut leases = begun(now);
         let later = now + Duration::from_secs(5);
         leases.take_over(&[(W, E, LEASE), (WorkerId(8), E, LEASE)], later);
         assert_eq!(leases.take_due(now + Duration::from_millis(12_100)), [(W, E)]);
-        // It came back before its old registration was over.
+        // The worker registers again before its old lease has ended.
         leases.take_over(&[(W, Epoch(10), LEASE)], later);
         leases.end(W, E);
         let all = leases.take_due(later + Duration::from_millis(12_100));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_counts_from_when_it_was_received_and_never_back() {
+    fn renewal_counts_from_receipt_and_never_shortens_the_lease() {
         let now = Instant::now();
         let mut leases = begun(now);
         assert!(leases.renew(W, E, now + Duration::from_secs(5)));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn no_renewal_is_granted_while_the_end_is_on_its_way() {
+    fn no_renewal_is_granted_while_the_lease_is_ending() {
         let now = Instant::now();
         let mut leases = begun(now);
         assert_eq!(leases.take_due(now + Duration::from_secs(60)).len(), 1);

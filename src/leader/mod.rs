@@ -1,8 +1,8 @@
-//! What a node does while it leads: let timers fire, hand out ready tasks, talk to workers.
+//! The leader's duties: firing timers and schedules, assigning ready tasks and serving workers.
 //!
-//! A few loops that begin with a term and end with it. None keeps anything that the state
-//! does not: what they lose when they end, the next leader's find in its own copy. Knows
-//! nothing of how workers work; the words between them are in [`protocol`](crate::protocol).
+//! Each duty is a loop that lives for one term. The loops keep nothing that cannot be rebuilt from
+//! the replicated state, so the next leader can take over at any point. This module knows workers
+//! only through the [`protocol`](crate::protocol).
 
 mod alerts;
 mod certificates;
@@ -32,16 +32,16 @@ pub(crate) use sessions::Sessions;
 
 use crate::courier::Courier;
 
-/// How long a proposal may take.
+/// Timeout of a proposal.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Between two proposals that did not help: the leader may have lost its quorum.
+/// The delay after a proposal that made no progress. The leader may have lost its quorum.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// The same while the disk has no room: that may be so for days.
-const RETRY_WITHOUT_ROOM_AFTER: Duration = Duration::from_secs(1);
+/// The retry delay while the disk is full, which may last for days.
+const DISK_FULL_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Does the leader's duties whenever this node leads, until it is told to stop.
+/// Runs the leader's duties whenever this node is the leader, until `stop` is cancelled.
 pub(crate) async fn run(
     node: Node,
     sessions: Arc<Sessions>,
@@ -80,7 +80,7 @@ fn begin(
     stop: &CancellationToken,
 ) -> TaskTracker {
     let duties = TaskTracker::new();
-    // Before anything else: from here on every effect is seen, or found outstanding.
+    // Subscribe first, so that every effect is either received here or found as outstanding.
     let effects = node.effects();
     sessions.begin_term(term, stop.clone());
     duties.spawn(machine::task(clock::run(node.clone(), term, stop.clone())));
@@ -106,7 +106,7 @@ fn begin(
     duties
 }
 
-/// A run, live or in the history.
+/// Finds a run in the live state or in the history.
 fn find_run(node: &Node, id: RunId) -> Result<Option<Retired>, HistoryError> {
     let live = node.with_state(|state| {
         let run = Arc::clone(state.runs().get(&id)?);
@@ -116,14 +116,14 @@ fn find_run(node: &Node, id: RunId) -> Result<Option<Retired>, HistoryError> {
     if live.is_some() { Ok(live) } else { node.history().get(id) }
 }
 
-/// Proposes what one of the loops has planned, which then plans anew. If that is more than the log
-/// takes at once, it is as many of the first as it does take.
+/// Proposes a loop's plan. If it is too large for one entry, proposes only a prefix that fits. The
+/// loop then plans again.
 pub(crate) async fn propose(node: &Node, term: u64, planned: &[Request]) {
     let (mut requests, mut count) = (planned, planned.len());
     let proposed = loop {
         match node.propose_as(term, &requests[..count], DEADLINE).await {
             Err(ProposeError::TooLarge { .. }) if count > 1 => count /= 2,
-            // No log ever takes the first, and the others must not wait for it.
+            // The first request can never fit, and it must not block the others.
             Err(error @ ProposeError::TooLarge { .. }) => {
                 if let Some(instead) = failure_of(&requests[0].command, &error) {
                     break node.propose_as(term, &[instead.into()], DEADLINE).await;
@@ -140,18 +140,18 @@ pub(crate) async fn propose(node: &Node, term: u64, planned: &[Request]) {
     };
     let wait = match proposed {
         Ok(committed) if committed.iter().any(|one| one.answer.reply.is_ok()) => return,
-        // Overtaken as a whole. Whoever plans the same again must not fill the log with it.
+        // Every request was stale. Back off, so that repeating the plan does not flood the log.
         Ok(_) => RETRY_AFTER,
         Err(error) => {
             debug!(%error, "could not commit a plan");
             let is_full = matches!(error, ProposeError::DiskFull { .. });
-            if is_full { RETRY_WITHOUT_ROOM_AFTER } else { RETRY_AFTER }
+            if is_full { DISK_FULL_RETRY_AFTER } else { RETRY_AFTER }
         }
     };
     tokio::time::sleep(wait).await;
 }
 
-/// What there is to say of a task that would need a decision that no log takes.
+/// Returns the command that fails a task whose dispatch is too large for the log.
 fn failure_of(decision: &Command, error: &ProposeError) -> Option<Command> {
     let task = if let Command::AssignTask(AssignTask { task, .. }) = decision {
         *task

@@ -1,5 +1,4 @@
-//! The leader's planner: decides what tasks with a condition come to, and gives ready tasks to
-//! workers with free slots.
+//! The planner: evaluates task conditions and assigns ready tasks to workers with free slots.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,18 +11,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Sessions, children, propose, waits};
 
-/// Plans whenever an entry was applied or a worker came, until the term ends.
+/// Plans whenever an entry is applied or a worker becomes available, until the term ends.
 ///
-/// One plan at a time: the next is made from a state in which the last is applied, so no
-/// task is given out twice. Should a plan have been overtaken, apply refuses it.
+/// Only one plan is in flight at a time. Each starts from a state that includes the previous one,
+/// so no task is assigned twice. Apply rejects a plan that has become stale.
 pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: CancellationToken) {
     let mut applied = node.applied();
     let mut arrivals = sessions.arrivals();
     loop {
         applied.borrow_and_update();
         arrivals.borrow_and_update();
-        let (with_room, outdated) = (sessions.with_room(), sessions.outdated());
-        let draft = node.with_state(|state| draft(state, &with_room, &outdated));
+        let (available, outdated) = (sessions.with_room(), sessions.outdated());
+        let draft = node.with_state(|state| draft(state, &available, &outdated));
         let planned = evaluate(draft).await;
         let commands = waits::look_back(&node, planned).await;
         let commands = children::go_on(&node, commands).await;
@@ -47,10 +46,10 @@ pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: Ca
     }
 }
 
-/// Plans a pass. A workflow that uses a field of a newer format does not go to an `outdated` worker.
+/// Plans a pass. An `outdated` worker gets no workflow that uses a field of a newer format.
 fn draft(
     state: &State,
-    with_room: &BTreeSet<WorkerId>,
+    available: &BTreeSet<WorkerId>,
     outdated: &BTreeMap<WorkerId, FormatVersion>,
 ) -> Draft {
     let required = RefCell::new(BTreeMap::new());
@@ -61,7 +60,7 @@ fn draft(
         let of_run = || FormatVersion::required_by(state.definition(run.definition));
         *required.borrow_mut().entry(run.definition).or_insert_with(of_run) <= format
     };
-    Draft::for_mixed_workers(state, with_room, &can_run)
+    Draft::for_mixed_workers(state, available, &can_run)
 }
 
 /// Evaluates the templates of a draft on a blocking thread, where they delay no heartbeat.

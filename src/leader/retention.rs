@@ -1,4 +1,4 @@
-//! The leader's broom: has the history forget runs beyond what is kept.
+//! Prunes finished runs from the history according to the retention policy.
 
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ use tracing::{debug, info, warn};
 
 use super::DEADLINE;
 
-/// Between two looks. History grows by what fits on a disk many times over in that time.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// The interval between checks. The history grows far too slowly to fill a disk in that time.
+const CHECK_EVERY: Duration = Duration::from_secs(60);
 
-/// Prunes the history now and then, until the term ends.
+/// Prunes the history periodically until the term ends.
 pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
     let policy = Retention::default();
-    let mut wait = LOOK_EVERY;
+    let mut wait = CHECK_EVERY;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(wait) => {}
         }
-        let runs = look(&node, policy).await;
-        // More than one entry may hold: go on at once.
-        wait = if runs.len() >= PRUNE_MAX { Duration::ZERO } else { LOOK_EVERY };
+        let runs = find_prunable(&node, policy).await;
+        // A full batch means that more runs may remain, so continue immediately.
+        wait = if runs.len() >= PRUNE_MAX { Duration::ZERO } else { CHECK_EVERY };
         if runs.is_empty() {
             continue;
         }
@@ -33,20 +33,20 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
         let request = Command::PruneHistory(PruneHistory { runs }).into();
         if let Err(error) = node.propose_as(term, &[request], DEADLINE).await {
             debug!(%error, "could not prune the history");
-            wait = LOOK_EVERY;
+            wait = CHECK_EVERY;
         }
     }
 }
 
-async fn look(node: &Node, policy: Retention) -> Vec<RunId> {
+async fn find_prunable(node: &Node, policy: Retention) -> Vec<RunId> {
     let node = node.clone();
-    let looked = machine::blocking(move || {
+    let search = machine::blocking(move || {
         let finished = node.history().finished()?;
         let runs = prunable(&finished, policy, node.with_state(State::now));
-        // What an entry deletes holds up the next.
+        // Limit the batch, because applying a deletion delays the entries after it.
         node.history().from_within(&runs, PRUNE_MAX)
     });
-    match looked.await {
+    match search.await {
         Ok(Ok(runs)) => runs,
         Ok(Err(error)) => {
             warn!(%error, "could not read the history to apply retention");

@@ -1,5 +1,4 @@
-//! The leader's calendar: decides what becomes of the instants of schedules, each when it comes,
-//! and has backfills go on.
+//! Fires schedules and run triggers when they are due, and advances backfills.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,22 +19,21 @@ use super::propose;
 
 use super::triggers;
 
-/// Sleeps are cut to this, so that a wall clock that is set right is noticed.
+/// The longest sleep, so that a wall clock correction is noticed.
 const SLEEP_MAX: Duration = Duration::from_secs(5);
 
-/// Takes the turns of the schedules that are due, and starts the next runs of backfills, until
-/// the term ends.
+/// Handles due schedules and starts the next runs of backfills, until the term ends.
 ///
-/// By the wall clock and not by the time of the log: that goes on from wherever a clock once
-/// stood that was wrong, and people mean the time on their walls. One plan at a time, as for
-/// tasks; should another leader have decided meanwhile, apply refuses.
+/// This uses the wall clock, which is what users mean. Log time never moves backwards, so a clock
+/// that was once wrong can leave it ahead. As with tasks, only one plan is in flight at a time, and
+/// apply rejects it if another leader has already decided.
 pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
     let mut applied = node.applied();
     node.compare_clocks().await;
     loop {
         applied.borrow_and_update();
         let now = node.wall_time();
-        // Looked up under the lock, and thought about without it.
+        // Read under the lock, and plan after releasing it.
         let (schedules, backfills, due, vars, next) = node.with_state(|state| {
             let vars = state.settings(SettingKind::Variable);
             let (schedules, backfills) = (due_schedules(state, now), due_backfills(state));
@@ -45,7 +43,7 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
         let planner = node.clone();
         let plan = move || {
             let mut commands = turns(&schedules, now, &|fire| complete(&fire.into(), &vars));
-            // While a schedule is shared, apply has to copy it to change it.
+            // Drop these references early: apply must copy a shared schedule to modify it.
             drop(schedules);
             let budget = Budget::new();
             let due = due.into_iter().take_while(|_| budget.has_fuel());
@@ -72,7 +70,7 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
     }
 }
 
-/// A run that is to start.
+/// A run to start.
 #[derive(Debug)]
 struct Start<'a> {
     workflow: &'a Name,
@@ -112,8 +110,8 @@ impl<'a> From<&'a Step<'a>> for Start<'a> {
     }
 }
 
-/// What a run is told.
-fn complete(start: &Start<'_>, of_all: &Settings) -> Result<Given, String> {
+/// Resolves a run's parameters and concurrency key.
+fn complete(start: &Start<'_>, global_vars: &Settings) -> Result<Given, String> {
     let Start { workflow, definition, given, run, trigger, at, since } = start;
     let facts = RunFacts {
         id: run.to_string(),
@@ -123,7 +121,7 @@ fn complete(start: &Start<'_>, of_all: &Settings) -> Result<Given, String> {
         zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
     };
     let given = given.value().as_object().cloned().unwrap_or_default();
-    let vars = Variables::new(Arc::clone(of_all), definition, &BTreeMap::new());
-    let told = spec::given_to_run(workflow, definition, &given, &facts, vars);
-    told.map_err(spec::one_line)
+    let vars = Variables::new(Arc::clone(global_vars), definition, &BTreeMap::new());
+    let resolved = spec::given_to_run(workflow, definition, &given, &facts, vars);
+    resolved.map_err(spec::one_line)
 }

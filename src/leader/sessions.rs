@@ -1,8 +1,8 @@
-//! The leader's end of its conversations with the workers.
+//! The leader's side of worker sessions.
 //!
-//! A node that does not lead sends whoever comes on to the leader. One that does admits a
-//! worker once its registration is committed, passes orders down and reports up, and
-//! extends leases by rule R2: only after a quorum has confirmed that this node still leads.
+//! A follower redirects workers to the leader. The leader admits a worker once its registration
+//! is committed, sends it start and stop orders, and proposes its reports. It renews a lease only
+//! after a quorum has confirmed that it is still the leader (R2).
 
 mod orders;
 mod reads;
@@ -32,7 +32,7 @@ use crate::link::Link;
 use crate::protocol::{FromWorker, ToWorker};
 use renewals::Renewal;
 
-/// How long a worker may take for its first words.
+/// How long a worker may take to send its first message.
 const GREETING_MAX: Duration = Duration::from_secs(5);
 
 type WorkerLink = Link<FromWorker, ToWorker>;
@@ -41,12 +41,12 @@ type WorkerLink = Link<FromWorker, ToWorker>;
 #[derive(Debug)]
 pub(crate) struct Sessions {
     node: Node,
-    /// What secrets are opened with, for the workers whose tasks ask for them.
+    /// Decrypts the secrets that tasks reference.
     keyring: Arc<Keyring>,
-    /// What new registrations are given.
+    /// The lease duration of new registrations.
     lease: DurationMs,
     open: Mutex<Open>,
-    /// Counts the workers that came.
+    /// Incremented when a worker connects or its ability to start tasks changes.
     arrivals: watch::Sender<u64>,
 }
 
@@ -57,7 +57,7 @@ struct Open {
     leases: Leases,
     clocks: Clocks,
     reads: BTreeMap<u64, oneshot::Sender<Result<Chunk, ReadError>>>,
-    /// Names sessions and reads.
+    /// The last id given to a session or a read.
     serial: u64,
 }
 
@@ -74,15 +74,15 @@ struct Session {
     outgoing: mpsc::Sender<ToWorker>,
     /// The newest format that the worker supports.
     format: FormatVersion,
-    /// It could begin nothing: it is given nothing.
+    /// The worker cannot start tasks, so it gets none.
     is_lacking: bool,
-    /// It stops: it is given nothing more.
+    /// The worker is draining, so it gets no new tasks.
     is_leaving: bool,
-    /// Ends the session when a newer one takes its place.
+    /// Cancelled when a newer session replaces this one.
     end: CancellationToken,
 }
 
-/// A worker that was let in.
+/// A worker that has registered or resumed.
 #[derive(Clone, Copy, Debug)]
 struct Admitted {
     worker: WorkerId,
@@ -91,19 +91,19 @@ struct Admitted {
 }
 
 impl Sessions {
-    /// No sessions yet. `lease` is what registrations are given.
+    /// Creates an empty session table. `lease` is the lease duration of new registrations.
     #[must_use]
     pub(crate) fn new(node: Node, keyring: Arc<Keyring>, lease: Duration) -> Self {
         let lease = DurationMs(u64::try_from(lease.as_millis()).unwrap_or(u64::MAX));
         Self { node, keyring, lease, open: Mutex::default(), arrivals: watch::Sender::new(0) }
     }
 
-    /// The workers that are connected here.
+    /// Returns the workers connected to this node.
     pub(crate) fn connected(&self) -> BTreeSet<WorkerId> {
         self.open().sessions.keys().copied().collect()
     }
 
-    /// What is known of them besides.
+    /// Returns the remaining lease and the resource pressure of each connected worker.
     pub(crate) fn attendance(&self) -> BTreeMap<WorkerId, Attendance> {
         let (open, now) = (self.open(), Instant::now());
         let of = |(&worker, session): (&WorkerId, &Session)| {
@@ -113,13 +113,13 @@ impl Sessions {
         open.sessions.iter().filter_map(of).collect()
     }
 
-    /// What is left of the shortest lease, if this node leads and there is a worker.
+    /// Returns the shortest remaining lease, if this node is the leader and has a worker.
     pub(crate) fn lease_left(&self) -> Option<Duration> {
         let end = self.open().leases.next_end()?;
         Some(end.saturating_duration_since(Instant::now()))
     }
 
-    /// Those of them that could be told to start something.
+    /// Returns the connected workers that accept new tasks.
     pub(super) fn with_room(&self) -> BTreeSet<WorkerId> {
         let open = self.open();
         let takes_more = |session: &Session| !session.is_lacking && !session.is_leaving;
@@ -134,14 +134,14 @@ impl Sessions {
         formats.filter(|&(_, format)| format < FormatVersion::LATEST).collect()
     }
 
-    /// Changes whenever a worker has come, or has room again.
+    /// Returns a receiver that is notified when a worker connects or can start tasks again.
     pub(super) fn arrivals(&self) -> watch::Receiver<u64> {
         self.arrivals.subscribe()
     }
 
     pub(super) fn begin_term(&self, number: u64, end: CancellationToken) {
         self.keyring.warn_of(self.node.with_state(State::secret_key));
-        // What this node knew of leases in an earlier term, others have extended since.
+        // Leases from an earlier term are stale, because other leaders may have renewed them.
         self.open().leases.clear();
         self.take_over_leases();
         self.open().term = Some(Term { number, end });
@@ -163,23 +163,23 @@ impl Sessions {
     /// Serves one connection of a worker until either side ends it.
     pub(crate) async fn serve(self: Arc<Self>, mut link: WorkerLink) {
         let Some(term) = self.open().term.clone() else {
-            return self.send_on(&link).await;
+            return self.redirect_to_leader(&link).await;
         };
         let greeting = tokio::time::timeout(GREETING_MAX, link.incoming.recv()).await;
         let Ok(Some(greeting)) = greeting else { return };
         let admitted = tokio::select! {
-            () = term.end.cancelled() => return self.send_on(&link).await,
+            () = term.end.cancelled() => return self.redirect_to_leader(&link).await,
             admitted = self.admit(term.number, greeting) => admitted,
         };
         match admitted {
-            Ok(admitted) => self.converse(&term, admitted, link).await,
-            // The worker reads this and goes; if it cannot be told, it has gone already.
+            Ok(admitted) => self.run_session(&term, admitted, link).await,
+            // The worker reads the refusal and disconnects. A send error means it already has.
             Err(refusal) => drop(link.outgoing.send(refusal).await),
         }
     }
 
-    /// Tells a worker where the leader is.
-    async fn send_on(&self, link: &WorkerLink) {
+    /// Redirects a worker to the leader.
+    async fn redirect_to_leader(&self, link: &WorkerLink) {
         let leader = self.node.leadership().borrow().leader.clone();
         let refusal = ToWorker::NotLeader { leader: leader.map(|(_, address)| address) };
         drop(link.outgoing.send(refusal).await);
@@ -231,8 +231,9 @@ impl Sessions {
                 Ok(Admitted { worker, epoch, lease })
             }
             Err(rejection) => {
-                // Forgotten, or somebody else has its registration by now. As a new worker it can go
-                // on at once; what the old one had waits for its lease, or for a person.
+                // The id was removed, or another process now holds its registration. The worker can
+                // register at once under a new id. The old id's attempts wait for the lease to
+                // expire, or for an operator.
                 let forget_id = matches!(
                     rejection,
                     Rejection::NoSuchWorker { .. } | Rejection::StaleEpoch { .. }
@@ -249,9 +250,9 @@ impl Sessions {
         worker: WorkerId,
         epoch: Epoch,
     ) -> Result<Admitted, ToWorker> {
-        // Whoever resumes may have forgotten what it ran, so nothing may be started from a state
-        // that is older than its question (R10): not by a leader that was deposed, and not from
-        // before this one had caught up with itself.
+        // A resuming worker may have forgotten what it ran, so no attempt may be started from a
+        // state older than its request (R10). That rules out a deposed leader, and a new leader
+        // that has not yet applied its whole log.
         if !mutant::is("M22") {
             let confirmed = self.node.confirm_leadership(term, DEADLINE).await;
             confirmed.map_err(|_| ToWorker::NotLeader { leader: None })?;
@@ -266,14 +267,14 @@ impl Sessions {
         })
     }
 
-    async fn converse(self: Arc<Self>, term: &Term, admitted: Admitted, mut link: WorkerLink) {
+    async fn run_session(self: Arc<Self>, term: &Term, admitted: Admitted, mut link: WorkerLink) {
         let Admitted { worker, epoch, lease } = admitted;
-        // First in the channel, so before any order that the new session may be given.
+        // Send this before entering the session, so that it precedes every order.
         if link.outgoing.send(ToWorker::Registered { worker, epoch, lease }).await.is_err() {
             return;
         }
         let Some(session) = self.enter(term, worker, epoch, &link) else {
-            return self.send_on(&link).await;
+            return self.redirect_to_leader(&link).await;
         };
         let outstanding = self.node.with_state(|state| state.outstanding_of(worker));
         outstanding.iter().for_each(|effect| self.order(effect));
@@ -282,11 +283,11 @@ impl Sessions {
             tokio::select! {
                 () = session.end.cancelled() => break,
                 () = term.end.cancelled() => {
-                    self.send_on(&link).await;
+                    self.redirect_to_leader(&link).await;
                     break;
                 }
                 said = link.incoming.recv() => match said {
-                    Some(said) => self.hear(term.number, admitted, &link.outgoing, said),
+                    Some(said) => self.handle_message(term.number, admitted, &link.outgoing, said),
                     None => break,
                 }
             }
@@ -295,7 +296,7 @@ impl Sessions {
         debug!(%worker, "worker session ended");
     }
 
-    /// Makes this the one session of the worker, unless the term is over.
+    /// Makes this the worker's only session. Returns `None` if the term has ended.
     fn enter(
         &self,
         term: &Term,
@@ -325,17 +326,17 @@ impl Sessions {
         }
     }
 
-    /// Acts on what a worker says. What takes time happens aside: a report that waits for its
-    /// commit must not keep a renewal waiting.
-    fn hear(
+    /// Handles a worker's message. Slow work is spawned, so that a report waiting for its commit
+    /// never delays a renewal.
+    fn handle_message(
         self: &Arc<Self>,
         term: u64,
         from: Admitted,
         outgoing: &mpsc::Sender<ToWorker>,
-        said: FromWorker,
+        message: FromWorker,
     ) {
         let (sessions, outgoing) = (Arc::clone(self), outgoing.clone());
-        match said {
+        match message {
             FromWorker::Renew { sent_at, heard } => {
                 let renewal = Renewal { sent_at, heard, received_at: Instant::now() };
                 machine::spawn(async move {
@@ -348,20 +349,20 @@ impl Sessions {
                 });
             }
             FromWorker::Leaving => {
-                // Planned around from now on, and remembered once it is in the log.
+                // The planner skips the worker from now on, and the log entry makes that durable.
                 if let Some(session) = self.open().sessions.get_mut(&from.worker) {
                     session.is_leaving = true;
                 }
-                machine::spawn(async move { sessions.withdraw(term, from).await });
+                machine::spawn(async move { sessions.begin_shutdown(term, from).await });
             }
             FromWorker::Release => {
                 machine::spawn(async move { sessions.release(term, from).await });
             }
-            FromWorker::Lacking(is_lacking) => self.note_lack(from, is_lacking),
+            FromWorker::Lacking(is_lacking) => self.set_lacking(from, is_lacking),
             FromWorker::ReadDone { request, result } => {
                 let waiting = self.open().reads.remove(&request);
                 if let Some(waiting) = waiting {
-                    // Nobody waits any longer: the client has gone.
+                    // The send fails only if the client has disconnected.
                     drop(waiting.send(result));
                 }
             }
@@ -371,8 +372,8 @@ impl Sessions {
         }
     }
 
-    /// Takes note of whether a worker may be given work.
-    fn note_lack(&self, from: Admitted, is_lacking: bool) {
+    /// Records whether a worker is unable to start tasks.
+    fn set_lacking(&self, from: Admitted, is_lacking: bool) {
         warn!(worker = %from.worker, is_lacking, "worker's ability to start tasks changed");
         if let Some(session) = self.open().sessions.get_mut(&from.worker) {
             session.is_lacking = is_lacking;
@@ -397,7 +398,7 @@ impl Sessions {
                 }
                 drop(outgoing.send(ToWorker::Recorded { sequence }).await);
             }
-            // Not answered, so it comes again: here or to the next leader.
+            // Without an acknowledgement, the worker resends the report to this or the next leader.
             Err(error) => debug!(%task, %error, "report not recorded"),
         }
     }

@@ -1,4 +1,4 @@
-//! Runs that begin because another one has ended.
+//! Triggers that start a run when another run finishes.
 
 use quorate_api::spec::{Event, one_line, run_of_event};
 use quorate_model::command::{FireTrigger, StartRun};
@@ -9,10 +9,10 @@ use uuid::Uuid;
 
 use super::find_run;
 
-/// What is to begin, and with the end of which run.
+/// The finished run, the workflow and trigger names, and the trigger if it still exists.
 pub(super) type Due = (RunId, (Name, Name), Option<FoundTrigger>);
 
-/// Has it begin.
+/// Builds the command that fires a trigger.
 pub(super) fn fire(node: &Node, due: Due, vars: &Settings) -> Command {
     let (of, (workflow, trigger), found) = due;
     let start = found.ok_or_else(|| "the trigger no longer exists".to_owned());
@@ -50,7 +50,7 @@ fn start_run(
         depth,
     };
     let start = run_of_event(found, RunId(Uuid::now_v7()), event, vars).map_err(one_line)?;
-    // What follows from a run that can wait can wait, too.
+    // A run triggered by a preemptible run is preemptible too.
     let priority = ended.run.gives_way().then_some(ended.run.priority);
     Ok(StartRun { priority, ..start })
 }

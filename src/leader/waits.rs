@@ -1,34 +1,34 @@
-//! What runs that are over came to, for tasks that wait for them.
+//! Looks up finished runs for tasks that wait on other workflows.
 //!
-//! The plan says which hours and days a task waits for, and apply knows the runs that are live.
-//! What has left for the history is looked up here, before the command stands in the log.
+//! The plan determines the time windows that a task waits for, and apply sees only live runs.
+//! This module searches the history for the rest before the command enters the log.
 
 use quorate_model::workflow::{Action, Dependency, Term, Wait};
 use quorate_model::{Command, Progress, State};
 use quorate_raft::{HistoryError, HistoryQuery, Node, machine};
 use tracing::warn;
 
-/// Runs read at once.
+/// The page size of history queries.
 const PAGE_RUNS: usize = 50;
 
-/// Runs read for tasks that begin to wait before other work goes on: the rest of them are next.
+/// The limit on runs read in one planning pass. Remaining wait tasks are left to the next pass.
 const SEARCH_RUNS_MAX: usize = 2_000;
 
-/// A command with the condition of the task that it has wait, if that is for runs.
+/// A command, with its wait condition if it starts a wait for other runs.
 pub(super) type Planned = (Command, Option<Wait>);
 
-/// Looks up what the history is to be searched for.
+/// Pairs a command with the condition to search the history for.
 pub(super) fn with_condition(state: &State, command: Command) -> Planned {
     let Command::BeginWait(begin) = &command else { return (command, None) };
-    let said = state.task_definition(begin.task).ok().map(|said| &said.action);
-    let wait = match said {
+    let definition = state.task_definition(begin.task).ok().map(|definition| &definition.action);
+    let wait = match definition {
         Some(Action::Wait(wait)) if wait.dependencies().next().is_some() => Some(wait.clone()),
         Some(_) | None => None,
     };
     (command, wait)
 }
 
-/// Adds what the history knows. A command for which that cannot be read is left for later.
+/// Adds matching runs from the history. A command whose lookup fails is left for a later pass.
 pub(super) async fn look_back(node: &Node, planned: Vec<Planned>) -> Vec<Command> {
     if planned.iter().all(|(_, wait)| wait.is_none()) {
         return planned.into_iter().map(|(command, _)| command).collect();
@@ -53,12 +53,12 @@ pub(super) async fn look_back(node: &Node, planned: Vec<Planned>) -> Vec<Command
         }
         Some(command)
     };
-    let looked = machine::blocking(move || planned.into_iter().filter_map(complete).collect());
-    looked.await.unwrap_or_default()
+    let completed = machine::blocking(move || planned.into_iter().filter_map(complete).collect());
+    completed.await.unwrap_or_default()
 }
 
-/// Goes back through the runs of a workflow until each stretch of time has its last one. How many
-/// it has read.
+/// Scans a workflow's runs, newest first, until each time window has its latest run. Returns the
+/// number of runs read.
 fn search(
     node: &Node,
     wanted: &Dependency,
@@ -77,10 +77,10 @@ fn search(
         for retired in &found {
             progress.take_in(wanted, retired.id, &retired.run, &retired.definition);
         }
-        let Progress::Runs(stretches) = progress else { return Ok(read) };
-        let is_seen = stretches.iter().all(|stretch| stretch.latest.is_some());
-        // A run begins when what it is about has come, or later.
-        let first = stretches.first().map(|stretch| stretch.from);
+        let Progress::Runs(windows) = progress else { return Ok(read) };
+        let is_seen = windows.iter().all(|window| window.latest.is_some());
+        // A run is never created before its logical date, so older runs cannot match.
+        let first = windows.first().map(|window| window.from);
         match found.last().filter(|_| !is_seen && found.len() == PAGE_RUNS) {
             Some(last) if Some(last.run.created.at) >= first => {
                 before = Some((last.run.created.at, last.id));

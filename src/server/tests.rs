@@ -1,4 +1,4 @@
-//! What a node that leads says to a worker, and what one that leads no more does not say.
+//! Tests of the leader's side of the worker protocol, with and without a quorum.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use crate::config::Overrides;
 use crate::link::{self, Link};
 use crate::protocol::{FromWorker, ToWorker};
 
-type Line = Link<ToWorker, FromWorker>;
+type LeaderLink = Link<ToWorker, FromWorker>;
 
-/// What anything in these tests may take.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout of every step in these tests.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A node without a worker of its own, that founds a cluster or joins one.
+/// Starts a node without a worker, which bootstraps a cluster or joins one.
 async fn node(dir: &tempfile::TempDir, join: Option<&str>) -> Server {
     let settings = Overrides {
         data: Some(dir.path().join("data")),
@@ -41,22 +41,22 @@ fn address(server: &Server) -> String {
     server.url().trim_start_matches("http://").to_owned()
 }
 
-/// Connects as a worker does, and says the first word.
-async fn greet(address: &str, word: FromWorker) -> Line {
+/// Connects as a worker and sends the first message.
+async fn connect_worker(address: &str, message: FromWorker) -> LeaderLink {
     let connection =
-        codec::connect(address, ClusterId::NONE, Service::Worker, PATIENCE).await.unwrap();
-    let line: Line = link::over(connection);
-    line.outgoing.send(word).await.unwrap();
-    line
+        codec::connect(address, ClusterId::NONE, Service::Worker, TIMEOUT).await.unwrap();
+    let session: LeaderLink = link::over(connection);
+    session.outgoing.send(message).await.unwrap();
+    session
 }
 
-/// What is said next; `None` if the other side hangs up.
-async fn next(line: &mut Line) -> Option<ToWorker> {
-    tokio::time::timeout(PATIENCE, line.incoming.recv()).await.expect("nothing is said")
+/// Returns the next message, or `None` if the peer disconnects.
+async fn next(session: &mut LeaderLink) -> Option<ToWorker> {
+    tokio::time::timeout(TIMEOUT, session.incoming.recv()).await.expect("a message arrives in time")
 }
 
-/// Asks for a registration.
-fn asking(key: &str, last: Option<Registration>) -> FromWorker {
+/// Builds a registration request.
+fn register_request(key: &str, last: Option<Registration>) -> FromWorker {
     FromWorker::Register {
         key: key.to_owned(),
         last,
@@ -68,14 +68,14 @@ fn asking(key: &str, last: Option<Registration>) -> FromWorker {
     }
 }
 
-/// Registers with whoever leads at this address, which may take an election.
-async fn register(address: &str) -> (Line, WorkerId, Epoch) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+/// Registers a worker, retrying until the node has been elected leader.
+async fn register(address: &str) -> (LeaderLink, WorkerId, Epoch) {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
-        let word = asking("a question", None);
-        let mut line = greet(address, word).await;
-        match next(&mut line).await {
-            Some(ToWorker::Registered { worker, epoch, .. }) => return (line, worker, epoch),
+        let message = register_request("a question", None);
+        let mut session = connect_worker(address, message).await;
+        match next(&mut session).await {
+            Some(ToWorker::Registered { worker, epoch, .. }) => return (session, worker, epoch),
             other => {
                 let is_early = matches!(other, Some(ToWorker::NotLeader { .. }) | None);
                 assert!(is_early && tokio::time::Instant::now() < deadline, "{other:?}");
@@ -85,13 +85,13 @@ async fn register(address: &str) -> (Line, WorkerId, Epoch) {
     }
 }
 
-/// A run of one task, and the order to start it.
-async fn started(server: &Server, line: &mut Line) -> Dispatch {
+/// Starts a run with one task and waits for its start order.
+async fn started(server: &Server, session: &mut LeaderLink) -> Dispatch {
     let client = Client::new([server.url()]).unwrap();
     let (source, name) = ("run: echo".to_owned(), "w".to_owned());
     client.start(&Start::of(What::Inline { source, name })).await.unwrap();
     loop {
-        match next(line).await {
+        match next(session).await {
             Some(ToWorker::Start(start)) => return start.dispatch,
             other => assert!(other.is_some(), "the leader hung up"),
         }
@@ -105,39 +105,39 @@ fn succeeded(dispatch: Dispatch) -> ReportTask {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r10_what_has_ended_is_not_started_again_for_one_that_resumes() {
+async fn r10_finished_attempt_is_not_restarted_on_resume() {
     let dir = tempfile::tempdir().unwrap();
     let server = node(&dir, None).await;
     let at = address(&server);
-    let (mut line, worker, epoch) = register(&at).await;
+    let (mut session, worker, epoch) = register(&at).await;
     for sequence in 1..=20 {
-        let ended = started(&server, &mut line).await;
+        let ended = started(&server, &mut session).await;
         let report = FromWorker::Report { sequence, report: succeeded(ended) };
-        line.outgoing.send(report).await.unwrap();
-        assert_eq!(next(&mut line).await, Some(ToWorker::Recorded { sequence }));
-        // A worker that remembers nothing but its registration.
-        drop(line);
-        line = greet(&at, FromWorker::Resume { worker, epoch }).await;
-        let answer = next(&mut line).await;
+        session.outgoing.send(report).await.unwrap();
+        assert_eq!(next(&mut session).await, Some(ToWorker::Recorded { sequence }));
+        // Simulate a worker that remembers only its registration.
+        drop(session);
+        session = connect_worker(&at, FromWorker::Resume { worker, epoch }).await;
+        let answer = next(&mut session).await;
         assert!(matches!(answer, Some(ToWorker::Registered { .. })), "{answer:?}");
-        line.outgoing.send(FromWorker::Renew { sent_at: 1, heard: None }).await.unwrap();
-        // The first word after the answer, so no order was given in between.
-        assert_eq!(next(&mut line).await, Some(ToWorker::Renewed { sent_at: 1 }));
+        session.outgoing.send(FromWorker::Renew { sent_at: 1, heard: None }).await.unwrap();
+        // This is the very next message, so no start order was sent in between.
+        assert_eq!(next(&mut session).await, Some(ToWorker::Renewed { sent_at: 1 }));
     }
-    drop(line);
+    drop(session);
     server.shutdown(Farewell::Return).await;
 }
 
-/// Waits until the node sees itself and its cluster so.
+/// Waits until the node's status satisfies a condition.
 async fn wait_until(server: &Server, holds: impl Fn(&Status) -> bool) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !holds(&server.node.status()) {
         assert!(tokio::time::Instant::now() < deadline, "{:?}", server.node.status());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// Gives the cluster a second voter, which goes at once: one is no quorum then.
+/// Adds a second voter and stops it, which leaves the first without a quorum.
 async fn lose_quorum(server: &Server) {
     let dir = tempfile::tempdir().unwrap();
     let other = node(&dir, Some(&address(server))).await;
@@ -150,20 +150,23 @@ async fn lose_quorum(server: &Server) {
 async fn r2_r5_a_leader_without_a_quorum_renews_nothing_and_orders_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let server = node(&dir, None).await;
-    let (mut line, ..) = register(&address(&server)).await;
-    // A task that is ready waits for room on the worker alone.
-    line.outgoing.send(FromWorker::Lacking(true)).await.unwrap();
-    line.outgoing.send(FromWorker::Renew { sent_at: 1, heard: None }).await.unwrap();
-    assert_eq!(next(&mut line).await, Some(ToWorker::Renewed { sent_at: 1 }));
+    let (mut session, ..) = register(&address(&server)).await;
+    // Keep the task ready but unassigned, by reporting that the worker cannot start tasks.
+    session.outgoing.send(FromWorker::Lacking(true)).await.unwrap();
+    session.outgoing.send(FromWorker::Renew { sent_at: 1, heard: None }).await.unwrap();
+    assert_eq!(next(&mut session).await, Some(ToWorker::Renewed { sent_at: 1 }));
     let client = Client::new([server.url()]).unwrap();
     let (source, name) = ("run: echo".to_owned(), "w".to_owned());
     client.start(&Start::of(What::Inline { source, name })).await.unwrap();
     lose_quorum(&server).await;
-    line.outgoing.send(FromWorker::Lacking(false)).await.unwrap();
-    line.outgoing.send(FromWorker::Renew { sent_at: 2, heard: None }).await.unwrap();
+    session.outgoing.send(FromWorker::Lacking(false)).await.unwrap();
+    session.outgoing.send(FromWorker::Renew { sent_at: 2, heard: None }).await.unwrap();
     wait_until(&server, |status| !status.quorate).await;
-    while let Ok(said) = line.incoming.try_recv() {
-        assert!(matches!(said, ToWorker::NotLeader { .. }), "without a quorum it says {said:?}");
+    while let Ok(message) = session.incoming.try_recv() {
+        assert!(
+            matches!(message, ToWorker::NotLeader { .. }),
+            "sent without a quorum: {message:?}"
+        );
     }
     server.shutdown(Farewell::Return).await;
 }
@@ -173,25 +176,25 @@ async fn r10_a_leader_without_a_quorum_answers_no_resume() {
     let dir = tempfile::tempdir().unwrap();
     let server = node(&dir, None).await;
     let at = address(&server);
-    let (mut line, worker, epoch) = register(&at).await;
-    let running = started(&server, &mut line).await;
+    let (mut session, worker, epoch) = register(&at).await;
+    let running = started(&server, &mut session).await;
     lose_quorum(&server).await;
-    // Whether it knows yet that it leads nobody or does not: it must not say that it does.
-    let mut line = greet(&at, FromWorker::Resume { worker, epoch }).await;
-    match next(&mut line).await {
+    // Even if the node has not yet noticed that it lost its quorum, it must not act as the leader.
+    let mut session = connect_worker(&at, FromWorker::Resume { worker, epoch }).await;
+    match next(&mut session).await {
         Some(ToWorker::NotLeader { .. }) | None => {}
-        said => panic!("{running} may be over, and the leader says {said:?}"),
+        message => panic!("{running} may have ended, but the leader sent {message:?}"),
     }
     server.shutdown(Farewell::Return).await;
 }
 
-/// Else it, and all that waits behind it, would be planned again and again, and nobody told why.
+/// Otherwise it would be replanned forever and block the tasks behind it, with no visible reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_decision_that_no_log_takes_fails_its_task() {
+async fn decision_too_large_for_the_log_fails_its_task() {
     let dir = tempfile::tempdir().unwrap();
     let server = node(&dir, None).await;
-    let (line, worker, epoch) = register(&address(&server)).await;
-    line.outgoing.send(FromWorker::Lacking(true)).await.unwrap();
+    let (session, worker, epoch) = register(&address(&server)).await;
+    session.outgoing.send(FromWorker::Lacking(true)).await.unwrap();
     let client = Client::new([server.url()]).unwrap();
     let (source, name) = ("run: echo".to_owned(), "w".to_owned());
     let run = client.start(&Start::of(What::Inline { source, name })).await.unwrap().id;
@@ -202,7 +205,7 @@ async fn a_decision_that_no_log_takes_fails_its_task() {
     let assign = Command::AssignTask(AssignTask { task, worker, epoch, rendered });
     let term = server.node.status().term;
     crate::leader::propose(&server.node, term, &[assign.into()]).await;
-    let run = client.wait(run, PATIENCE).await.unwrap();
+    let run = client.wait(run, TIMEOUT).await.unwrap();
     assert_eq!(run.state, RunState::Failed);
     let tasks = client.tasks(run.id).await.unwrap();
     let note = tasks[0].note.as_deref().unwrap();
@@ -210,9 +213,9 @@ async fn a_decision_that_no_log_takes_fails_its_task() {
     server.shutdown(Farewell::Return).await;
 }
 
-/// By itself each of these is small. With the defaults they are more than the log takes at once.
+/// Each sub-workflow start is small, but with parameter defaults they exceed one log entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plan_that_is_too_large_is_carried_out_bit_by_bit() {
+async fn plan_too_large_for_one_entry_is_split() {
     let dir = tempfile::tempdir().unwrap();
     let server = node(&dir, None).await;
     let client = Client::new([server.url()]).unwrap();
@@ -223,29 +226,29 @@ async fn a_plan_that_is_too_large_is_carried_out_bit_by_bit() {
     let source = format!("{{name: all, tasks: [{{id: a, for_each: {items:?}, workflow: load}}]}}");
     let name = "all".to_owned();
     let started = client.start(&Start::of(What::Inline { source, name })).await.unwrap();
-    let run = client.wait(started.id, PATIENCE).await.unwrap();
+    let run = client.wait(started.id, TIMEOUT).await.unwrap();
     assert_eq!(run.state, RunState::Succeeded);
     server.shutdown(Farewell::Return).await;
 }
 
-/// Else it would leave a worker behind that nobody is, and with it what goes on there without a
-/// leader. But the question may be an old one that comes late: then its answer must void nothing.
+/// Otherwise a lost response would orphan the registration, with its attempts that continue without
+/// a leader. The duplicate may also be a delayed old request, so it must not invalidate anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_did_not_hear_of_its_registration_is_told_and_registers_anew() {
+async fn duplicate_registration_returns_the_original_and_allows_a_new_one() {
     let dir = tempfile::tempdir().unwrap();
     let server = node(&dir, None).await;
     let at = address(&server);
     let (_unheard, worker, epoch) = register(&at).await;
-    let mut line = greet(&at, asking("a question", None)).await;
-    assert_eq!(next(&mut line).await, Some(ToWorker::Known { worker, epoch }));
-    assert_eq!(next(&mut line).await, None);
+    let mut session = connect_worker(&at, register_request("a question", None)).await;
+    assert_eq!(next(&mut session).await, Some(ToWorker::Known { worker, epoch }));
+    assert_eq!(next(&mut session).await, None);
     let held = || server.node.with_state(|state| state.workers()[&worker].epoch);
     assert_eq!(held(), epoch);
     let last = Some(Registration { worker, epoch });
-    let mut line = greet(&at, asking("another", last)).await;
-    let Some(ToWorker::Registered { worker: same, epoch: newer, .. }) = next(&mut line).await
+    let mut session = connect_worker(&at, register_request("another", last)).await;
+    let Some(ToWorker::Registered { worker: same, epoch: newer, .. }) = next(&mut session).await
     else {
-        panic!("it is not registered")
+        panic!("the worker was not registered")
     };
     assert!(same == worker && newer > epoch && held() == newer, "{same} {newer}");
     server.shutdown(Farewell::Return).await;

@@ -1,4 +1,4 @@
-//! Orders: what entries ask of a worker, on its way down the session.
+//! Turns the effects of applied entries into start and stop orders for workers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::protocol::{StartTask, ToWorker};
 use crate::secret::Secrets;
 
 impl Sessions {
-    /// Passes on what entries ask for, until the term ends.
+    /// Sends each effect to its worker, until the term ends.
     pub(in crate::leader) async fn carry_out(
         self: Arc<Self>,
         mut effects: broadcast::Receiver<Arc<Effects>>,
@@ -29,7 +29,7 @@ impl Sessions {
             };
             match next {
                 Ok(next) => next.effects.iter().for_each(|effect| self.order(effect)),
-                // What the missed ones asked for is still outstanding.
+                // The state still lists the missed effects as outstanding.
                 Err(RecvError::Lagged(_)) => {
                     let all = self.node.with_state(State::outstanding);
                     all.iter().for_each(|effect| self.order(effect));
@@ -39,35 +39,40 @@ impl Sessions {
         }
     }
 
-    /// Tells a worker to start or stop, if it is connected. If it is not, it will be told
-    /// when it comes, or lose its lease.
+    /// Sends a start or stop order if the worker is connected. Otherwise the worker gets the order
+    /// when it reconnects, or loses its lease.
     pub(super) fn order(&self, effect: &Effect) {
         self.order_by(effect, |dispatch| self.node.with_state(|state| start_task(state, dispatch)));
     }
 
-    /// The same, with what `about` says of a task that is to start.
-    fn order_by(&self, effect: &Effect, about: impl FnOnce(Dispatch) -> Option<Told>) {
+    /// Like `order`, but with a caller-supplied lookup of the attempt to start.
+    fn order_by(&self, effect: &Effect, lookup: impl FnOnce(Dispatch) -> Option<SealedStart>) {
         let (Effect::Start(dispatch) | Effect::Stop(dispatch, _)) = *effect;
         let session = self.open().sessions.get(&dispatch.worker).cloned();
-        // What goes on without a leader is of an earlier registration.
+        // An attempt that continues without a leader may belong to an earlier registration.
         let Some(session) = session.filter(|session| session.epoch >= dispatch.epoch) else {
             return;
         };
         let order = match *effect {
             Effect::Stop(dispatch, reason) => Some(ToWorker::Stop { dispatch, reason }),
-            Effect::Start(dispatch) => about(dispatch).map(|Told { mut task, slots, sealed }| {
-                task.secrets = self.open_secrets(slots, sealed);
-                ToWorker::Start(Box::new(task))
-            }),
+            Effect::Start(dispatch) => {
+                lookup(dispatch).map(|SealedStart { mut task, slots, sealed }| {
+                    task.secrets = self.open_secrets(slots, sealed);
+                    ToWorker::Start(Box::new(task))
+                })
+            }
         };
         let Some(order) = order else { return };
         if session.outgoing.try_send(order).is_err() {
-            warn!(worker = %dispatch.worker, "worker is too far behind; disconnecting it to resynchronize");
+            warn!(
+                worker = %dispatch.worker,
+                "worker is too far behind; disconnecting it to resynchronize"
+            );
             session.end.cancel();
         }
     }
 
-    /// The secrets of an attempt, for the worker that has it.
+    /// Decrypts an attempt's secrets for its worker.
     fn open_secrets(
         &self,
         slots: Vec<SecretSlot>,
@@ -86,7 +91,7 @@ impl Sessions {
         Ok(Secrets { values: values?, slots })
     }
 
-    /// The fault: gives the orders that a plan would come to, before it is in the log.
+    /// Injected fault: sends a plan's orders before the plan is committed.
     #[cfg(mutant)]
     pub(in crate::leader) fn anticipate(&self, requests: &[quorate_model::Request]) {
         let mut guess = self.node.with_state(State::clone);
@@ -99,16 +104,16 @@ impl Sessions {
     }
 }
 
-/// What a worker is told, with its secrets as the log has them.
-struct Told {
+/// A start order whose secrets are still encrypted.
+struct SealedStart {
     task: StartTask,
     slots: Vec<SecretSlot>,
-    /// By name; `None` for one that was deleted since the task was given out.
+    /// `None` for a secret that was deleted after the task was assigned.
     sealed: BTreeMap<Name, Option<Sealed>>,
 }
 
-/// All that the worker needs to know, if the attempt is still the one in flight.
-fn start_task(state: &State, dispatch: Dispatch) -> Option<Told> {
+/// Builds the start order, unless the attempt was superseded or is being stopped.
+fn start_task(state: &State, dispatch: Dispatch) -> Option<SealedStart> {
     let run = state.runs().get(&dispatch.task.run)?;
     let flight = state.task(dispatch.task).ok()?.flight()?;
     if flight.token != dispatch.token || flight.stop.is_some() {
@@ -123,7 +128,7 @@ fn start_task(state: &State, dispatch: Dispatch) -> Option<Told> {
             env.extend(task.env.clone());
             (params.clone(), env)
         }
-        // What is looked for depends on what has come already, and is always written out.
+        // A sensor's parameters depend on the conditions already met, so they are always rendered.
         (None, _) => return None,
     };
     let slots = flight.rendered.as_ref().map(|rendered| rendered.secrets.clone());
@@ -142,5 +147,5 @@ fn start_task(state: &State, dispatch: Dispatch) -> Option<Told> {
         on_master_loss: task.on_master_loss,
         secrets: Ok(Secrets::default()),
     };
-    Some(Told { task, slots, sealed })
+    Some(SealedStart { task, slots, sealed })
 }

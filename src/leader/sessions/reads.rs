@@ -1,4 +1,4 @@
-//! Reads: what an attempt wrote, fetched from the worker that ran it.
+//! Reads an attempt's log or artifacts from the worker that ran it.
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use tokio::sync::oneshot;
 use super::Sessions;
 use crate::protocol::ToWorker;
 
-/// What a read may take longer than it was told to wait.
+/// Extra time allowed for a read, on top of its requested wait.
 const READ_MARGIN: Duration = Duration::from_secs(5);
 
-/// Reads that may be under way at once.
+/// The maximum number of concurrent reads.
 const READS_MAX: usize = 1_024;
 
 impl Sessions {
-    /// Has the worker that ran an attempt read what it wrote.
+    /// Reads an attempt's log or artifact from the worker that ran it.
     ///
     /// # Errors
     ///
-    /// If this node does not lead, the worker is not connected, or has no such bytes.
+    /// Fails if this node is not the leader, or the worker is disconnected or lacks the file.
     pub(crate) async fn read(&self, worker: WorkerId, read: Read) -> Result<Chunk, ReadError> {
         let unavailable = |reason: String| ReadError::Unavailable(reason);
         let wait = Duration::from_millis(read.wait.0) + READ_MARGIN;

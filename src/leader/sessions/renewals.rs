@@ -1,4 +1,4 @@
-//! Leases: extended by what a worker asks, ended by its silence or its leave.
+//! Lease renewal, expiry and release.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use super::{Admitted, DEADLINE, Sessions};
 use crate::leader::drift::Finding;
 use crate::protocol::{Heard, ToWorker};
 
-/// Between two tries to end a lease.
+/// The retry delay after a failure to end a lease.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// How often to look for workers that registered unnoticed.
-const LOOK_AFTER: Duration = Duration::from_secs(5);
+/// How often to check for registrations that were committed without this leader noticing.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-/// A renewal as it came.
+/// A received renewal request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Renewal {
-    /// By the worker's clock.
+    /// On the worker's clock.
     pub(super) sent_at: u64,
-    /// By the worker's clock, too.
+    /// Also on the worker's clock.
     pub(super) heard: Option<Heard>,
     pub(super) received_at: Instant,
 }
@@ -45,33 +45,33 @@ impl Sessions {
             return;
         }
         let Admitted { worker, epoch, .. } = from;
-        let standing = self.node.with_state(|state| {
+        let status = self.node.with_state(|state| {
             let found = state.workers().get(&worker);
             let held = found.filter(|found| found.is_live() && found.epoch == epoch)?;
             Some((held.quarantine.is_some(), held.leaving.is_some()))
         });
-        let Some((is_quarantined, was_leaving)) = standing else {
+        let Some((is_quarantined, was_leaving)) = status else {
             let reason = format!("{worker} no longer holds {epoch}");
             drop(outgoing.try_send(ToWorker::Refused { reason, forget_id: false }));
             return;
         };
         let finding = self.grant(term, from, outgoing, renewal);
-        // Whoever stops says so at once, in each session.
+        // A draining worker announces that at the start of every session, and this one has not.
         if was_leaving && self.open().sessions.get(&worker).is_some_and(|one| !one.is_leaving) {
-            self.take_back(term, from).await;
+            self.cancel_shutdown(term, from).await;
         }
         match finding {
             Some(Finding::Unsound(drift_ppm)) if !is_quarantined => {
-                self.judge_clock(term, from, drift_ppm, false).await;
+                self.record_clock_drift(term, from, drift_ppm, false).await;
             }
             Some(Finding::Sound(drift_ppm)) if is_quarantined => {
-                self.judge_clock(term, from, drift_ppm, true).await;
+                self.record_clock_drift(term, from, drift_ppm, true).await;
             }
             Some(Finding::Unsound(_) | Finding::Sound(_) | Finding::Open) | None => {}
         }
     }
 
-    /// Extends a lease, unless it is ending, and looks at the worker's clock by the way.
+    /// Renews a lease unless it is ending, and assesses the worker's clock.
     fn grant(
         &self,
         term: u64,
@@ -81,7 +81,7 @@ impl Sessions {
     ) -> Option<Finding> {
         let (Admitted { worker, epoch, .. }, Renewal { sent_at, heard, received_at }) =
             (from, renewal);
-        // Granted and said under one lock, which the end of a lease takes as well.
+        // Grant and respond under one lock, which ending a lease also takes.
         let mut open = self.open();
         let in_term = open.term.as_ref().is_some_and(|now| now.number == term);
         if !in_term || !open.leases.renew(worker, epoch, received_at) {
@@ -93,8 +93,8 @@ impl Sessions {
         Some(finding)
     }
 
-    /// Has the log know what was found of a clock.
-    async fn judge_clock(&self, term: u64, from: Admitted, drift_ppm: i32, is_sound: bool) {
+    /// Records a clock assessment in the log.
+    async fn record_clock_drift(&self, term: u64, from: Admitted, drift_ppm: i32, is_sound: bool) {
         let Admitted { worker, epoch, .. } = from;
         let judge = JudgeClock { worker, epoch, drift_ppm, is_sound };
         let request = Command::JudgeClock(judge).into();
@@ -103,30 +103,30 @@ impl Sessions {
             Ok(_) => {
                 warn!(%worker, drift_ppm, "worker clock is drifting; assigning it no new tasks")
             }
-            // Found again with the next renewal.
+            // The next renewal retries this.
             Err(error) => debug!(%worker, %error, "could not record worker clock drift"),
         }
     }
 
-    /// Has the log know that a worker takes nothing more.
-    pub(super) async fn withdraw(&self, term: u64, from: Admitted) {
+    /// Records in the log that a worker is draining.
+    pub(super) async fn begin_shutdown(&self, term: u64, from: Admitted) {
         let Admitted { worker, epoch, .. } = from;
         let request = Command::WithdrawWorker(WithdrawWorker { worker, epoch }).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
             Ok(_) => info!(%worker, %epoch, "worker is stopping; assigning it no new tasks"),
-            // It hands back what it is given, and tells the next leader.
+            // The worker returns any task that it is assigned, and notifies the next leader.
             Err(error) => debug!(%worker, %error, "could not record that the worker is stopping"),
         }
     }
 
-    /// Has the log know that a worker takes tasks after all: it was killed while it stopped, and the
-    /// next agent goes on under its registration.
-    async fn take_back(&self, term: u64, from: Admitted) {
+    /// Records in the log that a worker accepts tasks again. This happens when it was killed while
+    /// draining and its next agent resumed the registration.
+    async fn cancel_shutdown(&self, term: u64, from: Admitted) {
         let Admitted { worker, epoch, .. } = from;
         let request = Command::ReturnWorker(ReturnWorker { worker, epoch }).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
             Ok(_) => info!(%worker, %epoch, "worker did not stop; assigning it tasks again"),
-            // Seen again with the next renewal.
+            // The next renewal retries this.
             Err(error) => debug!(%worker, %error, "could not record that the worker did not stop"),
         }
     }
@@ -135,7 +135,7 @@ impl Sessions {
         let Admitted { worker, epoch, .. } = from;
         self.end_lease(term, worker, epoch, LeaseEnd::Released).await;
         let mut open = self.open();
-        // It may have come back, under a newer registration, by now.
+        // The worker may already have reconnected under a newer registration.
         if open.sessions.get(&worker).is_some_and(|session| session.epoch == epoch)
             && let Some(session) = open.sessions.remove(&worker)
         {
@@ -143,11 +143,11 @@ impl Sessions {
         }
     }
 
-    /// Commits the end of a lease; whether it is in the log.
+    /// Proposes the end of a lease. Returns whether it was committed.
     async fn end_lease(&self, term: u64, worker: WorkerId, epoch: Epoch, cause: LeaseEnd) -> bool {
         let request: Request = Command::EndLease(EndLease { worker, epoch, cause }).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
-            // A refusal says that it had ended before.
+            // A rejection means that the lease had already ended.
             Ok(_) => {
                 info!(%worker, %epoch, ?cause, "lease ended");
                 let mut open = self.open();
@@ -162,7 +162,7 @@ impl Sessions {
         }
     }
 
-    /// Sees to it that every live worker has a lease here that can end.
+    /// Ensures that this leader tracks a lease for every live worker, so that each can expire.
     pub(in crate::leader) fn take_over_leases(&self) {
         let live = self.node.with_state(|state| {
             let live = state.workers().iter().filter(|(_, worker)| worker.is_live());
@@ -171,7 +171,7 @@ impl Sessions {
         self.open().leases.take_over(&live, Instant::now());
     }
 
-    /// Ends the leases of workers that were not heard, until the term ends.
+    /// Ends expired leases until the term ends.
     pub(in crate::leader) async fn watch_leases(
         self: Arc<Self>,
         term: u64,
@@ -191,8 +191,8 @@ impl Sessions {
             let next = if pending {
                 Instant::now() + RETRY_AFTER
             } else {
-                let look_at = Instant::now() + LOOK_AFTER;
-                self.open().leases.next_end().map_or(look_at, |end| end.min(look_at))
+                let check_at = Instant::now() + CHECK_EVERY;
+                self.open().leases.next_end().map_or(check_at, |end| end.min(check_at))
             };
             tokio::select! {
                 () = stop.cancelled() => return,
