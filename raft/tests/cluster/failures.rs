@@ -1,4 +1,4 @@
-//! Nodes that go down and come back.
+//! Node crashes, restarts and storage failures.
 
 use std::io;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::harness::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_that_shuts_down_hands_over_first() {
+async fn leader_transfers_leadership_before_shutdown() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     propose(cluster.node(leader), put("before")).await;
@@ -20,7 +20,7 @@ async fn leader_that_shuts_down_hands_over_first() {
     cluster.stop(leader).await;
     cluster.leader().await;
     let gap = began.elapsed();
-    // An election takes at least 150 ms of silence and then some. The machine may be busy.
+    // An election takes more than the 150 ms timeout. The bound allows for a busy machine.
     assert!(gap < Duration::from_millis(1_000), "no leader for {gap:?}");
 
     let other = (leader + 1) % 3;
@@ -31,7 +31,7 @@ async fn leader_that_shuts_down_hands_over_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_acknowledged_is_lost_with_the_leader() {
+async fn leader_crash_loses_no_acknowledged_write() {
     let mut cluster = Cluster::of_three().await;
     for round in 0..5_usize {
         let leader = cluster.leader().await;
@@ -52,7 +52,7 @@ async fn nothing_acknowledged_is_lost_with_the_leader() {
     }
 }
 
-/// Puts one workflow after the other, and answers how many were acknowledged.
+/// Stores workflows until one is refused, and returns how many were acknowledged.
 async fn put_until_refused(node: Node, round: usize) -> u32 {
     for number in 0.. {
         if node.propose(put(&format!("r{round}-{number}")), Duration::from_secs(1)).await.is_err() {
@@ -63,7 +63,7 @@ async fn put_until_refused(node: Node, round: usize) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_without_its_quorum_promises_nothing() {
+async fn leader_without_quorum_acknowledges_nothing() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let term = cluster.node(leader).leadership().borrow().term;
@@ -76,8 +76,9 @@ async fn leader_without_its_quorum_promises_nothing() {
     let keyed = node.propose(put_keyed("keyed", "k"), deadline);
     let (bare, keyed) = tokio::join!(node.propose(put("bare"), deadline), keyed);
     for outcome in [bare, keyed] {
-        let no = matches!(outcome, Err(ProposeError::Unknown | ProposeError::NoLeader { .. }));
-        assert!(no, "{outcome:?}");
+        let is_refused =
+            matches!(outcome, Err(ProposeError::Unknown | ProposeError::NoLeader { .. }));
+        assert!(is_refused, "{outcome:?}");
     }
     assert!(began.elapsed() < 2 * deadline, "took {:?}", began.elapsed());
     let read = node.catch_up(deadline).await;
@@ -95,7 +96,7 @@ async fn leader_without_its_quorum_promises_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn follower_that_was_away_does_not_disturb() {
+async fn returning_follower_does_not_trigger_election() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
@@ -107,12 +108,12 @@ async fn follower_that_was_away_does_not_disturb() {
     let term = cluster.node(leader).status().term;
     cluster.restart(follower).await;
     cluster.assert_equal_at(last).await;
-    assert_eq!(cluster.node(leader).status().term, term, "it stood for election");
+    assert_eq!(cluster.node(leader).status().term, term, "the follower started an election");
     assert_eq!(cluster.leader().await, leader);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_come_back_after_all_were_killed() {
+async fn cluster_recovers_after_all_nodes_are_killed() {
     let mut cluster = Cluster::of_three().await;
     for number in 0..20 {
         propose(cluster.node(number % 3), put(&format!("w{number}"))).await;
@@ -126,12 +127,12 @@ async fn all_come_back_after_all_were_killed() {
     assert!((0..20).all(|number| has_workflow(cluster.node(0), &format!("w{number}"))));
 }
 
-/// Breaks a part of the storage under a node, which must stop and say `reason`, and have
-/// acknowledged only what is there once it is mended.
-async fn stops_and_says(
+/// Breaks part of a running node's storage. Asserts that the node stops with `reason`, and that
+/// every acknowledged write is present after the repair.
+async fn assert_stops_on_storage_failure(
     reason: &str,
     break_it: impl FnOnce(&Path) -> io::Result<()>,
-    mend: impl FnOnce(&Path) -> io::Result<()>,
+    repair: impl FnOnce(&Path) -> io::Result<()>,
 ) {
     let mut cluster = Cluster::found_with(|options| {
         options.snapshot_after_entries = 40;
@@ -147,16 +148,16 @@ async fn stops_and_says(
             Ok(_) => acknowledged += 1,
             Err(refused) => break refused,
         }
-        assert!(acknowledged < 10_000, "nobody notices that the storage is broken");
+        assert!(acknowledged < 10_000, "the storage failure was not detected");
     };
     assert!(matches!(refused, ProposeError::Unknown | ProposeError::Stopping), "{refused}");
-    let said = tokio::time::timeout(SOON, node.stopped()).await.unwrap();
-    assert!(said.contains(reason), "{said}");
+    let stop_reason = tokio::time::timeout(SOON, node.stopped()).await.unwrap();
+    assert!(stop_reason.contains(reason), "{stop_reason}");
     assert_eq!(node.status().storage.state, StorageState::Failed);
     assert_eq!(node.propose(put("late"), SOON).await, Err(ProposeError::Stopping));
     drop(node);
     cluster.kill(0);
-    mend(&dir).unwrap();
+    repair(&dir).unwrap();
     cluster.restart(0).await;
     cluster.node(0).catch_up(SOON).await.unwrap();
     let has = |number: &u32| has_workflow(cluster.node(0), &format!("w{number}"));
@@ -167,26 +168,26 @@ async fn stops_and_says(
 async fn stops_when_a_snapshot_cannot_be_written() {
     let away = |dir: &Path| std::fs::rename(dir.join("snapshots"), dir.join("away"));
     let back = |dir: &Path| std::fs::rename(dir.join("away"), dir.join("snapshots"));
-    stops_and_says("writing a snapshot failed", away, back).await;
+    assert_stops_on_storage_failure("writing a snapshot failed", away, back).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stops_when_the_history_cannot_be_made_durable() {
     let away = |dir: &Path| std::fs::rename(dir.join("history"), dir.join("away"));
     let back = |dir: &Path| std::fs::rename(dir.join("away"), dir.join("history"));
-    stops_and_says("flushing the history failed", away, back).await;
+    assert_stops_on_storage_failure("flushing the history failed", away, back).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stops_when_its_identity_cannot_be_written() {
     let block = |dir: &Path| std::fs::create_dir(dir.join("identity.new"));
     let clear = |dir: &Path| std::fs::remove_dir(dir.join("identity.new"));
-    stops_and_says("identity failed", block, clear).await;
+    assert_stops_on_storage_failure("identity failed", block, clear).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stops_when_its_log_cannot_be_continued() {
+async fn stops_when_its_log_cannot_be_extended() {
     let away = |dir: &Path| std::fs::rename(dir.join("wal"), dir.join("away"));
     let back = |dir: &Path| std::fs::rename(dir.join("away"), dir.join("wal"));
-    stops_and_says("writing the log at", away, back).await;
+    assert_stops_on_storage_failure("writing the log at", away, back).await;
 }

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// How long anything may take that should happen at once.
+/// The timeout for anything that should happen promptly.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
 pub(crate) struct Cluster {
@@ -31,12 +31,12 @@ pub(crate) struct Member {
 }
 
 impl Cluster {
-    /// One node, number 0, that founds a cluster.
+    /// Bootstraps a cluster with a single node, number 0.
     pub(crate) async fn found() -> Self {
         Self::found_with(|_| ()).await
     }
 
-    /// Nobody yet: nodes begin with what is put into their directories.
+    /// A cluster without nodes. Tests prepare their data directories before starting them.
     pub(crate) fn empty(adjust: fn(&mut Options)) -> Self {
         show_logs();
         let dir = tempfile::tempdir().unwrap();
@@ -80,7 +80,7 @@ impl Cluster {
         self.addresses[&number]
     }
 
-    /// Has a new node join through whichever runs.
+    /// Adds a new node, joining through any running one.
     pub(crate) async fn join(&mut self, number: usize) {
         let seed = self.address(*self.members.keys().next().unwrap()).to_string();
         let address = self.reserve(number).await;
@@ -89,7 +89,7 @@ impl Cluster {
         self.start(number, start).await.unwrap();
     }
 
-    /// Where a node will listen, from the first time that this is asked.
+    /// Picks the address that a node will listen on. Later calls return the same address.
     pub(crate) async fn reserve(&mut self, number: usize) -> String {
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         self.addresses.entry(number).or_insert(free).to_string()
@@ -100,23 +100,23 @@ impl Cluster {
         loop {
             match self.start(number, Start::Resume).await {
                 Ok(()) => return,
-                // What was killed lets go of its files a moment later.
+                // A killed node releases its files with a short delay.
                 Err(error) if Instant::now() > deadline => panic!("cannot restart: {error}"),
                 Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             }
         }
     }
 
-    /// Stops a node, and starts it where it listens elsewhere.
+    /// Stops a node and restarts it on a different port.
     pub(crate) async fn relocate(&mut self, number: usize) {
         self.stop(number).await;
         let before = self.addresses.remove(&number);
-        // Held, so that it is not given the same port again.
+        // Hold the old port, so that the node cannot get it again.
         let _held = TcpListener::bind(before.unwrap()).await;
         self.restart(number).await;
     }
 
-    /// Why a node does not start, once the one before has let go of its files.
+    /// The error that prevents a node from starting, once its predecessor has released the files.
     pub(crate) async fn refusal(&mut self, number: usize, start: Start) -> String {
         let deadline = Instant::now() + SOON;
         loop {
@@ -160,7 +160,7 @@ impl Cluster {
         }
     }
 
-    /// Stops a node in good order.
+    /// Stops a node gracefully.
     pub(crate) async fn stop(&mut self, number: usize) {
         let Member { node, runtime } = self.members.remove(&number).unwrap();
         node.shutdown().await;
@@ -174,7 +174,7 @@ impl Cluster {
         drop(node);
     }
 
-    /// Waits until a node leads, and answers its number.
+    /// Waits for a leader and returns its number.
     pub(crate) async fn leader(&self) -> usize {
         let leads = || {
             let leads = |member: &&Member| member.node.leadership().borrow().leads;
@@ -195,7 +195,7 @@ impl Cluster {
         wait_for("voters", all_know).await;
     }
 
-    /// Waits until all nodes have applied `index`, and checks that they are in one state.
+    /// Waits until all nodes have applied `index`, and asserts that their states are equal.
     pub(crate) async fn assert_equal_at(&self, index: LogIndex) {
         for node in self.nodes() {
             let before = LogIndex(index.0 - 1);
@@ -215,14 +215,14 @@ impl Drop for Cluster {
     }
 }
 
-/// Logs for whoever sets `RUST_LOG`.
+/// Enables logging according to `RUST_LOG`.
 fn show_logs() {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
-    // Only the first test of a process can, and need.
+    // Only the first call in a process succeeds, which is enough.
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
 }
 
-/// Binds an address that a node which was killed may hold for a moment yet.
+/// Binds an address, retrying while a killed node still holds it.
 async fn bind(address: SocketAddr) -> TcpListener {
     let deadline = Instant::now() + SOON;
     loop {
@@ -248,11 +248,11 @@ async fn listen(listener: TcpListener, node: Node) {
     }
 }
 
-/// Waits until there is something, and answers it.
-pub(crate) async fn wait_for<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
+/// Polls until `poll` returns a value.
+pub(crate) async fn wait_for<T>(what: &str, poll: impl Fn() -> Option<T>) -> T {
     let deadline = Instant::now() + SOON;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         assert!(Instant::now() < deadline, "no {what} within {SOON:?}");
@@ -268,7 +268,7 @@ pub(crate) fn definition(comment: &str) -> Definition {
     Definition { description: comment.to_owned(), tasks: vec![task], ..Definition::default() }
 }
 
-/// Puts a workflow: each with its own name is one change of the state.
+/// A request that stores a workflow. Each distinct name changes the state.
 pub(crate) fn put(name: &str) -> Request {
     let name = name.parse().unwrap();
     let definition = definition("");
@@ -301,7 +301,7 @@ pub(crate) async fn propose(node: &Node, request: Request) -> Committed {
     committed
 }
 
-/// Proposes until it is certain that it was committed once: for requests that may be repeated.
+/// Retries a request until it is known to be committed. The request must be idempotent.
 pub(crate) async fn propose_surely(node: &Node, request: Request) -> Committed {
     let deadline = Instant::now() + SOON;
     loop {

@@ -1,4 +1,4 @@
-//! Finished runs, snapshots and the purging of the log.
+//! The run history, snapshots and log compaction.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::harness::{
 };
 use crate::succession::restored;
 
-/// So that a few dozen entries make a snapshot, and two of them purge the log.
+/// Takes a snapshot every few dozen entries. The second snapshot purges the log.
 fn snapshots_often(options: &mut Options) {
     options.snapshot_after_entries = 40;
     options.wal_segment_bytes = 64 * 1024;
@@ -38,21 +38,21 @@ async fn node_that_joins_late_gets_state_and_history_by_snapshot() {
     cluster.wait_for_voters(2).await;
     let index = cluster.node(0).catch_up(SOON).await.unwrap();
     cluster.assert_equal_at(index).await;
-    assert!(cluster.node(1).status().snapshot_index >= first, "it came by snapshot");
+    assert!(cluster.node(1).status().snapshot_index >= first, "a snapshot was installed");
     assert_eq!(ids(cluster.node(1)), ids(cluster.node(0)));
     assert_eq!(all(cluster.node(1)), all(cluster.node(0)));
     assert_eq!(cluster.node(1).history().get(pruned[0]).unwrap(), None);
     assert_eq!(cluster.node(1).history().get(run_id(99)).unwrap(), None, "it is live");
     assert!(cluster.node(1).with_state(|state| state.runs().contains_key(&run_id(99))));
 
-    // What it got, it has; and so it goes on.
+    // The installed history survives a restart.
     let before = all(cluster.node(1));
     cluster.kill(1);
     cluster.restart(1).await;
     cluster.node(1).catch_up(SOON).await.unwrap();
     assert_eq!(all(cluster.node(1)), before);
 
-    // And so does a cluster that begins with its backup.
+    // A cluster restored from this node's backup has the same history.
     let (successor, backup) = restored(cluster.node(1)).await;
     assert_eq!((backup.runs_finished, backup.runs_live), (7, 1));
     assert_eq!(all(successor.node(0)), before);
@@ -71,9 +71,9 @@ async fn restart_begins_at_the_snapshot() {
     assert!(cluster.node(0).status().purged_index > 0);
 }
 
-/// What is since the last snapshot is gone through at each start.
+/// Entries after the last snapshot are replayed at every start, so an early snapshot helps.
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshot_is_taken_early_in_a_quiet_moment() {
+async fn idle_node_takes_snapshot_early() {
     let cluster = Cluster::found_with(|options| options.snapshot_after_entries = 400).await;
     let node = cluster.node(0);
     let mut runs = 0;
@@ -83,11 +83,11 @@ async fn snapshot_is_taken_early_in_a_quiet_moment() {
     }
     assert_eq!(node.status().snapshot_index, 0);
     wait_for("a snapshot", || (node.status().snapshot_index > 100).then_some(())).await;
-    assert_eq!(node.status().purged_index, 0, "there is as much to look back over as before");
+    assert_eq!(node.status().purged_index, 0, "an early snapshot does not shorten the log");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_snapshot_is_passed_over_for_the_one_before() {
+async fn corrupt_snapshot_falls_back_to_previous_one() {
     let mut cluster = Cluster::found_with(snapshots_often).await;
     purge_log(cluster.node(0)).await;
     let hash = cluster.node(0).with_state(quorate_model::State::hash);
@@ -108,13 +108,13 @@ async fn damaged_snapshot_is_passed_over_for_the_one_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_history_is_refilled_by_another_node() {
+async fn lost_history_is_repaired_from_peer() {
     assert_refilled(|history| std::fs::remove_dir_all(history).unwrap()).await;
 }
 
-/// Bits that flipped all over its files, whatever its store makes of them.
+/// Flips bits throughout the files. Repair must work however the store reacts to that.
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_history_is_set_aside_and_refilled_by_another_node() {
+async fn corrupt_history_is_moved_aside_and_repaired_from_peer() {
     assert_refilled(|history| {
         for file in files(history).iter().filter(|file| file.is_file()) {
             let mut bytes = std::fs::read(file).unwrap();
@@ -125,8 +125,9 @@ async fn damaged_history_is_set_aside_and_refilled_by_another_node() {
     .await;
 }
 
-/// Harms the history of one of two nodes: what is left of it is set aside, and the node gets it back.
-async fn assert_refilled(harm: impl FnOnce(&Path)) {
+/// Damages the history of one of two nodes. Asserts that the remains are moved aside and that the
+/// node recovers its history.
+async fn assert_refilled(corrupt: impl FnOnce(&Path)) {
     let mut cluster = Cluster::found_with(snapshots_often).await;
     cluster.join(1).await;
     cluster.wait_for_voters(2).await;
@@ -137,7 +138,7 @@ async fn assert_refilled(harm: impl FnOnce(&Path)) {
     assert_eq!(before.len(), runs.len());
 
     cluster.stop(1).await;
-    harm(&cluster.path(1).join("history"));
+    corrupt(&cluster.path(1).join("history"));
     cluster.restart(1).await;
     let is_refilled = || (all(cluster.node(1)) == before).then_some(());
     wait_for("history", is_refilled).await;
@@ -145,9 +146,9 @@ async fn assert_refilled(harm: impl FnOnce(&Path)) {
     assert_eq!(files(&cluster.path(1)).iter().filter(is_history).count(), 2);
 }
 
-/// What one that has lost runs itself has left is not all that there is.
+/// A peer that has lost runs itself must not count as a complete source.
 #[tokio::test(flavor = "multi_thread")]
-async fn two_that_have_lost_their_history_get_it_from_the_third() {
+async fn two_nodes_repair_lost_history_from_the_third() {
     let mut cluster = Cluster::of_three_with(snapshots_often).await;
     finish_runs(cluster.node(0), 5).await;
     for node in cluster.nodes() {
@@ -170,61 +171,65 @@ async fn two_that_have_lost_their_history_get_it_from_the_third() {
     }
 }
 
-/// Nor may it wait until it has them back: the node that needs the snapshot may be its quorum.
+/// The leader also cannot wait for its own repair, because it may need the snapshot's receiver for
+/// a quorum.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_has_lost_its_history_does_not_spread_the_loss_by_a_snapshot() {
+async fn leader_with_lost_history_does_not_spread_the_loss() {
     let mut cluster = Cluster::of_three_with(snapshots_often).await;
-    let (bereft, behind, whole) = (0, 1, 2);
-    finish_runs(cluster.node(bereft), 3).await;
+    let (emptied, behind, intact) = (0, 1, 2);
+    finish_runs(cluster.node(emptied), 3).await;
     wait_for("the first runs", || (all(cluster.node(behind)).len() == 3).then_some(())).await;
     cluster.stop(behind).await;
-    finish_runs(cluster.node(bereft), 2).await;
-    let last = cluster.node(bereft).catch_up(SOON).await.unwrap();
-    while cluster.node(bereft).status().purged_index < last.0 {
-        purge_log(cluster.node(bereft)).await;
+    finish_runs(cluster.node(emptied), 2).await;
+    let last = cluster.node(emptied).catch_up(SOON).await.unwrap();
+    while cluster.node(emptied).status().purged_index < last.0 {
+        purge_log(cluster.node(emptied)).await;
     }
-    let before = all(cluster.node(bereft));
-    cluster.kill(whole);
-    cluster.kill(bereft);
-    std::fs::remove_dir_all(cluster.path(bereft).join("history")).unwrap();
+    let before = all(cluster.node(emptied));
+    cluster.kill(intact);
+    cluster.kill(emptied);
+    std::fs::remove_dir_all(cluster.path(emptied).join("history")).unwrap();
 
-    cluster.restart(bereft).await;
+    cluster.restart(emptied).await;
     cluster.restart(behind).await;
     cluster.node(behind).catch_up(SOON).await.unwrap();
-    assert_eq!(all(cluster.node(behind)).len(), 3, "it keeps what it had");
-    wait_for("what is left", || (all(cluster.node(bereft)).len() == 3).then_some(())).await;
-    let backup = cluster.node(bereft).backup(None, SOON).await;
-    assert!(matches!(backup, Err(PastError::Refilling)), "nor by a backup: {backup:?}");
-    cluster.restart(whole).await;
-    wait_for("all of it", || cluster.nodes().all(|node| all(node) == before).then_some(())).await;
+    assert_eq!(all(cluster.node(behind)).len(), 3, "the follower keeps its runs");
+    wait_for("partial repair", || (all(cluster.node(emptied)).len() == 3).then_some(())).await;
+    let backup = cluster.node(emptied).backup(None, SOON).await;
+    assert!(
+        matches!(backup, Err(PastError::Refilling)),
+        "backups are refused during repair: {backup:?}"
+    );
+    cluster.restart(intact).await;
+    wait_for("full repair", || cluster.nodes().all(|node| all(node) == before).then_some(())).await;
 }
 
-/// It would send it for ever, and no node that needs one could come back.
+/// Otherwise it would resend the snapshot forever, and no node that needs one could catch up.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_snapshot_is_damaged_stops_once_it_is_to_send_it() {
+async fn leader_stops_when_sending_corrupt_snapshot() {
     let mut cluster = Cluster::of_three_with(snapshots_often).await;
     let leader = cluster.leader().await;
-    let away = (leader + 1) % 3;
-    cluster.stop(away).await;
+    let lagging = (leader + 1) % 3;
+    cluster.stop(lagging).await;
     purge_log(cluster.node(leader)).await;
     for file in files(&cluster.path(leader).join("snapshots")) {
         damage(&file);
     }
-    cluster.restart(away).await;
-    let said = tokio::time::timeout(SOON, cluster.node(leader).stopped()).await.unwrap();
-    assert!(said.contains("reading a snapshot failed"), "{said}");
-    // The third has one of its own.
-    cluster.node(away).catch_up(SOON).await.unwrap();
-    // What it had in memory was sound, and is not lost.
+    cluster.restart(lagging).await;
+    let reason = tokio::time::timeout(SOON, cluster.node(leader).stopped()).await.unwrap();
+    assert!(reason.contains("reading a snapshot failed"), "{reason}");
+    // The third node has its own snapshot to send.
+    cluster.node(lagging).catch_up(SOON).await.unwrap();
+    // The old leader's in-memory state was valid and is not lost.
     cluster.kill(leader);
     cluster.restart(leader).await;
     let index = cluster.node(leader).catch_up(SOON).await.unwrap();
     cluster.assert_equal_at(index).await;
 }
 
-/// It would be sent for ever, and nobody would know why the node stays behind.
+/// Otherwise the leader would resend it forever, with no sign of why the node lags.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_cannot_write_the_snapshot_that_it_is_sent_stops() {
+async fn node_stops_when_it_cannot_write_received_snapshot() {
     let mut cluster = Cluster::of_three_with(snapshots_often).await;
     cluster.stop(2).await;
     for number in [0, 1] {
@@ -238,38 +243,38 @@ async fn a_node_that_cannot_write_the_snapshot_that_it_is_sent_stops() {
     for number in [0, 1] {
         cluster.restart(number).await;
     }
-    let said = tokio::time::timeout(SOON, cluster.node(2).stopped()).await.unwrap();
-    assert!(said.contains("writing a received snapshot failed"), "{said}");
+    let reason = tokio::time::timeout(SOON, cluster.node(2).stopped()).await.unwrap();
+    assert!(reason.contains("writing a received snapshot failed"), "{reason}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_lists_by_workflow_end_and_page() {
+async fn history_filters_by_workflow_and_result_and_paginates() {
     let cluster = Cluster::found().await;
     let node = cluster.node(0);
-    let (around, within) = (run_id(500), run_id(501));
-    run_for_items(node, around, within).await;
+    let (parent, child) = (run_id(500), run_id(501));
+    run_for_items(node, parent, child).await;
     let runs = finish_runs(node, 9).await;
     let list = |query: HistoryQuery| -> Vec<RunId> {
         node.history().list(&query).unwrap().iter().map(|retired| retired.id).collect()
     };
 
-    // A run that a task waited for is there for who asks, and is forgotten with the one around it.
+    // An awaited child run is listed only on request, and is pruned with its parent.
     let of_one =
         HistoryQuery { workflows: vec!["around".into()], limit: 100, ..HistoryQuery::default() };
-    assert_eq!(list(of_one.clone()), [around]);
-    assert_eq!(list(HistoryQuery { children: true, ..of_one }), [within, around]);
+    assert_eq!(list(of_one.clone()), [parent]);
+    assert_eq!(list(HistoryQuery { children: true, ..of_one }), [child, parent]);
     assert_eq!(
         list(HistoryQuery { children: true, limit: 100, ..HistoryQuery::default() }).len(),
         11
     );
     let finished = node.history().finished().unwrap();
-    assert!(finished.iter().all(|finished| finished.run != within));
-    let from_within = |max| node.history().from_within(&[around, runs[0]], max).unwrap();
-    assert_eq!(from_within(1), [within]);
-    assert_eq!(from_within(2), [within, around]);
-    assert_eq!(from_within(9), [within, around, runs[0]]);
-    propose(node, Command::PruneHistory(PruneHistory { runs: vec![around] }).into()).await;
-    assert_eq!(node.history().get(within).unwrap(), None);
+    assert!(finished.iter().all(|finished| finished.run != child));
+    let from_within = |max| node.history().from_within(&[parent, runs[0]], max).unwrap();
+    assert_eq!(from_within(1), [child]);
+    assert_eq!(from_within(2), [child, parent]);
+    assert_eq!(from_within(9), [child, parent, runs[0]]);
+    propose(node, Command::PruneHistory(PruneHistory { runs: vec![parent] }).into()).await;
+    assert_eq!(node.history().get(child).unwrap(), None);
     let newest: Vec<RunId> = runs.iter().rev().copied().collect();
     assert_eq!(list(HistoryQuery { limit: 100, ..HistoryQuery::default() }), newest);
 
@@ -292,7 +297,7 @@ async fn history_lists_by_workflow_end_and_page() {
     }
     assert_eq!(paged, newest);
 
-    // Every third run is of one workflow.
+    // The runs alternate among three workflows.
     let workflows = vec!["w0".to_owned(), "w2".to_owned(), "none".to_owned()];
     let of_two: Vec<RunId> = newest.iter().copied().filter(|id| id.0.as_u128() % 3 != 1).collect();
     let query = |ends| HistoryQuery {
@@ -307,21 +312,21 @@ async fn history_lists_by_workflow_end_and_page() {
     assert_eq!(list(HistoryQuery { workflows: vec![], ..query(vec![RunEnd::Cancelled]) }), newest);
 }
 
-/// Has a run end with a task that is done for each of two items, and the run that does that.
-async fn run_for_items(node: &Node, around: RunId, within: RunId) {
+/// Completes a run with a `for_each` task over two items, and its child run.
+async fn run_for_items(node: &Node, parent: RunId, child: RunId) {
     let (items, name) = (vec![Json::new(&1.into()); 2], "item".parse().unwrap());
     let for_each = ForEach { items: Json::list(&items), name, parallel: None, fail_fast: false };
     let task = TaskDefinition::new("a".parse().unwrap(), Action::Noop);
     let task = TaskDefinition { for_each: Some(for_each), ..task };
     let definition = Definition { tasks: vec![task], ..Definition::default() };
     let source = WorkflowSource::Inline { name: "around".parse().unwrap(), definition };
-    propose(node, Command::StartRun(Box::new(StartRun::new(around, source))).into()).await;
-    let (task, attempt, work) = (TaskId::new(around, 0), Attempt(1), ChildWork::Items(items));
-    let start = StartChild { task, attempt, run: within, work };
+    propose(node, Command::StartRun(Box::new(StartRun::new(parent, source))).into()).await;
+    let (task, attempt, work) = (TaskId::new(parent, 0), Attempt(1), ChildWork::Items(items));
+    let start = StartChild { task, attempt, run: child, work };
     propose(node, Command::StartChild(start).into()).await;
 }
 
-/// Has runs end and leave the live state.
+/// Starts and cancels runs, and waits until they are archived.
 async fn finish_runs(node: &Node, count: u128) -> Vec<RunId> {
     let before = all(node).len() as u128;
     let runs: Vec<RunId> = (before..before + count).map(run_id).collect();
@@ -336,12 +341,12 @@ async fn finish_runs(node: &Node, count: u128) -> Vec<RunId> {
         if node.with_state(|state| state.runs().is_empty()) {
             return runs;
         }
-        assert!(tokio::time::Instant::now() < deadline, "runs are not retired");
+        assert!(tokio::time::Instant::now() < deadline, "runs were not archived");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 
-/// Proposes until two snapshots were taken and the log begins at the first.
+/// Proposes until a snapshot lets the log be purged further.
 async fn purge_log(node: &Node) {
     let purged = node.status().purged_index;
     for number in 0..2_000 {

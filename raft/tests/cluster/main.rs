@@ -1,7 +1,7 @@
-//! Nodes of one cluster in one process: real sockets on the loopback, real files in temporary
-//! directories. Each node has a runtime of its own, so that it can be killed.
+//! Multi-node tests in one process, with real loopback sockets and real files in temporary
+//! directories. Each node has its own runtime, so that it can be killed.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod failures;
 mod harness;

@@ -1,4 +1,4 @@
-//! Nodes that come and go for good.
+//! Membership changes: adding and removing nodes.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use quorate_raft::{ProposeError, Start};
 use crate::harness::{Cluster, SOON, has_workflow, propose, put, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_gets_an_id_that_none_had() {
+async fn node_ids_are_unique() {
     let mut cluster = Cluster::of_three().await;
     cluster.join(3).await;
     cluster.wait_for_voters(4).await;
@@ -40,7 +40,7 @@ async fn dead_node_is_replaced() {
     assert!(has_workflow(cluster.node(3), "before"));
 }
 
-/// Nothing would be committed after it, not even the removal.
+/// Nothing could be committed afterwards, not even the removal itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_that_leaves_no_quorum_is_refused() {
     let mut cluster = Cluster::of_three().await;
@@ -76,40 +76,40 @@ async fn leader_can_be_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_node_is_told_and_stops() {
+async fn removed_node_is_notified_and_stops() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let (follower, last) = ((leader + 1) % 3, (leader + 2) % 3);
-    // The leader as well, though nobody sends it the entry that removes it.
+    // This includes the leader, although no node sends it the entry that removes it.
     for removed in [follower, leader] {
         let id = cluster.node(removed).id();
         cluster.node(last).remove(id, SOON).await.unwrap();
-        assert_hears_that_it_was_removed(&cluster, removed).await;
+        assert_stops_as_removed(&cluster, removed).await;
     }
     propose(cluster.node(last), put("after")).await;
 
-    // It is told again at each start.
+    // The node is notified again at every start.
     cluster.kill(follower);
     cluster.restart(follower).await;
-    assert_hears_that_it_was_removed(&cluster, follower).await;
+    assert_stops_as_removed(&cluster, follower).await;
 }
 
-async fn assert_hears_that_it_was_removed(cluster: &Cluster, number: usize) {
+async fn assert_stops_as_removed(cluster: &Cluster, number: usize) {
     let stopped = tokio::time::timeout(SOON, cluster.node(number).stopped()).await;
     let reason = stopped.expect("it stops by itself");
     assert!(reason.contains("was permanently removed") && reason.contains("--join"), "{reason}");
 }
 
-/// A member that is behind does not know of the newest, and must not send them away.
+/// A lagging member does not know the newest nodes, and must not report them as removed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_node_is_not_taken_for_a_removed_one() {
+async fn new_node_is_not_mistaken_for_removed_one() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let behind = (leader + 1) % 3;
     cluster.kill(behind);
     cluster.join(3).await;
     cluster.wait_for_voters(4).await;
-    // Only these two and the one that is behind are left: they need it.
+    // Only two nodes and the lagging one are left, so the quorum needs the lagging one.
     cluster.kill(leader);
     cluster.restart(behind).await;
     let committed = propose(cluster.node(3), put("after")).await;
@@ -119,7 +119,7 @@ async fn a_new_node_is_not_taken_for_a_removed_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_announced_is_given_its_id_once() {
     let mut cluster = Cluster::found().await;
-    // Whoever announces it does not know whether it will want a vote.
+    // The announcer does not know whether the node will want to be a voter.
     let address = cluster.reserve(1).await;
     let announced = cluster.node(0).announce(&address, true, SOON).await.unwrap();
     cluster.join(1).await;
@@ -127,7 +127,7 @@ async fn a_node_that_was_announced_is_given_its_id_once() {
     cluster.wait_for_voters(2).await;
     assert_eq!(cluster.node(0).status().members.len(), 2);
 
-    // It asks again, as one whose disk was lost before anybody heard of it.
+    // A second join request, as from a node that lost its disk before contacting any peer.
     let address = cluster.reserve(2).await;
     let announced = cluster.node(0).announce(&address, true, SOON).await.unwrap();
     let ask = || async { ask_to_join(&address, cluster.address(0)).await };
@@ -149,7 +149,7 @@ async fn a_cluster_grows_to_five_and_shrinks_to_one() {
         let index = propose(cluster.node(number), put(&format!("with-{number}"))).await.index;
         cluster.assert_equal_at(index).await;
     }
-    // The founder goes first, whoever leads.
+    // Remove the founder first, regardless of which node is the leader.
     for number in 0..4 {
         let id = cluster.node(number).id();
         cluster.node(4).remove(id, SOON).await.unwrap();
@@ -161,7 +161,7 @@ async fn a_cluster_grows_to_five_and_shrinks_to_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn last_voter_stays() {
+async fn last_voter_cannot_be_removed() {
     let cluster = Cluster::found().await;
     let node = cluster.node(0);
     let refused = node.remove(node.id(), SOON).await;
@@ -171,29 +171,29 @@ async fn last_voter_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wish_to_vote_outlives_the_leader_that_heard_it() {
+async fn pending_promotion_survives_leader_change() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
-    // It joins on paper, and does not start yet: it stays a learner.
+    // The node is announced but never started, so it stays a learner.
     let address = "127.0.0.1:1".to_owned();
     let joined = cluster.node(leader).announce(&address, true, SOON).await.unwrap();
     cluster.stop(leader).await;
-    let heir = cluster.leader().await;
-    let members = cluster.node(heir).status().members;
+    let new_leader = cluster.leader().await;
+    let members = cluster.node(new_leader).status().members;
     let learner = members.iter().find(|member| member.id == joined.node).unwrap();
     assert!(learner.wants_vote && !learner.voter);
 
-    // At the same address a new one takes its place.
-    let again = cluster.node(heir).announce(&address, false, SOON).await.unwrap();
+    // A new node at the same address replaces it.
+    let again = cluster.node(new_leader).announce(&address, false, SOON).await.unwrap();
     assert_ne!(again.node, joined.node);
-    let members = cluster.node(heir).status().members;
-    let there: Vec<u64> =
+    let members = cluster.node(new_leader).status().members;
+    let at_address: Vec<u64> =
         members.iter().filter(|member| member.address == address).map(|member| member.id).collect();
-    assert_eq!(there, [again.node]);
+    assert_eq!(at_address, [again.node]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn directory_of_a_node_takes_no_other() {
+async fn existing_data_directory_refuses_join_and_bootstrap() {
     let mut cluster = Cluster::found().await;
     let joined = cluster.node(0).announce("127.0.0.1:1", false, SOON).await.unwrap();
     cluster.stop(0).await;

@@ -1,4 +1,4 @@
-//! What is refused, and does no harm.
+//! Foreign nodes, malformed input and overload are rejected without harming the node.
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ async fn node_of_another_cluster_is_refused() {
     let other = ClusterId::random().unwrap();
     for service in [Service::Raft, Service::Forward, Service::Worker] {
         let refused = codec::connect(&address, other, service, SOON).await;
-        let its_own = cluster.node(0).cluster();
+        let expected = cluster.node(0).cluster();
         let Err(FrameError::OtherCluster { asked, asker }) = refused else { panic!("{refused:?}") };
-        assert_eq!((asked, asker), (its_own, other));
+        assert_eq!((asked, asker), (expected, other));
     }
     let newcomer = codec::connect(&address, ClusterId::NONE, Service::Raft, SOON).await;
     let is_refused = matches!(newcomer, Err(FrameError::OtherCluster { .. }));
@@ -36,14 +36,14 @@ async fn garbage_on_the_port_does_no_harm() {
     let wrong_checksum = [&codec::MAGIC[..], &3_u32.to_le_bytes(), &[1, 2, 3, 4, 5, 6, 7]].concat();
     for garbage in [vec![0; 100_000], vec![b'x'; 7], claims_4_gib, wrong_checksum] {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        // The node may have hung up before all is written.
+        // The node may disconnect before the write completes.
         let _ = stream.write_all(&garbage).await;
         let _ = stream.shutdown().await;
         let mut answer = Vec::new();
         let read = tokio::time::timeout(SOON, stream.read_to_end(&mut answer)).await;
         assert!(read.is_ok(), "the connection is closed");
     }
-    // After a hello, too.
+    // Also send garbage after a valid handshake.
     for service in [Service::Raft, Service::Forward] {
         let cluster_id = cluster.node(0).cluster();
         let connection = codec::connect(&address.to_string(), cluster_id, service, SOON).await;
@@ -56,11 +56,11 @@ async fn garbage_on_the_port_does_no_harm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reports_pass_when_the_queue_is_full() {
+async fn task_reports_bypass_overload_shedding() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
-    // Without a quorum nothing is answered, so all that comes stays in the queue.
+    // Without a quorum nothing commits, so every proposal stays queued.
     others.into_iter().for_each(|other| cluster.kill(other));
     let node = cluster.node(leader).clone();
     let deadline = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! One node by itself.
+//! A single-node cluster.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorate_raft::ProposeError;
 use crate::harness::{Cluster, SOON, has_workflow, propose, put, put_keyed, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keeps_everything_over_a_restart() {
+async fn state_survives_restart() {
     let mut cluster = Cluster::found().await;
     let (id, name) = (cluster.node(0).id(), cluster.node(0).cluster());
     let committed = propose(cluster.node(0), put("a")).await;
@@ -26,7 +26,7 @@ async fn keeps_everything_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keeps_what_was_acknowledged_when_killed() {
+async fn acknowledged_writes_survive_kill() {
     let mut cluster = Cluster::found().await;
     for round in 0..3 {
         propose(cluster.node(0), put(&format!("w{round}"))).await;
@@ -40,24 +40,24 @@ async fn keeps_what_was_acknowledged_when_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tells_who_leads_and_in_which_term() {
+async fn reports_leader_and_rejects_wrong_term() {
     let cluster = Cluster::found().await;
     let node = cluster.node(0);
-    let known = node.leadership().borrow().clone();
-    assert_eq!(known.leader, Some((node.id(), cluster.address(0).to_string())));
+    let current = node.leadership().borrow().clone();
+    assert_eq!(current.leader, Some((node.id(), cluster.address(0).to_string())));
 
-    node.confirm_leadership(known.term, SOON).await.unwrap();
-    let done = node.propose_as(known.term, &[put("a"), put("b")], SOON).await.unwrap();
+    node.confirm_leadership(current.term, SOON).await.unwrap();
+    let done = node.propose_as(current.term, &[put("a"), put("b")], SOON).await.unwrap();
     assert_eq!(done.len(), 2);
     assert_eq!(done[0].index, done[1].index, "proposed together, in one entry");
-    let deposed = node.propose_as(known.term + 1, &[put("c")], SOON).await;
+    let deposed = node.propose_as(current.term + 1, &[put("c")], SOON).await;
     assert!(matches!(deposed, Err(ProposeError::NoLeader { .. })), "{deposed:?}");
-    let deposed = node.confirm_leadership(known.term + 1, SOON).await;
+    let deposed = node.confirm_leadership(current.term + 1, SOON).await;
     assert!(matches!(deposed, Err(ProposeError::NoLeader { .. })), "{deposed:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_what_arrives_together() {
+async fn batches_concurrent_proposals() {
     let cluster = Cluster::found().await;
     let node = cluster.node(0);
     let before = node.status().proposals.entries;
@@ -76,7 +76,7 @@ async fn groups_what_arrives_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repeats_the_answer_to_a_repeated_request() {
+async fn replays_response_for_repeated_idempotency_key() {
     let cluster = Cluster::found().await;
     let node = cluster.node(0);
     let first = propose(node, put_keyed("a", "k")).await;
@@ -86,7 +86,7 @@ async fn repeats_the_answer_to_a_repeated_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn says_that_it_stops() {
+async fn shutdown_reports_reason_and_rejects_proposals() {
     let cluster = Cluster::found().await;
     let node = cluster.node(0).clone();
     let stopped = tokio::spawn({

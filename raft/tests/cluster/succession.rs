@@ -1,4 +1,4 @@
-//! Clusters that go on from where another stood, and nodes that go on elsewhere.
+//! Restore from backup, recovery after quorum loss, and address changes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +20,7 @@ async fn backup(node: &Node) -> Vec<u8> {
     bytes
 }
 
-/// A cluster of one that begins with a backup of a node, and what is said to be in that.
+/// Restores a node's backup into a new single-node cluster. Also returns the backup's summary.
 pub(crate) async fn restored(node: &Node) -> (Cluster, Backup) {
     let mut cluster = Cluster::empty(|_| ());
     let file = cluster.path(9);
@@ -33,7 +33,7 @@ pub(crate) async fn restored(node: &Node) -> (Cluster, Backup) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_begins_with_a_backup() {
+async fn restores_new_cluster_from_backup() {
     let old = Cluster::found().await;
     let last = propose(old.node(0), put("before")).await.index;
     let (mut new, backup) = restored(old.node(0)).await;
@@ -42,14 +42,14 @@ async fn a_new_cluster_begins_with_a_backup() {
     propose(old.node(0), put("after")).await;
     assert!(has_workflow(new.node(0), "before") && !has_workflow(new.node(0), "after"));
 
-    // Neither takes the other's nodes for its own, and no number is given twice.
+    // The clusters reject each other's nodes, and log indexes are not reused.
     let address = new.address(0).to_string();
     let stranger = codec::connect(&address, old.node(0).cluster(), Service::Raft, SOON).await;
     assert!(matches!(stranger, Err(FrameError::OtherCluster { .. })), "{stranger:?}");
     let next = propose(new.node(0), put("new")).await.index;
     assert!(next.0 > 1_000_000 + last.0, "{next}");
 
-    // It is a cluster like any other.
+    // The restored cluster supports joins and restarts like any other.
     new.join(1).await;
     new.wait_for_voters(2).await;
     assert!(new.node(1).id() > next.0);
@@ -60,7 +60,7 @@ async fn a_new_cluster_begins_with_a_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restored_cluster_can_be_looked_at_before_anything_starts() {
+async fn restore_can_pause_all_workflows() {
     let old = Cluster::found().await;
     propose(old.node(0), put("nightly")).await;
     let file = old.path(9);
@@ -76,26 +76,26 @@ async fn a_restored_cluster_can_be_looked_at_before_anything_starts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_is_not_whole_begins_nothing() {
+async fn truncated_backup_is_not_restored() {
     let cluster = Cluster::found().await;
     propose(cluster.node(0), put("before")).await;
-    let sound = backup(cluster.node(0)).await;
+    let valid = backup(cluster.node(0)).await;
     let (file, dir) = (cluster.path(9), cluster.path(8));
-    for length in [0, 11, sound.len() / 2, sound.len() - 1] {
-        std::fs::write(&file, &sound[..length]).unwrap();
+    for length in [0, 11, valid.len() / 2, valid.len() - 1] {
+        std::fs::write(&file, &valid[..length]).unwrap();
         assert!(inspect(&file).is_err(), "{length} bytes");
         let refused = restore(&file, &dir, None).await;
         assert!(matches!(refused, Err(OpenError::Refused(_) | OpenError::Storage(_))));
         assert!(!quorate_raft::holds_node(&dir));
     }
-    std::fs::write(&file, &sound).unwrap();
+    std::fs::write(&file, &valid).unwrap();
     let taken = restore(&file, &cluster.path(0), None).await;
     assert!(matches!(taken, Err(OpenError::NotHere(_))), "{taken:?}");
     restore(&file, &dir, None).await.unwrap();
 }
 
-/// What a node has left that was stopped: it lets go of its files a moment later.
-async fn left_by(dir: &Path) -> Remains {
+/// Inspects the data of a stopped node, retrying until the node has released its files.
+async fn local_data(dir: &Path) -> Remains {
     let deadline = Instant::now() + SOON;
     loop {
         match remains(dir).await {
@@ -107,21 +107,21 @@ async fn left_by(dir: &Path) -> Remains {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_survivor_goes_on_alone_with_all_it_has() {
+async fn sole_survivor_recovers_with_its_whole_log() {
     let mut cluster = Cluster::of_three().await;
     let survivor = cluster.leader().await;
     propose(cluster.node(survivor), put("acknowledged")).await;
     let running = remains(&cluster.path(survivor)).await;
     assert!(matches!(running, Err(OpenError::NotHere(_))), "{running:?}");
     (0..3).filter(|&number| number != survivor).for_each(|number| cluster.kill(number));
-    // It writes that down before it can know that nobody else will.
+    // The leader appends this entry before it learns that it has lost its quorum.
     let request = put("in-doubt");
     let unknown = cluster.node(survivor).propose(request, Duration::from_millis(500)).await;
     assert_eq!(unknown.unwrap_err(), ProposeError::Unknown);
     let old = cluster.node(survivor).cluster();
     cluster.stop(survivor).await;
 
-    let found = left_by(&cluster.path(survivor)).await;
+    let found = local_data(&cluster.path(survivor)).await;
     assert!(found.cluster == old && found.last > found.committed, "{found:?}");
     let (successor, aside) = recover(&cluster.path(survivor)).await.unwrap();
     assert!(successor.cluster != old && successor.knows == found.last, "{successor:?}");
@@ -137,7 +137,7 @@ async fn one_survivor_goes_on_alone_with_all_it_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_move_one_after_the_other_are_found_again() {
+async fn nodes_can_change_address_one_at_a_time() {
     let mut cluster = Cluster::of_three().await;
     for number in 0..3 {
         cluster.relocate(number).await;
@@ -152,7 +152,7 @@ async fn nodes_that_move_one_after_the_other_are_found_again() {
     }
     let index = propose(cluster.node(0), put("after")).await.index;
     cluster.assert_equal_at(index).await;
-    // Each of them counts.
+    // The relocated nodes still count towards the quorum.
     let leader = cluster.leader().await;
     cluster.kill((leader + 1) % 3);
     propose(cluster.node(leader), put("with-two")).await;

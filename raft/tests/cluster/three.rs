@@ -1,4 +1,4 @@
-//! Three voters, all well.
+//! A healthy cluster of three voters.
 
 use quorate_model::Command;
 use quorate_raft::{ProposeError, REQUEST_BYTES_MAX};
@@ -8,7 +8,7 @@ use crate::harness::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn takes_proposals_on_every_node() {
+async fn accepts_proposals_on_every_node() {
     let cluster = Cluster::of_three().await;
     for number in 0..3 {
         let name = format!("w{number}");
@@ -16,12 +16,12 @@ async fn takes_proposals_on_every_node() {
         assert!(has_workflow(cluster.node(number), &name), "a node reads what it wrote");
         cluster.assert_equal_at(committed.index).await;
     }
-    let wishes = cluster.node(0).status().members.iter().all(|member| member.wants_vote);
-    assert!(wishes);
+    let all_want_vote = cluster.node(0).status().members.iter().all(|member| member.wants_vote);
+    assert!(all_want_vote);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shows_on_a_follower_what_the_leader_wrote() {
+async fn follower_reads_are_linearizable() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     for round in 0..50 {
@@ -34,7 +34,7 @@ async fn shows_on_a_follower_what_the_leader_wrote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn applies_a_keyed_request_once_whoever_is_asked() {
+async fn idempotency_key_applies_across_nodes() {
     let cluster = Cluster::of_three().await;
     let mut replayed = Vec::new();
     for number in 0..3 {
@@ -44,7 +44,7 @@ async fn applies_a_keyed_request_once_whoever_is_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hands_leadership_over_and_goes_on() {
+async fn accepts_writes_after_leadership_transfer() {
     let cluster = Cluster::of_three().await;
     for to in [1, 2, 0] {
         let id = cluster.node(to).id();
@@ -53,8 +53,8 @@ async fn hands_leadership_over_and_goes_on() {
         wait_for("new leader", leads).await;
         propose(cluster.node(0), put(&format!("w{to}"))).await;
     }
-    let nobody = cluster.node(0).transfer_leadership(Some(99), SOON).await;
-    assert_eq!(nobody, Err(ProposeError::Membership("node 99 is not a voter".into())));
+    let refused = cluster.node(0).transfer_leadership(Some(99), SOON).await;
+    assert_eq!(refused, Err(ProposeError::Membership("node 99 is not a voter".into())));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! Power cuts and damage: nothing acknowledged is lost, and nothing wrong is believed.
+//! Power cuts and corruption: the log loses nothing acknowledged and accepts nothing corrupt.
 
 use std::sync::Arc;
 
@@ -9,24 +9,24 @@ use quorate_raft::wal::{OpenError, Wal, WalOptions};
 use crate::model::{Model, Step, steps};
 use crate::sim_disk::{Image, SimDisk, random};
 
-/// A few frames to a segment, and almost all reads from disk.
+/// A few frames per segment, and a cache so small that almost all reads go to disk.
 const SMALL: WalOptions = WalOptions { segment_bytes: 700, cache_bytes: 100 };
 
 fn open(disk: &SimDisk) -> Result<Wal, OpenError> {
     Wal::open(Arc::new(disk.clone()), SMALL)
 }
 
-/// What was done to a log, and when it was said to be durable.
+/// The steps applied to a log, and when they were acknowledged.
 struct History {
     disk: SimDisk,
-    /// After each step, from before the first.
+    /// The initial model, then the model after each step.
     models: Vec<Model>,
-    /// The time on the disk by which so many steps were acknowledged.
+    /// Pairs of a disk time and the number of steps acknowledged by then.
     acknowledged: Vec<(usize, usize)>,
     committed: Vec<Position>,
 }
 
-/// Takes the steps, a group of them at a time before waiting for the disk.
+/// Runs the steps, waiting for the disk after each `group` of them.
 fn run(disk: SimDisk, steps: &[Step], group: usize) -> History {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let wal = open(&disk).unwrap();
@@ -37,15 +37,15 @@ fn run(disk: SimDisk, steps: &[Step], group: usize) -> History {
         *at += group.len();
         Some((*at, group))
     }) {
-        let mut ended = Vec::new();
+        let mut acks = Vec::new();
         for step in group {
-            ended.extend(runtime.block_on(model.step(step, &wal)));
+            acks.extend(runtime.block_on(model.step(step, &wal)));
             history.models.push(model.visible());
             history.committed.extend(model.last.filter(|_| matches!(step, Step::Commit)));
             assert_eq!(Model::of(&wal), model.visible(), "before it is durable");
         }
-        for ended in ended {
-            ended.recv().unwrap().unwrap();
+        for ack in acks {
+            ack.recv().unwrap().unwrap();
         }
         history.acknowledged.push((history.disk.time(), at));
     }
@@ -60,8 +60,8 @@ impl History {
         by.map_or(0, |(_, steps)| *steps)
     }
 
-    /// Checks that a log which holds `image` knows all that had been acknowledged by `time`,
-    /// and nothing but a prefix of the steps.
+    /// Checks that the log recovered from `image` equals a prefix of the steps that includes all
+    /// those acknowledged by `time`.
     fn check(&self, image: &Image, time: usize) {
         let disk = SimDisk::new(image.clone());
         let wal = open(&disk).unwrap_or_else(|error| panic!("cut at {time}: {error}"));
@@ -77,7 +77,11 @@ impl History {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 48,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn loses_nothing_acknowledged_wherever_the_power_is_cut(
@@ -111,7 +115,7 @@ proptest! {
     }
 
     #[test]
-    fn goes_on_after_a_repair(steps in steps(5..30), seed: u64) {
+    fn accepts_writes_after_recovery(steps in steps(5..30), seed: u64) {
         let history = run(SimDisk::default(), &steps, 2);
         let mut random = random(seed);
         let time = usize::try_from(random()).unwrap() % history.disk.time();
@@ -121,8 +125,8 @@ proptest! {
             let wal = open(&disk).unwrap();
             let mut model = Model::of(&wal);
             for step in [Step::Append(vec![9, 90, 9]), Step::Vote, Step::Append(vec![300])] {
-                if let Some(ended) = runtime.block_on(model.step(&step, &wal)) {
-                    ended.recv().unwrap().unwrap();
+                if let Some(ack) = runtime.block_on(model.step(&step, &wal)) {
+                    ack.recv().unwrap().unwrap();
                 }
             }
             drop(wal);
@@ -131,8 +135,8 @@ proptest! {
     }
 }
 
-/// Some of everything, over several segments, with an entry at the end.
-fn well_used() -> History {
+/// A mix of all operations that spans several segments and ends with an entry.
+fn mixed_workload() -> History {
     let mut steps = vec![Step::Vote];
     for _ in 0..6 {
         steps.extend([
@@ -150,14 +154,14 @@ fn well_used() -> History {
 }
 
 #[test]
-fn takes_the_last_frame_whole_or_not_at_all() {
-    let history = well_used();
+fn last_frame_is_recovered_atomically() {
+    let history = mixed_workload();
     let [.., before, after] = history.models.as_slice() else { panic!("there are many steps") };
     let image = history.disk.image();
     let (name, bytes) = image.last_key_value().unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     let whole = end.next_multiple_of(8);
-    // The frame of the last entry: its head, its record of 107 bytes, and padding.
+    // The last entry's frame: a header, a record of 107 bytes, and padding.
     let start = whole - (16_usize + 107).next_multiple_of(8);
     for cut in start..=whole {
         for filled in [false, true] {
@@ -175,7 +179,7 @@ fn takes_the_last_frame_whole_or_not_at_all() {
 
 #[test]
 fn repairs_or_refuses_every_flipped_bit() {
-    let history = well_used();
+    let history = mixed_workload();
     let [.., before, after] = history.models.as_slice() else { panic!("there are many steps") };
     let image = history.disk.image();
     let (last, bytes) = image.last_key_value().unwrap();
@@ -207,7 +211,7 @@ fn repairs_or_refuses_every_flipped_bit() {
 
 #[test]
 fn refuses_a_log_with_a_segment_missing() {
-    let image = well_used().disk.image();
+    let image = mixed_workload().disk.image();
     assert!(image.len() >= 3, "there are several segments");
     for name in image.keys().rev().skip(1) {
         let mut image = image.clone();
@@ -219,8 +223,8 @@ fn refuses_a_log_with_a_segment_missing() {
 }
 
 #[test]
-fn refuses_segments_that_changed_places() {
-    let image = well_used().disk.image();
+fn refuses_segment_under_wrong_name() {
+    let image = mixed_workload().disk.image();
     let names: Vec<_> = image.keys().cloned().collect();
     let mut swapped = image.clone();
     swapped.insert(names[0].clone(), image[&names[1]].clone());

@@ -1,4 +1,4 @@
-//! A disk that fails, and one that is full: what is acknowledged after it, and what is lost.
+//! Tests what the log acknowledges and preserves on a failing or full disk.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -9,17 +9,17 @@ use quorate_raft::wal::{OpenError, Wal, WalError, WalOptions};
 use crate::model::{Model, Step};
 use crate::sim_disk::{SimDisk, random};
 
-/// A few frames to a segment: it is made, ended and deleted all the time.
+/// A few frames per segment, so that segments are constantly created, sealed and deleted.
 const SMALL: WalOptions = WalOptions { segment_bytes: 700, cache_bytes: 100 };
 
-/// Longer than any of this takes, on the slowest machine.
+/// A generous timeout, even for the slowest machine.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 fn open(disk: &SimDisk) -> Result<Wal, OpenError> {
     Wal::open(Arc::new(disk.clone()), SMALL)
 }
 
-/// Some of everything, over several segments.
+/// A mix of all operations that spans several segments.
 fn steps() -> Vec<Step> {
     let round = [
         Step::Vote,
@@ -33,24 +33,24 @@ fn steps() -> Vec<Step> {
     round.iter().cycle().take(6 * round.len()).cloned().collect()
 }
 
-/// What became of some steps.
+/// The outcome of running a sequence of steps.
 struct Run {
-    /// After each step, from before the first.
+    /// The initial model, then the model after each step.
     models: Vec<Model>,
-    /// How many steps were acknowledged, and with them all before.
+    /// The length of the acknowledged prefix of the steps.
     acknowledged: usize,
-    /// Whether a step was not.
+    /// Whether a step failed.
     has_failed: bool,
 }
 
-/// Takes the steps one after the other, until the log fails.
+/// Runs the steps in order until the log fails.
 fn run(wal: &Wal, mut model: Model, steps: &[Step]) -> Run {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let mut run = Run { models: vec![model.visible()], acknowledged: 0, has_failed: false };
     for (at, step) in steps.iter().enumerate() {
-        let ended = runtime.block_on(model.step(step, wal));
+        let ack = runtime.block_on(model.step(step, wal));
         run.models.push(model.visible());
-        match ended.map(|ended| ended.recv()) {
+        match ack.map(|ack| ack.recv()) {
             None => {}
             Some(Ok(Ok(()))) => run.acknowledged = at + 1,
             Some(Ok(Err(_)) | Err(_)) => {
@@ -62,7 +62,7 @@ fn run(wal: &Wal, mut model: Model, steps: &[Step]) -> Run {
     run
 }
 
-/// After a failure nothing is acknowledged, and nothing is tried.
+/// Asserts that a failed log acknowledges nothing and no longer touches the disk.
 fn assert_dead(wal: Wal, disk: &SimDisk) {
     let fatal = wal.fatal();
     assert!(fatal.borrow().is_some());
@@ -75,17 +75,17 @@ fn assert_dead(wal: Wal, disk: &SimDisk) {
         assert!(wal.save_committed(Position { term: 1, node: 1, index: 0 }).await.is_err());
     });
     drop(wal);
-    assert_eq!(disk.tries(), tries, "what has failed is not tried again, nor anything else");
+    assert_eq!(disk.tries(), tries, "no disk operation may follow a failure");
 }
 
-/// Whatever write, sync, new name or deletion fails: nothing is acknowledged from then on, and
-/// nothing that was acknowledged is lost, be the power cut at once or after the process has
-/// come back on what the operating system still had in memory.
+/// Fails each write, sync, rename and deletion in turn. Nothing is acknowledged afterwards. No
+/// acknowledged data is lost, whether power is cut at once or after the process has restarted on
+/// the page cache.
 #[test]
-fn whatever_fails_is_the_last_thing_that_is_tried_and_loses_nothing() {
-    let sound = SimDisk::default();
-    drop(run(&open(&sound).unwrap(), Model::default(), &steps()));
-    let (tries, mut failures) = (sound.tries(), 0);
+fn any_io_error_stops_writes_and_loses_nothing_acknowledged() {
+    let healthy = SimDisk::default();
+    drop(run(&open(&healthy).unwrap(), Model::default(), &steps()));
+    let (tries, mut failures) = (healthy.tries(), 0);
     assert!(tries > 100, "{tries}");
     for failing in 1..=tries {
         let disk = SimDisk::default();
@@ -93,7 +93,7 @@ fn whatever_fails_is_the_last_thing_that_is_tried_and_loses_nothing() {
         let first = match open(&disk) {
             Ok(wal) => {
                 let first = run(&wal, Model::default(), &steps());
-                // What nobody waits for may fail after the last step.
+                // A background operation may fail after the last step.
                 if first.has_failed {
                     failures += 1;
                     assert_dead(wal, &disk);
@@ -106,7 +106,7 @@ fn whatever_fails_is_the_last_thing_that_is_tried_and_loses_nothing() {
             }
             Err(error) => panic!("try {failing}: {error}"),
         };
-        assert_keeps(&disk, &first, &format!("try {failing} failed"));
+        assert_durable(&disk, &first, &format!("try {failing} failed"));
         disk.fail_try(0);
 
         let wal = open(&disk).unwrap_or_else(|error| panic!("try {failing} failed: {error}"));
@@ -114,14 +114,14 @@ fn whatever_fails_is_the_last_thing_that_is_tried_and_loses_nothing() {
         assert!(first.models[first.acknowledged..].contains(&found), "try {failing} failed");
         let second = run(&wal, found, &[Step::Append(vec![50]), Step::Vote, Step::Append(vec![9])]);
         assert_eq!((second.acknowledged, second.has_failed), (3, false), "try {failing} failed");
-        assert_keeps(&disk, &second, &format!("try {failing} failed, and the node came back"));
+        assert_durable(&disk, &second, &format!("try {failing} failed, and the node came back"));
     }
     assert!(failures > tries / 2, "{failures} of {tries} were seen by a step");
 }
 
-/// Checks that a power cut now leaves all that was acknowledged.
+/// Asserts that a power cut now preserves everything acknowledged.
 #[track_caller]
-fn assert_keeps(disk: &SimDisk, run: &Run, when: &str) {
+fn assert_durable(disk: &SimDisk, run: &Run, when: &str) {
     for image in disk.cut_at(disk.time(), &mut random(disk.time() as u64)) {
         let wal = open(&SimDisk::new(image)).unwrap_or_else(|error| panic!("{when}: {error}"));
         let found = Model::of(&wal);
@@ -129,9 +129,9 @@ fn assert_keeps(disk: &SimDisk, run: &Run, when: &str) {
     }
 }
 
-/// What the disk has spoilt since it was written is given to nobody, and the log goes on no more.
+/// An entry corrupted on disk is never returned, and the log fails.
 #[test]
-fn an_entry_that_is_damaged_under_a_log_ends_it() {
+fn reading_corrupt_entry_fails_the_log() {
     let disk = SimDisk::default();
     let wal = open(&disk).unwrap();
     let written = run(&wal, Model::default(), &[Step::Append(vec![100; 4])]);
@@ -144,7 +144,7 @@ fn an_entry_that_is_damaged_under_a_log_ends_it() {
 }
 
 #[test]
-fn a_log_without_room_waits_and_then_goes_on() {
+fn writes_wait_on_full_disk_and_then_resume() {
     let disk = SimDisk::default();
     let wal = open(&disk).unwrap();
     let before = run(&wal, Model::default(), &steps());
@@ -157,12 +157,12 @@ fn a_log_without_room_waits_and_then_goes_on() {
         waiting.extend(runtime.block_on(model.step(&Step::Append(vec![100]), &wal)));
     }
     let last = waiting.pop().unwrap();
-    // There was a little room left in the segment; beyond that nothing is acknowledged.
+    // Only the appends that fit in the segment's remaining space are acknowledged.
     let early = waiting.iter().filter(|one| matches!(one.try_recv(), Ok(Ok(())))).count();
     assert!(early < 10, "{early} of 19 in a segment of 700 bytes");
-    let silence = last.recv_timeout(Duration::from_millis(300));
-    assert_eq!(silence.unwrap_err(), mpsc::RecvTimeoutError::Timeout);
-    assert!(wal.fatal().borrow().is_none(), "a disk that is full is not broken");
+    let pending = last.recv_timeout(Duration::from_millis(300));
+    assert_eq!(pending.unwrap_err(), mpsc::RecvTimeoutError::Timeout);
+    assert!(wal.fatal().borrow().is_none(), "a full disk is not a failure");
     for image in disk.cut_at(disk.time(), &mut random(7)) {
         let found = Model::of(&open(&SimDisk::new(image)).unwrap());
         assert!(found.entries.len() < model.entries.len());
@@ -175,14 +175,14 @@ fn a_log_without_room_waits_and_then_goes_on() {
 }
 
 #[test]
-fn a_log_that_is_closed_waits_for_room_no_longer() {
+fn closing_the_log_stops_waiting_for_space() {
     let disk = SimDisk::default();
     let wal = open(&disk).unwrap();
     disk.fill(true);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let mut model = Model::default();
-    let ended = runtime.block_on(model.step(&Step::Append(vec![2000]), &wal)).unwrap();
+    let ack = runtime.block_on(model.step(&Step::Append(vec![2000]), &wal)).unwrap();
     drop(wal);
-    assert!(ended.recv().unwrap().is_err(), "it is not acknowledged");
+    assert!(ack.recv().unwrap().is_err(), "it is not acknowledged");
     assert_eq!(Model::of(&open(&disk).unwrap()).last, None);
 }

@@ -1,5 +1,5 @@
-//! F2: whatever lies where the log should be, it is read, repaired or refused, and what was read
-//! is read again the next time.
+//! F2: fuzzes log recovery. Any segment is read, repaired or rejected, and a log that opened once
+//! has the same contents when it is reopened.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use quorate_raft::wal::{OpenError, Wal, WalOptions};
 use crate::model::{Model, Step};
 use crate::sim_disk::{Image, SimDisk};
 
-/// All in one segment, and almost all reads from disk.
+/// A single segment, and a cache so small that almost all reads go to disk.
 const ONE_SEGMENT: WalOptions = WalOptions { segment_bytes: 1 << 20, cache_bytes: 100 };
 
 /// The name of the first segment.
 const FILE: &str = "0000000000000001.wal";
 
-/// Bytes of a segment before its first frame, and of a frame before its records.
+/// The sizes of the segment header and the frame header.
 const HEAD_BYTES: usize = 64;
 const FRAME_HEAD_BYTES: usize = 16;
 
@@ -24,7 +24,7 @@ fn open(disk: &SimDisk) -> Result<Wal, OpenError> {
     Wal::open(Arc::new(disk.clone()), ONE_SEGMENT)
 }
 
-/// The first byte says whether checksums are put right; the first segment follows.
+/// The first byte selects whether checksums are repaired. The rest is the first segment.
 fn read_segment(input: &[u8]) -> String {
     let Some((&mode, bytes)) = input.split_first() else { return "nothing".to_owned() };
     let mut bytes = bytes.to_vec();
@@ -44,28 +44,28 @@ fn read_segment(input: &[u8]) -> String {
     let found = model.entries.len();
     let indexes = model.entries.keys().copied();
     let first = indexes.clone().next().unwrap_or(0);
-    assert!(indexes.eq(first..first + found as u64), "entries are missing in between");
-    go_on(wal, &mut model);
-    let again = open(&disk).expect("a log that was open opens again");
-    assert_eq!(Model::of(&again), model.visible(), "it is another log the next time");
+    assert!(indexes.eq(first..first + found as u64), "the entry indexes have a gap");
+    append_and_close(wal, &mut model);
+    let again = open(&disk).expect("a recovered log reopens");
+    assert_eq!(Model::of(&again), model.visible(), "the log changed on reopening");
     if found == 0 { "an empty log".to_owned() } else { "a log with entries".to_owned() }
 }
 
-/// Takes what it finds for its own, and adds to it.
-fn go_on(wal: Wal, model: &mut Model) {
-    let is_at_the_end = model.last.is_some_and(|last| last.index > u64::MAX / 2);
-    if is_at_the_end {
+/// Appends to the recovered log and closes it.
+fn append_and_close(wal: Wal, model: &mut Model) {
+    let may_overflow = model.last.is_some_and(|last| last.index > u64::MAX / 2);
+    if may_overflow {
         return drop(wal);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     for step in [Step::Vote, Step::Append(vec![9, 300])] {
-        let ended = runtime.block_on(model.step(&step, &wal));
-        ended.expect("both are made durable").recv().unwrap().unwrap();
+        let ack = runtime.block_on(model.step(&step, &wal));
+        ack.expect("both steps are acknowledged").recv().unwrap().unwrap();
     }
     drop(wal);
 }
 
-/// Gives the head and every frame of a segment the checksums that they should have there.
+/// Repairs the checksums of a segment's header and frames.
 fn seal(bytes: &mut [u8]) {
     let Some((head, frames)) = bytes.split_at_mut_checked(HEAD_BYTES) else { return };
     let number: [u8; 8] = head[12..20].try_into().unwrap();
@@ -103,8 +103,8 @@ fn seeds() -> Vec<Vec<u8>> {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let (wal, mut model) = (open(&disk).unwrap(), Model::default());
         for step in &steps[..count] {
-            if let Some(ended) = runtime.block_on(model.step(step, &wal)) {
-                ended.recv().unwrap().unwrap();
+            if let Some(ack) = runtime.block_on(model.step(step, &wal)) {
+                ack.recv().unwrap().unwrap();
             }
         }
         drop(wal);
@@ -119,7 +119,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn no_segment_makes_the_log_panic_or_change_its_mind() {
+fn recovery_never_panics_and_is_repeatable() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/fuzz/segment");
     let demanded = &["a log with entries", "an empty log", "broken"];
     Fuzz { corpus, seeds: seeds(), demanded }.run(read_segment);

@@ -1,4 +1,4 @@
-//! A data directory that is not what the node left is refused, and says what to do.
+//! A node refuses a data directory that was altered since it stopped, and explains how to recover.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +19,7 @@ fn log_id(index: u64) -> LogId {
     LogId { leader_id: LeaderId::new(1, 1), index }
 }
 
-/// Makes a node that has written and committed `entries`, and stopped.
+/// Creates the directory of a stopped node that has written and committed `entries` entries.
 async fn node_with(entries: u64) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let identity = Identity::create(dir.path(), CLUSTER, 1).unwrap();
@@ -40,11 +40,11 @@ async fn write(mut log: LogStore, first: u64, next: u64) {
 
 /// Starts the node, as a server does.
 fn start(dir: &Path) -> Result<LogStore, OpenError> {
-    let identity = Identity::open(dir)?.expect("a node lives here");
+    let identity = Identity::open(dir)?.expect("the directory holds a node");
     LogStore::open_as(&identity, SMALL)
 }
 
-/// Starts the node and expects it to be refused for `reason`, with a way out.
+/// Asserts that starting the node fails with `reason` and with recovery advice.
 fn refused(dir: &Path, reason: &str) {
     let error = start(dir).expect_err(reason).to_string();
     assert!(error.contains(reason), "{error}");
@@ -60,7 +60,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test]
-async fn counts_its_starts_and_raises_its_floor() {
+async fn restart_increments_incarnation_and_raises_floor() {
     let dir = node_with(200).await;
     let identity = Identity::open(dir.path()).unwrap().unwrap();
     assert_eq!((identity.cluster(), identity.node()), (CLUSTER, 1));
@@ -73,18 +73,18 @@ async fn counts_its_starts_and_raises_its_floor() {
 }
 
 #[tokio::test]
-async fn raises_its_floor_while_it_runs() {
+async fn segment_rollover_raises_floor() {
     let dir = tempfile::tempdir().unwrap();
     let identity = Identity::create(dir.path(), CLUSTER, 1).unwrap();
     let log = LogStore::open_as(&identity, SMALL).unwrap();
     write(log.clone(), 0, 50).await;
     write(log.clone(), 50, 100).await;
-    let floor = identity.floor().expect("segments have ended");
+    let floor = identity.floor().expect("a segment was sealed");
     assert!((49..100).contains(&floor), "{floor}");
 }
 
 #[test]
-fn one_process_at_a_time() {
+fn directory_is_locked_by_one_process() {
     let dir = tempfile::tempdir().unwrap();
     let identity = Identity::create(dir.path(), CLUSTER, 1).unwrap();
     let log = LogStore::open_as(&identity, SMALL).unwrap();
@@ -93,7 +93,7 @@ fn one_process_at_a_time() {
     let process = format!("another process (process {}) is using", std::process::id());
     assert!(error.to_string().starts_with(&process), "{error}");
     drop(log);
-    Identity::open(dir.path()).expect("the lock goes with the log");
+    Identity::open(dir.path()).expect("dropping the log releases the lock");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_new_directory_has_no_identity() {
 }
 
 #[test]
-fn an_identity_is_made_once() {
+fn identity_cannot_be_created_twice() {
     let dir = tempfile::tempdir().unwrap();
     drop(Identity::create(dir.path(), CLUSTER, 1).unwrap());
     let error = Identity::create(dir.path(), CLUSTER, 2).unwrap_err();
@@ -112,7 +112,7 @@ fn an_identity_is_made_once() {
 }
 
 #[test]
-fn starts_again_after_a_crash_in_the_midst_of_the_first_start() {
+fn restarts_after_crash_during_first_start() {
     let dir = tempfile::tempdir().unwrap();
     drop(Identity::create(dir.path(), CLUSTER, 1).unwrap());
     let new = fs::read(dir.path().join("identity")).unwrap();
@@ -122,16 +122,16 @@ fn starts_again_after_a_crash_in_the_midst_of_the_first_start() {
 }
 
 #[tokio::test]
-async fn refuses_a_log_that_is_gone() {
+async fn refuses_missing_log() {
     let dir = node_with(3).await;
     let wal = dir.path().join("wal");
     fs::rename(&wal, dir.path().join("elsewhere")).unwrap();
     refused(dir.path(), "wal is missing or empty");
     refused(dir.path(), "wal is missing or empty");
-    assert_eq!(fs::read_dir(&wal).unwrap().count(), 0, "and it is not begun anew");
+    assert_eq!(fs::read_dir(&wal).unwrap().count(), 0, "no new log is created");
     fs::remove_dir(&wal).unwrap();
     fs::rename(dir.path().join("elsewhere"), &wal).unwrap();
-    start(dir.path()).expect("put back, it is as before");
+    start(dir.path()).expect("the node starts once the log is restored");
 }
 
 #[tokio::test]

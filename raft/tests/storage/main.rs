@@ -1,6 +1,6 @@
-//! What the durable half of the crate promises, tried against crashes and damage.
+//! Durability tests: the log and the identity file under crashes, I/O errors and corruption.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod commit;
 mod crash;

@@ -1,4 +1,4 @@
-//! What a log should hold, in a few lines, and how to do the same to both.
+//! A reference model of the log, and steps that apply to both the model and the real log.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;
@@ -8,18 +8,18 @@ use proptest::prelude::*;
 use quorate_raft::wal::record::{Ballot, Entry, EntryKind, Position};
 use quorate_raft::wal::{Wal, WalError};
 
-/// One step.
+/// An operation on the log.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// Entries with payloads of these sizes, in bytes.
+    /// Appends entries with these payload sizes in bytes.
     Append(Vec<usize>),
-    /// A vote in the next term.
+    /// Votes in the next term.
     Vote,
-    /// Drops up to so many entries from the end, but none that is purged or committed.
+    /// Removes up to this many entries from the end, except purged or committed ones.
     Truncate(u64),
-    /// Purges up to so many entries beyond the last purged, be they there or not.
+    /// Purges this many more entries, even past the end of the log.
     Purge(u64),
-    /// All there is is committed.
+    /// Commits all entries.
     Commit,
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn steps(range: std::ops::Range<usize>) -> impl Strategy<Value = Vec<
     prop::collection::vec(step, range)
 }
 
-/// A log in memory.
+/// The expected contents of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Model {
     term: u64,
@@ -46,11 +46,11 @@ pub(crate) struct Model {
     pub(crate) entries: BTreeMap<u64, Entry>,
 }
 
-/// How a step was told to be done.
+/// Receives the acknowledgement of a step.
 pub(crate) type Ended = mpsc::Receiver<Result<(), WalError>>;
 
 impl Model {
-    /// What `wal` holds.
+    /// Reads the contents of `wal`.
     pub(crate) fn of(wal: &Wal) -> Self {
         let entries = wal.read(0..u64::MAX, usize::MAX).unwrap();
         Self {
@@ -63,7 +63,7 @@ impl Model {
         }
     }
 
-    /// The same, but for what no log remembers.
+    /// This model without the fields that cannot be read back from a log.
     pub(crate) fn visible(&self) -> Self {
         Self { term: 0, committed: 0, ..self.clone() }
     }
@@ -72,7 +72,7 @@ impl Model {
         self.last.map_or(0, |last| last.index + 1)
     }
 
-    /// The entries that `Step::Append` with these sizes means here.
+    /// The entries that `Step::Append` creates for these sizes.
     fn new_entries(&self, sizes: &[usize]) -> Vec<Entry> {
         let entry = |(index, size): (u64, &usize)| Entry {
             position: Position { term: self.term, node: 1, index },
@@ -82,10 +82,10 @@ impl Model {
         (self.next()..).zip(sizes).map(entry).collect()
     }
 
-    /// Does the step here and to `wal`, and hands out how to learn that it is durable; `None`
-    /// if nobody is told. From a log that has failed nothing is heard but that it hangs up.
+    /// Applies the step to the model and to `wal`. Returns the receiver for its acknowledgement, or
+    /// `None` if the step has none. A failed log may just disconnect the receiver.
     pub(crate) fn step(&mut self, step: &Step, wal: &Wal) -> impl Future<Output = Option<Ended>> {
-        let (sender, ended) = mpsc::channel();
+        let (sender, ack) = mpsc::channel();
         let wal = wal.clone();
         let done = move |result| sender.send(result).unwrap_or_default();
         let change = self.change(step);
@@ -96,11 +96,11 @@ impl Model {
                 Change::Truncate(after) => done(wal.truncate(after).await),
                 Change::Purge(upto) => done(wal.purge(upto).await),
                 Change::Commit(upto) => {
-                    return wal.save_committed(upto).await.is_err().then_some(ended);
+                    return wal.save_committed(upto).await.is_err().then_some(ack);
                 }
                 Change::Nothing => return None,
             }
-            Some(ended)
+            Some(ack)
         }
     }
 

@@ -1,5 +1,5 @@
-//! A disk in memory that remembers what was done to it, can be what a power cut would have
-//! left, can fail at any point, and can be full.
+//! An in-memory disk for fault injection. It records every operation, produces the images that a
+//! power cut could leave, and can fail at any operation or report that it is full.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,16 +11,16 @@ use quorate_raft::wal::disk::{Disk, DiskFile};
 /// The files of a disk, by name.
 pub(crate) type Image = BTreeMap<String, Vec<u8>>;
 
-/// What a real disk writes as one, made small so that small frames can be torn.
+/// The atomic write unit. Much smaller than a real sector, so that small frames can be torn.
 const SECTOR_BYTES: usize = 16;
 
-/// What the operating system calls a disk that is broken.
+/// The errno for an I/O error.
 const EIO: i32 = 5;
 
-/// Names a file whatever its name.
+/// Identifies a file across renames.
 type Inode = usize;
 
-/// Xorshift: a test that fails does so again.
+/// A seeded xorshift generator, so that failures are reproducible.
 pub(crate) fn random(seed: u64) -> impl FnMut() -> u64 {
     let mut state = seed | 1;
     move || {
@@ -31,19 +31,19 @@ pub(crate) fn random(seed: u64) -> impl FnMut() -> u64 {
     }
 }
 
-/// Something that was done to the disk.
+/// A recorded disk operation.
 #[derive(Clone, Debug)]
 enum Event {
     Name(NameChange),
     Write(Inode, usize, Vec<u8>),
     Truncate(Inode, usize),
     Sync(Inode),
-    /// A sync that failed. What it was for stays in memory, and nobody writes it any more.
+    /// A failed fsync. Its data stays in the page cache but is never written to disk.
     FailedSync(Inode),
     SyncDirectory,
 }
 
-/// A change of what the directory says.
+/// A change to the directory.
 #[derive(Clone, Debug)]
 enum NameChange {
     Create(String, Inode),
@@ -57,16 +57,16 @@ struct Inner {
     names: BTreeMap<String, Inode>,
     files: Vec<Arc<Mutex<Vec<u8>>>>,
     events: Vec<Event>,
-    /// Things that were tried, whether they came to something or not.
+    /// The number of operations attempted, including failed ones.
     tries: usize,
-    /// The thing with this number fails, and all after it would succeed.
+    /// The number of the one operation that fails. Later operations succeed.
     failing: Option<usize>,
     syncs: usize,
-    /// The sync with this number fails, and all after it would succeed.
+    /// The number of the one fsync that fails. Later fsyncs succeed.
     failing_sync: Option<usize>,
-    /// While set, syncs wait.
+    /// While set, fsyncs block.
     held: bool,
-    /// While set, there is room only where there is something already.
+    /// While set, files can be overwritten but cannot grow.
     full: bool,
 }
 
@@ -94,7 +94,7 @@ impl SimDisk {
         self.inner.0.lock().unwrap()
     }
 
-    /// What is on it now, as the operating system shows it.
+    /// The current contents, including unsynced data.
     pub(crate) fn image(&self) -> Image {
         let inner = self.lock();
         let file = |(name, &inode): (&String, &Inode)| {
@@ -103,22 +103,22 @@ impl SimDisk {
         inner.names.iter().map(file).collect()
     }
 
-    /// How many things have been done to it.
+    /// The number of recorded operations, used as a logical clock.
     pub(crate) fn time(&self) -> usize {
         self.lock().events.len()
     }
 
-    /// How many things have been tried.
+    /// The number of attempted operations.
     pub(crate) fn tries(&self) -> usize {
         self.lock().tries
     }
 
-    /// Has one thing fail: a write, a sync, a file made, renamed or deleted.
+    /// Fails the operation with this number: a write, sync, creation, rename or deletion.
     pub(crate) fn fail_try(&self, number: usize) {
         self.lock().failing = Some(number);
     }
 
-    /// How many syncs of files have been tried.
+    /// The number of attempted file fsyncs.
     pub(crate) fn syncs(&self) -> usize {
         self.lock().syncs
     }
@@ -127,27 +127,27 @@ impl SimDisk {
         self.lock().failing_sync = Some(number);
     }
 
-    /// Lets syncs wait, or go on.
+    /// Blocks or unblocks fsyncs.
     pub(crate) fn hold(&self, held: bool) {
         self.lock().held = held;
         self.inner.1.notify_all();
     }
 
-    /// Leaves no room, or makes some.
+    /// Makes the disk full, or frees space.
     pub(crate) fn fill(&self, full: bool) {
         self.lock().full = full;
     }
 
-    /// Flips a bit of every byte that is on it, under whoever uses it.
+    /// Flips one bit in every byte, including those of open files.
     pub(crate) fn spoil(&self) {
         for file in &self.lock().files {
             file.lock().unwrap().iter_mut().for_each(|byte| *byte ^= 1);
         }
     }
 
-    /// What a power cut after `time` things could have left: of the writes that were not
-    /// synced none, all, every prefix, or a random choice of sectors; of the changes of names
-    /// that were not synced none, all, or a random choice.
+    /// The images that a power cut after `time` operations could leave. They keep none, all, every
+    /// prefix, or a random subset of the unsynced sectors, combined with none, all, or a random
+    /// subset of the unsynced directory changes.
     pub(crate) fn cut_at(&self, time: usize, random: &mut impl FnMut() -> u64) -> Vec<Image> {
         let inner = self.lock();
         let mut cut = Cut::new(&inner.first);
@@ -159,7 +159,7 @@ impl SimDisk {
 }
 
 impl Inner {
-    /// Counts a try; whether it is the one to fail.
+    /// Counts an operation, and fails if it is the chosen one.
     fn try_once(&mut self) -> io::Result<()> {
         self.tries += 1;
         if self.failing == Some(self.tries) {
@@ -173,32 +173,32 @@ impl Inner {
     }
 }
 
-/// A file as the disk has it, and what is still on the way.
+/// A file's durable contents and its unsynced changes.
 #[derive(Clone, Debug, Default)]
-struct Half {
+struct CachedFile {
     durable: Vec<u8>,
-    /// Pieces of writes, and cuts (`None`).
+    /// Sector writes, and truncations (`None`).
     pending: Vec<(usize, Option<Vec<u8>>)>,
 }
 
 #[derive(Debug, Default)]
 struct Cut {
-    files: BTreeMap<Inode, Half>,
+    files: BTreeMap<Inode, CachedFile>,
     names: BTreeMap<String, Inode>,
     names_pending: Vec<NameChange>,
 }
 
 impl Cut {
     fn new(first: &Image) -> Self {
-        let half = |(inode, bytes): (Inode, &Vec<u8>)| {
-            (inode, Half { durable: bytes.clone(), pending: Vec::new() })
+        let cached = |(inode, bytes): (Inode, &Vec<u8>)| {
+            (inode, CachedFile { durable: bytes.clone(), pending: Vec::new() })
         };
         let names = first.keys().cloned().enumerate().map(|(inode, name)| (name, inode));
-        let files = first.values().enumerate().map(half).collect();
+        let files = first.values().enumerate().map(cached).collect();
         Self { files, names: names.collect(), names_pending: Vec::new() }
     }
 
-    fn half(&mut self, inode: Inode) -> &mut Half {
+    fn cached(&mut self, inode: Inode) -> &mut CachedFile {
         self.files.get_mut(&inode).unwrap()
     }
 
@@ -206,12 +206,12 @@ impl Cut {
         match event {
             Event::Name(change) => {
                 if let NameChange::Create(_, inode) = change {
-                    self.files.insert(*inode, Half::default());
+                    self.files.insert(*inode, CachedFile::default());
                 }
                 self.names_pending.push(change.clone());
             }
             Event::Write(inode, offset, bytes) => {
-                let pending = &mut self.half(*inode).pending;
+                let pending = &mut self.cached(*inode).pending;
                 let mut offset = *offset;
                 let mut rest = bytes.as_slice();
                 while !rest.is_empty() {
@@ -221,14 +221,14 @@ impl Cut {
                 }
             }
             Event::Truncate(inode, length) => {
-                self.half(*inode).pending.push((*length, None));
+                self.cached(*inode).pending.push((*length, None));
             }
             Event::Sync(inode) => {
-                let half = self.half(*inode);
-                half.durable = half.keep(|_| true, usize::MAX);
-                half.pending.clear();
+                let cached = self.cached(*inode);
+                cached.durable = cached.keep(|_| true, usize::MAX);
+                cached.pending.clear();
             }
-            Event::FailedSync(inode) => self.half(*inode).pending.clear(),
+            Event::FailedSync(inode) => self.cached(*inode).pending.clear(),
             Event::SyncDirectory => {
                 self.names = self.keep_names(|| true);
                 self.names_pending.clear();
@@ -248,10 +248,10 @@ impl Cut {
         images
     }
 
-    /// What the directory says if `keep` has its way with each change.
+    /// The directory after applying the unsynced changes that `keep` selects.
     fn keep_names(&self, mut keep: impl FnMut() -> bool) -> BTreeMap<String, Inode> {
         let mut names = self.names.clone();
-        // What a name stood for when it was changed, whatever became of the changes before.
+        // The directory as the process saw it, regardless of which earlier changes survive.
         let mut seen = self.names.clone();
         for change in &self.names_pending {
             let kept = keep();
@@ -287,27 +287,28 @@ impl Cut {
         random: &mut impl FnMut() -> u64,
     ) -> Vec<Image> {
         let mut images = Vec::new();
-        let mut add = |keep: &mut dyn FnMut(&Half) -> Vec<u8>| {
+        let mut add = |keep: &mut dyn FnMut(&CachedFile) -> Vec<u8>| {
             let file = |(name, inode): (&String, &Inode)| (name.clone(), keep(&self.files[inode]));
             images.push(names.iter().map(file).collect());
         };
-        let most = self.files.values().map(|half| half.pending.len()).max().unwrap_or(0);
+        let most = self.files.values().map(|cached| cached.pending.len()).max().unwrap_or(0);
         for kept in 0..=most {
-            add(&mut |half| half.keep(|at| at < kept, usize::MAX));
+            add(&mut |cached| cached.keep(|at| at < kept, usize::MAX));
         }
         if most > 0 {
             let partial = usize::try_from(random()).unwrap() % SECTOR_BYTES;
-            add(&mut |half| half.keep(|_| true, partial));
+            add(&mut |cached| cached.keep(|_| true, partial));
             for _ in 0..3 {
-                add(&mut |half| half.keep(|_| random().is_multiple_of(2), usize::MAX));
+                add(&mut |cached| cached.keep(|_| random().is_multiple_of(2), usize::MAX));
             }
         }
         images
     }
 }
 
-impl Half {
-    /// The file with those pieces that `keep` picks by number, each cut to `bytes`.
+impl CachedFile {
+    /// The file after applying the pending changes that `keep` selects by position, with each write
+    /// cut to `bytes_max`.
     fn keep(&self, mut keep: impl FnMut(usize) -> bool, bytes_max: usize) -> Vec<u8> {
         let mut file = self.durable.clone();
         for (at, (offset, piece)) in self.pending.iter().enumerate() {
@@ -422,7 +423,7 @@ impl DiskFile for SimFile {
         inner.try_once()?;
         let mut file = self.bytes.lock().unwrap();
         let room = if inner.full { file.len().saturating_sub(offset) } else { usize::MAX };
-        // As much as there is room for is written all the same.
+        // A full disk still writes the part that fits.
         let written = &bytes[..bytes.len().min(room)];
         inner.events.push(Event::Write(self.inode, offset, written.to_vec()));
         write(&mut file, offset, written);

@@ -1,4 +1,4 @@
-//! openraft's own demands on a log.
+//! Runs openraft's log storage conformance suite.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 type Meta = SnapshotMeta<LeaderId, u64, MemberNode>;
 type Snap = Snapshot<LeaderId, u64, MemberNode, ()>;
 
-/// A state machine that remembers how far it came, and nothing else.
+/// A state machine that tracks only its applied position and membership.
 #[derive(Clone, Debug, Default)]
 struct Marker(Arc<Mutex<Marks>>);
 
@@ -83,7 +83,8 @@ impl RaftStateMachine<TypeConfig> for Marker {
     }
 }
 
-/// Makes stores whose segments and caches are so small that every test crosses them.
+/// Builds stores with the given options. Tiny segments and caches make every test cross their
+/// limits.
 struct Builder(WalOptions);
 
 impl StoreBuilder<TypeConfig, LogStore, Marker, TempDir> for Builder {
@@ -95,11 +96,11 @@ impl StoreBuilder<TypeConfig, LogStore, Marker, TempDir> for Builder {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn passes_the_suite_of_openraft() {
+async fn passes_openraft_suite() {
     Suite::test_all(Builder(WalOptions::default())).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn passes_it_with_tiny_segments_and_no_cache() {
+async fn passes_openraft_suite_with_tiny_segments_and_no_cache() {
     Suite::test_all(Builder(WalOptions { segment_bytes: 400, cache_bytes: 0 })).await.unwrap();
 }
