@@ -1,4 +1,4 @@
-//! The functions and filters over dates and date-times.
+//! Template filters for dates and date-times.
 
 use jiff::Span;
 use minijinja::value::{Kwargs, Object, Value as Item};
@@ -8,17 +8,17 @@ use crate::context::ZONE;
 use crate::pattern;
 use crate::time::{Moment, Period, Zone};
 
-/// The days of a week, from that of ISO 8601 on.
+/// Weekday names in ISO 8601 order.
 const DAYS: [&str; 7] =
     ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 
 impl Object for Zone {}
 
-type Added = fn(i64) -> Result<Span, jiff::Error>;
+type MakeSpan = fn(i64) -> Result<Span, jiff::Error>;
 type Number = fn(&Moment) -> i64;
 
-/// Filters that move a date by a number of units.
-const ADDED: [(&str, Added); 7] = [
+/// Filters that add a number of units to a date.
+const ADD_FILTERS: [(&str, MakeSpan); 7] = [
     ("add_seconds", |number| Span::new().try_seconds(number)),
     ("add_minutes", |number| Span::new().try_minutes(number)),
     ("add_hours", |number| Span::new().try_hours(number)),
@@ -28,15 +28,15 @@ const ADDED: [(&str, Added); 7] = [
     ("add_years", |number| Span::new().try_years(number)),
 ];
 
-/// Filters that find the first and the last day of what a date is in. Those of a week are
-/// apart, for a week may begin on any day.
+/// Filters for the first and last day of a date's period. The week filters are separate, because
+/// they take the week's first day as an argument.
 const PERIODS: [(&str, &str, Period); 3] = [
     ("first_day_of_month", "last_day_of_month", Period::Month),
     ("first_day_of_quarter", "last_day_of_quarter", Period::Quarter),
     ("first_day_of_year", "last_day_of_year", Period::Year),
 ];
 
-/// Filters that say a number of a date.
+/// Filters that extract a number from a date.
 const NUMBERS: [(&str, Number); 3] = [
     ("weekday", |moment| moment.day().weekday().to_monday_one_offset().into()),
     ("quarter", |moment| i64::from((moment.day().month() - 1) / 3 + 1)),
@@ -54,10 +54,10 @@ pub(crate) fn add(engine: &mut Environment<'static>) {
     engine.add_filter("week_year", |state: &State<'_, '_>, text: &Item, start: Option<&str>| {
         week_of_year("week_year", state, text, start).map(|(year, _)| year)
     });
-    for (name, added) in ADDED {
+    for (name, make_span) in ADD_FILTERS {
         engine.add_filter(name, move |state: &State<'_, '_>, text: &Item, number: i64| {
             let zone = zone(state);
-            let span = added(number).map_err(|error| invalid(format!("{name}: {error}")))?;
+            let span = make_span(number).map_err(|error| invalid(format!("{name}: {error}")))?;
             let moved = moment(name, text, &zone)?.plus(span, &zone);
             moved.map(|moved| moved.to_string()).ok_or_else(|| out_of_range(name))
         });
@@ -79,8 +79,9 @@ pub(crate) fn add(engine: &mut Environment<'static>) {
     }
 }
 
-/// The date of a date-time, or either by a format; in another zone, if one is named.
-#[expect(clippy::needless_pass_by_value, reason = "the engine calls it so")]
+/// The `date` filter. Formats a date or date-time, by default as a date, optionally in another
+/// zone.
+#[expect(clippy::needless_pass_by_value, reason = "the engine requires this signature")]
 fn date(
     state: &State<'_, '_>,
     text: &Item,
@@ -106,7 +107,7 @@ fn date(
     }
 }
 
-/// Seconds since 1970.
+/// The Unix time in seconds.
 fn timestamp(state: &State<'_, '_>, text: &Item) -> Result<i64, Error> {
     let zone = zone(state);
     let instant = moment("timestamp", text, &zone)?.begin(&zone);
@@ -133,8 +134,8 @@ fn last_day_of_week(
     last.map(|day| day.to_string()).ok_or_else(|| out_of_range("last_day_of_week"))
 }
 
-/// The year and the number of a week. A week is of the year that most of its days are in;
-/// beginning on Mondays, as weeks do unless one says otherwise, that is ISO 8601.
+/// The week-based year and the week number. A week belongs to the year that holds most of its days.
+/// With the default start on Monday, this is ISO 8601.
 fn week_of_year(
     filter: &str,
     state: &State<'_, '_>,
@@ -156,7 +157,7 @@ fn week(start: Option<&str>) -> Result<Period, Error> {
     })
 }
 
-/// The zone of the run.
+/// The run's time zone.
 fn zone(state: &State<'_, '_>) -> Zone {
     let zone = state.lookup(ZONE);
     zone.and_then(|zone| zone.downcast_object_ref::<Zone>().cloned()).unwrap_or_default()
@@ -189,7 +190,7 @@ mod tests {
     use crate::{Context, RunFacts, Zone, evaluate, render};
 
     /// 2026-03-29 01:30 in Paris, half an hour before clocks go forward.
-    const BEFORE_SUMMER: u64 = 1_774_744_200_000;
+    const BEFORE_DST: u64 = 1_774_744_200_000;
 
     fn context(zone: &str, logical_time_ms: u64) -> Context {
         let mut context = Context::default();
@@ -214,8 +215,8 @@ mod tests {
     }
 
     #[test]
-    fn time_is_that_of_the_zone() {
-        let late = BEFORE_SUMMER - 3_600_000 * 2;
+    fn times_use_the_run_time_zone() {
+        let late = BEFORE_DST - 3_600_000 * 2;
         assert_eq!(at(late, "run.logical_time"), "2026-03-28T23:30:00+01:00");
         assert_eq!(at(late, "ds ~ ' ' ~ ds_nodash"), "2026-03-28 20260328");
         assert_eq!(at(late, "run.data_interval.start == data_interval_start"), "true");
@@ -231,23 +232,23 @@ mod tests {
     }
 
     #[test]
-    fn a_day_is_a_day_and_an_hour_an_hour() {
-        let add = |filter: &str| at(BEFORE_SUMMER, &format!("run.logical_time | {filter}"));
+    fn days_follow_the_calendar_and_hours_the_clock() {
+        let add = |filter: &str| at(BEFORE_DST, &format!("run.logical_time | {filter}"));
         assert_eq!(add("add_hours(1)"), "2026-03-29T03:30:00+02:00");
         assert_eq!(add("add_days(1)"), "2026-03-30T01:30:00+02:00");
         assert_eq!(add("add_hours(24)"), "2026-03-30T02:30:00+02:00");
         assert_eq!(add("add_minutes(-90)"), "2026-03-29T00:00:00+01:00");
         assert_eq!(add("add_seconds(1) | add_weeks(1)"), "2026-04-05T01:30:01+02:00");
-        // What clocks skip is moved on by as much.
+        // A skipped time shifts forward by the length of the gap.
         assert_eq!(
-            at(BEFORE_SUMMER, "'2026-03-28T02:30:00+01:00' | add_days(1)"),
+            at(BEFORE_DST, "'2026-03-28T02:30:00+01:00' | add_days(1)"),
             "2026-03-29T03:30:00+02:00"
         );
     }
 
     #[test]
-    fn months_end_where_they_end() {
-        let day = |expression: &str| at(BEFORE_SUMMER, expression);
+    fn month_arithmetic_clamps_to_month_end() {
+        let day = |expression: &str| at(BEFORE_DST, expression);
         assert_eq!(day("'2028-01-31' | add_months(1)"), "2028-02-29");
         assert_eq!(day("'2027-01-31' | add_months(1)"), "2027-02-28");
         assert_eq!(day("'2028-02-29' | add_years(1)"), "2029-02-28");
@@ -261,8 +262,8 @@ mod tests {
     }
 
     #[test]
-    fn weeks_begin_where_one_says() {
-        let day = |expression: &str| at(BEFORE_SUMMER, expression);
+    fn week_start_is_configurable() {
+        let day = |expression: &str| at(BEFORE_DST, expression);
         assert_eq!(day("ds | first_day_of_week"), "2026-03-23");
         assert_eq!(day("ds | last_day_of_week"), "2026-03-29");
         assert_eq!(day("ds | first_day_of_week('sunday')"), "2026-03-29");
@@ -278,8 +279,8 @@ mod tests {
     }
 
     #[test]
-    fn reads_what_people_write() {
-        let day = |expression: &str| at(BEFORE_SUMMER, expression);
+    fn parses_common_date_formats() {
+        let day = |expression: &str| at(BEFORE_DST, expression);
         assert_eq!(day("'20280229' | date"), "2028-02-29");
         assert_eq!(day("'2026-07-01 12:00' | date('HH:mm XXX')"), "12:00 +02:00");
         assert_eq!(day("'2026-07-01T12:00:00Z' | add_days(0)"), "2026-07-01T14:00:00+02:00");
@@ -297,22 +298,22 @@ mod tests {
     }
 
     #[test]
-    fn times_compare_as_texts() {
-        let context = context("UTC", BEFORE_SUMMER);
+    fn dates_compare_as_strings() {
+        let context = context("UTC", BEFORE_DST);
         let holds = |text| evaluate(text, &context).unwrap() == true;
         assert!(holds("${{ ds >= '2026-03-01' and ds < '2026-04-01' }}"));
         assert!(holds("${{ run.logical_time | weekday in [6, 7] }}"));
     }
 
     #[test]
-    fn a_zone_is_known_by_its_name_only() {
+    fn resolves_only_iana_zone_names() {
         assert!(Zone::named("Europe/Paris").is_some() && Zone::named("UTC").is_some());
         assert!(Zone::named("Europe/Pari").is_none() && Zone::named("").is_none());
         assert!(Zone::named("../../etc/localtime").is_none());
         let paris = Zone::named("Europe/Paris").unwrap();
-        assert_eq!(paris.unix_ms("2026-03-29T01:30"), Some(BEFORE_SUMMER));
+        assert_eq!(paris.unix_ms("2026-03-29T01:30"), Some(BEFORE_DST));
         assert_eq!(paris.unix_ms("2026-03-29"), Some(1_774_738_800_000));
-        assert_eq!(paris.unix_ms("2026-03-29T01:30Z"), Some(BEFORE_SUMMER + 3_600_000));
+        assert_eq!(paris.unix_ms("2026-03-29T01:30Z"), Some(BEFORE_DST + 3_600_000));
         assert_eq!(paris.unix_ms("1969-12-31"), None);
         assert_eq!(paris.unix_ms("soon"), None);
     }

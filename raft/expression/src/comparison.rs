@@ -1,9 +1,9 @@
-//! Comparisons of a text with a number, or with true or false: the text counts as what it reads
-//! as.
+//! Type coercion in comparisons: a string compared with a number or a boolean is parsed first.
 //!
-//! What a script puts out as `rows=0` is text, and to the engine any text is more than any
-//! number: `tasks.count.outputs.rows > 10` would hold. It has no place to say otherwise, so each
-//! side of a comparison is handed to a filter first, which knows the other side.
+//! Script outputs such as `rows=0` are strings, and the engine orders every string above every
+//! number, so `tasks.count.outputs.rows > 10` would always be true. The engine has no hook for
+//! this. The source is therefore rewritten to pass each operand through a filter that also sees the
+//! other operand.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -13,31 +13,31 @@ use minijinja::{Environment, Error, ErrorKind};
 
 use crate::words::{self, Word};
 
-/// The filter. It is not among [`FILTERS`](crate::FILTERS): people need not say it.
-const BESIDE: &str = "_beside";
+/// The coercion filter. It is internal, so it is not listed in [`FILTERS`](crate::FILTERS).
+const COERCE_FILTER: &str = "_beside";
 
-/// Bytes shown of a text that is no number.
-const TEXT_SHOWN_MAX: usize = 40;
+/// The most characters of a non-numeric string quoted in an error.
+const SHOWN_CHARS_MAX: usize = 40;
 
 pub(crate) fn add(engine: &mut Environment<'static>) {
-    engine.add_filter(BESIDE, beside);
+    engine.add_filter(COERCE_FILTER, coerce);
 }
 
-/// What a value counts as beside another one.
-fn beside(value: &Item, other: &Item, is_order: bool) -> Result<Item, Error> {
+/// Converts a string `value` to the type of `other`, if that is a number or a boolean.
+fn coerce(value: &Item, other: &Item, is_ordering: bool) -> Result<Item, Error> {
     let Some(text) = value.as_str() else { return Ok(value.clone()) };
     let read = if other.is_number() {
         number(text.trim())
     } else if other.kind() == ValueKind::Bool {
-        truth(text).map(Item::from)
+        parse_bool(text).map(Item::from)
     } else {
         return Ok(value.clone());
     };
     match read {
         Some(read) => Ok(read),
-        // It is not the same, and neither is more than the other.
-        None if is_order => {
-            let shown: String = text.chars().take(TEXT_SHOWN_MAX).collect();
+        // An unparsable string is unequal to the other operand, but cannot be ordered against it.
+        None if is_ordering => {
+            let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
             let reason =
                 format!("cannot compare the string {shown:?} with {other}: it is not a number");
             Err(Error::new(ErrorKind::InvalidOperation, reason))
@@ -47,73 +47,74 @@ fn beside(value: &Item, other: &Item, is_order: bool) -> Result<Item, Error> {
 }
 
 fn number(text: &str) -> Option<Item> {
-    let whole = text.parse::<i64>().map(Item::from);
-    let broken = || text.parse::<f64>().ok().filter(|number| number.is_finite()).map(Item::from);
-    whole.ok().or_else(broken)
+    let integer = text.parse::<i64>().map(Item::from);
+    let float = || text.parse::<f64>().ok().filter(|number| number.is_finite()).map(Item::from);
+    integer.ok().or_else(float)
 }
 
-/// `True` is what Python prints.
-pub(crate) fn truth(text: &str) -> Option<bool> {
+/// Parses a boolean in any case, because Python prints `True`.
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     let is = |word: &str| text.trim().eq_ignore_ascii_case(word);
     (is("true") || is("false")).then(|| is("true"))
 }
 
-/// A template whose comparisons are fair.
-pub(crate) fn fair_text(text: &str) -> Cow<'_, str> {
-    // What stands between those is no template.
+/// Rewrites the comparisons in a template to coerce their operands.
+pub(crate) fn coerce_template(text: &str) -> Cow<'_, str> {
+    // The contents of a raw block must not change, so skip templates that have one.
     if text.contains("endraw") {
         return text.into();
     }
-    let (mut told, mut from) = (String::new(), 0);
+    let (mut rewritten, mut from) = (String::new(), 0);
     for (at, block) in words::blocks(text) {
-        // Those take away the blanks around the block.
+        // Strip the whitespace control markers.
         let inner = block.strip_prefix(['-', '+']).unwrap_or(block);
         let at = at + block.len() - inner.len();
         let inner = inner.strip_suffix(['-', '+']).unwrap_or(inner);
-        if let Cow::Owned(inner_told) = fair(inner) {
-            told.push_str(&text[from..at]);
-            told.push_str(&inner_told);
+        if let Cow::Owned(inner_rewritten) = coerce_expression(inner) {
+            rewritten.push_str(&text[from..at]);
+            rewritten.push_str(&inner_rewritten);
             from = at + inner.len();
         }
     }
     if from == 0 {
         return text.into();
     }
-    told.push_str(&text[from..]);
-    told.into()
+    rewritten.push_str(&text[from..]);
+    rewritten.into()
 }
 
-/// An expression whose comparisons are fair.
-pub(crate) fn fair(expression: &str) -> Cow<'_, str> {
+/// Rewrites the comparisons in an expression to coerce their operands.
+pub(crate) fn coerce_expression(expression: &str) -> Cow<'_, str> {
     if !expression.contains(['=', '<', '>']) {
         return expression.into();
     }
-    let (mut told, mut from) = (String::new(), 0);
-    for Comparison { left, right, is_order } in comparisons(expression) {
+    let (mut rewritten, mut from) = (String::new(), 0);
+    for Comparison { left, right, is_ordering } in comparisons(expression) {
         for (one, other) in [(&left, &right), (&right, &left)] {
-            told.push_str(&expression[from..one.start]);
+            rewritten.push_str(&expression[from..one.start]);
             let (side, other) = (&expression[one.clone()], &expression[other.clone()]);
-            told.push_str(&format!("({side})|{BESIDE}(({other}),{is_order})"));
+            rewritten.push_str(&format!("({side})|{COERCE_FILTER}(({other}),{is_ordering})"));
             from = one.end;
         }
     }
     if from == 0 {
         return expression.into();
     }
-    told.push_str(&expression[from..]);
-    told.into()
+    rewritten.push_str(&expression[from..]);
+    rewritten.into()
 }
 
-/// Where both sides of a comparison stand.
+/// The byte ranges of a comparison's operands.
 struct Comparison {
     left: Range<usize>,
     right: Range<usize>,
-    is_order: bool,
+    is_ordering: bool,
 }
 
-/// The comparisons, but for several in a row; of one within another, the inner alone counts.
+/// Finds the comparisons to rewrite. Skips chained ones, and takes only the innermost of nested
+/// ones.
 fn comparisons(expression: &str) -> Vec<Comparison> {
-    let words = Words::new(expression);
+    let words = Tokens::new(expression);
     let mut found = Vec::new();
     for at in 0..words.all.len() {
         let comparison = || {
@@ -121,22 +122,22 @@ fn comparisons(expression: &str) -> Vec<Comparison> {
             let Word::Comparison(how) = words.word(sign)? else { return None };
             let end = words.side(sign + 1).filter(|&end| words.may_end(end))?;
             let is_plain = !words.compares(at..sign) && !words.compares(sign + 1..end);
-            let is_order = !matches!(how, "==" | "!=");
+            let is_ordering = !matches!(how, "==" | "!=");
             let (left, right) = (words.span(at..sign), words.span(sign + 1..end));
-            is_plain.then_some(Comparison { left, right, is_order })
+            is_plain.then_some(Comparison { left, right, is_ordering })
         };
         found.extend(comparison());
     }
     found
 }
 
-struct Words<'t> {
+struct Tokens<'t> {
     all: Vec<(Range<usize>, Word<'t>)>,
-    /// Behind what closes it, for each word that opens a bracket.
+    /// For each opening bracket, the index after its closing bracket.
     closed: Vec<Option<usize>>,
 }
 
-impl<'t> Words<'t> {
+impl<'t> Tokens<'t> {
     fn new(expression: &'t str) -> Self {
         let all = words::placed(expression);
         let (mut closed, mut open) = (vec![None; all.len()], Vec::new());
@@ -164,11 +165,11 @@ impl<'t> Words<'t> {
         self.all[words].iter().any(|(_, word)| matches!(word, Word::Comparison(_)))
     }
 
-    /// Whether a side of a comparison can begin here, and nothing before belongs to it.
+    /// Whether a comparison's left side can start at `at`: no earlier token binds to it.
     fn may_begin(&self, at: usize) -> bool {
         match at.checked_sub(1).and_then(|before| self.word(before)) {
             None | Some(Word::Sign('(' | '[' | '{' | ',' | ':' | '=')) => true,
-            Some(Word::Name(name)) => is_between(name) || name == "not",
+            Some(Word::Name(name)) => is_separator(name) || name == "not",
             Some(Word::Text(_) | Word::Comparison(_) | Word::Sign(_)) => false,
         }
     }
@@ -176,27 +177,27 @@ impl<'t> Words<'t> {
     fn may_end(&self, at: usize) -> bool {
         match self.word(at) {
             None | Some(Word::Sign(')' | ']' | '}' | ',' | ':')) => true,
-            Some(Word::Name(name)) => is_between(name),
+            Some(Word::Name(name)) => is_separator(name),
             Some(Word::Text(_) | Word::Comparison(_) | Word::Sign(_)) => false,
         }
     }
 
-    /// Behind the last word of a side that begins here: operands, and what is reckoned with them.
+    /// The index after the comparison side that starts at `at`: operands joined by arithmetic.
     fn side(&self, at: usize) -> Option<usize> {
         let mut at = self.operand(at)?;
         while let Some(sign @ Word::Sign('+' | '-' | '*' | '/' | '%' | '~')) = self.word(at) {
-            // `//` and `**` are two signs.
+            // `//` and `**` are two tokens each.
             let is_double = self.word(at + 1) == Some(sign);
             at = self.operand(at + 1 + usize::from(is_double))?;
         }
         Some(at)
     }
 
-    /// Behind the last word of a name or a value that begins here, with its fields and filters.
+    /// The index after the operand that starts at `at`, including its attributes and filters.
     fn operand(&self, at: usize) -> Option<usize> {
         let at = at + usize::from(self.word(at)? == Word::Sign('-'));
         let mut at = match self.word(at)? {
-            Word::Name(name) if !is_of_language(name) => at + 1,
+            Word::Name(name) if !is_keyword(name) => at + 1,
             Word::Text(_) => at + 1,
             Word::Sign('(' | '[' | '{') => self.closed[at]?,
             Word::Name(_) | Word::Comparison(_) | Word::Sign(_) => return None,
@@ -211,12 +212,12 @@ impl<'t> Words<'t> {
     }
 }
 
-fn is_between(name: &str) -> bool {
+fn is_separator(name: &str) -> bool {
     matches!(name, "and" | "or" | "if" | "elif" | "else")
 }
 
-fn is_of_language(name: &str) -> bool {
-    is_between(name) || matches!(name, "not" | "in" | "is")
+fn is_keyword(name: &str) -> bool {
+    is_separator(name) || matches!(name, "not" | "in" | "is")
 }
 
 #[cfg(test)]
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_counts_as_what_it_reads_as() {
+    fn strings_are_coerced_to_numbers_and_booleans() {
         let holds = |text: &str| evaluate_condition(text, &context()).unwrap();
         for text in [
             "t.zero == 0",
@@ -255,7 +256,7 @@ mod tests {
             "t.zero < n.ten * 2 - 1 and n.ten + 1 > t.ten",
             "t.ten == n.ten // 1 ** 2",
         ] {
-            assert!(holds(text), "{text}: {}", fair(text));
+            assert!(holds(text), "{text}: {}", coerce_expression(text));
         }
         let rendered = |text: &str| render(text, &context()).unwrap();
         assert_eq!(rendered("a > b ${{- 'few' if t.zero < 5 else 'many' -}} "), "a > bfew");
@@ -265,19 +266,19 @@ mod tests {
     }
 
     #[test]
-    fn a_word_is_neither_more_nor_less_than_a_number() {
-        let told = |text: &str| evaluate_condition(text, &context()).unwrap_err().to_string();
+    fn ordering_non_numeric_string_against_number_fails() {
+        let error = |text: &str| evaluate_condition(text, &context()).unwrap_err().to_string();
         let reason = "cannot compare the string \"ten\" with 10: it is not a number";
-        assert_eq!(told("n.word > 10"), reason);
-        assert_eq!(told("n.ten <= n.word"), reason);
-        assert_eq!(told("t.gone > 10"), "undefined value among t.gone");
+        assert_eq!(error("n.word > 10"), reason);
+        assert_eq!(error("n.ten <= n.word"), reason);
+        assert_eq!(error("t.gone > 10"), "undefined value among t.gone");
     }
 
     #[test]
-    fn what_is_no_such_comparison_stays_as_it_is() {
+    fn other_expressions_are_not_rewritten() {
         for text in ["a + 1", "a.b", "1 < a < 3", "a in b == c", "a > ", "a > b +", "(a > 1"] {
-            let is_same = matches!(fair(text), Cow::Borrowed(_));
-            assert!(is_same || text == "(a > 1", "{text}: {}", fair(text));
+            let is_same = matches!(coerce_expression(text), Cow::Borrowed(_));
+            assert!(is_same || text == "(a > 1", "{text}: {}", coerce_expression(text));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What an expression may look up.
+//! The evaluation context: the names and values that an expression can refer to.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::time::Zone;
 
-/// Where the engine's own functions find what they need. No expression can say these names.
+/// Context keys for our own functions. They are not identifiers, so templates cannot refer to them.
 pub(crate) const OUTCOME: &str = "@outcome";
 pub(crate) const ZONE: &str = "@zone";
 
@@ -23,41 +23,42 @@ pub struct Context {
     names: Arc<Names>,
 }
 
-/// Values that are looked up one by one, by key: there may be too many to lay out first, as
-/// with the tasks of a DAG of ten thousand.
+/// A map whose values are computed on demand, for data too large to build up front, such as the ten
+/// thousand tasks of a large DAG.
 pub trait Lookup: fmt::Debug + Send + Sync + 'static {
     /// Returns the value for a key, if there is one. The [`Context`] caches the answer.
     fn get(&self, key: &str) -> Option<Value>;
 }
 
-/// How the predecessors of a task have ended, as far as they have: what `success()`,
-/// `failure()` and `always()` go by.
+/// The combined result of a task's finished upstream tasks, as tested by `success()` and
+/// `failure()`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// None of them failed.
+    /// No upstream task failed.
     Success,
-    /// One of them failed, timed out, was lost, or did not start since one before it failed.
+    /// An upstream task failed, timed out, was lost, or did not start because of an earlier
+    /// failure.
     Failure,
 }
 
-/// What an expression may know of the run that it belongs to.
+/// The properties of a run that expressions can read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunFacts {
-    /// Its id.
+    /// The run's id.
     pub id: String,
-    /// What started it, in a word.
+    /// The kind of trigger that started the run.
     pub trigger: String,
-    /// The point in time that it is about, in milliseconds since 1970.
+    /// The logical date, in Unix milliseconds.
     pub logical_time_ms: u64,
-    /// Where the data begin that it is about; they end with its logical time. The same as that
-    /// for a run that is about an instant.
+    /// The start of the data interval, which ends at the logical date. Equal to the logical date if
+    /// the run has no interval.
     pub data_since_ms: u64,
-    /// Where its days begin.
+    /// The run's time zone.
     pub zone: Zone,
 }
 
 impl Context {
-    /// Sets `run`, and the words that Airflow has for its time.
+    /// Sets `run` and the Airflow-compatible names `ds`, `ds_nodash` and `data_interval_*`.
     pub fn set_run(&mut self, facts: &RunFacts) {
         let RunFacts { id, trigger, logical_time_ms, data_since_ms, zone } = facts;
         let time = zone.date_time(*logical_time_ms);
@@ -75,7 +76,7 @@ impl Context {
         self.insert(ZONE, Item::from_object(zone.clone()));
     }
 
-    /// Says what the run has come to, as `run.state`: for what is done behind its end.
+    /// Sets `run.state`, for hooks that execute after the run's result is known.
     pub fn set_run_state(&mut self, state: &str) {
         let run = self.names.0.get("run").and_then(|run| serde_json::to_value(run).ok());
         let mut run = run.unwrap_or_else(|| json!({}));
@@ -88,12 +89,12 @@ impl Context {
         self.insert(name, Item::from(Serde(value)));
     }
 
-    /// Sets a name to values that are looked up one by one.
+    /// Sets a name to a lazily evaluated map.
     pub fn set_lookup(&mut self, name: &'static str, values: Arc<dyn Lookup>) {
-        self.insert(name, Item::from_object(LookedUp { values, cache: Mutex::default() }));
+        self.insert(name, Item::from_object(CachedLookup { values, cache: Mutex::default() }));
     }
 
-    /// Says how the predecessors ended. Without it, `success()` and `failure()` are errors.
+    /// Sets the upstream result. Without it, `success()` and `failure()` are errors.
     pub fn set_outcome(&mut self, outcome: Outcome) {
         self.insert(OUTCOME, Item::from(outcome == Outcome::Success));
     }
@@ -121,14 +122,14 @@ impl Object for Names {
 }
 
 #[derive(Debug)]
-struct LookedUp {
+struct CachedLookup {
     values: Arc<dyn Lookup>,
     /// A lookup can parse JSON or render a template, but costs the caller only one step. Without
     /// the cache, a loop would multiply that work and the memory for its results.
     cache: Mutex<BTreeMap<String, Option<Item>>>,
 }
 
-impl Object for LookedUp {
+impl Object for CachedLookup {
     fn get_value(self: &Arc<Self>, key: &Item) -> Option<Item> {
         let key = key.as_str()?;
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);

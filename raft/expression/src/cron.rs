@@ -1,8 +1,8 @@
-//! Cron patterns: an instant in, the next one out.
+//! Cron patterns: finds the next and previous occurrence in a time zone.
 //!
-//! `croner` knows what a pattern says of the calendar and is asked there, where every day has 24
-//! hours. What clocks make of it is settled here: a zone is a row of stretches, each with one
-//! offset, within which a time of the calendar is an instant.
+//! `croner` matches a pattern against local time, in which every day has 24 hours. This module
+//! handles daylight saving time. It splits a zone into periods of constant UTC offset, within which
+//! local time maps directly to UTC.
 
 use croner::parser::{CronParser, Seconds};
 use jiff::Timestamp;
@@ -10,102 +10,101 @@ use jiff::tz::{Offset, TimeZone};
 
 use crate::time::Zone;
 
-/// How far apart two clocks can be, in seconds: between the first place to have a day and the
-/// last are 26 hours.
-const CLOCKS_APART_MAX: i64 = 2 * 86_400;
+/// An upper bound in seconds for the difference between two UTC offsets, which is at most 26 hours.
+const OFFSET_DIFFERENCE_MAX: i64 = 2 * 86_400;
 
-/// The fields of a pattern in the order in which `croner` has them, and what one is that says
-/// nothing.
+/// The field names, in `croner`'s order.
 const FIELDS: [&str; 7] = ["second", "minute", "hour", "day", "month", "weekday", "year"];
 
 /// A pattern such as `0 30 2 * * MON-FRI`.
 #[derive(Clone, Debug)]
 pub struct Cron(croner::Cron);
 
-/// Whose words a pattern is written in.
+/// The syntax of a pattern.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// Weekdays count from Sunday, 0; seconds may be left out.
+    /// Sunday is weekday 0, and the seconds field is optional.
     #[default]
     Posix,
-    /// Weekdays count from Sunday, 1; seconds come first always.
+    /// Sunday is weekday 1, and the seconds field is required.
     Quartz,
 }
 
-/// What becomes of times of day when clocks are changed.
+/// How to handle local times that a clock change skips or repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockChange {
-    /// Whether a time that clocks skip is moved on by as much, and not left out.
+    /// Whether a skipped time is shifted forward by the length of the gap instead of dropped.
     pub moves_skipped: bool,
-    /// Which counts of a time that clocks show twice.
+    /// Which occurrence of a repeated time fires.
     pub repeated: Repeated,
 }
 
-/// Which counts of a time that clocks show twice.
+/// Which occurrence of a repeated local time fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeated {
-    /// The first.
+    /// The first occurrence.
     First,
-    /// The second.
+    /// The second occurrence.
     Last,
-    /// Each.
+    /// Both occurrences.
     Both,
 }
 
-/// Why a text is no pattern.
+/// Why a cron pattern is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CronError {
-    /// It has too few fields, or too many.
+    /// The pattern has too few or too many fields.
     #[error(
         "a cron pattern must have 5 fields (minute, hour, day, month, weekday), 6 with \
          seconds first, or 7 with the year last; found {count}"
     )]
     Count {
-        /// How many.
+        /// The number of fields found.
         count: usize,
     },
-    /// A field makes no sense.
+    /// A field is invalid.
     #[error("invalid {field} {text:?}: {reason}")]
     Field {
-        /// Which.
+        /// The field's name.
         field: &'static str,
-        /// What it says.
+        /// The field's content.
         text: String,
-        /// In the words of the parser.
+        /// The parser's message.
         reason: String,
     },
 }
 
 impl Cron {
-    /// Reads a pattern of 5, 6 or 7 fields, or `@daily` and its like.
+    /// Parses a pattern of 5, 6 or 7 fields, or an alias such as `@daily`.
     ///
     /// # Errors
     ///
-    /// Names the field that makes no sense.
+    /// If the pattern is invalid. The error names the offending field.
     pub fn read(text: &str, dialect: Dialect) -> Result<Self, CronError> {
         let fields: Vec<&str> = text.split_whitespace().collect();
-        let is_word = fields.len() == 1 && text.trim_start().starts_with('@');
+        let is_alias = fields.len() == 1 && text.trim_start().starts_with('@');
         let count = fields.len();
         let fewest = if dialect == Dialect::Quartz { 6 } else { 5 };
-        if !is_word && !(fewest..=FIELDS.len()).contains(&count) {
+        if !is_alias && !(fewest..=FIELDS.len()).contains(&count) {
             return Err(CronError::Count { count });
         }
-        // At once, if it can be: that is a good part of what it takes to start a run.
+        // Fast path: parse the pattern only once, because parsing is a large part of starting a
+        // run.
         let mut parts = fields.iter().flat_map(|text| text.split(','));
-        let is_plain = is_word || !parts.any(|part| part.is_empty() || counts_back(part));
+        let is_plain = is_alias || !parts.any(|part| part.is_empty() || is_last_day_offset(part));
         if let (true, Ok(read)) = (is_plain, parse(text, dialect)) {
             return Ok(Self(read));
         }
-        // Alone, for the parser does not say which of them it means.
+        // Parse each field on its own, because the parser does not say which one is invalid.
         let first = usize::from(count == 5);
-        for (text, field) in fields.iter().zip(&FIELDS[first..]).filter(|_| !is_word) {
+        for (text, field) in fields.iter().zip(&FIELDS[first..]).filter(|_| !is_alias) {
             let line: Vec<&str> =
                 FIELDS.iter().map(|other| if other == field { *text } else { "*" }).collect();
             let reason = match parse(&line.join(" "), dialect) {
-                Ok(_) if text.split(',').any(counts_back) => {
+                Ok(_) if text.split(',').any(is_last_day_offset) => {
                     "offsets from the last day are not supported".to_owned()
                 }
-                // The parser takes it for nothing at all, and looks for that to the end of time.
+                // The parser accepts an empty item as matching nothing, and then searches forever.
                 Ok(_) if text.split(',').any(str::is_empty) => {
                     "the list has an empty item".to_owned()
                 }
@@ -121,59 +120,64 @@ impl Cron {
         })
     }
 
-    /// Whether it comes in every hour of a day: then it follows the clock, not the time of day.
+    /// Whether the pattern matches every hour, and so acts as an interval rather than a time of
+    /// day.
     #[must_use]
     pub fn is_of_every_hour(&self) -> bool {
         (0..24).all(|hour| self.0.pattern.hour_match(hour).unwrap_or(false))
     }
 
-    /// The first instant after another, both in milliseconds since 1970; `None` if there is none.
+    /// The first occurrence after `after_ms`, if any. Both are Unix milliseconds.
     #[must_use]
     pub fn next(&self, after_ms: u64, zone: &Zone, change: ClockChange) -> Option<u64> {
         let mut after = i64::try_from(after_ms / 1_000).ok()?;
         loop {
-            let stretch = Stretch::at(&zone.0, after + 1)?;
-            let first = |part: Part| self.first(part.from.max(after + 1 + part.offset));
-            let (own, moved) = (stretch.own(change), stretch.moved(change));
-            let ahead = first(own);
-            let among = |part: Part, time: i64| (time < part.to).then_some(time - part.offset);
-            let of_moved = moved.and_then(|part| among(part, first(part)?));
-            let found = ahead.and_then(|time| among(own, time)).into_iter().chain(of_moved).min();
+            let period = OffsetPeriod::at(&zone.0, after + 1)?;
+            let first = |range: LocalRange| self.first(range.from.max(after + 1 + range.offset));
+            let (regular, shifted) = (period.regular(change), period.shifted(change));
+            let ahead = first(regular);
+            let to_utc =
+                |range: LocalRange, time: i64| (time < range.to).then_some(time - range.offset);
+            let from_gap = shifted.and_then(|range| to_utc(range, first(range)?));
+            let found =
+                ahead.and_then(|time| to_utc(regular, time)).into_iter().chain(from_gap).min();
             if let Some(found) = found {
                 return u64::try_from(found).ok()?.checked_mul(1_000);
             }
-            after = (ahead? - own.offset - CLOCKS_APART_MAX).max(stretch.to - 1);
+            after = (ahead? - regular.offset - OFFSET_DIFFERENCE_MAX).max(period.to - 1);
         }
     }
 
-    /// The last instant before another.
+    /// The last occurrence before `before_ms`, if any.
     #[must_use]
     pub fn previous(&self, before_ms: u64, zone: &Zone, change: ClockChange) -> Option<u64> {
         let mut before = i64::try_from(before_ms.div_ceil(1_000)).ok()?;
         while before > 0 {
-            let stretch = Stretch::at(&zone.0, before - 1)?;
-            let last = |part: Part| self.last(part.to.min(before + part.offset));
-            let (own, moved) = (stretch.own(change), stretch.moved(change));
-            let behind = last(own);
-            let among = |part: Part, time: i64| (time >= part.from).then_some(time - part.offset);
-            let of_moved = moved.and_then(|part| among(part, last(part)?));
-            let found = behind.and_then(|time| among(own, time)).into_iter().chain(of_moved).max();
+            let period = OffsetPeriod::at(&zone.0, before - 1)?;
+            let last = |range: LocalRange| self.last(range.to.min(before + range.offset));
+            let (regular, shifted) = (period.regular(change), period.shifted(change));
+            let behind = last(regular);
+            let to_utc =
+                |range: LocalRange, time: i64| (time >= range.from).then_some(time - range.offset);
+            let from_gap = shifted.and_then(|range| to_utc(range, last(range)?));
+            let found =
+                behind.and_then(|time| to_utc(regular, time)).into_iter().chain(from_gap).max();
             if let Some(found) = found {
                 return u64::try_from(found).ok()?.checked_mul(1_000);
             }
-            before = (behind? - own.offset + CLOCKS_APART_MAX).min(stretch.from);
+            before = (behind? - regular.offset + OFFSET_DIFFERENCE_MAX).min(period.from);
         }
         None
     }
 
-    /// The first time of the calendar from one on, in seconds.
+    /// The first matching local time at or after `from`, in seconds.
     fn first(&self, from: i64) -> Option<i64> {
         let from = Offset::UTC.to_datetime(Timestamp::from_second(from).ok()?);
         let found = self.0.find_next_occurrence(&from, true).ok()?;
         Some(Offset::UTC.to_timestamp(found).ok()?.as_second())
     }
 
-    /// The last time of the calendar before one.
+    /// The last matching local time before `before`, in seconds.
     fn last(&self, before: i64) -> Option<i64> {
         let before = Offset::UTC.to_datetime(Timestamp::from_second(before).ok()?);
         let found = self.0.find_previous_occurrence(&before, false).ok()?;
@@ -181,8 +185,9 @@ impl Cron {
     }
 }
 
-/// Whether a part of a field is `L-3`, which the parser takes for `L`. `JUL-SEP` is fine.
-fn counts_back(part: &str) -> bool {
+/// Whether a list item is an offset such as `L-3`, which the parser would misread as `L`. Does not
+/// match `JUL-SEP`.
+fn is_last_day_offset(part: &str) -> bool {
     part.get(..2).is_some_and(|begin| begin.eq_ignore_ascii_case("L-"))
 }
 
@@ -193,7 +198,7 @@ fn parse(text: &str, dialect: Dialect) -> Result<croner::Cron, String> {
         .alternative_weekdays(is_quartz)
         .sloppy_ranges(is_quartz)
         .build();
-    // Its words, without the name of the error and as ours end.
+    // Strip the error type's prefix and match our style: lower case, no final full stop.
     parser.parse(text).map_err(|error| {
         let text = error.to_string();
         let reason = text.rsplit(": ").next().unwrap_or_default();
@@ -201,47 +206,47 @@ fn parse(text: &str, dialect: Dialect) -> Result<croner::Cron, String> {
     })
 }
 
-/// A span of time in which the clocks of a zone are not changed. All in seconds.
+/// A period in which a zone's UTC offset is constant. All values are in seconds.
 #[derive(Clone, Copy, Debug)]
-struct Stretch {
-    /// Its first instant.
+struct OffsetPeriod {
+    /// The start in Unix time, inclusive.
     from: i64,
-    /// The first instant behind it.
+    /// The end in Unix time, exclusive.
     to: i64,
-    /// How far clocks are ahead of UTC, and how far they were before it and will be after it.
+    /// The UTC offset. `before` and `after` are the offsets of the adjacent periods.
     offset: i64,
     before: i64,
     after: i64,
 }
 
-/// Times of the calendar that are instants at one offset.
+/// A range of local times that map to UTC with one offset.
 #[derive(Clone, Copy, Debug)]
-struct Part {
+struct LocalRange {
     from: i64,
     to: i64,
     offset: i64,
 }
 
-impl Stretch {
+impl OffsetPeriod {
     fn at(zone: &TimeZone, second: i64) -> Option<Self> {
         let at = |second| Timestamp::from_second(second).ok();
-        let ahead = |second| Some(i64::from(zone.to_offset(at(second)?).seconds()));
-        let offset = ahead(second)?;
+        let offset_at = |second| Some(i64::from(zone.to_offset(at(second)?).seconds()));
+        let offset = offset_at(second)?;
         let begun = zone.preceding(at(second + 1)?).next();
         let ended = zone.following(at(second)?).next();
         let from = begun.map(|change| change.timestamp().as_second());
         let to = ended.map(|change| change.timestamp().as_second());
         Some(Self {
-            from: from.unwrap_or(-CLOCKS_APART_MAX),
-            to: to.unwrap_or(Timestamp::MAX.as_second() - CLOCKS_APART_MAX),
+            from: from.unwrap_or(-OFFSET_DIFFERENCE_MAX),
+            to: to.unwrap_or(Timestamp::MAX.as_second() - OFFSET_DIFFERENCE_MAX),
             offset,
-            before: from.and_then(|from| ahead(from - 1)).unwrap_or(offset),
-            after: to.and_then(ahead).unwrap_or(offset),
+            before: from.and_then(|from| offset_at(from - 1)).unwrap_or(offset),
+            after: to.and_then(offset_at).unwrap_or(offset),
         })
     }
 
-    /// The times that clocks show in it, but for those that count elsewhere.
-    fn own(self, change: ClockChange) -> Part {
+    /// The period's local times, except repeated ones that fire in an adjacent period.
+    fn regular(self, change: ClockChange) -> LocalRange {
         let Self { from, to, offset, before, after } = self;
         let (mut first, mut end) = (from + offset, to + offset);
         if change.repeated == Repeated::First {
@@ -250,14 +255,15 @@ impl Stretch {
         if change.repeated == Repeated::Last {
             end = end.min(to + after);
         }
-        Part { from: first, to: end, offset }
+        LocalRange { from: first, to: end, offset }
     }
 
-    /// The times that clocks skipped when it began: as many seconds later they show others.
-    fn moved(self, change: ClockChange) -> Option<Part> {
+    /// The local times skipped at the start of the period. The previous offset shifts them forward
+    /// by the length of the gap.
+    fn shifted(self, change: ClockChange) -> Option<LocalRange> {
         let Self { from, offset, before, .. } = self;
-        let part = Part { from: from + before, to: from + offset, offset: before };
-        (change.moves_skipped && before < offset).then_some(part)
+        let range = LocalRange { from: from + before, to: from + offset, offset: before };
+        (change.moves_skipped && before < offset).then_some(range)
     }
 }
 
@@ -267,26 +273,26 @@ mod tests {
 
     const CHANGE: ClockChange = ClockChange { moves_skipped: true, repeated: Repeated::First };
 
-    fn refusal(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         Cron::read(text, Dialect::Posix).unwrap_err().to_string()
     }
 
     #[test]
-    fn says_which_field_makes_no_sense() {
+    fn error_names_invalid_field() {
         for text in ["", "* * * *", "* * * * * * * *"] {
-            assert!(refusal(text).starts_with("a cron pattern must have 5 fields"), "{text}");
+            assert!(parse_error(text).starts_with("a cron pattern must have 5 fields"), "{text}");
         }
-        assert!(refusal("61 * * * *").starts_with("invalid minute \"61\": "));
-        assert!(refusal("0 0 2 L-3 * *").starts_with("invalid day \"L-3\": "));
-        assert!(refusal("30 , * * *").starts_with("invalid hour \",\": "));
-        assert!(refusal("0 2 * * TOD").starts_with("invalid weekday \"TOD\": "));
+        assert!(parse_error("61 * * * *").starts_with("invalid minute \"61\": "));
+        assert!(parse_error("0 0 2 L-3 * *").starts_with("invalid day \"L-3\": "));
+        assert!(parse_error("30 , * * *").starts_with("invalid hour \",\": "));
+        assert!(parse_error("0 2 * * TOD").starts_with("invalid weekday \"TOD\": "));
         assert!(Cron::read("0 2 * * *", Dialect::Quartz).is_err(), "it has no seconds");
         assert!(Cron::read("0 2 * JUL-SEP *", Dialect::Posix).is_ok());
     }
 
-    /// By the calendar on the wall.
+    /// The expected dates were looked up in a calendar.
     #[test]
-    fn finds_days_by_their_place_in_the_month_and_weekdays_by_their_dialect() {
+    fn supports_relative_days_and_dialect_weekdays() {
         use Dialect::{Posix, Quartz};
         let utc = Zone::default();
         let at = |text: &str| utc.unix_ms(text).unwrap();
@@ -307,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_nothing_where_there_is_nothing() {
+    fn returns_none_without_further_occurrence() {
         let utc = Zone::default();
         let never = Cron::read("0 0 31 2 *", Dialect::Posix).unwrap();
         assert_eq!(never.next(0, &utc, CHANGE), None);

@@ -1,31 +1,32 @@
-//! Days by their words: `MON-FRI`, `12-25`, `2026-12-24`, `2026-12-24..2027-01-02`.
+//! Business-day calendars, built from rules such as `MON-FRI`, `12-25`, `2026-12-24` and
+//! `2026-12-24..2027-01-02`.
 
 use jiff::civil::{Date, Weekday};
 use jiff::{Span, Timestamp, Zoned};
 
 use crate::time::Zone;
 
-/// How far an instant is moved from a day that is left out, in days: a longer holiday is a break.
-const MOVED_DAYS_MAX: i32 = 31;
+/// The most days that a time is shifted from an excluded day. Longer gaps are not made up for.
+const SHIFT_DAYS_MAX: i32 = 31;
 
 const WEEKDAYS: [&str; 7] = ["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"];
 
-/// Days of which a word speaks.
+/// One rule of a [`DaySet`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Days {
-    /// From one weekday to another; maybe over the end of the week.
+enum DayRule {
+    /// An inclusive range of weekdays, which may wrap around the end of the week.
     Weekdays(Weekday, Weekday),
-    /// A month and a day of it, every year.
+    /// A month and day, every year.
     Yearly(i8, i8),
-    /// From one date to another.
+    /// An inclusive range of dates.
     Dates(Date, Date),
 }
 
-/// Some days of all years.
+/// A set of days, defined by rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DaySet(Vec<Days>);
+pub struct DaySet(Vec<DayRule>);
 
-/// Why a text speaks of no days.
+/// An invalid day rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid days {0:?}; use MON-FRI, 12-25 for every year, 2026-12-24, or \
@@ -34,11 +35,11 @@ pub struct DaySet(Vec<Days>);
 pub struct DaysError(String);
 
 impl DaySet {
-    /// Reads words that speak of days.
+    /// Parses a list of day rules.
     ///
     /// # Errors
     ///
-    /// Names the first that does not.
+    /// If a rule is invalid. The error names the first such rule.
     pub fn read<'w>(words: impl IntoIterator<Item = &'w str>) -> Result<Self, DaysError> {
         let words = words.into_iter();
         let read = |word: &str| read(word.trim()).ok_or_else(|| DaysError(word.to_owned()));
@@ -47,28 +48,28 @@ impl DaySet {
 
     fn has(&self, day: Date) -> bool {
         self.0.iter().any(|days| match *days {
-            Days::Weekdays(first, last) => first.until(day.weekday()) <= first.until(last),
-            Days::Yearly(month, of_month) => (day.month(), day.day()) == (month, of_month),
-            Days::Dates(first, last) => (first..=last).contains(&day),
+            DayRule::Weekdays(first, last) => first.until(day.weekday()) <= first.until(last),
+            DayRule::Yearly(month, of_month) => (day.month(), day.day()) == (month, of_month),
+            DayRule::Dates(first, last) => (first..=last).contains(&day),
         })
     }
 }
 
-fn read(word: &str) -> Option<Days> {
+fn read(word: &str) -> Option<DayRule> {
     if let Some((first, last)) = word.split_once("..") {
         let (first, last): (Date, Date) = (first.parse().ok()?, last.parse().ok()?);
-        return (first <= last).then_some(Days::Dates(first, last));
+        return (first <= last).then_some(DayRule::Dates(first, last));
     }
     if word.len() == "12-25".len() && word.starts_with(|c: char| c.is_ascii_digit()) {
-        // A leap year, so that there is a 29th of February.
+        // Use a leap year, so that 02-29 is valid.
         let day: Date = format!("2024-{word}").parse().ok()?;
-        return Some(Days::Yearly(day.month(), day.day()));
+        return Some(DayRule::Yearly(day.month(), day.day()));
     }
     if let Ok(day) = word.parse() {
-        return Some(Days::Dates(day, day));
+        return Some(DayRule::Dates(day, day));
     }
     let (first, last) = word.split_once('-').unwrap_or((word, word));
-    Some(Days::Weekdays(weekday(first)?, weekday(last)?))
+    Some(DayRule::Weekdays(weekday(first)?, weekday(last)?))
 }
 
 fn weekday(word: &str) -> Option<Weekday> {
@@ -76,12 +77,12 @@ fn weekday(word: &str) -> Option<Weekday> {
     Weekday::from_monday_zero_offset(i8::try_from(at).ok()?).ok()
 }
 
-/// The days on which something is done.
+/// A calendar of working days.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WorkingDays {
-    /// All days, if there is none.
+    /// The included days. An empty set includes every day.
     pub include: DaySet,
-    /// Of those, the days on which nothing is done.
+    /// The excluded days, which take precedence.
     pub exclude: DaySet,
 }
 
@@ -90,20 +91,20 @@ impl WorkingDays {
         (self.include.0.is_empty() || self.include.has(day)) && !self.exclude.has(day)
     }
 
-    /// Whether the day that an instant is in is one of them. In milliseconds since 1970.
+    /// Whether the Unix time `unix_ms` falls on a working day in `zone`.
     #[must_use]
     pub fn has(&self, unix_ms: u64, zone: &Zone) -> bool {
         zoned(unix_ms, zone).is_none_or(|instant| self.has_day(instant.date()))
     }
 
-    /// The same time of day on the next of them, or on the one before; an instant of one of them
-    /// stays. `None` if there is none within a month.
+    /// The same time of day on the next working day, or the previous one unless `is_later`. A time
+    /// on a working day is unchanged. Returns `None` if there is no working day within a month.
     #[must_use]
     pub fn nearest(&self, unix_ms: u64, zone: &Zone, is_later: bool) -> Option<u64> {
         let instant = zoned(unix_ms, zone)?;
         let step = Span::new().days(if is_later { 1 } else { -1 });
         let mut day = instant.date();
-        for _ in 0..=MOVED_DAYS_MAX {
+        for _ in 0..=SHIFT_DAYS_MAX {
             if self.has_day(day) {
                 let moved = day.to_datetime(instant.time()).to_zoned(zone.0.clone()).ok()?;
                 return u64::try_from(moved.timestamp().as_millisecond()).ok();
@@ -129,11 +130,11 @@ mod tests {
     }
 
     #[test]
-    fn days_are_in_unless_they_are_left_out() {
+    fn exclusions_override_inclusions() {
         let zone = Zone::named("Europe/Paris").unwrap();
         let office = days(&["MON-FRI", "2026-12-26"], &["12-25", "2027-01-01..2027-01-03"]);
         let has = |day: &str| office.has(zone.unix_ms(day).unwrap(), &zone);
-        // Christmas is a Friday; the Saturday after it makes up for it.
+        // Christmas is a Friday, and the following Saturday is a working day instead.
         for (day, is_in) in [
             ("2026-12-23", true),
             ("2026-12-25", false),
@@ -148,20 +149,20 @@ mod tests {
         assert!(WorkingDays::default().has(0, &zone));
         let weekend = days(&["sat-sun"], &[]);
         assert!(weekend.has(zone.unix_ms("2026-12-27").unwrap(), &zone));
-        let over_the_end = days(&["FRI-MON"], &[]);
-        assert!(over_the_end.has(zone.unix_ms("2026-12-28").unwrap(), &zone));
-        assert!(!over_the_end.has(zone.unix_ms("2026-12-29").unwrap(), &zone));
+        let wrapping = days(&["FRI-MON"], &[]);
+        assert!(wrapping.has(zone.unix_ms("2026-12-28").unwrap(), &zone));
+        assert!(!wrapping.has(zone.unix_ms("2026-12-29").unwrap(), &zone));
     }
 
     #[test]
-    fn an_instant_moves_to_the_same_time_of_the_nearest_day() {
+    fn shifts_to_same_time_on_nearest_working_day() {
         let zone = Zone::named("Europe/Paris").unwrap();
         let office = days(&["MON-FRI"], &[]);
         let moved = |at: &str, is_later| {
             let found = office.nearest(zone.unix_ms(at).unwrap(), &zone, is_later);
             found.map(|ms| zone.date_time(ms)[..16].to_owned())
         };
-        // Clocks are put on that Sunday.
+        // Daylight saving time starts on that Sunday.
         assert_eq!(moved("2026-03-28T06:00", true).as_deref(), Some("2026-03-30T06:00"));
         assert_eq!(moved("2026-03-29T06:00", false).as_deref(), Some("2026-03-27T06:00"));
         assert_eq!(moved("2026-03-27T06:00", true).as_deref(), Some("2026-03-27T06:00"));
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_no_days_is_refused() {
+    fn rejects_invalid_rules() {
         for word in [
             "",
             "monday",

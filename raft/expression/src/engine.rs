@@ -1,4 +1,4 @@
-//! The template engine, as it is set up here, and the ways to ask it.
+//! The template engine's configuration, and the entry points for evaluation and analysis.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -15,43 +15,44 @@ use crate::{Context, ExpressionError, Piece, comparison, filter, pieces, sandbox
 /// Bytes kept of an error message. It can quote the template or a value, and is written to the log.
 const REASON_BYTES_MAX: usize = 4 * 1024;
 
-/// Names shown of those a text looks up; more do not help to find the mistake.
+/// The most referenced names listed in an error. More would not help to find the mistake.
 const NAMES_SHOWN_MAX: usize = 10;
 
-/// Bytes shown of a value that is not what was wanted.
+/// The most bytes of an unexpected value quoted in an error.
 const VALUE_SHOWN_MAX: usize = 60;
 
 pub(crate) const OPEN: &str = "${{";
 pub(crate) const CLOSE: &str = "}}";
 
-/// What a path may begin with that [`paths`] reads: nothing that could be a word of the engine.
-const CONTEXT: [&str; 6] = ["env", "params", "run", "tasks", "vars", "workflow"];
+/// The path roots that [`plain_paths`] accepts. None of them is a keyword or function of the
+/// engine.
+const PATH_ROOTS: [&str; 6] = ["env", "params", "run", "tasks", "vars", "workflow"];
 
-/// What a statement begins with.
+/// The keywords that open a statement.
 const STATEMENTS: [&str; 9] =
     ["if", "for", "set", "with", "filter", "macro", "call", "raw", "autoescape"];
 
-/// Building an engine costs more than most templates.
+/// Shared, because building an engine costs more than rendering most templates.
 static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(engine);
 
-/// Why a text cannot be read.
+/// A template that failed to parse.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct SyntaxError {
-    /// In the words of the engine.
+    /// The engine's message.
     pub reason: String,
-    /// The line of the text it stands in, from 1.
+    /// The 1-based line number within the template.
     pub line: usize,
 }
 
-/// Whether there is anything in a text to evaluate.
+/// Whether a string contains an expression or a statement.
 #[must_use]
 pub fn is_template(text: &str) -> bool {
     text.contains(OPEN) || has_statement(text)
 }
 
-/// Whether there is a `${% if ... %}` in a text, or another statement. Without its word, as in
-/// `"${%s}"`, it is nothing of ours.
+/// Whether a string contains a statement such as `${% if ... %}`. Without a keyword, as in
+/// `"${%s}"`, the delimiter is plain text.
 fn has_statement(text: &str) -> bool {
     text.split("${%").skip(1).any(|rest| {
         let rest = rest.trim_start_matches(['-', '+']).trim_start();
@@ -60,56 +61,56 @@ fn has_statement(text: &str) -> bool {
     })
 }
 
-/// What a text comes to.
+/// Renders a template to a string.
 ///
 /// # Errors
 ///
-/// If it cannot be read, refers to what is not there, or costs or comes to too much.
+/// If the template is malformed, refers to an undefined name, or exceeds a limit.
 pub fn render(text: &str, context: &Context) -> Result<String, ExpressionError> {
     let rendered = if is_template(text) {
         let source =
-            source::prepare_rewritten(text, Form::Template(&ENGINE), comparison::fair_text);
+            source::prepare_rewritten(text, Form::Template(&ENGINE), comparison::coerce_template);
         let rendered = sandbox::render(&ENGINE, &source.map_err(too_deep)?, context.item());
         rendered.map_err(|error| failed(&error, context, || names(text)))?
     } else {
         text.to_owned()
     };
-    // The text itself is there already, and a script may be long.
+    // Limit only the growth. The template is already stored, and a script may be long.
     bounded(rendered.len().saturating_sub(text.len()))?;
     Ok(rendered)
 }
 
-/// What a text comes to, as a value: where all of it is one `${{ ... }}`, whatever stands in
-/// there comes to, and text otherwise.
+/// Evaluates a template to a value. A template that is a single `${{ ... }}` keeps the type of its
+/// expression. Any other renders to a string.
 ///
 /// # Errors
 ///
-/// As [`render`].
+/// As for [`render`].
 pub fn evaluate(text: &str, context: &Context) -> Result<Value, ExpressionError> {
     let Some(expression) = only_expression(text) else {
         return render(text, context).map(Value::String);
     };
     let value = value_of(expression, context)?;
     let text = filter::json(&value).map_err(|error| failed(&error, context, BTreeSet::new))?;
-    // Deeper than JSON may be nested, it can be written and not be read.
+    // A value nested beyond the JSON parser's limit serializes but does not parse.
     serde_json::from_str(&text).map_err(|error| ExpressionError::Failed {
         reason: format!("the result is not a valid value: {error}"),
     })
 }
 
-/// Whether a condition holds: an expression, with or without `${{ }}` around it, that comes to
-/// true or false. A text counts as what it reads as, for a script puts out nothing else; and anything
-/// else as neither.
+/// Evaluates a condition: a boolean expression, with or without `${{ }}` around it. The strings
+/// `true` and `false` count as booleans, because scripts can only output strings. There is no other
+/// truthiness.
 ///
 /// # Errors
 ///
-/// As [`render`], and if it comes to something else.
+/// As for [`render`], and if the result is not a boolean.
 pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, ExpressionError> {
     let value = value_of(only_expression(text).unwrap_or(text), context)?;
     if value.kind() == ValueKind::Bool {
         return Ok(value.is_true());
     }
-    if let Some(holds) = value.as_str().and_then(comparison::truth) {
+    if let Some(holds) = value.as_str().and_then(comparison::parse_bool) {
         return Ok(holds);
     }
     let mut shown = if value.is_none() {
@@ -119,7 +120,7 @@ pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, Express
     } else if value.is_number() {
         format!("the number {value}")
     } else {
-        // Not the value itself: it may be small only until it is written.
+        // Do not print the value: a compact value can be huge when printed.
         format!("a {}", value.kind())
     };
     if shown.len() > VALUE_SHOWN_MAX {
@@ -129,18 +130,17 @@ pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, Express
     Err(ExpressionError::NotACondition { value: shown })
 }
 
-/// The names that a text looks up, with their fields: `tasks.fetch.outputs.rows`. Nothing for
-/// a text that is no template, nor for the place of a secret. A field given as a text, as in `tasks["fetch"]`, is left out:
-/// then it is only `tasks`.
+/// The variable paths that a template refers to, such as `tasks.fetch.outputs.rows`. Excludes
+/// secret placeholders. A path ends before a subscript, so `tasks["fetch"]` gives `tasks`.
 ///
 /// # Errors
 ///
-/// If the text cannot be read.
+/// If the template is malformed.
 pub fn references(text: &str) -> Result<BTreeSet<String>, SyntaxError> {
     let (mut names, mut lines) = (BTreeSet::new(), 0);
     for piece in pieces(text) {
         let Piece::Text(text) = piece else { continue };
-        if let Some(plain) = paths(text) {
+        if let Some(plain) = plain_paths(text) {
             names.extend(plain);
         } else if is_template(text) {
             let found = undeclared(text, Form::Template(&ENGINE));
@@ -151,9 +151,10 @@ pub fn references(text: &str) -> Result<BTreeSet<String>, SyntaxError> {
     Ok(names)
 }
 
-/// What a text looks up where each of its expressions is a plain path, as in `${{ params.day }}`;
-/// `None` where one is more. Most are that plain, and need no engine: it would read them twice.
-fn paths(text: &str) -> Option<Vec<String>> {
+/// The fast path of [`references`], for the common template whose expressions are all plain paths
+/// such as `${{ params.day }}`. It avoids the engine, which would parse the template twice. Returns
+/// `None` for any other template.
+fn plain_paths(text: &str) -> Option<Vec<String>> {
     let path = |(at, inner): (usize, &str)| {
         let is_closed = text[at + inner.len()..].starts_with(CLOSE);
         let path = inner.trim_matches(' ');
@@ -163,7 +164,7 @@ fn paths(text: &str) -> Option<Vec<String>> {
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
         let is_shallow = path.matches('.').count() <= EXPRESSION_DEPTH_MAX;
-        (is_closed && is_shallow && CONTEXT.contains(&root) && path.split('.').all(is_name))
+        (is_closed && is_shallow && PATH_ROOTS.contains(&root) && path.split('.').all(is_name))
             .then(|| path.to_owned())
     };
     if text.contains("${%") || text.contains("${{#") {
@@ -172,11 +173,11 @@ fn paths(text: &str) -> Option<Vec<String>> {
     words::blocks(text).into_iter().map(path).collect()
 }
 
-/// As [`references`], of a condition.
+/// Like [`references`], for a condition.
 ///
 /// # Errors
 ///
-/// If it cannot be read.
+/// If the condition is malformed or too long.
 pub fn references_of_condition(text: &str) -> Result<BTreeSet<String>, SyntaxError> {
     let text = only_expression(text).unwrap_or(text);
     if text.len() > EXPRESSION_BYTES_MAX {
@@ -196,11 +197,11 @@ fn undeclared(text: &str, form: Form<'_>) -> Result<BTreeSet<String>, SyntaxErro
     names.map(without_functions).map_err(|error| syntax(&error))
 }
 
-/// What stands between `${{` and `}}`, if that is all there is.
+/// The expression inside `${{ }}`, if that is the whole string.
 fn only_expression(text: &str) -> Option<&str> {
     let inner = text.trim().strip_prefix(OPEN)?.strip_suffix(CLOSE)?;
-    // One more `${{` within would be another expression behind the first; within quotes it
-    // is taken for one as well, and the text is rendered instead.
+    // Another `${{` starts a second expression. One inside quotes is treated the same way, so the
+    // string is rendered instead.
     (!inner.contains(OPEN) && !inner.starts_with('#')).then_some(inner)
 }
 
@@ -209,7 +210,8 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
         return Err(ExpressionError::Failed { reason: too_long(expression) });
     }
     let names = || references_of_condition(expression).unwrap_or_default();
-    let source = source::prepare_rewritten(expression, Form::Expression, comparison::fair);
+    let source =
+        source::prepare_rewritten(expression, Form::Expression, comparison::coerce_expression);
     let failed = |error: &Error| failed(error, context, names);
     let value = sandbox::evaluate(&ENGINE, &source.map_err(too_deep)?, context.item());
     let value = value.map_err(|error| failed(&error))?;
@@ -245,27 +247,27 @@ fn without_functions(names: impl IntoIterator<Item = String>) -> BTreeSet<String
 }
 
 fn syntax(error: &Error) -> SyntaxError {
-    SyntaxError { reason: words(error), line: error.line().unwrap_or(1) }
+    SyntaxError { reason: describe(error), line: error.line().unwrap_or(1) }
 }
 
-fn words(error: &Error) -> String {
+fn describe(error: &Error) -> String {
     if error.kind() == ErrorKind::OutOfFuel {
         return format!("template exceeds the limit of {FUEL} steps; move the work into a script");
     }
     error.detail().map_or_else(|| error.kind().to_string(), str::to_owned)
 }
 
-/// Says what is wrong, and where. Of what is undefined the engine does not know the name; so
-/// all that the text looks up are named.
+/// Converts an engine error. The engine does not say which name is undefined, so the message lists
+/// the names that the template refers to.
 fn failed(
     error: &Error,
     context: &Context,
     names: impl FnOnce() -> BTreeSet<String>,
 ) -> ExpressionError {
-    let mut reason = words(error);
+    let mut reason = describe(error);
     if error.kind() == ErrorKind::UndefinedError {
         let names = names();
-        let why = names.iter().find_map(|name| without_outputs(name, context));
+        let why = names.iter().find_map(|name| missing_outputs_hint(name, context));
         let names: Vec<&str> = names.iter().map(String::as_str).take(NAMES_SHOWN_MAX).collect();
         reason = format!("{reason} among {}{}", names.join(", "), why.unwrap_or_default());
     }
@@ -283,8 +285,8 @@ fn failed_at(mut reason: String, line: usize) -> ExpressionError {
     ExpressionError::Failed { reason }
 }
 
-/// What to add where a task puts nothing out, as it has failed or was skipped.
-fn without_outputs(name: &str, context: &Context) -> Option<String> {
+/// A hint for a reference to the outputs of a task that did not succeed.
+fn missing_outputs_hint(name: &str, context: &Context) -> Option<String> {
     let (id, _) = name.strip_prefix("tasks.")?.split_once(".outputs")?;
     let task = context.item().get_attr("tasks").ok()?.get_attr(id).ok()?;
     let state = task.get_attr("state").ok()?;
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn names_what_a_template_looks_up() {
+    fn lists_references_of_template() {
         assert_eq!(names("no template: ${HOME} {{ dbt }} ${#HOME}"), Vec::<String>::new());
         let text = "${{ params.day }} ${{ tasks.a.outputs.n | int + range(3)[0] }}";
         assert_eq!(names(text), ["params.day", "tasks.a.outputs.n"]);
@@ -340,9 +342,9 @@ mod tests {
         }
     }
 
-    /// With something in front that only the engine reads, a text is read by that.
+    /// A leading statement disables the fast path, so that the engine parses the same template.
     #[test]
-    fn plain_paths_are_what_the_engine_makes_of_them() {
+    fn fast_path_agrees_with_engine() {
         for text in [
             "${{ params.day }}",
             "echo ${{params.day}} ${HOME} ${{ tasks.a.outputs.n_1 }}${{ run.id }}",
@@ -362,18 +364,20 @@ mod tests {
                 "{text}"
             );
         }
-        assert!(paths("${{ params.day }} ${{ run.id }}").is_some_and(|paths| paths.len() == 2));
+        assert!(
+            plain_paths("${{ params.day }} ${{ run.id }}").is_some_and(|paths| paths.len() == 2)
+        );
     }
 
     #[test]
-    fn leaves_the_expansions_of_a_shell_alone() {
+    fn ignores_shell_expansions() {
         let text = "${#list} ${{ params.day }} ${list#*} ${{# gone #}}!";
         assert_eq!(names(text), ["params.day"]);
         assert_eq!(rendered(text).unwrap(), "${#list} monday ${list#*} !");
     }
 
     #[test]
-    fn tells_the_line_of_a_mistake() {
+    fn syntax_error_reports_line() {
         let error = references("a\nb\nc ${{ params. }}").unwrap_err();
         let expected = "unexpected end of variable block, expected identifier or integer";
         assert_eq!((error.line, error.reason.as_str()), (3, expected));
@@ -413,14 +417,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_an_error() {
+    fn undefined_name_is_an_error() {
         assert_eq!(reason("${{ params.month }}"), "undefined value among params.month");
         assert_eq!(reason("\n${{ nothing }}"), "undefined value among nothing (line 2)");
         assert_eq!(rendered("${{ params.month | default('may') }}").unwrap(), "may");
     }
 
     #[test]
-    fn the_leader_outlives_every_template() {
+    fn expensive_templates_fail_without_crashing() {
         for text in [
             "${{ 'x' * 100000000 }}",
             "${{ range(100000) | join('x' * 1000) }}",
@@ -440,13 +444,13 @@ mod tests {
         assert!(evaluate_condition(&deep, &context()).is_err());
         let long = format!("true{}", " ".repeat(EXPRESSION_BYTES_MAX));
         assert!(evaluate_condition(&long[..EXPRESSION_BYTES_MAX], &context()).unwrap());
-        let told = "the expression is too long: 16388 bytes, limit 16384";
-        assert_eq!(evaluate_condition(&long, &context()).unwrap_err().to_string(), told);
-        assert_eq!(references_of_condition(&long).unwrap_err().reason, told);
+        let message = "the expression is too long: 16388 bytes, limit 16384";
+        assert_eq!(evaluate_condition(&long, &context()).unwrap_err().to_string(), message);
+        assert_eq!(references_of_condition(&long).unwrap_err().reason, message);
     }
 
     #[test]
-    fn a_whole_expression_keeps_its_type() {
+    fn single_expression_keeps_its_type() {
         let evaluate = |text| evaluate(text, &context()).unwrap();
         assert_eq!(evaluate("${{ params.list }}"), json!(["a", "b"]));
         assert_eq!(evaluate(" ${{ params.n + 1 }}\n"), json!(4));
@@ -463,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_is_true_or_false_and_nothing_else() {
+    fn condition_must_be_boolean() {
         let holds = |text| evaluate_condition(text, &context()).map_err(|error| error.to_string());
         assert_eq!(holds("params.day == 'monday' and tasks.a.outputs.rows | int > 10"), Ok(true));
         assert_eq!(holds("${{ params.n > 3 }}"), Ok(false));
@@ -475,7 +479,7 @@ mod tests {
         assert_eq!(holds("tasks.b is defined"), Ok(false));
         assert_eq!(holds("failure() and always() and not success()"), Ok(true));
 
-        assert_eq!(holds("params.text"), Ok(false), "it is the text `false`");
+        assert_eq!(holds("params.text"), Ok(false), "it is the string `false`");
         assert_eq!(holds("'True'"), Ok(true));
 
         let other = "not true or false; use a comparison";
@@ -500,16 +504,16 @@ mod tests {
     }
 
     #[test]
-    fn the_outcome_is_known_only_where_it_is_given() {
-        let told = "success() and failure() are not available here: they test the dependencies of \
+    fn success_fails_without_upstream_outcome() {
+        let message = "success() and failure() are not available here: they test the dependencies of \
             a task";
         let error = evaluate_condition("success()", &Context::default()).unwrap_err();
-        assert_eq!(error.to_string(), told);
+        assert_eq!(error.to_string(), message);
         assert!(evaluate_condition("always()", &Context::default()).unwrap());
     }
 
     #[test]
-    fn quotes_one_word_for_a_shell() {
+    fn shell_quote_produces_one_word() {
         let quoted = rendered("${{ params.quote | shell_quote }}").unwrap();
         assert_eq!(quoted, r#"'it'\''s $(a) "test"'"#);
         assert_eq!(rendered("${{ params.list | shell_quote }}").unwrap(), r#"'["a","b"]'"#);

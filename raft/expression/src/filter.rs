@@ -1,4 +1,4 @@
-//! What expressions can do beyond what the engine brings: functions and filters.
+//! The functions and filters that Quorate adds to the engine, and the output formatter.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use crate::calendar;
 use crate::context::OUTCOME;
 use crate::limits::RENDERED_BYTES_MAX;
 
-/// Every filter that there is.
+/// The names of all available filters, sorted.
 pub const FILTERS: &[&str] = &[
     "abs",
     "add_days",
@@ -97,7 +97,7 @@ pub(crate) fn add(engine: &mut Environment<'static>) {
     engine.set_formatter(write);
 }
 
-/// Whether no predecessor failed.
+/// Whether no upstream task failed.
 fn outcome(state: &State<'_, '_>) -> Result<bool, Error> {
     state.lookup(OUTCOME).map(|good| good.is_true()).ok_or_else(|| {
         invalid(
@@ -107,23 +107,23 @@ fn outcome(state: &State<'_, '_>) -> Result<bool, Error> {
     })
 }
 
-/// As JSON, on one line. `tojson`, which the engine brings, escapes for HTML, and knows no
-/// limit: a list that repeats a long text a million times is small until it is written.
+/// Serializes to single-line JSON. Replaces the engine's `tojson`, which escapes for HTML and has
+/// no size limit: a list that repeats a long string is small in memory but huge when printed.
 pub(crate) fn json(value: &Item) -> Result<String, Error> {
     let mut bounded = Bounded(Vec::new());
     serde_json::to_writer(&mut bounded, value)
         .map_err(|error| invalid(format!("cannot convert to JSON: {error}")))?;
-    Ok(String::from_utf8(bounded.0).expect("JSON is text"))
+    Ok(String::from_utf8(bounded.0).expect("JSON is UTF-8"))
 }
 
-/// Takes up to [`RENDERED_BYTES_MAX`].
+/// A buffer that fails beyond [`RENDERED_BYTES_MAX`].
 struct Bounded(Vec<u8>);
 
 impl io::Write for Bounded {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0.len() + bytes.len() > RENDERED_BYTES_MAX {
-            let told = format!("the result exceeds the limit of {RENDERED_BYTES_MAX} bytes");
-            return Err(io::Error::other(told));
+            let message = format!("the result exceeds the limit of {RENDERED_BYTES_MAX} bytes");
+            return Err(io::Error::other(message));
         }
         self.0.extend_from_slice(bytes);
         Ok(bytes.len())
@@ -134,8 +134,8 @@ impl io::Write for Bounded {
     }
 }
 
-/// How a value stands in a text: as in JSON, and not as in Python, what has another form there.
-/// Nothing at all for none.
+/// Prints a value into a template's output. Lists, maps and booleans use JSON rather than Python
+/// syntax, and none prints as nothing.
 pub(crate) fn write(
     out: &mut Output<'_>,
     state: &mut State<'_, '_>,
@@ -144,35 +144,35 @@ pub(crate) fn write(
     if value.is_none() {
         return Ok(());
     }
-    let shown = match is_tree(value) || value.kind() == ValueKind::Bool {
+    let shown = match is_collection(value) || value.kind() == ValueKind::Bool {
         true => &Item::from(json(value)?),
         false => value,
     };
     minijinja::escape_formatter(out, state, shown)
 }
 
-fn is_tree(value: &Item) -> bool {
+fn is_collection(value: &Item) -> bool {
     matches!(value.kind(), ValueKind::Seq | ValueKind::Map | ValueKind::Iterable)
 }
 
-/// What a JSON text says.
+/// Parses a JSON string.
 fn from_json(text: &str) -> Result<Item, Error> {
     let value: serde_json::Value = serde_json::from_str(text)
         .map_err(|error| invalid(format!("from_json: invalid JSON: {error}")))?;
     Ok(Item::from(minijinja::value::Serde(value)))
 }
 
-/// One word of a POSIX shell that stands for exactly this text, whatever is in it.
+/// Quotes a value as a single POSIX shell word.
 fn shell_quote(value: &Item) -> Result<String, Error> {
     if value.is_undefined() || value.is_none() {
         return Err(Error::from(ErrorKind::UndefinedError));
     }
-    let is_plain = !is_tree(value) && value.kind() != ValueKind::Bool;
+    let is_plain = !is_collection(value) && value.kind() != ValueKind::Bool;
     let text = if is_plain { value.to_string() } else { json(value)? };
     if text.contains('\0') {
         return Err(invalid("shell_quote: a shell argument cannot contain a NUL byte"));
     }
-    // Within single quotes a shell reads nothing but the next single quote.
+    // Inside single quotes, only the single quote itself is special.
     Ok(format!("'{}'", text.replace('\'', r"'\''")))
 }
 

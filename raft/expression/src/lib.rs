@@ -1,12 +1,26 @@
-//! Expressions: `${{ ... }}` in a text, the bare conditions of `when` and `switch`, and cron
-//! patterns.
+//! The expression language of workflows: `${{ ... }}` templates, the conditions of `when` and
+//! `switch`, cron patterns, calendars and time windows.
 //!
-//! Text and a [`Context`] in, text or a value out. No clock, no randomness and no files: what
-//! an expression comes to depends on what it is given, within [`FUEL`]. Who gives what stays
-//! outside: the leader's planner knows runs, the edge knows params, a worker knows responses.
+//! Templates use Jinja syntax with different delimiters, and run on `minijinja` inside a sandbox.
+//! [`render`], [`evaluate`] and [`evaluate_condition`] take a string and a [`Context`] of named
+//! values. [`references`] and the [`words`] module analyze a template without evaluating it.
 //!
-//! Nothing here may be called while the log is applied: two versions of a template engine may
-//! differ over a text. Whoever decides evaluates, and what it came to goes into the log.
+//! # Invariants
+//!
+//! - Evaluation is pure. It reads no clock, random source, file or network, and the time zone
+//!   database is built in.
+//! - Evaluation is bounded in steps ([`FUEL`]), depth and size, so no template can stall or crash
+//!   the leader. Cost is never measured in time.
+//! - Rendering an undefined name is an error, not an empty string.
+//! - Templates never see secret values. [`pieces`] marks where they must be inserted later.
+//!
+//! # Out of scope
+//!
+//! This crate knows nothing about the cluster state. Callers build the context: the planner from a
+//! run, the API server from parameters, and a worker from a response.
+//!
+//! Never call it while applying the log, because results may differ between releases of the engine
+//! or the time zone database. Evaluate before proposing, and store the result in the command.
 
 mod calendar;
 mod comparison;
@@ -42,25 +56,25 @@ pub use secret::{Piece, literal, pieces, pieces_with, secrets};
 pub use time::{ZONE_DEFAULT, Zone, read_date, read_date_time};
 pub use window::{WINDOWS, Window};
 
-/// Why an expression does not evaluate.
+/// Why an expression failed to evaluate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExpressionError {
-    /// It refers to something that is not there, is not well formed, or costs too much.
+    /// The expression is malformed, refers to an undefined name, or exceeds a limit.
     #[error("{reason}")]
     Failed {
-        /// In the words of the engine, with the line if it is not the first.
+        /// The engine's message, with the line number unless it is the first line.
         reason: String,
     },
-    /// It comes to more than [`RENDERED_BYTES_MAX`].
+    /// The result exceeds [`RENDERED_BYTES_MAX`].
     #[error("the result is too large: {bytes} bytes, limit {RENDERED_BYTES_MAX}")]
     TooLarge {
-        /// How many.
+        /// The size of the result.
         bytes: usize,
     },
-    /// A condition that comes to something other than true or false.
+    /// A condition evaluated to something other than true or false.
     #[error("the condition evaluates to {value}, not true or false; use a comparison")]
     NotACondition {
-        /// What it comes to, shortened.
+        /// A short description of the value.
         value: String,
     },
 }

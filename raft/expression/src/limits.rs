@@ -40,7 +40,8 @@ thread_local! {
 
 /// Returns the steps that templates have taken on this thread.
 ///
-/// Only the difference between two readings has a meaning, and only without an `await` between them.
+/// Only the difference between two readings has a meaning, and only without an `await` between
+/// them.
 #[must_use]
 pub fn fuel_used() -> u64 {
     USED.get()

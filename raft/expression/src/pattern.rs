@@ -1,7 +1,7 @@
-//! Formats of dates: `%Y%m%d`, as in C and Python, or `yyyyMMdd`, as in Java.
+//! Date formats, in strftime style (`%Y%m%d`) or Java style (`yyyyMMdd`).
 //!
-//! Which of the two a format is needs no saying: without a `%`, the first would be a text that
-//! never changes.
+//! The style is detected: a format without `%` would be constant in strftime style, so it is Java
+//! style.
 
 use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
@@ -10,7 +10,7 @@ use jiff::{Timestamp, Zoned};
 /// The longest format, in bytes.
 const FORMAT_BYTES_MAX: usize = 256;
 
-/// Formats an instant.
+/// Formats a date-time.
 pub(crate) fn format(instant: &Zoned, format: &str) -> Result<String, String> {
     if format.len() > FORMAT_BYTES_MAX {
         return Err(format!(
@@ -42,21 +42,20 @@ pub(crate) fn format(instant: &Zoned, format: &str) -> Result<String, String> {
     Ok(text)
 }
 
-/// Looks at a format before there is a date: answers the one that was likely meant, if it means
-/// something else than it seems to. In `YYYY-MM-DD` the year is that of the week, and the day that of
-/// the year.
+/// Validates a format, and suggests a correction for a likely mistake. For example, `YYYY-MM-DD`
+/// means the week-based year and the day of the year.
 ///
 /// # Errors
 ///
-/// If it would not format anything.
+/// If the format is invalid.
 pub fn check_format(text: &str) -> Result<Option<String>, String> {
     let instant = Zoned::new(Timestamp::UNIX_EPOCH, TimeZone::UTC);
     format(&instant, text)?;
-    // Between quotes it is text.
+    // Quoted sections are literal text.
     let letters: String = text.split('\'').step_by(2).collect();
     let is_date = !text.contains('%') && letters.contains("MM") && !letters.contains('d');
-    let is_meant = is_date && letters.contains("DD") && !letters.contains("DDD");
-    Ok(is_meant.then(|| text.replace('D', "d").replace('Y', "y")))
+    let is_likely_mistake = is_date && letters.contains("DD") && !letters.contains("DDD");
+    Ok(is_likely_mistake.then(|| text.replace('D', "d").replace('Y', "y")))
 }
 
 fn unknown(letters: &str, format: &str) -> String {
@@ -66,7 +65,7 @@ fn unknown(letters: &str, format: &str) -> String {
     )
 }
 
-/// What stands between quotes; two of them are one.
+/// Appends a quoted literal to `text` and returns the rest. Two quotes in a row stand for one.
 fn literal<'f>(rest: &'f str, text: &mut String) -> Result<&'f str, String> {
     if let Some(rest) = rest.strip_prefix('\'') {
         text.push('\'');
@@ -74,22 +73,22 @@ fn literal<'f>(rest: &'f str, text: &mut String) -> Result<&'f str, String> {
     }
     let mut parts = rest;
     loop {
-        let Some((part, behind)) = parts.split_once('\'') else {
+        let Some((part, after)) = parts.split_once('\'') else {
             return Err("the format has an unclosed quote".to_owned());
         };
         text.push_str(part);
-        match behind.strip_prefix('\'') {
-            Some(behind) => {
+        match after.strip_prefix('\'') {
+            Some(after) => {
                 text.push('\'');
-                parts = behind;
+                parts = after;
             }
-            None => return Ok(behind),
+            None => return Ok(after),
         }
     }
 }
 
-/// A field by its letter and how often it stands there. Weeks are those of ISO 8601: Java's
-/// depend on where it runs.
+/// Formats the field for a letter repeated `width` times. Weeks follow ISO 8601, whereas Java's
+/// depend on the locale.
 fn field(instant: &Zoned, letter: char, width: usize) -> Option<String> {
     let padded = |number: i64| format!("{number:0width$}");
     let strftime = |format: &str| strtime::format(format, instant).ok();
@@ -139,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_letters_of_java() {
+    fn formats_java_patterns() {
         for (pattern, expected) in [
             ("yyyyMMddHHmmss", "20270102000405"),
             ("yyyy-MM-dd'T'HH:mm:ss.SSSXXX", "2027-01-02T00:04:05.067+01:00"),
@@ -160,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_directives_of_c() {
+    fn formats_strftime_directives() {
         assert_eq!(
             format("%Y%m%d %G-W%V %j %H%M%S").as_deref(),
             Ok("20270102 2026-W53 002 000405")
@@ -168,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_which_format_was_meant() {
+    fn suggests_correction_for_likely_mistake() {
         let check = super::check_format;
         assert_eq!(check("YYYY-MM-DD"), Ok(Some("yyyy-MM-dd".to_owned())));
         for fine in ["yyyy-MM-dd", "YYYY-'W'ww", "yyyy-DDD", "%Y-%m-%d", "yyyyMM'DD'"] {
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_stands_for_nothing() {
+    fn rejects_invalid_formats() {
         assert!(format("yyyy-mm-dd at").unwrap_err().contains("unknown field `t`"));
         assert!(format("yyyyy-MMMMM").unwrap_err().contains("`MMMMM`"));
         assert!(format("'open").unwrap_err().contains("unclosed quote"));

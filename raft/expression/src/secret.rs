@@ -1,28 +1,27 @@
-//! `${{ secrets.NAME }}`: a place that stays open when a text is rendered.
+//! Secret placeholders: `${{ secrets.NAME }}` is not resolved when a template is rendered.
 //!
-//! What comes of a text stands in the log, and a secret must not. So whoever renders leaves its
-//! place open, and whoever may know the value puts it in at the last moment. Nothing can be done
-//! to it on the way, so it stands between `${{` and `}}` alone.
+//! Rendered strings are stored in the log, and secrets must not be. The renderer records each
+//! placeholder's position, and the value is inserted just before use. No filter or operator can
+//! apply to a secret, so it must be the whole expression.
 
 use crate::engine::{CLOSE, OPEN, is_template};
 
-/// A piece of a text.
+/// A part of a template that was split at its secret placeholders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Piece<'t> {
-    /// Text, with whatever else is to be evaluated in it.
+    /// Template text, which may contain other expressions.
     Text(&'t str),
-    /// The place of the secret with this name.
+    /// A placeholder for the secret with this name.
     Secret(&'t str),
 }
 
-/// Cuts a text at the places of secrets.
+/// Splits a template at its secret placeholders.
 #[must_use]
 pub fn pieces(text: &str) -> Vec<Piece<'_>> {
     pieces_with(text, |_| None)
 }
 
-/// The same, where other expressions have the place of a secret, too, if they stand alone:
-/// `named` tells of which.
+/// Like [`pieces`], but also splits at each whole expression that `named` maps to a secret name.
 #[must_use]
 pub fn pieces_with<'t>(text: &'t str, named: impl Fn(&str) -> Option<&'t str>) -> Vec<Piece<'t>> {
     let (mut pieces, mut begin, mut from) = (Vec::new(), 0, 0);
@@ -41,13 +40,13 @@ pub fn pieces_with<'t>(text: &'t str, named: impl Fn(&str) -> Option<&'t str>) -
     pieces
 }
 
-/// A text that comes to this one wherever it is rendered, whatever stands in it.
+/// Escapes a string so that it renders to itself.
 #[must_use]
 pub fn literal(text: &str) -> String {
     if is_template(text) { text.replace("${", "${{ '$' }}{") } else { text.to_owned() }
 }
 
-/// The names of the secrets that have a place in a text.
+/// The names of the secrets that a template has placeholders for.
 pub fn secrets(text: &str) -> impl Iterator<Item = &str> {
     pieces(text).into_iter().filter_map(|piece| match piece {
         Piece::Secret(name) => Some(name),
@@ -68,16 +67,16 @@ mod tests {
     use crate::{Context, render};
 
     #[test]
-    fn a_literal_comes_to_itself() {
-        let known = Context::default();
+    fn literal_renders_to_itself() {
+        let context = Context::default();
         for text in ["", "${HOME}", "${{ secrets.A }}", "$${{{ 1 + 1 }}}", "${% if %}${{# x #}}"] {
-            assert_eq!(render(&literal(text), &known).as_deref(), Ok(text));
+            assert_eq!(render(&literal(text), &context).as_deref(), Ok(text));
             assert_eq!(secrets(&literal(text)).count(), 0, "{text}");
         }
     }
 
     #[test]
-    fn only_a_secret_by_itself_has_a_place() {
+    fn only_bare_secret_reference_is_a_placeholder() {
         let text = "a ${{ params.x }}${{secrets.A}} b${{ secrets.B_2 }}";
         assert_eq!(
             pieces(text),
@@ -88,6 +87,6 @@ mod tests {
         for text in ["", "${{", "${{ secrets.A", "${{ secrets.A | upper }}", "${{ secrets. }}"] {
             assert_eq!(secrets(text).count(), 0, "{text}");
         }
-        assert_eq!(secrets("${{ '${{ secrets.A }}' }}").count(), 1, "what is left is no template");
+        assert_eq!(secrets("${{ '${{ secrets.A }}' }}").count(), 1, "splitting ignores quotes");
     }
 }

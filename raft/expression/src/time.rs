@@ -1,10 +1,9 @@
 //! Dates and date-times in expressions.
 //!
-//! Both are texts: a date is `2026-02-28`, a date-time is `2026-02-28T02:30:00+01:00`, in the
-//! zone of the run. So they compare, travel and print as what they are, and a param of type
-//! `date` is no different from what a filter makes. Arithmetic with days and longer is that of
-//! the calendar; with hours and shorter, that of the clock: across a change to summer time a
-//! day has 23 hours.
+//! Both are strings: a date is `2026-02-28`, and a date-time is `2026-02-28T02:30:00+01:00` in the
+//! run's time zone. They compare, serialize and print without conversion, and a `date` parameter is
+//! the same as a filter's result. Days and longer units use calendar arithmetic, while hours and
+//! shorter units use elapsed time: the day on which daylight saving time starts has 23 hours.
 
 use std::sync::LazyLock;
 
@@ -13,20 +12,20 @@ use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{Span, Timestamp, Zoned};
 
-/// The zone where nothing else is said.
+/// The default time zone.
 pub const ZONE_DEFAULT: &str = "UTC";
 
-/// Those that come with the program, and not those of the machine: every node knows the same.
+/// The bundled time zone database. The system's database could differ between nodes.
 static ZONES: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundled);
 
 static PARSER: DateTimeParser = DateTimeParser::new();
 
-/// A time zone, by its rules as they come with the program.
+/// A time zone from the bundled database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone(pub(crate) TimeZone);
 
 impl Zone {
-    /// The zone of this IANA name, as `Europe/Paris`; `None` if there is none.
+    /// Looks up a zone by its IANA name, such as `Europe/Paris`.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         if name == ZONE_DEFAULT {
@@ -35,7 +34,7 @@ impl Zone {
         ZONES.get(name).ok().map(Self)
     }
 
-    /// A point in time, in milliseconds since 1970, as a date-time of this zone.
+    /// Formats Unix milliseconds as a date-time in this zone.
     #[must_use]
     pub fn date_time(&self, unix_ms: u64) -> String {
         let ms = i64::try_from(unix_ms).unwrap_or(i64::MAX);
@@ -43,15 +42,16 @@ impl Zone {
         Moment::Instant(instant.to_zoned(self.0.clone())).to_string()
     }
 
-    /// The milliseconds since 1970 of a date, which is its beginning, or of a date-time; one
-    /// without an offset is in this zone. `None` if the text is neither, or before 1970.
+    /// Parses a date or a date-time into Unix milliseconds. A date means the start of that day, and
+    /// a date-time without an offset is in this zone. Returns `None` if it is invalid or before
+    /// 1970.
     #[must_use]
     pub fn unix_ms(&self, text: &str) -> Option<u64> {
         let instant = Moment::read(text, self)?.begin(self)?;
         u64::try_from(instant.timestamp().as_millisecond()).ok()
     }
 
-    /// As [`unix_ms`](Self::unix_ms), but of a date it is the last millisecond.
+    /// Like [`unix_ms`](Self::unix_ms), but a date means the last millisecond of that day.
     #[must_use]
     pub fn end_unix_ms(&self, text: &str) -> Option<u64> {
         match Moment::read(text, self)? {
@@ -60,8 +60,7 @@ impl Zone {
         }
     }
 
-    /// When the clocks of this zone are changed next, both in milliseconds since 1970; `None` if
-    /// they never are.
+    /// The zone's next offset transition after `unix_ms`, if any. Both are Unix milliseconds.
     #[must_use]
     pub fn next_change(&self, unix_ms: u64) -> Option<u64> {
         let instant = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?;
@@ -69,12 +68,13 @@ impl Zone {
         u64::try_from(change.timestamp().as_millisecond()).ok()
     }
 
-    /// A time of day, as `06:00`, on the day that an instant is in; both in milliseconds since
+    /// Resolves a time of day such as `06:00` on the day that contains `unix_ms`. Returns `None` if
+    /// `text` is invalid. A time skipped by a clock change shifts forward by the length of the gap.
     /// 1970. `None` if the text is none. One that clocks skip that day is moved on by as much.
     #[must_use]
     pub fn time_of_day(&self, text: &str, unix_ms: u64) -> Option<u64> {
         let text = text.trim();
-        // A date with a time would be read as well, and the date left out.
+        // The parser would also accept a date-time and silently drop its date.
         let is_time = text.contains(':') && text.bytes().all(|b| b.is_ascii_digit() || b == b':');
         let time: Time = is_time.then(|| PARSER.parse_time(text).ok())??;
         let instant = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?;
@@ -90,7 +90,7 @@ impl Default for Zone {
     }
 }
 
-/// A date as it is written here, if the text is one: `20260228` becomes `2026-02-28`.
+/// Parses and normalizes a date: `20260228` becomes `2026-02-28`.
 #[must_use]
 pub fn read_date(text: &str) -> Option<String> {
     match Moment::read(text, &Zone::default())? {
@@ -99,7 +99,7 @@ pub fn read_date(text: &str) -> Option<String> {
     }
 }
 
-/// A date-time as it is written here, if the text is one; one without an offset is in `zone`.
+/// Parses a date-time and normalizes it to `zone`. A date-time without an offset is in `zone`.
 #[must_use]
 pub fn read_date_time(text: &str, zone: &Zone) -> Option<String> {
     match Moment::read(text, zone)? {
@@ -108,19 +108,19 @@ pub fn read_date_time(text: &str, zone: &Zone) -> Option<String> {
     }
 }
 
-/// What a text says of time.
+/// A parsed date or date-time.
 #[derive(Clone, Debug)]
 pub(crate) enum Moment {
     /// A date.
     Day(Date),
-    /// A date-time in the zone of the run.
+    /// A date-time in the run's time zone.
     Instant(Zoned),
 }
 
-/// A span of the calendar, of which a date or its year is in one.
+/// A calendar period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Period {
-    /// Begins on a day from 1, Monday, to 7.
+    /// A week that starts on the given day, from 1 (Monday) to 7.
     Week(i8),
     Month,
     Quarter,
@@ -150,7 +150,7 @@ impl Moment {
         }
     }
 
-    /// The instant, or that at which the day begins: not always midnight.
+    /// The date-time itself, or the start of the day, which is not always midnight.
     pub(crate) fn begin(self, zone: &Zone) -> Option<Zoned> {
         match self {
             Self::Day(day) => day.to_zoned(zone.0.clone()).ok()?.start_of_day().ok(),
@@ -158,17 +158,17 @@ impl Moment {
         }
     }
 
-    /// In another zone.
+    /// Converts from the zone `from` to `zone`.
     pub(crate) fn within(self, from: &Zone, zone: &Zone) -> Option<Zoned> {
         Some(self.begin(from)?.with_time_zone(zone.0.clone()))
     }
 
-    /// Later by a span: one of the calendar keeps a day a day.
+    /// Adds a span. A date stays a date unless the span has hours, minutes or seconds.
     pub(crate) fn plus(self, span: Span, zone: &Zone) -> Option<Self> {
-        let is_of_clock =
+        let has_time_units =
             span.get_hours() != 0 || span.get_minutes() != 0 || span.get_seconds() != 0;
         match self {
-            Self::Day(day) if !is_of_clock => day.checked_add(span).ok().map(Self::Day),
+            Self::Day(day) if !has_time_units => day.checked_add(span).ok().map(Self::Day),
             Self::Day(_) | Self::Instant(_) => {
                 self.begin(zone)?.checked_add(span).ok().map(Self::Instant)
             }
@@ -191,7 +191,7 @@ impl std::fmt::Display for Moment {
 }
 
 impl Period {
-    /// The first day of the period that a day is in.
+    /// The first day of the period that contains `day`.
     pub(crate) fn first(self, day: Date) -> Option<Date> {
         match self {
             Self::Week(start) => {
@@ -204,7 +204,7 @@ impl Period {
         }
     }
 
-    /// The last day of the period that a day is in.
+    /// The last day of the period that contains `day`.
     pub(crate) fn last(self, day: Date) -> Option<Date> {
         let length = match self {
             Self::Week(_) => Span::new().days(7),
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_are_changed_when_their_zone_says() {
+    fn finds_next_offset_transition() {
         let zone = Zone::named("Europe/Paris").unwrap();
         let change = zone.next_change(zone.unix_ms("2026-12-21").unwrap()).unwrap();
         assert_eq!(zone.date_time(change), "2027-03-28T03:00:00+02:00");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_of_day_is_that_of_its_day() {
+    fn resolves_time_of_day_on_given_date() {
         let zone = Zone::named("Europe/Paris").unwrap();
         let at = |time| {
             let found = zone.time_of_day(time, zone.unix_ms("2026-03-29T12:00").unwrap());

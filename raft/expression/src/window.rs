@@ -1,7 +1,8 @@
-//! Hours and days near an instant, by their words: `same_day`, `last_3_hours`, `last_month`.
+//! Dependency windows: named time ranges relative to a logical date, such as `same_day`,
+//! `last_3_hours` and `last_month`.
 //!
-//! Each hour and each day is a stretch of its own, for whoever wants something of every one.
-//! Hours are those of the clock, days and weeks those of the calendar, and weeks begin on Monday.
+//! A window expands to one range per hour or day, so that a caller can require a run in each. Hours
+//! are 60 minutes long, days and weeks follow the calendar, and weeks start on Monday.
 
 use std::ops::RangeInclusive;
 
@@ -10,13 +11,13 @@ use jiff::{Span, Timestamp, Zoned};
 
 use crate::time::{Period, Zone};
 
-/// Hours that can be looked back on: a week of them.
+/// The largest `N` in `last_N_hours`: one week.
 const HOURS_MAX: i32 = 168;
 
-/// Days that can be looked back on: two months of them.
+/// The largest `N` in `last_N_days`: two months.
 const DAYS_MAX: i32 = 62;
 
-/// How the words go, for those who wrote another. `N` stands for a number.
+/// The valid window names, for error messages. `N` stands for a number.
 pub const WINDOWS: [&str; 25] = [
     "same",
     "same_hour",
@@ -45,65 +46,66 @@ pub const WINDOWS: [&str; 25] = [
     "last_24_hours",
 ];
 
-/// Stretches of time near an instant.
+/// A window relative to a reference time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Window(Word);
+pub struct Window(Kind);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Word {
-    /// The instant itself.
+enum Kind {
+    /// The reference time itself.
     Same,
-    /// The hour that it is in.
+    /// The current hour.
     ThisHour,
-    /// So many before that.
+    /// This many hours before the current one.
     Hours(i32),
-    /// The day that it is in.
+    /// The current day.
     ThisDay,
-    /// So many before that.
+    /// This many days before the current one.
     Days(i32),
-    /// The days of its week up to its own.
+    /// The current week, up to and including the current day.
     ThisWeek,
-    /// All days of the week before.
+    /// All days of the previous week.
     LastWeek,
-    /// A day of the week before.
+    /// One day of the previous week.
     Weekday(Weekday),
-    /// The days of a month: of its own, up to its own.
-    Month { is_last: bool, part: Part },
+    /// Days of the previous or the current month. The whole current month ends with the current
+    /// day.
+    Month { is_last: bool, part: MonthPart },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum MonthPart {
     Whole,
     Begin,
     End,
 }
 
 impl Window {
-    /// Reads one of the [words](WINDOWS).
+    /// Parses one of the [window names](WINDOWS).
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
-        let word = match text {
-            "same" => Word::Same,
-            "same_hour" => Word::ThisHour,
-            "last_hour" => Word::Hours(1),
-            "same_day" | "today" => Word::ThisDay,
-            "last_day" | "yesterday" => Word::Days(1),
-            "this_week" => Word::ThisWeek,
-            "last_week" => Word::LastWeek,
-            "last_monday" => Word::Weekday(Weekday::Monday),
-            "last_tuesday" => Word::Weekday(Weekday::Tuesday),
-            "last_wednesday" => Word::Weekday(Weekday::Wednesday),
-            "last_thursday" => Word::Weekday(Weekday::Thursday),
-            "last_friday" => Word::Weekday(Weekday::Friday),
-            "last_saturday" => Word::Weekday(Weekday::Saturday),
-            "last_sunday" => Word::Weekday(Weekday::Sunday),
-            other => month(other).or_else(|| counted(other))?,
+        let kind = match text {
+            "same" => Kind::Same,
+            "same_hour" => Kind::ThisHour,
+            "last_hour" => Kind::Hours(1),
+            "same_day" | "today" => Kind::ThisDay,
+            "last_day" | "yesterday" => Kind::Days(1),
+            "this_week" => Kind::ThisWeek,
+            "last_week" => Kind::LastWeek,
+            "last_monday" => Kind::Weekday(Weekday::Monday),
+            "last_tuesday" => Kind::Weekday(Weekday::Tuesday),
+            "last_wednesday" => Kind::Weekday(Weekday::Wednesday),
+            "last_thursday" => Kind::Weekday(Weekday::Thursday),
+            "last_friday" => Kind::Weekday(Weekday::Friday),
+            "last_saturday" => Kind::Weekday(Weekday::Saturday),
+            "last_sunday" => Kind::Weekday(Weekday::Sunday),
+            other => parse_month(other).or_else(|| parse_last_n(other))?,
         };
-        Some(Self(word))
+        Some(Self(kind))
     }
 
-    /// The stretches near an instant, each from its first millisecond to the first behind it,
-    /// in their order. None that begins before 1970.
+    /// The window's half-open ranges for the reference time `unix_ms`, in ascending order. Omits
+    /// ranges that start before 1970.
     #[must_use]
     pub fn stretches(self, unix_ms: u64, zone: &Zone) -> Vec<(u64, u64)> {
         let instant =
@@ -113,31 +115,31 @@ impl Window {
         };
         let day = instant.date();
         match self.0 {
-            Word::Same => vec![(unix_ms, unix_ms.saturating_add(1))],
-            Word::ThisHour => hours(&instant, 0..=0),
-            Word::Hours(count) => hours(&instant, 1..=count),
-            Word::ThisDay => days(zone, Some(day), Some(day)),
-            Word::Days(count) => days(zone, back(day, count), back(day, 1)),
-            Word::ThisWeek => days(zone, WEEK.first(day), Some(day)),
-            Word::LastWeek => {
-                let monday = WEEK.first(day).and_then(|monday| back(monday, 7));
-                days(zone, monday, monday.and_then(|monday| back(monday, -6)))
+            Kind::Same => vec![(unix_ms, unix_ms.saturating_add(1))],
+            Kind::ThisHour => hours(&instant, 0..=0),
+            Kind::Hours(count) => hours(&instant, 1..=count),
+            Kind::ThisDay => days(zone, Some(day), Some(day)),
+            Kind::Days(count) => days(zone, days_before(day, count), days_before(day, 1)),
+            Kind::ThisWeek => days(zone, WEEK.first(day), Some(day)),
+            Kind::LastWeek => {
+                let monday = WEEK.first(day).and_then(|monday| days_before(monday, 7));
+                days(zone, monday, monday.and_then(|monday| days_before(monday, -6)))
             }
-            Word::Weekday(weekday) => {
-                let monday = WEEK.first(day).and_then(|monday| back(monday, 7));
+            Kind::Weekday(weekday) => {
+                let monday = WEEK.first(day).and_then(|monday| days_before(monday, 7));
                 let ahead = i32::from(weekday.to_monday_zero_offset());
-                let day = monday.and_then(|monday| back(monday, -ahead));
+                let day = monday.and_then(|monday| days_before(monday, -ahead));
                 days(zone, day, day)
             }
-            Word::Month { is_last, part } => {
-                let within = if is_last { back(day.first_of_month(), 1) } else { Some(day) };
+            Kind::Month { is_last, part } => {
+                let within = if is_last { days_before(day.first_of_month(), 1) } else { Some(day) };
                 let first = within.and_then(|day| Period::Month.first(day));
                 let end = within.and_then(|day| Period::Month.last(day));
                 match part {
-                    Part::Whole if is_last => days(zone, first, end),
-                    Part::Whole => days(zone, first, Some(day)),
-                    Part::Begin => days(zone, first, first),
-                    Part::End => days(zone, end, end),
+                    MonthPart::Whole if is_last => days(zone, first, end),
+                    MonthPart::Whole => days(zone, first, Some(day)),
+                    MonthPart::Begin => days(zone, first, first),
+                    MonthPart::End => days(zone, end, end),
                 }
             }
         }
@@ -146,8 +148,8 @@ impl Window {
 
 const WEEK: Period = Period::Week(1);
 
-/// `last_month`, or the first or the last day of it.
-fn month(text: &str) -> Option<Word> {
+/// Parses `this_month` and `last_month`, with an optional `_begin` or `_end`.
+fn parse_month(text: &str) -> Option<Kind> {
     let (which, part) = text.split_once("_month")?;
     let is_last = match which {
         "this" => false,
@@ -155,43 +157,43 @@ fn month(text: &str) -> Option<Word> {
         _ => return None,
     };
     let part = match part {
-        "" => Part::Whole,
-        "_begin" => Part::Begin,
-        "_end" => Part::End,
+        "" => MonthPart::Whole,
+        "_begin" => MonthPart::Begin,
+        "_end" => MonthPart::End,
         _ => return None,
     };
-    Some(Word::Month { is_last, part })
+    Some(Kind::Month { is_last, part })
 }
 
-/// `last_3_hours`.
-fn counted(text: &str) -> Option<Word> {
+/// Parses names such as `last_3_hours`.
+fn parse_last_n(text: &str) -> Option<Kind> {
     let (count, unit) = text.strip_prefix("last_")?.split_once('_')?;
     let count: i32 = count.parse().ok()?;
     match unit {
-        "hours" if (1..=HOURS_MAX).contains(&count) => Some(Word::Hours(count)),
-        "days" if (1..=DAYS_MAX).contains(&count) => Some(Word::Days(count)),
+        "hours" if (1..=HOURS_MAX).contains(&count) => Some(Kind::Hours(count)),
+        "days" if (1..=DAYS_MAX).contains(&count) => Some(Kind::Days(count)),
         _ => None,
     }
 }
 
-fn back(day: Date, days: i32) -> Option<Date> {
+fn days_before(day: Date, days: i32) -> Option<Date> {
     day.checked_sub(Span::new().days(days)).ok()
 }
 
-/// Hours of the clock, by how long they are ago; the longest ago comes first.
+/// The local hours that are `ago` hours before the current one, oldest first.
 fn hours(instant: &Zoned, ago: RangeInclusive<i32>) -> Vec<(u64, u64)> {
     let into = Span::new().minutes(instant.minute()).seconds(instant.second());
     let into = into.nanoseconds(instant.subsec_nanosecond());
     let Ok(hour) = instant.checked_sub(into) else { return Vec::new() };
-    let stretch = |ago: i32| {
+    let range = |ago: i32| {
         let begin = hour.checked_sub(Span::new().hours(ago)).ok()?;
         let end = begin.checked_add(Span::new().hours(1)).ok()?;
         Some((unix_ms(&begin)?, unix_ms(&end)?))
     };
-    ago.rev().filter_map(stretch).collect()
+    ago.rev().filter_map(range).collect()
 }
 
-/// Days from one to another, both included.
+/// The days from `first` to `last`, inclusive.
 fn days(zone: &Zone, first: Option<Date>, last: Option<Date>) -> Vec<(u64, u64)> {
     let (Some(first), Some(last)) = (first, last) else { return Vec::new() };
     let begin = |day: Date| unix_ms(&day.to_zoned(zone.0.clone()).ok()?.start_of_day().ok()?);
@@ -207,10 +209,10 @@ fn unix_ms(instant: &Zoned) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// What the stretches are, from the first to the last and how many, in the zone.
+    /// Describes a window as its number of ranges and its bounds in local time.
     fn shown(word: &str, at: &str, zone: &str) -> String {
         let zone = Zone::named(zone).unwrap();
-        let window = Window::read(word).unwrap_or_else(|| panic!("{word} is not read"));
+        let window = Window::read(word).unwrap_or_else(|| panic!("{word} does not parse"));
         let found = window.stretches(zone.unix_ms(at).unwrap(), &zone);
         assert!(found.windows(2).all(|pair| pair[0].1 == pair[1].0), "{word}: {found:?}");
         let (from, to) = (found[0].0, found[found.len() - 1].1);
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn every_word_is_read() {
+    fn parses_exactly_the_listed_names() {
         for word in WINDOWS {
             assert!(Window::read(&word.replace('N', "3")).is_some(), "{word}");
         }
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn hours_and_days_are_whole_and_each_by_itself() {
+    fn expands_to_one_range_per_hour_or_day() {
         // A Wednesday.
         let at = |word| shown(word, "2026-11-25T10:20:30", "UTC");
         for (word, stretches) in [
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn days_are_as_long_as_their_zone_has_them() {
+    fn day_length_follows_daylight_saving_time() {
         let zone = Zone::named("Europe/Paris").unwrap();
         let hours = |word: &str, at: &str| {
             let found = Window::read(word).unwrap().stretches(zone.unix_ms(at).unwrap(), &zone);
@@ -275,13 +277,13 @@ mod tests {
         assert_eq!(hours("today", "2026-03-29T12:00"), (1, 23));
         assert_eq!(hours("today", "2026-10-25T12:00"), (1, 25));
         assert_eq!(hours("last_24_hours", "2026-10-25T12:00"), (24, 24));
-        // Where a day begins half an hour apart from UTC, so do its hours.
+        // In a zone with a half-hour offset, hours are aligned to local time.
         let begin = shown("same_hour", "2026-11-25T10:20", "Asia/Kolkata");
         assert_eq!(begin, "1 of 2026-11-25T10:00 to 2026-11-25T11:00");
     }
 
     #[test]
-    fn an_instant_is_a_stretch_of_a_millisecond() {
+    fn same_is_one_millisecond_long() {
         let same = Window::read("same").unwrap();
         assert_eq!(same.stretches(7, &Zone::default()), [(7, 8)]);
         assert_eq!(same.stretches(u64::MAX, &Zone::default()), []);

@@ -1,37 +1,36 @@
-//! The words of a template, as far as they can be told apart without evaluating it: what the
-//! engine does not say of a text before it runs.
+//! A lightweight tokenizer for static checks of templates that the engine does not offer.
 
 use std::ops::Range;
 
 use crate::shell;
 
-/// The longer before those that they begin with.
+/// Two-character operators come before their prefixes.
 const COMPARISONS: [&str; 6] = ["==", "!=", "<=", ">=", "<", ">"];
 
-/// A word within `${{ }}`, or a sign.
+/// A token inside `${{ }}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word<'t> {
-    /// A name, a number or a word of the language.
+    /// An identifier, a number or a keyword.
     Name(&'t str),
-    /// A text, without its quotes.
+    /// A string literal, without its quotes.
     Text(&'t str),
     /// `==`, `!=`, `<`, `<=`, `>` or `>=`.
     Comparison(&'t str),
-    /// Anything else.
+    /// Any other character.
     Sign(char),
 }
 
-/// Names of filters that a template uses, in the order of the text.
+/// The names of the filters that a template uses, in source order.
 #[must_use]
 pub fn filters(text: &str) -> Vec<&str> {
     blocks(text).iter().flat_map(|(_, inner)| filters_of(inner)).collect()
 }
 
-/// The text of a shell's script without its expressions that end in `| shell_quote`, where that is
-/// of use: what of it comes from elsewhere and can run as code.
+/// Removes the expressions that a final `| shell_quote` makes safe from a shell script. Those that
+/// remain could inject code. Quoting is effective only where the shell expects an unquoted word.
 #[must_use]
 pub fn without_quoted(text: &str) -> String {
-    // With a word in place of each expression, whose quotes are none of the shell's.
+    // Replace each expression with a placeholder, so that its quotes do not affect the shell scan.
     let (mut script, mut places, mut read) = (String::with_capacity(text.len()), Vec::new(), 0);
     let blocks = blocks(text);
     for (at, inner) in &blocks {
@@ -41,7 +40,7 @@ pub fn without_quoted(text: &str) -> String {
         script.push('x');
     }
     let (mut rest, mut from) = (String::with_capacity(text.len()), 0);
-    for ((at, inner), is_word) in blocks.iter().zip(shell::reads_words_at(&script, &places)) {
+    for ((at, inner), is_word) in blocks.iter().zip(shell::is_unquoted_at(&script, &places)) {
         let is_quoted = filters_of(inner).last() == Some(&"shell_quote") && ends_in_a_filter(inner);
         if is_quoted && is_word {
             rest.push_str(&text[from..*at]);
@@ -52,7 +51,7 @@ pub fn without_quoted(text: &str) -> String {
     rest
 }
 
-/// What stands within `${{ }}` and `${% %}`, and where in the text.
+/// The byte offset and contents of each `${{ }}` and `${% %}` block.
 #[must_use]
 pub fn blocks(text: &str) -> Vec<(usize, &str)> {
     let (mut blocks, mut from) = (Vec::new(), 0);
@@ -76,7 +75,7 @@ pub fn blocks(text: &str) -> Vec<(usize, &str)> {
     blocks
 }
 
-/// Where a sign stands that no quotes surround; the whole length if nowhere.
+/// The offset of the first `close` outside quotes, or the length of `text` if there is none.
 fn length_until(text: &str, close: &str) -> usize {
     let mut open = None;
     let mut chars = text.char_indices();
@@ -92,13 +91,13 @@ fn length_until(text: &str, close: &str) -> usize {
     text.len()
 }
 
-/// The words of what stands within `${{ }}`, in order.
+/// Tokenizes the contents of a block.
 #[must_use]
 pub fn words(inner: &str) -> Vec<Word<'_>> {
     placed(inner).into_iter().map(|(_, word)| word).collect()
 }
 
-/// The same, each with where it begins and ends.
+/// Like [`words`], with the byte range of each token.
 pub(crate) fn placed(inner: &str) -> Vec<(Range<usize>, Word<'_>)> {
     let (mut words, mut at) = (Vec::new(), 0);
     while let Some(char) = inner[at..].chars().next() {
@@ -108,7 +107,7 @@ pub(crate) fn placed(inner: &str) -> Vec<(Range<usize>, Word<'_>)> {
             let length = rest.find(|c| !is_part(c)).unwrap_or(rest.len());
             (length, Word::Name(&rest[..length]))
         } else if matches!(char, '"' | '\'') {
-            let length = 1 + length_of_text(&rest[1..], char);
+            let length = 1 + string_length(&rest[1..], char);
             (length, Word::Text(rest[1..length].trim_end_matches(char)))
         } else if let Some(sign) = COMPARISONS.iter().find(|sign| rest.starts_with(**sign)) {
             (sign.len(), Word::Comparison(&rest[..sign.len()]))
@@ -123,8 +122,8 @@ pub(crate) fn placed(inner: &str) -> Vec<(Range<usize>, Word<'_>)> {
     words
 }
 
-/// The length of a text up to its quote, and with it.
-fn length_of_text(text: &str, quote: char) -> usize {
+/// The length of a string literal's remainder, including the closing quote.
+fn string_length(text: &str, quote: char) -> usize {
     let mut chars = text.char_indices();
     while let Some((at, char)) = chars.next() {
         if char == '\\' {
@@ -136,7 +135,7 @@ fn length_of_text(text: &str, quote: char) -> usize {
     text.len()
 }
 
-/// As [`filters`], of what stands within `${{ }}`.
+/// Like [`filters`], for the contents of one block.
 #[must_use]
 pub fn filters_of(inner: &str) -> Vec<&str> {
     let words = words(inner);
@@ -147,8 +146,8 @@ pub fn filters_of(inner: &str) -> Vec<&str> {
     pairs.collect()
 }
 
-/// Whether the last filter stands at the very end, and so over all of the expression: a
-/// filter binds more tightly than any operator but those within brackets.
+/// Whether the last filter applies to the whole expression. A filter binds tighter than any
+/// operator, so all operators must be inside one pair of parentheses.
 fn ends_in_a_filter(inner: &str) -> bool {
     let words = words(inner.trim_end_matches(['-', '+']));
     let Some(at) = words.iter().rposition(|word| *word == Word::Sign('|')) else { return false };
@@ -160,11 +159,11 @@ fn ends_in_a_filter(inner: &str) -> bool {
     });
     let is_grouped =
         words.first() == Some(&Word::Sign('(')) && at > 0 && words[at - 1] == Word::Sign(')');
-    at + 2 == words.len() && (!operators || is_grouped && groups_end(&words[..at]) == 1)
+    at + 2 == words.len() && (!operators || is_grouped && top_level_groups(&words[..at]) == 1)
 }
 
-/// How often a bracket of the outermost level closes.
-fn groups_end(words: &[Word<'_>]) -> usize {
+/// The number of top-level parenthesized groups.
+fn top_level_groups(words: &[Word<'_>]) -> usize {
     let (mut depth, mut ends) = (0_usize, 0);
     for word in words {
         match word {
@@ -192,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_quoted_as_a_whole_is_safe() {
+    fn only_fully_quoted_expressions_are_safe() {
         let rest =
             |inner: &str| without_quoted(&format!("x ${{{{ {inner} }}}} y")).contains("params");
         for quoted in [

@@ -1,17 +1,17 @@
-//! Cron patterns over two years of changing clocks, against instants that `cron/generate.py`
-//! computed apart from this program.
+//! Checks cron patterns across two years of daylight saving changes against times that
+//! `cron/generate.py` computed independently.
 
 use quorate_expression::{ClockChange, Cron, Dialect, Repeated, Zone};
 
 const EXPECTED: &str = include_str!("cron/expected.tsv");
 
-/// The beginning of 2027 and of 2029, in minutes since 1970.
+/// The start of 2027 and of 2029, in minutes since 1970.
 const YEARS: [u64; 2] = [29_979_360, 31_032_000];
 
 const MINUTE_MS: u64 = 60_000;
 
 #[test]
-fn comes_when_clocks_say_so() {
+fn matches_reference_times_across_clock_changes() {
     let mut lines = 0;
     for line in EXPECTED.lines() {
         let [zone, pattern, skipped, repeated, count, sum, near] =
@@ -44,7 +44,8 @@ fn comes_when_clocks_say_so() {
     assert_eq!(lines, 150);
 }
 
-/// F6: whatever a pattern says, it is refused or comes to instants that are in order, both ways.
+/// F6: any pattern is either rejected or yields increasing times on which `next` and `previous`
+/// agree.
 mod fuzz {
     use std::path::Path;
 
@@ -54,32 +55,36 @@ mod fuzz {
 
     const CHANGE: ClockChange = ClockChange { moves_skipped: true, repeated: Repeated::First };
 
-    /// Instants that are asked for of each pattern.
-    const ASKED: usize = 8;
+    /// The number of occurrences checked per pattern.
+    const OCCURRENCES: usize = 8;
 
-    /// The input is a pattern, and behind the first zero the name of a zone.
+    /// The input is a pattern, optionally followed by a NUL byte and a zone name.
     fn follow(input: &[u8]) -> String {
         let text = String::from_utf8_lossy(input);
         let (pattern, zone) = text.split_once('\0').unwrap_or((&text, "Europe/Paris"));
         let Ok(cron) = Cron::read(pattern, Dialect::Posix) else { return "refused".to_owned() };
         let zone = Zone::named(zone).unwrap_or_default();
         let mut last = None;
-        for _ in 0..ASKED {
+        for _ in 0..OCCURRENCES {
             let after = last.unwrap_or(YEARS[0] * MINUTE_MS);
             let Some(next) = cron.next(after, &zone, CHANGE) else { return "ends".to_owned() };
-            assert!(next > after, "time goes on");
+            assert!(next > after, "occurrences must increase");
             if last.is_some() {
-                assert_eq!(cron.previous(next, &zone, CHANGE), last, "nothing is passed over");
+                assert_eq!(
+                    cron.previous(next, &zone, CHANGE),
+                    last,
+                    "`previous` must invert `next`"
+                );
             }
             last = Some(next);
         }
-        "goes on".to_owned()
+        "continues".to_owned()
     }
 
     #[test]
     fn no_pattern_panics_or_loses_its_order() {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/fuzz/cron");
-        let demanded = &["refused", "ends", "goes on"];
+        let demanded = &["refused", "ends", "continues"];
         Fuzz { corpus, seeds: Vec::new(), demanded }.run(follow);
     }
 }

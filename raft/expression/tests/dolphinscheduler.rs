@@ -16,8 +16,8 @@ fn read(path: &str) -> String {
 fn equivalents(page: &str) -> BTreeMap<String, String> {
     let rows = page.lines().filter_map(|line| {
         let cells = line.strip_prefix("| `$")?.strip_suffix("` |")?;
-        let (there, here) = cells.split_once("` | `")?;
-        Some((format!("${there}"), here.replace(r"\|", "|")))
+        let (original, equivalent) = cells.split_once("` | `")?;
+        Some((format!("${original}"), equivalent.replace(r"\|", "|")))
     });
     rows.collect()
 }
@@ -25,12 +25,13 @@ fn equivalents(page: &str) -> BTreeMap<String, String> {
 #[test]
 fn every_documented_equivalent_gives_the_same_value() {
     let table = equivalents(&read("../../docs/expressions.md"));
-    let (mut wrong, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut mismatches, mut seen) = (Vec::new(), BTreeSet::new());
     for line in read("tests/dolphinscheduler/expected.tsv").lines() {
-        let [zone, at, there, expected] = line.split('\t').collect::<Vec<_>>()[..] else {
+        let [zone, at, original, expected] = line.split('\t').collect::<Vec<_>>()[..] else {
             panic!("not four columns: {line}");
         };
-        let here = table.get(there).unwrap_or_else(|| panic!("the table has no {there}"));
+        let equivalent =
+            table.get(original).unwrap_or_else(|| panic!("the table has no {original}"));
         let mut context = Context::default();
         let logical_time_ms = at.parse().expect("milliseconds");
         context.set_run(&RunFacts {
@@ -40,18 +41,19 @@ fn every_documented_equivalent_gives_the_same_value() {
             data_since_ms: logical_time_ms,
             zone: Zone::named(zone).expect("a zone"),
         });
-        let found = render(here, &context);
+        let found = render(equivalent, &context);
         if found.as_deref() != Ok(expected) {
-            wrong.push(format!("{zone} {at} {there}: {expected}, but {here} is {found:?}"));
+            mismatches
+                .push(format!("{zone} {at} {original}: {expected}, but {equivalent} is {found:?}"));
         }
-        seen.insert(there.to_owned());
+        seen.insert(original.to_owned());
     }
-    assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{} differ:\n{}", mismatches.len(), mismatches.join("\n"));
     assert!(seen.len() >= 33, "{} expressions were checked", seen.len());
     let unseen: Vec<&String> = table
         .iter()
-        .filter(|(there, here)| here.contains('|') && !seen.contains(*there))
-        .map(|(there, _)| there)
+        .filter(|(original, equivalent)| equivalent.contains('|') && !seen.contains(*original))
+        .map(|(original, _)| original)
         .collect();
     assert!(unseen.is_empty(), "no expected values for {unseen:?}");
 }

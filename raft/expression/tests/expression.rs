@@ -1,5 +1,5 @@
-//! F7: whatever an expression says, it comes to a bounded value or to a reason, and soon; what
-//! can be evaluated can be checked before.
+//! F7: any expression quickly yields a bounded value or an error, and any expression that evaluates
+//! also passes validation.
 
 use std::path::Path;
 
@@ -10,10 +10,10 @@ use quorate_expression::{
 use quorate_fuzz::Fuzz;
 use serde_json::json;
 
-/// What a reason may come to: it is shown to people, and stands in the log.
+/// The size limit for an error message, which is shown to users and stored in the log.
 const REASON_BYTES_MAX: usize = 64 * 1024;
 
-/// The input is an expression, and behind the first zero the value of a param.
+/// The input is an expression, optionally followed by a NUL byte and a parameter value.
 fn evaluate_all(input: &[u8]) -> String {
     let text = String::from_utf8_lossy(input);
     let (expression, value) = text.split_once('\0').unwrap_or((&text, "2028-02-29"));
@@ -21,18 +21,21 @@ fn evaluate_all(input: &[u8]) -> String {
     let whole = format!("${{{{ {expression} }}}}");
     if let Ok(rendered) = render(&whole, &context) {
         assert!(rendered.len() <= whole.len() + RENDERED_BYTES_MAX);
-        assert!(references(&whole).is_ok(), "what can be rendered can be read");
+        assert!(references(&whole).is_ok(), "a template that renders must validate");
     }
     if let Ok(value) = evaluate(&whole, &context) {
         assert!(value.to_string().len() <= whole.len() + RENDERED_BYTES_MAX);
     }
     match evaluate_condition(expression, &context) {
         Ok(holds) => {
-            assert!(references_of_condition(expression).is_ok(), "what holds can be read");
+            assert!(
+                references_of_condition(expression).is_ok(),
+                "a condition that evaluates must validate"
+            );
             if holds { "true" } else { "false" }.to_owned()
         }
         Err(error) => {
-            assert!(error.to_string().len() <= REASON_BYTES_MAX, "a reason is for people");
+            assert!(error.to_string().len() <= REASON_BYTES_MAX, "the error message is too long");
             "a reason".to_owned()
         }
     }
@@ -53,14 +56,14 @@ fn context(value: &str) -> Context {
 }
 
 #[test]
-fn no_expression_panics_or_goes_on_for_ever() {
+fn no_expression_panics_or_hangs() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/fuzz/expression");
     let demanded = &["true", "false", "a reason"];
     Fuzz { corpus, seeds: Vec::new(), demanded }.run(evaluate_all);
 }
 
 #[test]
-fn a_failed_task_has_no_outputs_and_the_reason_says_so() {
+fn error_explains_that_failed_task_has_no_outputs() {
     let mut context = Context::default();
     let failed = json!({"state": "failed", "outputs": {}});
     let done = json!({"state": "succeeded", "outputs": {"rows": "7"}});

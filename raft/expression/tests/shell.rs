@@ -1,5 +1,4 @@
-//! F7: whatever a value says, `shell_quote` makes one word of it that a real shell takes for
-//! exactly that value.
+//! F7: `shell_quote` turns any value into one word that a real shell reads as exactly that value.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,7 +7,7 @@ use quorate_expression::{Context, render};
 use quorate_fuzz::Fuzz;
 use serde_json::json;
 
-/// What one argument of a process may take, with its script around it: Linux has 128 KiB.
+/// Keeps the quoted script below Linux's limit of 128 KiB for one argument.
 const VALUE_BYTES_MAX: usize = 16 * 1024;
 
 /// The input is the value.
@@ -16,17 +15,14 @@ fn quote(input: &[u8]) -> String {
     let text = String::from_utf8_lossy(&input[..input.len().min(VALUE_BYTES_MAX)]);
     let mut context = Context::default();
     context.set("params", &json!({"value": text}));
-    // Words before and behind, to see that it is one, and that the script ends where it should.
+    // The surrounding words show that the value is one word and does not affect the next command.
     let script = "printf '%s|' a ${{ params.value | shell_quote }} b; printf '%s' \"$#\"";
     let Ok(script) = render(script, &context) else {
         assert!(text.contains('\0'), "only a zero byte is refused");
         return "refused".to_owned();
     };
-    let output = Command::new("sh")
-        .args(["-c", &script])
-        .stdin(Stdio::null())
-        .output()
-        .expect("there is a shell");
+    let output =
+        Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).output().expect("sh runs");
     assert!(output.status.success(), "{script:?}: {output:?}");
     assert_eq!(String::from_utf8_lossy(&output.stdout), format!("a|{text}|b|0"), "{script:?}");
     let is_plain = text.chars().all(|char| char.is_alphanumeric());

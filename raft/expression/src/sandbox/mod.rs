@@ -1,7 +1,8 @@
 //! Runs the template engine so that no template can overflow the stack or exhaust memory.
 //!
 //! The engine recurses over syntax trees and values, and its fuel does not limit their depth. A
-//! stack overflow aborts the process and cannot be caught, so the limits apply before any recursion:
+//! stack overflow aborts the process and cannot be caught, so the limits apply before any
+//! recursion:
 //!
 //! - [`source`] bounds the depth of the syntax tree from the tokens, before parsing.
 //! - [`instrument`] adds a check to each instruction that can build a list or a map.

@@ -53,8 +53,8 @@ pub(crate) fn prepare<'s>(source: &'s str, form: Form<'_>) -> Result<Cow<'s, str
     prepare_within(source, form, EXPRESSION_DEPTH_MAX)
 }
 
-/// Like [`prepare`], for a source that `rewrite` changes first. The rewrite adds a few levels, which
-/// must not count against the author.
+/// Like [`prepare`], for a source that `rewrite` changes first. The rewrite adds a few levels,
+/// which must not count against the author.
 pub(crate) fn prepare_rewritten<'s>(
     source: &'s str,
     form: Form<'_>,

@@ -1,13 +1,13 @@
-"""When cron patterns come over two years, computed apart from this program.
+"""Computes reference cron occurrences over two years, independently of Quorate.
 
     python3 tests/cron/generate.py > tests/cron/expected.tsv
 
-Looks at every minute of the two years in every zone, with nothing but Python's own dates and
-zones, and asks whether the clocks show a time that the pattern means. A time that they skip is
-as many minutes late as they were put on (`shift`) or not at all (`skip`); of one that they show
-twice counts the `first`, the `last` or `both`.
-A line is: zone, pattern, what becomes of skipped and of repeated times, how many instants there
-are, their sum in minutes since 1970, and those within three hours of a change of the clocks.
+Tests every minute in every zone against each pattern, using only Python's standard library.
+A time skipped by a clock change is either delayed by the length of the gap (`shift`) or dropped
+(`skip`). A repeated time fires on its `first` occurrence, its `last`, or `both`.
+
+Columns: zone, pattern, policy for skipped times, policy for repeated times, number of occurrences,
+their sum in minutes since 1970, and the occurrences within three hours of a clock change.
 """
 
 import calendar
@@ -18,7 +18,7 @@ from zoneinfo import ZoneInfo
 BEGIN, END = datetime(2027, 1, 1, tzinfo=UTC), datetime(2029, 1, 1, tzinfo=UTC)
 MINUTE = timedelta(minutes=1)
 
-# Half an hour in Lord Howe; at midnight in Cairo and Santiago.
+# Clocks change by half an hour in Lord Howe, and at midnight in Cairo and Santiago.
 ZONES = ["Europe/Paris", "America/New_York", "Australia/Lord_Howe", "Africa/Cairo", "America/Santiago"]
 
 

@@ -1,13 +1,16 @@
-"""What DolphinScheduler's time expressions come to, computed apart from this program.
+"""Computes reference values of DolphinScheduler's time expressions, independently of Quorate.
 
     python3 tests/dolphinscheduler/generate.py > tests/dolphinscheduler/expected.tsv
 
-Follows the rules of Java that DolphinScheduler calls, with nothing but Python's own dates and
-zones: `Calendar.add` with days and months keeps the time of day, with minutes it counts real
-ones; `Calendar.add` with months stops at the end of the shorter month; a week begins on
-Monday and is the first of its year if 4 days of it are in that year
-(`setMinimalDaysInFirstWeek(4)`); days of `$[yyyyMMdd-1]` are 1,440 minutes each.
-A line is: zone, the time of the run in milliseconds since 1970, expression, what it comes to.
+Reimplements the Java rules that DolphinScheduler relies on, using only Python's standard library:
+
+- `Calendar.add` keeps the time of day for days and months, and counts elapsed time for minutes.
+- Adding months clamps to the end of a shorter month.
+- Weeks start on Monday, and week 1 has at least 4 days in its year
+  (`setMinimalDaysInFirstWeek(4)`).
+- A day in `$[yyyyMMdd-1]` is always 1,440 minutes.
+
+Columns: zone, logical date in milliseconds since 1970, expression, expected value.
 """
 
 import calendar
@@ -29,7 +32,7 @@ def minutes(at, count):
 
 def days(at, count):
     moved = at.replace(tzinfo=None) + timedelta(days=count)
-    # A time of day that clocks skip is moved on, as Calendar does when it is lenient.
+    # A time skipped by a clock change shifts forward, as in a lenient Calendar.
     return moved.replace(tzinfo=at.tzinfo).astimezone(UTC).astimezone(at.tzinfo)
 
 
@@ -101,7 +104,7 @@ ROWS = [
     ("$[year_week(yyyy-MM-dd)]", lambda t: f"{t.year}-{week_of_year(t):02}"),
     ("$[year_week(yyyyMMdd)]", lambda t: f"{t.year}{week_of_year(t):02}"),
     ("$[year_week(yyyyMMdd,7)]", lambda t: f"{t.year}{week_of_year(t, 6):02}"),
-    # Java reads its own text again, and takes the second of two equal hours for the first.
+    # Java reparses its own output, which confuses the two occurrences of a repeated hour.
     ("$[timestamp(yyyyMMddHHmmss)]", lambda t: None if t.fold else str(int(t.timestamp()))),
     ("$[timestamp(yyyyMMdd000000)]", lambda t: str(int(datetime(t.year, t.month, t.day, tzinfo=t.tzinfo).timestamp()))),
     ("${system.biz.date}", lambda t: text(days(t, -1), "yyyyMMdd")),
@@ -109,7 +112,7 @@ ROWS = [
     ("${system.datetime}", lambda t: text(t, "yyyyMMddHHmmss")),
 ]
 
-# Every eleventh day of a leap year and its ends, and the hours around both changes of the clocks.
+# Every eleventh day of a leap year, month and year boundaries, and the hours around clock changes.
 TIMES = [("Asia/Shanghai", datetime(2028, 1, 1, 9, 30) + timedelta(days=11 * n)) for n in range(34)]
 TIMES += [("Asia/Shanghai", datetime(2028, m, d, 23, 59, 59)) for m, d in [(2, 28), (2, 29), (3, 1), (12, 30), (12, 31)]]
 TIMES += [("Asia/Shanghai", datetime(y, m, d)) for y, m, d in [(2026, 12, 31), (2027, 1, 1), (2027, 1, 3), (2027, 1, 4), (2029, 1, 1), (2100, 2, 28)]]
@@ -118,7 +121,7 @@ TIMES += [("Europe/Paris", datetime(2026, 10, 23, 21) + timedelta(hours=n)) for 
 TIMES += [("America/New_York", datetime(2028, 3, 11, 12)), ("America/New_York", datetime(2028, 11, 4, 13))]
 
 for zone, local in TIMES:
-    # Around a change the times of the list are those of UTC, so that each is there once.
+    # The times around a clock change are listed in UTC, so that each is unambiguous.
     utc = local.replace(tzinfo=UTC) if zone == "Europe/Paris" else local.replace(tzinfo=ZoneInfo(zone))
     at = utc.astimezone(ZoneInfo(zone))
     for expression, expected in ROWS:
