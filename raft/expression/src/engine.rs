@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::limits::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, RENDERED_BYTES_MAX};
 use crate::sandbox::source::{self, Form, Refusal};
-use crate::{Context, ExpressionError, Piece, comparison, filter, pieces, sandbox, words};
+use crate::{Context, ExpressionError, Piece, coercion, filter, pieces, sandbox, words};
 
 /// Bytes kept of an error message. It can quote the template or a value, and is written to the log.
 const REASON_BYTES_MAX: usize = 4 * 1024;
@@ -69,7 +69,7 @@ fn has_statement(text: &str) -> bool {
 pub fn render(text: &str, context: &Context) -> Result<String, ExpressionError> {
     let rendered = if is_template(text) {
         let source =
-            source::prepare_rewritten(text, Form::Template(&ENGINE), comparison::coerce_template);
+            source::prepare_rewritten(text, Form::Template(&ENGINE), coercion::coerce_template);
         let rendered = sandbox::render(&ENGINE, &source.map_err(too_deep)?, context.item());
         rendered.map_err(|error| failed(&error, context, || names(text)))?
     } else {
@@ -110,7 +110,7 @@ pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, Express
     if value.kind() == ValueKind::Bool {
         return Ok(value.is_true());
     }
-    if let Some(holds) = value.as_str().and_then(comparison::parse_bool) {
+    if let Some(holds) = value.as_str().and_then(coercion::parse_bool) {
         return Ok(holds);
     }
     let mut shown = if value.is_none() {
@@ -211,7 +211,7 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
     }
     let names = || references_of_condition(expression).unwrap_or_default();
     let source =
-        source::prepare_rewritten(expression, Form::Expression, comparison::coerce_expression);
+        source::prepare_rewritten(expression, Form::Expression, coercion::coerce_expression);
     let failed = |error: &Error| failed(error, context, names);
     let value = sandbox::evaluate(&ENGINE, &source.map_err(too_deep)?, context.item());
     let value = value.map_err(|error| failed(&error))?;
@@ -309,7 +309,7 @@ fn engine() -> Environment<'static> {
     engine.set_fuel(Some(sandbox::ENGINE_FUEL));
     engine.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
     filter::add(&mut engine);
-    comparison::add(&mut engine);
+    coercion::add(&mut engine);
     engine
 }
 

@@ -5,8 +5,8 @@ use std::io;
 use minijinja::value::{Value as Item, ValueKind};
 use minijinja::{Environment, Error, ErrorKind, Output, State};
 
-use crate::calendar;
 use crate::context::OUTCOME;
+use crate::date_filters;
 use crate::limits::RENDERED_BYTES_MAX;
 
 /// The names of all available filters, sorted.
@@ -91,7 +91,7 @@ pub(crate) fn add(engine: &mut Environment<'static>) {
     engine.add_filter("json", json);
     engine.add_filter("from_json", from_json);
     engine.add_filter("shell_quote", shell_quote);
-    calendar::add(engine);
+    date_filters::add(engine);
     engine.remove_filter("tojson");
     engine.remove_filter("pprint");
     engine.set_formatter(write);

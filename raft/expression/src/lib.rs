@@ -22,15 +22,15 @@
 //! Never call it while applying the log, because results may differ between releases of the engine
 //! or the time zone database. Evaluate before proposing, and store the result in the command.
 
-mod calendar;
-mod comparison;
+mod coercion;
 mod context;
 mod cron;
+mod date_filters;
+mod date_format;
 mod days;
 mod engine;
 mod filter;
 mod limits;
-mod pattern;
 mod sandbox;
 mod secret;
 mod shell;
@@ -40,6 +40,7 @@ pub mod words;
 
 pub use context::{Context, Lookup, Outcome, RunFacts};
 pub use cron::{ClockChange, Cron, CronError, Dialect, Repeated};
+pub use date_format::check_format;
 pub use days::{DaySet, DaysError, WorkingDays};
 pub use engine::{
     SyntaxError, evaluate, evaluate_condition, is_template, references, references_of_condition,
@@ -50,7 +51,6 @@ pub use limits::{
     EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, ITEM_VISITS_MAX, RENDERED_BYTES_MAX,
     TASK_FUEL_MAX, VALUE_BYTES_MAX, VALUE_DEPTH_MAX, fuel_used, with_task_fuel,
 };
-pub use pattern::check_format;
 pub use sandbox::{check_jinja, render_jinja};
 pub use secret::{Piece, literal, pieces, pieces_with, secrets};
 pub use time::{ZONE_DEFAULT, Zone, read_date, read_date_time};

@@ -5,7 +5,7 @@ use minijinja::value::{Kwargs, Object, Value as Item};
 use minijinja::{Environment, Error, ErrorKind, State};
 
 use crate::context::ZONE;
-use crate::pattern;
+use crate::date_format;
 use crate::time::{Moment, Period, Zone};
 
 /// Weekday names in ISO 8601 order.
@@ -100,9 +100,8 @@ fn date(
     let instant = moment("date", text, &from)?.within(&from, &zone);
     let instant = instant.ok_or_else(|| out_of_range("date"))?;
     match format {
-        Some(format) => {
-            pattern::format(&instant, format).map_err(|reason| invalid(format!("date: {reason}")))
-        }
+        Some(format) => date_format::format(&instant, format)
+            .map_err(|reason| invalid(format!("date: {reason}"))),
         None => Ok(instant.date().to_string()),
     }
 }
