@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 
-/// The largest payload of an entry, in bytes: twice the largest frame between nodes, so an
-/// entry that could be sent can be stored.
+/// The largest payload of an entry, in bytes. It exceeds the largest request, so every entry that
+/// can be proposed can be stored.
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 
 /// The bytes before a record's body.
