@@ -1,7 +1,7 @@
-//! Workflow files and what becomes of them: `testdata/spec/*.yaml`, each beside its `.out`.
+//! Golden tests for the workflow parser. Each `testdata/spec/*.yaml` has an expected `.out` file.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-api --test spec` writes the outputs anew; read
-//! the difference.
+//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-api --test spec` regenerates the outputs. Review
+//! the diff afterwards.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use quorate_api::spec::{self, name_of_file};
 
 #[test]
-fn every_file_becomes_what_is_expected() {
+fn every_file_matches_its_golden_output() {
     let mut wrong = Vec::new();
     for path in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/spec")) {
         let source = fs::read_to_string(&path).unwrap();
@@ -28,12 +28,12 @@ fn every_file_becomes_what_is_expected() {
 }
 
 #[test]
-fn every_example_is_accepted_without_a_remark() {
+fn every_example_parses_without_warnings() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
     let mut examples = files(&folder);
     examples.extend(files(&folder.join("postgres")));
     examples.extend(files(&folder.join("sql")));
-    assert!(examples.len() >= 3, "the examples are where they are looked for");
+    assert!(examples.len() >= 3, "the examples were not found");
     for path in examples {
         let source = fs::read_to_string(&path).unwrap();
         let file = path.file_name().unwrap().to_str().unwrap();

@@ -1,5 +1,5 @@
-//! The limits of workflow files: each is kept at the limit, and refused one above; and no
-//! document, however broken, brings the parser down.
+//! Limits of workflow files: a value at the limit is accepted, and one above it is rejected. No
+//! input crashes the parser.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -29,7 +29,7 @@ fn accepted(text: &str) {
     }
 }
 
-/// A chain of tasks, each with what a usual task has.
+/// Builds a chain of typical tasks.
 fn chain(tasks: usize) -> String {
     let mut text = "params: {day: monday}\ntasks:\n  - {id: t0, run: echo hi}\n".to_owned();
     for task in 1..tasks {
@@ -131,7 +131,7 @@ fn scripts_shells_paths_and_factors() {
 }
 
 #[test]
-fn what_is_waited_for_and_what_starts_runs() {
+fn wait_conditions_and_triggers() {
     let waits = |count: usize| {
         let terms = vec!["1s"; count].join(", ");
         format!("tasks: [{{id: a, wait: {{any: [{terms}]}}}}]\n")
@@ -150,33 +150,33 @@ fn what_is_waited_for_and_what_starts_runs() {
     assert_eq!(only(&path(513)).code, Code::Limit);
 }
 
-/// A task with these keys.
+/// Builds a workflow with one task that has these keys.
 fn task(keys: &str) -> String {
     format!("tasks:\n  - id: a\n    {keys}\n")
 }
 
-/// So many items, each made from its number.
+/// Builds a list of `count` items from their indices.
 fn list(count: usize, item: impl Fn(usize) -> String) -> String {
     format!("[{}]", (0..count).map(item).collect::<Vec<_>>().join(", "))
 }
 
-/// So many entries.
+/// Builds a mapping with `count` entries.
 fn map(count: usize) -> String {
     let entries = (0..count).map(|at| format!("k{at}: v")).collect::<Vec<_>>().join(", ");
     format!("{{{entries}}}")
 }
 
-/// A time of its own for each number.
+/// Returns a distinct timestamp for each index.
 fn instant(at: usize) -> String {
     let (day, hour, minute) = (1 + at / 1_440, at / 60 % 24, at % 60);
     format!("2030-01-{day:02}T{hour:02}:{minute:02}")
 }
 
-/// A file with so many of something.
+/// Builds a workflow file of a given size.
 type File = fn(usize) -> String;
 
 #[track_caller]
-fn hold(limits: &[(&str, usize, File)]) {
+fn assert_limits(limits: &[(&str, usize, File)]) {
     for (what, max, file) in limits {
         accepted(&file(*max));
         assert_eq!(refused(&file(max + 1)).len(), 1, "{what}");
@@ -184,8 +184,8 @@ fn hold(limits: &[(&str, usize, File)]) {
 }
 
 #[test]
-fn so_is_what_is_told_and_looked_for() {
-    hold(&[
+fn alerts_http_outputs_and_sensors() {
+    assert_limits(&[
         ("alerts", 32, |n| {
             format!("run: a\nalerts: {}\n", list(n, |at| format!("{{when: failure, to: c{at}}}")))
         }),
@@ -205,7 +205,7 @@ fn so_is_what_is_told_and_looked_for() {
 }
 
 #[test]
-fn whatever_has_a_limit_is_read_at_the_limit_and_refused_above_it() {
+fn values_are_accepted_at_the_limit_and_rejected_above_it() {
     let limits: [(&str, usize, File); 22] = [
         ("vars", 256, |n| format!("run: a\nvars: {}\n", map(n))),
         ("secrets", 256, |n| format!("run: a\nsecrets: {}\n", list(n, |at| format!("K{at}")))),
@@ -263,12 +263,12 @@ fn whatever_has_a_limit_is_read_at_the_limit_and_refused_above_it() {
         }),
         ("exit codes", 255, |n| format!("run: a\nretry: {{limit: 1, on: 'exit:{n}'}}\n")),
     ];
-    hold(&limits);
+    assert_limits(&limits);
     accepted("run: a\nschedule: '@every 1s'\n");
     only("run: a\nschedule: '@every 999ms'\n");
 }
 
-/// Cycles are shown one by one, up to ten.
+/// Each cycle is reported separately, up to ten.
 #[test]
 fn cycles() {
     let file = |cycles: usize| {
@@ -284,7 +284,7 @@ fn cycles() {
 }
 
 #[test]
-fn a_key_given_twice_is_found_in_any_mapping() {
+fn duplicate_key_is_found_in_mappings_of_any_size() {
     for count in [2, 16, 17, 18, 200] {
         let keys: String = (0..count - 1).map(|at| format!("K{at}: v, ")).collect();
         for twice in [0, count - 2] {
@@ -328,13 +328,13 @@ fn nodes() {
         let items = vec!["1"; nodes].join(",");
         format!("run: 'true'\nparams: {{p: [{items}]}}\n")
     };
-    // The file, two keys with a text and a mapping, and a key with a list.
+    // Seven other nodes: the root, two keys with their values, and `p` with its list.
     accepted(&file(NODES_MAX - 7));
     assert_eq!(only(&file(NODES_MAX - 6)).code, Code::Limit);
 }
 
 #[test]
-fn aliases_count_as_what_they_stand_for() {
+fn aliases_count_at_their_expanded_size() {
     let mut laughs = "a0: &a0 [ha, ha, ha, ha, ha, ha, ha, ha, ha, ha]\n".to_owned();
     for level in 1..30 {
         let below = level - 1;
@@ -350,7 +350,7 @@ fn aliases_count_as_what_they_stand_for() {
 }
 
 #[test]
-fn mistakes_are_shown_up_to_a_limit() {
+fn reported_errors_are_capped() {
     let mut text = "tasks:\n".to_owned();
     for task in 0..5_000 {
         writeln!(text, "- {{id: t{task}, needs: [x{task}, y{task}], rnu: 'true'}}").unwrap();
@@ -360,11 +360,10 @@ fn mistakes_are_shown_up_to_a_limit() {
     assert_eq!(found[200].message, "14800 more errors are not shown");
 }
 
-/// The largest workflow is read at once, also where each task refers to one far before it.
-/// An idle machine needs a fifth of a second; the bound is for what is quadratic, and must
-/// hold on a busy one.
+/// The largest workflow parses quickly, even if each task refers to a distant ancestor. An idle
+/// machine needs 0.2 s. The bound only catches quadratic behavior, and must hold on a busy machine.
 #[test]
-fn the_largest_workflow_is_read_quickly() {
+fn largest_workflow_parses_quickly() {
     let took_max = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 2 });
     let mut far = "tasks:\n- {id: t0, run: 'true'}\n".to_owned();
     for task in 1..TASKS_MAX {
@@ -388,10 +387,9 @@ fn the_largest_workflow_is_read_quickly() {
     }
 }
 
-/// Cuts, doubles, swaps and replaces pieces of good and bad files. The seed is in the message.
-/// Whether a word is quoted depends on all that stands before it, which is read once for all.
+/// Whether a template is quoted depends on all the text before it, which must be scanned only once.
 #[test]
-fn a_script_of_many_words_is_read_quickly() {
+fn script_with_many_templates_parses_quickly() {
     for filter in ["", " | shell_quote"] {
         let words = (0..5_000).map(|at| format!("      echo ${{{{ vars.v{at}{filter} }}}}\n"));
         let text = format!("tasks:\n  - id: a\n    run: |\n{}", words.collect::<String>());
@@ -402,8 +400,9 @@ fn a_script_of_many_words_is_read_quickly() {
     }
 }
 
+/// Cuts, duplicates and replaces parts of valid and invalid files. A failure prints the seed.
 #[test]
-fn no_bytes_bring_the_parser_down() {
+fn mutated_files_never_crash_the_parser() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/spec");
     let mut corpus: Vec<String> = std::fs::read_dir(folder)
         .unwrap()
@@ -411,20 +410,20 @@ fn no_bytes_bring_the_parser_down() {
         .collect();
     corpus.sort();
     for seed in 0..20_000_u64 {
-        let mut dice = Dice(seed);
-        let text = mutate(&corpus, &mut dice);
+        let mut rng = Dice(seed);
+        let text = mutate(&corpus, &mut rng);
         let outcome = std::panic::catch_unwind(|| match spec::parse(&text, Some("fuzz")) {
             Ok(parsed) => parsed.definition.validate().map_err(|error| error.to_string()),
             Err(found) => {
                 let shown = spec::render_text(&found, "fuzz", &text);
-                if shown.is_empty() { Err("refused without a word".to_owned()) } else { Ok(()) }
+                if shown.is_empty() { Err("rejected without an error".to_owned()) } else { Ok(()) }
             }
         });
         assert!(matches!(outcome, Ok(Ok(()))), "seed {seed}: {outcome:?}\n{text}");
     }
 }
 
-fn mutate(corpus: &[String], dice: &mut Dice) -> String {
+fn mutate(corpus: &[String], rng: &mut Dice) -> String {
     const PIECES: [&str; 24] = [
         "\n",
         " ",
@@ -451,24 +450,24 @@ fn mutate(corpus: &[String], dice: &mut Dice) -> String {
         "? ",
         "---\n",
     ];
-    let mut bytes = corpus[dice.below(corpus.len())].clone().into_bytes();
-    for _ in 0..=dice.below(8) {
-        let at = dice.below(bytes.len() + 1);
-        let length = dice.below(24).min(bytes.len() - at);
-        match dice.below(5) {
+    let mut bytes = corpus[rng.below(corpus.len())].clone().into_bytes();
+    for _ in 0..=rng.below(8) {
+        let at = rng.below(bytes.len() + 1);
+        let length = rng.below(24).min(bytes.len() - at);
+        match rng.below(5) {
             0 => drop(bytes.drain(at..at + length)),
             1 => {
                 let piece = bytes[at..at + length].to_vec();
-                let to = dice.below(bytes.len() + 1);
+                let to = rng.below(bytes.len() + 1);
                 drop(bytes.splice(to..to, piece));
             }
-            2 => drop(bytes.splice(at..at, PIECES[dice.below(PIECES.len())].bytes())),
+            2 => drop(bytes.splice(at..at, PIECES[rng.below(PIECES.len())].bytes())),
             3 => {
-                let other = &corpus[dice.below(corpus.len())];
-                drop(bytes.splice(at..at + length, other.bytes().take(dice.below(200))));
+                let other = &corpus[rng.below(corpus.len())];
+                drop(bytes.splice(at..at + length, other.bytes().take(rng.below(200))));
             }
             _ => {
-                let byte = u8::try_from(dice.below(256)).unwrap();
+                let byte = u8::try_from(rng.below(256)).unwrap();
                 bytes.insert(at, byte);
             }
         }
@@ -476,7 +475,7 @@ fn mutate(corpus: &[String], dice: &mut Dice) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// SplitMix64: the same for a seed on every machine.
+/// SplitMix64, which gives the same sequence for a seed on every machine.
 struct Dice(u64);
 
 impl Dice {

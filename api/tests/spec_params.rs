@@ -1,4 +1,4 @@
-//! What a run is given, against what its workflow declares.
+//! Validation of run parameters against the workflow's declarations.
 
 use quorate_api::spec::{self, Code};
 use quorate_expression::{Context, RunFacts, Zone};
@@ -18,7 +18,7 @@ params:
   options: {type: map, default: {a: 1}}
 run: "true"
 "#;
-    spec::parse(text, Some("params")).expect("the document is right").definition
+    spec::parse(text, Some("params")).expect("the workflow is valid").definition
 }
 
 fn resolve(given: &Value) -> Result<Value, String> {
@@ -26,11 +26,11 @@ fn resolve(given: &Value) -> Result<Value, String> {
     resolve_for(&definition(), &given)
 }
 
-/// About the end of the leap day of 2028 in Paris, when it is still that day in UTC.
+/// Resolves parameters for a logical date late on 29 February 2028 (UTC).
 fn resolve_for(definition: &Definition, given: &Map<String, Value>) -> Result<Value, String> {
     let mut context = Context::default();
     let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-    let logical_time_ms = zone.unix_ms("2028-02-29T22:30:00Z").expect("it is a time");
+    let logical_time_ms = zone.unix_ms("2028-02-29T22:30:00Z").expect("the timestamp is valid");
     let (id, trigger) = ("7".to_owned(), "manual".to_owned());
     context.set_run(&RunFacts {
         id,
@@ -55,7 +55,7 @@ fn defaults_are_filled_in() {
 }
 
 #[test]
-fn everything_wrong_is_said_at_once() {
+fn all_errors_are_reported_together() {
     let found =
         resolve(&json!({"regoin": "us", "count": "5", "dry": 1, "options": []})).unwrap_err();
     let expected = "\
@@ -74,7 +74,7 @@ params: error: the workflow has no parameter `regoin`
 }
 
 #[test]
-fn texts_of_the_command_line_become_what_is_declared() {
+fn command_line_strings_are_coerced_to_the_declared_type() {
     let definition = definition();
     let read = |key, text| spec::coerce(&definition, key, text);
     assert_eq!(read("lockfile", "5"), Ok(json!("5")));
@@ -113,7 +113,7 @@ fn parameters_are_limited_in_size() {
 }
 
 #[test]
-fn findings_read_and_write_as_flat_json() {
+fn diagnostics_round_trip_as_flat_json() {
     let found = spec::parse("name: a\nrun: \"true\"\nshel: sh\n", None).unwrap_err().remove(0);
     let expected = json!({
         "severity": "error", "code": "unknown_key", "message": "unknown key `shel` in a workflow",
@@ -140,7 +140,7 @@ fn parsed(params: &str) -> Definition {
 
 fn refused(params: &str) -> String {
     let text = format!("params:\n{params}\nrun: \"true\"\n");
-    let found = spec::parse(&text, Some("params")).expect_err("the document is wrong");
+    let found = spec::parse(&text, Some("params")).expect_err("the workflow is invalid");
     found.into_iter().map(|one| format!("{}\n", one.message)).collect()
 }
 
@@ -149,7 +149,7 @@ fn given(definition: &Definition, given: &Value) -> Result<Value, String> {
 }
 
 #[test]
-fn a_default_is_a_template_over_the_run_and_other_parameters() {
+fn defaults_can_refer_to_the_run_and_other_parameters() {
     let definition = parsed(
         r#"
   month: {type: string, default: "${{ params.day | date('yyyy-MM') }}"}
@@ -184,14 +184,14 @@ fn a_default_is_a_template_over_the_run_and_other_parameters() {
 }
 
 #[test]
-fn what_is_given_is_never_evaluated() {
+fn given_values_are_never_evaluated() {
     let definition = parsed("  a: x\n  b: \"${{ params.a }}\"");
     let params = given(&definition, &json!({"a": "${{ run.id }}"})).unwrap();
     assert_eq!(params, json!({"a": "${{ run.id }}", "b": "${{ run.id }}"}));
 }
 
 #[test]
-fn a_default_that_does_not_evaluate_is_named() {
+fn failing_default_is_named_in_the_error() {
     let definition = parsed(
         "  n: {type: int, default: \"${{ ds }}\"}\n  day: {type: date, default: \"${{ '2027-02-29' | date }}\"}",
     );
@@ -213,7 +213,7 @@ const RULES: &str = r#"
   list: {type: list, min_length: 1, max_length: 2, default: [1]}"#;
 
 #[test]
-fn values_at_the_limits_are_taken() {
+fn values_at_the_limits_are_accepted() {
     let definition = parsed(RULES);
     let least = json!({
         "region": "us", "code": "zz99", "n": 1, "share": 0, "day": "2026-01-01",
@@ -231,7 +231,7 @@ fn values_at_the_limits_are_taken() {
 }
 
 #[test]
-fn every_rule_that_is_broken_is_told_at_once() {
+fn all_violated_constraints_are_reported_together() {
     let definition = parsed(RULES);
     let wrong = json!({
         "region": "uk", "code": "ab12; rm", "n": 0, "share": 7, "day": "2027-01-01",
@@ -262,8 +262,8 @@ params: error: parameter `share` must be 1.5 or less
 }
 
 #[test]
-fn rules_that_make_no_sense_are_refused() {
-    for (param, told) in [
+fn invalid_constraints_are_rejected() {
+    for (param, message) in [
         ("  a: {type: enum, default: x}", "a parameter of type enum needs a list of values"),
         ("  a: {enum: [], default: x}", "`enum` has 0 values; it must have 1 to 256"),
         ("  a: {enum: [x, y], default: z}", "the default must be one of x, y"),
@@ -306,12 +306,12 @@ fn rules_that_make_no_sense_are_refused() {
         ("  a: \"${{ workflow.version }}\"", "`workflow` has no field `version`"),
         ("  a: \"${{ params.b }}\"", "`params.b` is not declared"),
     ] {
-        assert_eq!(refused(param), format!("{told}\n"), "{param}");
+        assert_eq!(refused(param), format!("{message}\n"), "{param}");
     }
 }
 
 #[test]
-fn a_command_line_is_told_of_all_its_mistakes_at_once() {
+fn all_command_line_errors_are_reported_together() {
     let definition = parsed(
         "  n: {type: int, min: 1, default: 1}\n  count: 3\n  day: {type: date, required: true}",
     );

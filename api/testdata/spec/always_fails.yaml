@@ -1,4 +1,4 @@
-# What could be put, and would then fail in each run.
+# Mistakes that would make every run fail.
 name: always-fails
 params: {db: {type: secret, default: PG_URL}}
 tasks:

@@ -1,4 +1,4 @@
-# All that a workflow file is to know one day. What is still refused stands in `complete.out`.
+# A workflow that uses every feature. Any warnings are in `complete.out`.
 name: daily-sales
 description: Load, check and publish yesterday's sales.
 labels: {team: data, tier: gold}

@@ -1,4 +1,4 @@
-# Conditions as other programs have them, each with what to write here.
+# Conditions in the syntax of other tools. Each error suggests the Quorate equivalent.
 name: conditions-of-others
 params: {n: 3, region: eu, days: [mon, tue], day: {type: date, default: 2026-02-28}, ok: true}
 tasks:

@@ -1,4 +1,4 @@
-# Each cycle by its path, with every need that is part of it.
+# Each cycle is reported with its path and every dependency in it.
 tasks:
   - {id: a, needs: b, run: "true"}
   - id: b

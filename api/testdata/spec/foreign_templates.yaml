@@ -1,4 +1,4 @@
-# What other programs would evaluate.
+# Templates in the syntax of other tools.
 name: foreign-templates
 params: {day: x}
 tasks:

@@ -1,4 +1,4 @@
-# What can be run, and likely does not do what was meant.
+# Valid tasks that probably do not do what the author intended.
 name: likely-mistakes
 schedule:
   - {cron: "@daily", end: 2001-01-01}

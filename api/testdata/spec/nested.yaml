@@ -1,4 +1,4 @@
-# Tasks that are runs: another workflow, and one for each item.
+# Tasks that start child runs: sub-workflows and `for_each`.
 params:
   regions: [eu, us]
   day: 2026-11-20

@@ -1,4 +1,4 @@
-# A task that does not say what it needs comes after the one before it.
+# A task without `needs` depends on the previous task.
 name: in-order
 order: sequential
 tasks:

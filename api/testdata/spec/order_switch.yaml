@@ -1,4 +1,4 @@
-# What comes behind the branches of a switch comes when the chosen one has ended.
+# The task after the branches of a switch starts when the chosen branch has finished.
 name: order-switch
 order: sequential
 tasks:

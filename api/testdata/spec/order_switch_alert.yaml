@@ -1,5 +1,5 @@
-# Who is there for a failure does not stand for it: what comes behind the branches needs both. What
-# is bound to nothing is not waited for.
+# A failure handler does not replace its branch: the task after the branches needs both.
+# A task with `needs: []` is not waited for.
 name: order-switch-alert
 order: sequential
 tasks:

@@ -1,4 +1,4 @@
-# What comes behind a switch within a branch of another comes when all of that has ended.
+# The task after nested switches starts when all the chosen branches have finished.
 name: order-switches
 order: sequential
 tasks:

@@ -1,4 +1,4 @@
-# A switch that chooses itself, and one id for two tasks: refused, and soon.
+# A switch that selects itself and a duplicate task ID are rejected, without a hang.
 name: order-switches-astray
 order: sequential
 tasks:

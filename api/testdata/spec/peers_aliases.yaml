@@ -1,4 +1,4 @@
-# The words of Dagu and Argo for what is here, beside those of the other files.
+# Dagu and Argo aliases that the other fixtures do not cover.
 name: aliases
 tasks:
   - {id: a, run: "true", worker_selector: {zone: eu}}

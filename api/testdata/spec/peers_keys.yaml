@@ -1,4 +1,4 @@
-# Keys of others that are hints here, and two that mean the same.
+# Keys from other tools that produce hints, and two keys with the same meaning.
 name: peers-keys
 catchup_window: 6h
 overlapPolicy: skip

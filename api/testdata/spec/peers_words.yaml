@@ -1,4 +1,4 @@
-# Words of others, in whichever case.
+# Keywords from other tools, in any letter case.
 name: peers-words
 concurrency: {limit: 1, on_conflict: Forbid}
 maxActiveSteps: 3

@@ -1,4 +1,4 @@
-# `shell_quote` makes a word for a shell, where that reads words.
+# `shell_quote` produces one shell word, and works only where the shell parses words.
 name: quoted
 params: {x: ''}
 tasks:

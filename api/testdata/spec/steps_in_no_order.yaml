@@ -1,4 +1,4 @@
-# As Dagu and GitHub have them, where each step comes after the one before it.
+# Steps in the style of Dagu and GitHub Actions, where each step follows the previous one.
 name: steps-in-no-order
 steps:
   - {id: extract, run: ./extract}

@@ -1,4 +1,4 @@
-# Each mistake is told, whatever stands beside it.
+# Every error is reported, regardless of other errors near it.
 name: template-mistakes
 params: {day: x, items: []}
 tasks:

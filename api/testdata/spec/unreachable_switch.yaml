@@ -1,4 +1,4 @@
-# Of two tasks of which a switch takes one, never do both succeed.
+# Two branches of one switch can never both succeed.
 tasks:
   - {id: choose, switch: [{when: "true", then: left}, {else: right}]}
   - {id: left, run: "true"}

@@ -1,4 +1,4 @@
-//! Who may do what: every route, asked by everybody.
+//! Authentication and authorization of every route, for every role.
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use crate::exchange::{Play, Step, route};
 use crate::site::{Answer, ONE, SOON, Site};
 
-/// What stands in a path for something that is not there.
-const NOTHING: [(&str, &str); 9] = [
+/// Values for path parameters that match no existing object.
+const PLACEHOLDERS: [(&str, &str); 9] = [
     ("{run}", "019ab000-0000-7000-8000-000000000001"),
     ("{worker}", "9"),
     ("{schedule}", "none"),
@@ -29,13 +29,13 @@ const NOTHING: [(&str, &str); 9] = [
     ("{*path}", "file"),
 ];
 
-/// The path of a route, to something that is not there.
+/// Fills in a route's path so that it refers to a nonexistent object.
 pub(crate) fn nowhere(path: &str) -> String {
-    let path = NOTHING.iter().fold(path.to_owned(), |path, (name, id)| path.replace(name, id));
+    let path = PLACEHOLDERS.iter().fold(path.to_owned(), |path, (name, id)| path.replace(name, id));
     path.replace("{name}", "none").replace("{task}", "none").replace("{trigger}", "none")
 }
 
-/// The text of the token that only the node itself has.
+/// The node's own token.
 const OWN: &str = "own";
 
 fn site() -> Site {
@@ -43,7 +43,7 @@ fn site() -> Site {
 }
 
 impl Site {
-    /// Makes a token that changes the workflows of a pattern, or all.
+    /// Creates a token, optionally restricted to the workflows that match a pattern.
     fn token(&self, name: &str, role: Role, pattern: Option<&str>) -> String {
         let text = token::mint();
         self.bare.commit(Command::CreateToken(CreateToken {
@@ -64,19 +64,19 @@ impl Site {
 }
 
 #[tokio::test]
-async fn every_route_asks_for_its_role() {
+async fn every_route_enforces_its_role() {
     let site = site();
     let tokens = Role::ALL.map(|role| (role, site.token(role.text(), role, None)));
     for &Route { path, method, role: least, .. } in ROUTES {
         let path = nowhere(path);
         let method: Method = method.to_uppercase().parse().unwrap();
-        let ask = async |headers: &[(&str, &str)]| {
+        let send = async |headers: &[(&str, &str)]| {
             site.open(method.clone(), &path, headers, Body::empty()).await.status()
         };
-        let nobody = ask(&[]).await == StatusCode::UNAUTHORIZED;
-        assert_eq!(nobody, least.is_some(), "{method} {path} without a token");
+        let needs_token = send(&[]).await == StatusCode::UNAUTHORIZED;
+        assert_eq!(needs_token, least.is_some(), "{method} {path} without a token");
         for (role, token) in &tokens {
-            let status = ask(&[("authorization", &format!("Bearer {token}"))]).await;
+            let status = send(&[("authorization", &format!("Bearer {token}"))]).await;
             let is_refused = status == StatusCode::FORBIDDEN;
             let expected = least.is_some_and(|least| *role < least);
             assert_eq!(is_refused, expected, "{method} {path} as {role}: {status}");
@@ -86,34 +86,34 @@ async fn every_route_asks_for_its_role() {
 }
 
 #[tokio::test]
-async fn a_refusal_names_the_way_out() {
+async fn auth_errors_explain_the_fix() {
     let site = site();
     let refused = site.get("/v1/runs").await;
     assert_eq!(refused.header("www-authenticate"), Some("Bearer"));
-    let detail = |answer: &Answer, status, code| {
-        answer.refused(status, code)["detail"].as_str().unwrap().to_owned()
+    let detail = |response: &Answer, status, code| {
+        response.refused(status, code)["detail"].as_str().unwrap().to_owned()
     };
     assert!(detail(&refused, 401, "unauthorized").contains("QUORATE_TOKEN"));
-    let ask = async |token: &str| site.with(token, Method::GET, "/v1/tokens", &Value::Null).await;
+    let send = async |token: &str| site.with(token, Method::GET, "/v1/tokens", &Value::Null).await;
     let viewer = site.token("ann", Role::Viewer, None);
-    let refused = detail(&ask(&viewer).await, 403, "forbidden");
+    let refused = detail(&send(&viewer).await, 403, "forbidden");
     assert!(
         refused.contains("admin role") && refused.contains("ann has the viewer role"),
         "{refused}"
     );
-    assert!(detail(&ask(&viewer[..20]).await, 401, "unauthorized").contains("copy it again"));
-    assert!(detail(&ask(&token::mint()).await, 401, "unauthorized").contains("revoked"));
-    ask(OWN).await.is(200);
+    assert!(detail(&send(&viewer[..20]).await, 401, "unauthorized").contains("copy it again"));
+    assert!(detail(&send(&token::mint()).await, 401, "unauthorized").contains("revoked"));
+    send(OWN).await.is(200);
 }
 
 #[tokio::test]
-async fn a_token_is_made_listed_and_revoked() {
+async fn token_is_created_listed_and_revoked() {
     let site = site();
-    let wish =
+    let body =
         json!({"name": "ci", "role": "operator", "workflows": ["etl-*"], "expires_in": "90d"});
-    let made = site.with(OWN, Method::POST, "/v1/tokens", &wish).await.is(201);
+    let made = site.with(OWN, Method::POST, "/v1/tokens", &body).await.is(201);
     let text = made["token"].as_str().unwrap();
-    assert!(!site.bare.written().contains(text), "the log does not have it");
+    assert!(!site.bare.written().contains(text), "the token leaked into the log");
     site.with(text, Method::GET, "/v1/runs", &Value::Null).await.is(200);
     let me = site.with(text, Method::GET, "/v1/auth/me", &Value::Null).await.is(200);
     assert_eq!(me, json!({"name": "ci", "role": "operator", "workflows": ["etl-*"]}));
@@ -126,7 +126,7 @@ async fn a_token_is_made_listed_and_revoked() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(SOON, noted).await.expect("its use is noted");
+    tokio::time::timeout(SOON, noted).await.expect("the token's use is recorded");
     for bad in [
         json!({"name": "x", "role": "root"}),
         json!({"name": "x", "role": "viewer", "expires_in": "0d"}),
@@ -141,22 +141,22 @@ async fn a_token_is_made_listed_and_revoked() {
 }
 
 #[tokio::test]
-async fn the_text_of_a_token_is_told_once() {
+async fn token_value_is_returned_only_once() {
     let site = site();
     let headers = [
         ("authorization", "Bearer own"),
         ("content-type", "application/json"),
         ("idempotency-key", "k"),
     ];
-    let wish = json!({"name": "ci", "role": "viewer"}).to_string();
-    site.send(Method::POST, "/v1/tokens", &headers, wish.clone()).await.is(201);
-    let again = site.send(Method::POST, "/v1/tokens", &headers, wish).await;
+    let body = json!({"name": "ci", "role": "viewer"}).to_string();
+    site.send(Method::POST, "/v1/tokens", &headers, body.clone()).await.is(201);
+    let again = site.send(Method::POST, "/v1/tokens", &headers, body).await;
     let problem = again.refused(409, "token-exists");
     assert!(problem["detail"].as_str().unwrap().contains("revoke it"), "{problem}");
 }
 
 #[tokio::test]
-async fn a_token_that_has_expired_is_good_for_nothing() {
+async fn expired_token_is_rejected() {
     let site = site();
     let text = token::mint();
     site.bare.commit(Command::CreateToken(CreateToken {
@@ -171,7 +171,7 @@ async fn a_token_that_has_expired_is_good_for_nothing() {
 }
 
 #[tokio::test]
-async fn a_token_for_some_workflows_changes_no_others() {
+async fn scoped_token_cannot_change_other_workflows() {
     let site = site();
     let ours = site.token("ours", Role::Author, Some("one*"));
     let send = async |method, path: &str, body: &Value| site.with(&ours, method, path, body).await;
@@ -191,27 +191,28 @@ async fn a_token_for_some_workflows_changes_no_others() {
         let refused = send(Method::POST, &path, &body).await.refused(403, "forbidden");
         assert!(refused["detail"].as_str().unwrap().contains("one*"), "{refused}");
     }
-    // What all workflows share is nobody's.
+    // Shared settings are outside every workflow scope.
     let set = json!({"value": 1});
     send(Method::PUT, "/v1/variables/v", &set).await.refused(403, "forbidden");
 }
 
 #[tokio::test]
-async fn a_question_is_answered_by_whom_it_asks() {
+async fn only_listed_approvers_can_respond() {
     let site = site();
     let tokens = ["ann", "finance-bob", "finances", "carl"]
         .map(|name| (name, site.token(name, Role::Operator, None)));
-    let asks = "name: asks\ntasks:\n- {id: a, approval: {message: well?, approvers: [ann, group:finance]}}\n";
-    let start = json!({"workflow": asks});
+    let source = "name: asks\ntasks:\n\
+                  - {id: a, approval: {message: well?, approvers: [ann, group:finance]}}\n";
+    let start = json!({"workflow": source});
     for (name, token) in &tokens {
         for verb in ["approve", "reject", "mark-success", "skip"] {
             let run = site.with(OWN, Method::POST, "/v1/runs", &start).await.is(201);
             let path = format!("/v1/runs/{}/tasks/a/{verb}", run["id"].as_str().unwrap());
-            let answer = site.with(token, Method::POST, &path, &json!({})).await;
+            let response = site.with(token, Method::POST, &path, &json!({})).await;
             if ["ann", "finance-bob"].contains(name) {
-                assert_ne!(answer.status, 403, "{verb} by {name}: {}", answer.text);
+                assert_ne!(response.status, 403, "{verb} by {name}: {}", response.text);
             } else {
-                let refused = answer.refused(403, "forbidden")["detail"].to_string();
+                let refused = response.refused(403, "forbidden")["detail"].to_string();
                 assert!(refused.contains("ann, group:finance"), "{verb} by {name}: {refused}");
             }
         }
@@ -222,7 +223,7 @@ async fn a_question_is_answered_by_whom_it_asks() {
 }
 
 #[tokio::test]
-async fn the_audit_trail_says_who_did_what() {
+async fn audit_trail_records_actor_and_action() {
     let site = site();
     let ann = site.token("ann", Role::Admin, None);
     let start = json!({"workflow": ONE});
@@ -240,79 +241,80 @@ async fn the_audit_trail_says_who_did_what() {
     };
     let lines = |page: &Value| -> Vec<String> {
         let items = page["items"].as_array().unwrap().iter();
-        let line = |deed: &Value| {
-            let word = |name: &str| deed[name].as_str().unwrap().replace(run, "RUN");
+        let line = |record: &Value| {
+            let word = |name: &str| record[name].as_str().unwrap().replace(run, "RUN");
             format!("{} {} {}", word("who"), word("verb"), word("subject"))
         };
         items.map(line).collect()
     };
     let all = audit("").await;
-    let said =
+    let expected =
         ["ann remove member/3", "ann set pool/p", "@node cancel run/RUN", "ann start run/RUN"];
-    assert_eq!(lines(&all), said);
+    assert_eq!(lines(&all), expected);
     assert_eq!(all["items"][3]["workflow"], "one");
-    assert_eq!(lines(&audit("?who=ann&subject=run").await), said[3..]);
-    assert_eq!(lines(&audit("?workflow=one&verb=cancel").await), said[2..3]);
+    assert_eq!(lines(&audit("?who=ann&subject=run").await), expected[3..]);
+    assert_eq!(lines(&audit("?workflow=one&verb=cancel").await), expected[2..3]);
     assert_eq!(lines(&audit("?after=2037-01-01T00:00:00Z").await), [""; 0]);
     let first = audit("?limit=3").await;
-    assert_eq!(lines(&first), said[..3]);
+    assert_eq!(lines(&first), expected[..3]);
     let next = first["next_page_token"].as_str().unwrap();
-    assert_eq!(lines(&audit(&format!("?limit=3&page_token={next}")).await), said[3..]);
+    assert_eq!(lines(&audit(&format!("?limit=3&page_token={next}")).await), expected[3..]);
 }
 
-/// Where the person is who asks for everything below.
-const ELSEWHERE: [u8; 4] = [192, 0, 2, 7];
+/// The client address attached to the in-process requests below.
+const CLIENT_IP: [u8; 4] = [192, 0, 2, 7];
 
-/// A site of which a person asks everything, with a token and from another machine.
-fn asked_by_ann() -> Site {
+/// Creates a site where every request has ann's token and a remote client address.
+fn site_as_ann() -> Site {
     let site = site();
     let bearer = format!("Bearer {}", site.token("ann", Role::Admin, None));
     let bearer = HeaderValue::try_from(bearer).unwrap();
     let router = site.router.clone().layer(map_request(move |mut request: Request| {
         request.headers_mut().insert(header::AUTHORIZATION, bearer.clone());
-        request.extensions_mut().insert(ConnectInfo(SocketAddr::from((ELSEWHERE, 4_711))));
+        request.extensions_mut().insert(ConnectInfo(SocketAddr::from((CLIENT_IP, 4_711))));
         ready(request)
     }));
     Site { router, ..site }
 }
 
-/// The one write that changes nothing.
-const HARMLESS: &str = "/v1/workflows/validate";
+/// The only write route that changes nothing.
+const READ_ONLY_POST: &str = "/v1/workflows/validate";
 
-/// By the requests that every route has in `tests/api/requests`.
+/// Uses the sample requests for every route in `tests/api/requests`.
 #[tokio::test]
-async fn every_write_has_a_line_in_the_audit_trail() {
-    let site = asked_by_ann();
+async fn every_write_has_an_audit_record() {
+    let site = site_as_ann();
     site.bare.has_secret_key(KeyId(1));
     let (holder, mut play) = (site.bare.worker(), Play::default());
-    let writes = ROUTES.iter().filter(|route| route.method != "get" && route.path != HARMLESS);
-    let mut silent: BTreeSet<_> = writes.map(|route| (route.method, route.path)).collect();
+    let writes =
+        ROUTES.iter().filter(|route| route.method != "get" && route.path != READ_ONLY_POST);
+    let mut unaudited: BTreeSet<_> = writes.map(|route| (route.method, route.path)).collect();
     for line in Play::lines() {
-        let ask = match play.step(line) {
+        let request = match play.step(line) {
             Step::Act(words) => {
                 site.act(&words, holder).await;
                 continue;
             }
-            Step::Ask(ask) => ask,
+            Step::Ask(request) => request,
         };
         let before = site.bare.applied();
-        let answer = site.answer(&ask).await;
-        play.note(&ask, &answer);
-        let route = route(&ask);
-        if answer.status >= 400 || !silent.contains(&(route.method, route.path)) {
+        let response = site.answer(&request).await;
+        play.note(&request, &response);
+        let route = route(&request);
+        if response.status >= 400 || !unaudited.contains(&(route.method, route.path)) {
             continue;
         }
         let newest = site.get("/v1/audit?limit=1").await.is(200)["items"][0].take();
-        let who = if ask.is_signed { "HOOK" } else { "ann" };
+        let who = if request.is_signed { "HOOK" } else { "ann" };
         let by_this = newest["index"].as_u64().is_some_and(|index| index > before);
         if by_this && newest["who"] == who && newest["from"] == "192.0.2.7" {
-            silent.remove(&(route.method, route.path));
+            unaudited.remove(&(route.method, route.path));
         }
     }
-    assert!(silent.is_empty(), "nobody can tell who did this: {silent:#?}");
+    assert!(unaudited.is_empty(), "writes without an audit record: {unaudited:#?}");
 }
 
-/// The pages, as the router has them.
+/// Extracts the page paths from the console's router source.
 fn pages() -> impl Iterator<Item = &'static str> {
     let text = include_str!("../../src/ui/mod.rs");
     let routes = text.lines().filter_map(|line| line.trim().strip_prefix(".route(\""));
@@ -321,7 +323,7 @@ fn pages() -> impl Iterator<Item = &'static str> {
 }
 
 #[tokio::test]
-async fn who_has_not_signed_in_sees_the_door_and_nothing_else() {
+async fn anonymous_user_sees_only_the_sign_in_form() {
     let site = site();
     let start = json!({"workflow": ONE});
     site.with(OWN, Method::POST, "/v1/runs", &start).await.is(201);
@@ -331,17 +333,17 @@ async fn who_has_not_signed_in_sees_the_door_and_nothing_else() {
     for path in pages() {
         let path = path.replace("{run}", run).replace("{name}", "one").replace("{task}", "only");
         let path = path.replace("{schedule}", "one").replace("{worker}", "w2");
-        let door = site.get(&path).await;
-        assert_eq!(door.status, 401, "{path}");
-        assert!(door.text.contains("action=\"/sign-in\""), "{path}: {}", door.text);
-        assert!(!door.text.replace(&path, "").contains("only"), "{path}: {}", door.text);
-        let policy = door.header("content-security-policy").unwrap();
-        assert!(!policy.contains("http:"), "it tells nobody where the nodes are: {policy}");
+        let sign_in = site.get(&path).await;
+        assert_eq!(sign_in.status, 401, "{path}");
+        assert!(sign_in.text.contains("action=\"/sign-in\""), "{path}: {}", sign_in.text);
+        assert!(!sign_in.text.replace(&path, "").contains("only"), "{path}: {}", sign_in.text);
+        let policy = sign_in.header("content-security-policy").unwrap();
+        assert!(!policy.contains("http:"), "the policy leaks node addresses: {policy}");
     }
 }
 
 #[tokio::test]
-async fn one_signs_in_with_a_token_and_out_again() {
+async fn user_signs_in_with_a_token_and_signs_out() {
     let site = site();
     let viewer = site.token("ann", Role::Viewer, None);
     let form = ("content-type", "application/x-www-form-urlencoded");
@@ -362,10 +364,10 @@ async fn one_signs_in_with_a_token_and_out_again() {
     let page = site.send(Method::GET, "/pools", &[cookie], Body::empty()).await;
     assert!(page.text.contains("ann") && page.text.contains("disabled"), "{}", page.text);
     let policy = page.header("content-security-policy").unwrap();
-    assert!(policy.contains(" http://127.0.0.1:7002"), "it may look for the others: {policy}");
+    assert!(policy.contains(" http://127.0.0.1:7002"), "must allow the other nodes: {policy}");
     let set = site.send(Method::POST, "/pools", &[cookie, form], "name=p&slots=1").await;
     assert_eq!(set.status, 403);
-    // A cookie comes along with whatever a browser is made to send: it changes nothing by itself.
+    // Browsers send cookies with forged requests too, so the API accepts them only for reads.
     site.send(Method::GET, "/v1/pools", &[cookie], Body::empty()).await.is(200);
     let set = site.send(Method::PUT, "/v1/pools/p", &[cookie], r#"{"slots": 1}"#).await;
     set.refused(401, "unauthorized");
@@ -374,7 +376,7 @@ async fn one_signs_in_with_a_token_and_out_again() {
 }
 
 #[tokio::test]
-async fn on_loopback_nobody_comes_by_a_name_that_others_made() {
+async fn loopback_mode_rejects_foreign_host_names() {
     let site = Site::behind(Gate::Loopback);
     for host in ["127.0.0.1:8780", "localhost:8780", "[::1]:8780", "a.localhost"] {
         site.send(Method::GET, "/v1/runs", &[("host", host)], Body::empty()).await.is(200);

@@ -1,4 +1,4 @@
-//! What is changed about what is there, what is deleted, counted and found.
+//! Amending, deleting, counting and searching.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::bare::Holder;
 use crate::site::{Answer, CHAIN, ONE, Site};
 
-/// As long as a finished run stays in the live state.
+/// How long a finished run stays in the live state.
 const RETIRED: DurationMs = DurationMs(10_000);
 
 impl Site {
@@ -24,7 +24,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn something_is_said_of_a_run_while_it_goes_on_and_long_after() {
+async fn active_and_archived_runs_can_be_amended() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     let path = format!("/v1/runs/{run}");
@@ -51,7 +51,7 @@ async fn something_is_said_of_a_run_while_it_goes_on_and_long_after() {
 }
 
 #[tokio::test]
-async fn a_run_is_deleted_once_it_has_ended() {
+async fn only_finished_runs_can_be_deleted() {
     let site = Site::new();
     let running = format!("/v1/runs/{}", site.start(ONE).await);
     site.delete(&running).await.refused(409, "run-goes-on");
@@ -68,7 +68,7 @@ async fn a_run_is_deleted_once_it_has_ended() {
 }
 
 #[tokio::test]
-async fn a_list_tells_how_long_it_is_if_asked() {
+async fn list_includes_total_on_request() {
     let site = Site::new();
     for _ in 0..5 {
         site.finish(ONE).await;
@@ -78,7 +78,7 @@ async fn a_list_tells_how_long_it_is_if_asked() {
     site.start(CHAIN).await;
     let first = site.get("/v1/runs?workflow=one&limit=2&count=true").await.is(200);
     assert_eq!(first["total"], 6);
-    // Whether it is counted does not make it another list.
+    // The page token stays valid without `count`.
     let token = first["next_page_token"].as_str().unwrap();
     let next = format!("/v1/runs?workflow=one&limit=2&page_token={token}");
     let next = site.get(&next).await.is(200);
@@ -92,7 +92,7 @@ async fn a_list_tells_how_long_it_is_if_asked() {
 }
 
 #[tokio::test]
-async fn things_are_found_by_a_piece_of_their_name() {
+async fn search_matches_part_of_a_name() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     site.send(Method::PUT, "/v1/pools/chains", &[], r#"{"slots": 1}"#).await.is(200);
@@ -109,17 +109,17 @@ async fn things_are_found_by_a_piece_of_their_name() {
 }
 
 #[tokio::test]
-async fn a_repeat_waits_for_the_first_and_then_is_told_to_come_back() {
+async fn concurrent_retry_waits_then_gets_retry_after() {
     let site = Site::new();
     let key = [("idempotency-key", "k"), ("content-type", "application/yaml")];
     let send = || site.send(Method::POST, "/v1/runs", &key, ONE);
     site.bare.hold(true);
     let first = async {
-        let answer = send().await;
-        answer.is(201)["id"].clone()
+        let response = send().await;
+        response.is(201)["id"].clone()
     };
     let repeat = async {
-        // The first has begun: both are polled in turn.
+        // The first request has started, because `join!` polls the futures in order.
         let problem = send().await;
         assert_eq!(problem.header("retry-after"), Some("1"));
         assert_eq!(problem.refused(409, "under-way")["retryable"], true);
@@ -130,13 +130,13 @@ async fn a_repeat_waits_for_the_first_and_then_is_told_to_come_back() {
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
     assert_eq!(again.is(201)["id"], id);
 
-    // One that is over in time is waited for.
+    // A retry waits for a first request that finishes in time.
     let (one, other) = tokio::join!(send(), send());
     assert_eq!((&one.is(201)["id"], &other.is(201)["id"]), (&id, &id));
 }
 
 #[tokio::test]
-async fn a_pool_that_has_changed_meanwhile_is_not_overwritten() {
+async fn concurrently_changed_pool_is_not_overwritten() {
     let site = Site::new();
     let put = async |header: (&str, &str)| {
         site.send(Method::PUT, "/v1/pools/p", &[header], r#"{"slots": 1}"#).await
@@ -157,7 +157,7 @@ async fn a_pool_that_has_changed_meanwhile_is_not_overwritten() {
 }
 
 #[tokio::test]
-async fn the_tag_of_what_was_deleted_holds_for_nothing_that_came_after_it() {
+async fn etag_of_deleted_object_does_not_match_its_successor() {
     let site = Site::new();
     for (path, body) in [
         ("/v1/workflows/one", ONE),
@@ -178,7 +178,7 @@ async fn the_tag_of_what_was_deleted_holds_for_nothing_that_came_after_it() {
 }
 
 #[tokio::test]
-async fn a_worker_that_is_gone_is_forgotten_when_somebody_says_so() {
+async fn only_a_gone_worker_can_be_deleted() {
     let site = Site::new();
     let Holder(worker, epoch) = site.bare.worker();
     let path = format!("/v1/workers/{}", worker.0);

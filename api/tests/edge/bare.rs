@@ -1,4 +1,4 @@
-//! A backend that is nothing but a state: every request is an entry, applied at once.
+//! An in-memory backend without Raft. Each request becomes an entry and is applied immediately.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,10 +18,10 @@ use quorate_model::{
 };
 use tokio::sync::{Notify, broadcast, mpsc};
 
-/// Events that receivers may lag behind by.
+/// How many events a receiver may lag behind.
 const EVENTS: usize = 256;
 
-/// A state, and whatever else a test wants to be the case.
+/// A state machine, plus controls for the conditions that tests simulate.
 pub(crate) struct Bare {
     inner: Mutex<Inner>,
     events: broadcast::Sender<(LogIndex, Event)>,
@@ -32,9 +32,9 @@ pub(crate) struct Bare {
 struct Inner {
     state: State,
     index: u64,
-    /// Every entry, as it is written.
+    /// All log entries.
     log: Vec<Entry>,
-    /// In which term, and by whom.
+    /// The term and leader of each entry.
     led: Vec<(u64, u64)>,
     now: UnixMs,
     history: BTreeMap<(UnixMs, RunId), Retired>,
@@ -42,14 +42,14 @@ struct Inner {
     deeds: Vec<Deed>,
     files: HashMap<(TaskId, Attempt, Option<String>), File>,
     cluster: Cluster,
-    /// What becomes of the next proposals, before any is applied.
+    /// Errors for the next proposals, which are not applied.
     faults: Vec<ProposeError>,
-    /// What becomes of the next proposals after they are applied.
+    /// Errors for the next proposals, returned after they are applied.
     lost: Vec<ProposeError>,
     unreachable: bool,
-    /// Whether proposals wait until they may go on.
+    /// Whether proposals are blocked.
     held: bool,
-    /// The key for secrets that this node has.
+    /// This node's encryption key for secrets.
     key: Option<KeyId>,
     vitals: Vec<Vital>,
     attendance: BTreeMap<WorkerId, Attendance>,
@@ -98,7 +98,7 @@ impl Bare {
         self.inner.lock().unwrap()
     }
 
-    /// Lets time go by, and has due timers fire.
+    /// Advances the clock and fires due timers.
     pub(crate) fn pass(&self, span: DurationMs) {
         let mut inner = self.inner();
         inner.now = inner.now.after(span);
@@ -106,7 +106,7 @@ impl Bare {
         self.commit(Command::AdvanceClock(AdvanceClock {}));
     }
 
-    /// Does once what a leader does about schedules and backfills.
+    /// Runs one round of the leader's schedule and backfill planning.
     pub(crate) fn lead(&self) {
         let inner = self.inner();
         let (state, now) = (&inner.state, inner.now);
@@ -123,7 +123,7 @@ impl Bare {
         }
     }
 
-    /// Commits a command that nobody refuses.
+    /// Commits a command that must succeed.
     pub(crate) fn commit(&self, command: Command) -> Reply {
         self.apply(command.into()).answer.reply.unwrap()
     }
@@ -149,24 +149,24 @@ impl Bare {
         inner.state.check().unwrap();
         drop(inner);
         for event in applied.events {
-            // Nobody has to listen.
+            // There may be no receivers.
             let _ = self.events.send((index, event));
         }
-        let answer = applied.answers.into_iter().next().unwrap();
-        Committed { index, answer }
+        let response = applied.answers.into_iter().next().unwrap();
+        Committed { index, answer: response }
     }
 
-    /// The next proposals fail so, without being applied.
+    /// Makes the next proposals fail without being applied.
     pub(crate) fn fail_next(&self, fault: ProposeError, times: usize) {
         self.inner().faults.extend(vec![fault; times]);
     }
 
-    /// The next proposal is applied, and its answer lost.
+    /// Applies the next proposal but loses its response.
     pub(crate) fn lose_next(&self, fault: ProposeError) {
         self.inner().lost.push(fault);
     }
 
-    /// Has proposals wait, or go on.
+    /// Blocks or unblocks proposals.
     pub(crate) fn hold(&self, held: bool) {
         self.inner().held = held;
         self.written.notify_waiters();
@@ -176,22 +176,22 @@ impl Bare {
         change(&mut self.inner().cluster);
     }
 
-    /// The node did so, ten seconds at a time.
+    /// Sets the node's health samples, one per ten seconds.
     pub(crate) fn did(&self, vitals: Vec<Vital>) {
         self.inner().vitals = vitals;
     }
 
-    /// A worker is connected here, if this node leads.
+    /// Marks a worker as connected to this node.
     pub(crate) fn hears(&self, worker: WorkerId, known: Attendance) {
         self.inner().attendance.insert(worker, known);
     }
 
-    /// From now on this node has this key for secrets, and no other.
+    /// Replaces this node's encryption key for secrets.
     pub(crate) fn has_secret_key(&self, key: KeyId) {
         self.inner().key = Some(key);
     }
 
-    /// All that is in the log, as it would be on a disk.
+    /// Returns the whole log, serialized.
     pub(crate) fn written(&self) -> String {
         serde_json::to_string(&self.inner().log).unwrap()
     }
@@ -204,7 +204,7 @@ impl Bare {
         self.inner().index
     }
 
-    /// The one message that is to go out.
+    /// Returns the ID of the first outgoing notification.
     pub(crate) fn going(&self) -> MessageId {
         let inner = self.inner();
         let mut going = inner.state.outgoing().map(|(_, message)| message.id);
@@ -215,7 +215,7 @@ impl Bare {
         self.inner().state.runs().len()
     }
 
-    /// A worker with slots enough for every test.
+    /// Registers a worker with enough slots for every test.
     pub(crate) fn worker(&self) -> Holder {
         let register = RegisterWorker {
             last: None,
@@ -246,7 +246,7 @@ impl Bare {
         self.commit(Command::ReportTask(report));
     }
 
-    /// Carries out what the leader decides, as long as it decides something.
+    /// Commits the leader's decisions until there are no more.
     pub(crate) fn decide(&self) {
         loop {
             let commands = plan::decisions(&self.inner().state, &BTreeSet::new());
@@ -259,16 +259,16 @@ impl Bare {
         }
     }
 
-    /// Has a task succeed, with outputs.
+    /// Runs a task to success with the given outputs.
     pub(crate) fn succeed(&self, holder: Holder, run: RunId, position: usize, outputs: &str) {
         let task = TaskId::new(run, position);
-        let tried = self.assign(holder, task);
+        let attempt = self.assign(holder, task);
         let outputs = serde_json::from_str(outputs).unwrap();
         let outputs = Some(Json::new(&outputs));
-        self.report(holder, task, tried, Outcome::Succeeded { outputs });
+        self.report(holder, task, attempt, Outcome::Succeeded { outputs });
     }
 
-    /// Writes to a file of the first attempt at a task.
+    /// Appends to the log or an artifact of a task's first attempt.
     pub(crate) fn write(&self, task: TaskId, artifact: Option<&str>, text: &str, complete: bool) {
         let key = (task, Attempt(1), artifact.map(str::to_owned));
         let mut inner = self.inner();
@@ -341,8 +341,8 @@ impl Backend for Bare {
         }
     }
 
-    fn with_state(&self, look: &mut dyn FnMut(&State)) {
-        look(&self.inner().state);
+    fn with_state(&self, read: &mut dyn FnMut(&State)) {
+        read(&self.inner().state);
     }
 
     fn events(&self) -> broadcast::Receiver<(LogIndex, Event)> {
@@ -379,7 +379,8 @@ impl Backend for Bare {
     fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, StoreError> {
         let inner = self.inner();
         let newest_first = inner.deeds.iter().rev();
-        let found = newest_first.filter(|deed| before.is_none_or(|before| deed.number < before));
+        let found =
+            newest_first.filter(|record| before.is_none_or(|before| record.number < before));
         Ok(found.take(limit).cloned().collect())
     }
 
@@ -424,7 +425,7 @@ impl Backend for Bare {
         limit: usize,
     ) -> Result<Vec<Logged>, PastError> {
         let inner = self.inner();
-        // Its first entry is 1.
+        // Log indices start at 1.
         let latest = (inner.log.len() + 1).saturating_sub(limit).max(1);
         let from = from.map_or(latest, |from| usize::try_from(from.0).unwrap());
         if from == 0 {
@@ -442,12 +443,12 @@ impl Backend for Bare {
 
     async fn backup(&self, _: Option<LogIndex>) -> Result<Pieces, PastError> {
         self.catch_up().await?;
-        let (give, pieces) = mpsc::channel(3);
+        let (sender, pieces) = mpsc::channel(3);
         for piece in ["all ", "there is"] {
-            give.send(Ok(piece.into())).await.unwrap();
+            sender.send(Ok(piece.into())).await.unwrap();
         }
         if self.inner().unreachable {
-            give.send(Err(std::io::Error::other("the disk is gone"))).await.unwrap();
+            sender.send(Err(std::io::Error::other("the disk is gone"))).await.unwrap();
         }
         Ok(pieces)
     }
@@ -467,11 +468,11 @@ impl Backend for Bare {
 
     fn seal(&self, _: &Name, value: &str) -> Result<Sealed, KeyError> {
         let key = self.inner().key.ok_or_else(|| KeyError("no key: make one".to_owned()))?;
-        // Nobody opens it here; that it is not the value is all that is looked at.
+        // Tests never decrypt. They only check that the stored bytes are not the plaintext.
         Ok(Sealed { key, wrapped: vec![1], body: value.bytes().rev().collect() })
     }
 
-    /// Whoever writes the name of a secret backwards knows it.
+    /// The fake signature is the secret's name, reversed.
     fn signs(&self, secret: &Name, _: &[u8], tag: &[u8]) -> Result<bool, KeyError> {
         Ok(secret.as_str().bytes().rev().eq(tag.iter().copied()))
     }

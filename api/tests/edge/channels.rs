@@ -1,4 +1,4 @@
-//! Channels: made, tried out, and told of what workflows say.
+//! Notification channels: creation, test notifications and workflow alerts.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -13,7 +13,7 @@ const ALERTS: &str =
     "{name: told, alerts: [{when: success, to: ops}], tasks: [{id: a, noop: true}]}";
 
 #[tokio::test]
-async fn a_channel_takes_what_its_kind_takes() {
+async fn channel_options_are_validated_by_kind() {
     let site = Site::new();
     let path = "/v1/channels/ops";
     for (body, word) in [
@@ -42,7 +42,7 @@ async fn a_channel_takes_what_its_kind_takes() {
 }
 
 #[tokio::test]
-async fn a_channel_is_tried_out_by_the_node_that_is_asked() {
+async fn receiving_node_sends_the_test_notification() {
     let site = Site::new();
     for name in ["ops", "dead"] {
         put(&site, &format!("/v1/channels/{name}"), &[], json!({"kind": "log"})).await.is(201);
@@ -57,7 +57,7 @@ async fn a_channel_is_tried_out_by_the_node_that_is_asked() {
 }
 
 #[tokio::test]
-async fn a_channel_is_tried_out_once_for_one_key() {
+async fn channel_test_runs_once_per_idempotency_key() {
     let site = Site::new();
     for name in ["ops", "dead"] {
         put(&site, &format!("/v1/channels/{name}"), &[], json!({"kind": "log"})).await.is(201);
@@ -70,8 +70,8 @@ async fn a_channel_is_tried_out_once_for_one_key() {
         let (taken, refused) = (test("ops").await, test("dead").await);
         taken.is(200);
         assert_eq!(refused.refused(502, "channel-failed")["detail"], "dead: nobody answers");
-        for answer in [taken, refused] {
-            assert_eq!(answer.header("idempotency-replayed"), replayed);
+        for response in [taken, refused] {
+            assert_eq!(response.header("idempotency-replayed"), replayed);
         }
     }
     let audit = site.get("/v1/audit?verb=test").await.is(200);
@@ -79,7 +79,7 @@ async fn a_channel_is_tried_out_once_for_one_key() {
 }
 
 #[tokio::test]
-async fn a_run_says_who_was_told_of_what() {
+async fn run_shows_its_alerts_and_their_delivery() {
     let site = Site::new();
     let yaml = [("content-type", "application/yaml")];
     let submit = async || site.send(Method::POST, "/v1/runs", &yaml, ALERTS).await;
@@ -89,9 +89,9 @@ async fn a_run_says_who_was_told_of_what() {
     put(&site, "/v1/channels/ops", &[], json!({"kind": "log", "every": "0s"})).await.is(201);
     let run = submit().await.is(201)["id"].as_str().unwrap().to_owned();
     let alert = async || site.get(&format!("/v1/runs/{run}")).await.is(200)["alerts"][0].clone();
-    let told = alert().await;
-    assert_eq!((&told["event"], &told["channel"]), (&json!("success"), &json!("ops")));
-    assert_eq!(told["pending"], true);
+    let first = alert().await;
+    assert_eq!((&first["event"], &first["channel"]), (&json!("success"), &json!("ops")));
+    assert_eq!(first["pending"], true);
     assert_eq!(site.get("/v1/channels/ops").await.is(200)["pending"], 1);
     assert!(site.get(&format!("/runs/{run}")).await.text.contains("</a> (pending)"));
 

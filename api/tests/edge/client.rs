@@ -1,4 +1,4 @@
-//! The typed client, over real connections to a bare backend.
+//! The typed client, over real connections to an in-memory backend.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use crate::bare::Bare;
 use crate::site::{CHAIN, ONE, SOON};
 
-/// A node that listens, in a runtime of its own so that it can go down with all connections.
+/// A listening node. It has its own runtime, so that stopping it closes all its connections.
 struct Node {
     bare: Arc<Bare>,
     address: SocketAddr,
@@ -35,19 +35,19 @@ impl Drop for Node {
 
 impl Node {
     async fn start() -> Self {
-        Self::over(Arc::new(Bare::new())).await
+        Self::with_backend(Arc::new(Bare::new())).await
     }
 
-    async fn over(bare: Arc<Bare>) -> Self {
+    async fn with_backend(bare: Arc<Bare>) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let backend = Arc::clone(&bare);
-        let (told, listens) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         runtime.spawn(async move {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            told.send(listener.local_addr().unwrap()).unwrap();
+            sender.send(listener.local_addr().unwrap()).unwrap();
             axum::serve(listener, quorate_api::router(backend, Gate::Open)).await.unwrap();
         });
-        Self { bare, address: listens.await.unwrap(), runtime: Some(runtime) }
+        Self { bare, address: receiver.await.unwrap(), runtime: Some(runtime) }
     }
 
     fn stop(&mut self) {
@@ -61,7 +61,7 @@ impl Node {
     }
 }
 
-/// An address where nobody listens.
+/// Returns an address with no listener.
 async fn nowhere() -> String {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
 }
@@ -71,7 +71,7 @@ fn inline(source: &str) -> Start {
 }
 
 #[tokio::test]
-async fn does_all_that_a_command_line_needs() {
+async fn supports_the_operations_of_the_cli() {
     let node = Node::start().await;
     let client = node.client();
     let put = client.put_workflow("chain", CHAIN, Some(0.into())).await.unwrap();
@@ -102,13 +102,13 @@ async fn does_all_that_a_command_line_needs() {
     let backup = client.backup(None).await.unwrap().map(|piece| piece.unwrap().to_vec());
     assert_eq!(backup.concat().await, b"all there is");
     node.bare.workers_are_unreachable(true);
-    let hasty = node.client().with_deadline(Duration::from_millis(300));
-    let is_whole = match hasty.backup(None).await {
+    let impatient = node.client().with_deadline(Duration::from_millis(300));
+    let is_whole = match impatient.backup(None).await {
         Ok(pieces) => pieces.all(|piece| async move { piece.is_ok() }).await,
-        // It broke off before its head was out.
+        // The response was aborted before its headers were sent.
         Err(_) => false,
     };
-    assert!(!is_whole, "a backup that breaks off looks whole");
+    assert!(!is_whole, "an interrupted backup looks complete");
     assert_eq!(client.add_member("127.0.0.1:9", false).await.unwrap().node, 9);
     client.remove_member(9).await.unwrap();
     client.transfer_leadership(None).await.unwrap();
@@ -123,7 +123,7 @@ async fn does_all_that_a_command_line_needs() {
 }
 
 #[tokio::test]
-async fn finds_a_run_by_a_piece_of_its_id() {
+async fn finds_a_run_by_partial_id() {
     let node = Node::start().await;
     let client = node.client();
     let run = client.start(&inline(ONE)).await.unwrap().id;
@@ -148,7 +148,7 @@ async fn tries_the_next_address_and_waits_out_an_election() {
     assert!(client.workflows(None, 1).await.unwrap().items.is_empty());
     node.bare.fail_next(ProposeError::NoLeader, 3);
     let run = client.start(&inline(ONE)).await.unwrap().id;
-    // The answer is lost, and asking again gets the same run.
+    // The response is lost, and the retry returns the run that was already created.
     node.bare.lose_next(ProposeError::Unknown);
     let lost = client.start(&inline(ONE)).await.unwrap().id;
     assert_ne!(run, lost);
@@ -167,16 +167,16 @@ async fn gives_up_at_its_deadline() {
     let error = client.workflows(None, 1).await.unwrap_err();
     assert_eq!(error.code(), Some("no-leader"));
     assert!(client.clone().with_stale(true).workflows(None, 1).await.is_ok());
-    // A server that takes connections and says nothing leaves a write in doubt.
-    let deaf = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = deaf.local_addr().unwrap().to_string();
+    // A server that accepts connections but never responds leaves a write in doubt.
+    let unresponsive = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = unresponsive.local_addr().unwrap().to_string();
     let client = Client::new([address]).unwrap().with_deadline(short);
     let error = client.put_workflow("one", ONE, None).await.unwrap_err();
     assert!(matches!(error, Error::Unknown { .. }), "{error:?}");
-    drop(deaf);
+    drop(unresponsive);
 }
 
-/// What a node says that hears no leader, once it has waited for one.
+/// Starts a server that returns `no-leader` after a delay, and returns its address.
 async fn refuse_after(wait: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -195,7 +195,7 @@ async fn refuse_after(wait: Duration) -> String {
 }
 
 #[tokio::test]
-async fn says_that_there_is_no_leader_though_that_took_nearly_all_the_time() {
+async fn reports_no_leader_even_close_to_the_deadline() {
     let addresses = [refuse_after(Duration::from_millis(600)).await, nowhere().await];
     let client = Client::new(addresses).unwrap().with_deadline(Duration::from_secs(1));
     let read = client.workflows(None, 1).await.unwrap_err();
@@ -205,7 +205,7 @@ async fn says_that_there_is_no_leader_though_that_took_nearly_all_the_time() {
 }
 
 #[tokio::test]
-async fn says_no_with_the_words_of_the_server() {
+async fn returns_server_errors_and_honours_idempotency_keys() {
     let node = Node::start().await;
     let client = node.client();
     let error = client.put_workflow("one", "tasks: [{id: a, needs: a, run: x}]", None).await;
@@ -213,7 +213,7 @@ async fn says_no_with_the_words_of_the_server() {
     let problem = error.problem().unwrap();
     assert_eq!(problem.status, 422);
     assert!(problem.errors[0].line.is_some(), "{problem:?}");
-    // Five megabytes go out in full before the answer is read.
+    // The client sends all five megabytes before it reads the response.
     let large = format!("{ONE}\n#{}", "x".repeat(5_000_000));
     let error = client.put_workflow("one", &large, None).await.unwrap_err();
     assert_eq!(error.code(), Some("body-too-large"));
@@ -223,9 +223,9 @@ async fn says_no_with_the_words_of_the_server() {
 }
 
 #[tokio::test]
-async fn follows_a_log_from_node_to_node() {
+async fn log_stream_fails_over_to_another_node() {
     let mut first = Node::start().await;
-    let second = Node::over(Arc::clone(&first.bare)).await;
+    let second = Node::with_backend(Arc::clone(&first.bare)).await;
     let addresses = [first.address.to_string(), second.address.to_string()];
     let client = Client::new(addresses).unwrap().with_deadline(SOON);
     let run = client.start(&inline(ONE)).await.unwrap().id;

@@ -1,4 +1,4 @@
-//! The console over a bare state: what its pages show, what its forms do, what it refuses.
+//! The console over an in-memory backend: its pages, forms and errors.
 
 use std::collections::BTreeSet;
 
@@ -14,23 +14,23 @@ use crate::site::{Answer, CHAIN, ONE, Site};
 
 const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
 
-/// Asks a person, who may fill something in.
-const ASKS: &str = "\
+/// A workflow with an approval that has an input.
+const APPROVAL: &str = "\
 name: asks
 tasks:
   - id: sign_off
     approval: {message: 'Print <it>?', inputs: {copies: {type: int, default: 1}}}
 ";
 
-/// Elements that have no end.
+/// HTML elements without a closing tag.
 const VOID: [&str; 5] = ["meta", "link", "input", "img", "br"];
 
 impl Site {
-    async fn fill_in(&self, path: &str, text: &str) -> Answer {
+    async fn submit_form(&self, path: &str, text: &str) -> Answer {
         self.send(Method::POST, path, &[FORM], text.to_owned()).await
     }
 
-    /// A page; it must be whole, and leave scripts and styles to files of their own.
+    /// Fetches a page and checks that it is well-formed, with no inline scripts or styles.
     pub(crate) async fn page(&self, path: &str) -> String {
         let page = self.get(path).await;
         assert_eq!(page.status, 200, "{path}: {}", page.text);
@@ -38,15 +38,15 @@ impl Site {
         assert!(policy.starts_with("default-src 'self';"), "{policy}");
         let mut rules = policy.split("; ").filter(|rule| !rule.starts_with("style-src"));
         assert!(rules.all(|rule| !rule.contains("unsafe")), "{policy}");
-        assert_whole(path, &page.text);
+        assert_well_formed(path, &page.text);
         page.text
     }
 }
 
-/// Every element that begins ends, in order; no two have the same id; nothing that the policy forbids
-/// is there.
+/// Checks that tags are balanced, IDs are unique, fields have labels, and nothing violates the
+/// content security policy.
 #[track_caller]
-fn assert_whole(path: &str, html: &str) {
+fn assert_well_formed(path: &str, html: &str) {
     let (mut open, mut ids): (Vec<&str>, BTreeSet<&str>) = Default::default();
     for tag in html.split('<').skip(1) {
         let (tag, _) = tag.split_once('>').unwrap_or((tag, ""));
@@ -69,29 +69,29 @@ fn assert_whole(path: &str, html: &str) {
     assert_eq!(open, Vec::<&str>::new(), "{path}");
 }
 
-/// A run whose first task wrote something and failed.
+/// Starts a run whose first task writes a log and fails.
 pub(crate) async fn failed(site: &Site) -> RunId {
     let run = site.start(CHAIN).await;
     let (worker, first) = (site.bare.worker(), TaskId::new(run, 0));
-    let tried = site.bare.assign(worker, first);
+    let attempt = site.bare.assign(worker, first);
     let log = "2026-11-20T09:30:00.1Z stdout F fine so far\n\
                2026-11-20T09:30:00.2Z stderr F \u{1b}[31mValueError\u{1b}[0m: <b>x</b>\n\
                2026-11-20T09:30:00.3Z stdout F bye\n";
     site.bare.write(first, None, log, true);
-    site.bare.report(worker, first, tried, Outcome::Exited { code: 3 });
+    site.bare.report(worker, first, attempt, Outcome::Exited { code: 3 });
     run
 }
 
-/// A run that asks a person.
+/// Starts a run that waits for approval.
 pub(crate) async fn asking(site: &Site) -> RunId {
-    let run = site.start(ASKS).await;
+    let run = site.start(APPROVAL).await;
     let (task, question) = (TaskId::new(run, 0), "Print <it>?".to_owned());
     site.bare.commit(Proposed::AskPerson(AskPerson { task, question }));
     run
 }
 
 #[tokio::test]
-async fn every_page_is_whole_with_and_without_something_to_show() {
+async fn every_page_is_well_formed_with_and_without_data() {
     let site = Site::new();
     #[rustfmt::skip]
     let empty = [
@@ -124,7 +124,7 @@ async fn every_page_is_whole_with_and_without_something_to_show() {
 }
 
 #[tokio::test]
-async fn a_failure_is_told_where_one_looks_first() {
+async fn run_and_task_pages_highlight_the_error_line() {
     let site = Site::new();
     let run = failed(&site).await;
     let page = site.page(&format!("/runs/{run}")).await;
@@ -142,17 +142,17 @@ async fn a_failure_is_told_where_one_looks_first() {
 }
 
 #[tokio::test]
-async fn forms_do_what_the_api_does() {
+async fn forms_perform_api_actions() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
-    let started = site.fill_in("/workflows/chain/run", "params.day=monday&labels=a%3Db").await;
+    let started = site.submit_form("/workflows/chain/run", "params.day=monday&labels=a%3Db").await;
     assert_eq!(started.status, 303, "{}", started.text);
     let path = started.header("location").unwrap().to_owned();
     let run = site.get(&format!("/v1{path}")).await.is(200);
     assert_eq!((&run["params"]["day"], &run["labels"]["a"]), (&"monday".into(), &"b".into()));
     assert!(site.page(&format!("{path}/data")).await.contains("monday"));
     for (act, state) in [("pause", "paused"), ("resume", "active")] {
-        let pressed = site.fill_in(&format!("/workflows/chain/{act}"), "back=/workflows").await;
+        let pressed = site.submit_form(&format!("/workflows/chain/{act}"), "back=/workflows").await;
         assert_eq!(pressed.status, 303, "{}", pressed.text);
         assert_eq!(
             site.get("/v1/workflows/chain").await.is(200)["pause"].is_object(),
@@ -160,38 +160,38 @@ async fn forms_do_what_the_api_does() {
         );
     }
 
-    let cancelled = site.fill_in(&format!("{path}/cancel"), "by=ann&reason=&back=/runs").await;
+    let cancelled = site.submit_form(&format!("{path}/cancel"), "by=ann&reason=&back=/runs").await;
     assert_eq!((cancelled.status.as_u16(), cancelled.header("location")), (303, Some("/runs")));
     assert!(cancelled.header("set-cookie").unwrap().starts_with("by=ann; "));
     let run = site.get(&format!("/v1{path}")).await.is(200);
     assert_eq!(run["interventions"][0]["by"], "ann");
-    let again = site.fill_in(&format!("{path}/cancel"), "").await;
+    let again = site.submit_form(&format!("{path}/cancel"), "").await;
     assert_eq!(again.status, 409);
     assert!(again.text.contains("has already finished"), "{}", again.text);
 
-    let asks = asking(&site).await;
+    let approval_run = asking(&site).await;
     let page = site.page("/approvals").await;
     assert!(page.contains("Print &#60;it&#62;?") && page.contains("inputs.copies"), "{page}");
-    let task = format!("/runs/{asks}/tasks/sign_off");
+    let task = format!("/runs/{approval_run}/tasks/sign_off");
     let wrong = "inputs.copies=many&by=ann&comment=why+not";
-    let wrong = site.fill_in(&format!("{task}/approve"), wrong).await;
+    let wrong = site.submit_form(&format!("{task}/approve"), wrong).await;
     assert_eq!(wrong.status, 200, "{}", wrong.text);
     for kept in ["Not approved.", "value=\"many\"", "value=\"ann\"", "value=\"why not\""] {
         assert!(wrong.text.contains(kept), "{kept}: {}", wrong.text);
     }
-    assert_eq!(site.fill_in(&format!("{task}/approve"), "inputs.copies=2").await.status, 303);
+    assert_eq!(site.submit_form(&format!("{task}/approve"), "inputs.copies=2").await.status, 303);
     assert_eq!(site.get(&format!("/v1{task}")).await.is(200)["outputs"]["copies"], 2);
     assert!(site.page("/approvals").await.contains("No pending approvals"));
 }
 
 #[tokio::test]
-async fn a_run_is_paused_and_its_tasks_are_decided_by_buttons() {
+async fn buttons_pause_a_run_and_decide_its_tasks() {
     let site = Site::new();
     let run = site.start("{name: two, tasks: [{id: a, run: x}, {id: b, needs: a, run: y}]}").await;
     let press = async |page: &str, act: &str| {
         let path = format!("{page}/{act}");
         assert!(site.page(page).await.contains(&format!("action=\"{path}\"")), "{path}");
-        assert_eq!(site.fill_in(&path, "by=ann&reason=&comment=").await.status, 303, "{path}");
+        assert_eq!(site.submit_form(&path, "by=ann&reason=&comment=").await.status, 303, "{path}");
         site.get(&format!("/v1{page}")).await.is(200)["state"].clone()
     };
     let path = format!("/runs/{run}");
@@ -203,22 +203,22 @@ async fn a_run_is_paused_and_its_tasks_are_decided_by_buttons() {
 }
 
 #[tokio::test]
-async fn a_schedule_that_rests_with_its_workflow_goes_on_with_it() {
+async fn schedule_paused_with_its_workflow_resumes_with_it() {
     let site = Site::new();
     let hourly = "{name: etl, schedule: '0 * * * *', catchup: last, run: ls}";
     site.put_yaml("/v1/workflows/etl", &[], hourly).await;
-    assert_eq!(site.fill_in("/workflows/etl/pause", "").await.status, 303);
+    assert_eq!(site.submit_form("/workflows/etl/pause", "").await.status, 303);
     let page = site.page("/schedules/etl").await;
-    let (path, told) = ("/workflows/etl/resume", "esuming now starts 1 run immediately");
-    assert!(page.contains(&format!("action=\"{path}\"")) && page.contains(told), "{page}");
+    let (path, expected) = ("/workflows/etl/resume", "esuming now starts 1 run immediately");
+    assert!(page.contains(&format!("action=\"{path}\"")) && page.contains(expected), "{page}");
     let page = site.page("/workflows/etl").await;
-    assert!(page.contains(told), "{page}");
-    assert_eq!(site.fill_in(path, "").await.status, 303);
+    assert!(page.contains(expected), "{page}");
+    assert_eq!(site.submit_form(path, "").await.status, 303);
     assert!(site.get("/v1/schedules/etl").await.is(200)["pause"].is_null());
 }
 
 #[tokio::test]
-async fn what_is_new_of_a_version_and_what_a_run_waited_for_is_marked() {
+async fn version_diff_and_critical_path_are_highlighted() {
     let site = Site::new();
     let nightly = format!("schedule: '0 2 * * *'\n{CHAIN}");
     for source in [CHAIN, nightly.as_str()] {
@@ -243,19 +243,20 @@ async fn what_is_new_of_a_version_and_what_a_run_waited_for_is_marked() {
 }
 
 #[tokio::test]
-async fn who_does_a_run_again_is_led_to_the_new_one() {
+async fn rerun_redirects_to_the_new_run() {
     let site = Site::new();
     let run = failed(&site).await;
     let task = site.page(&format!("/runs/{run}/tasks/first")).await;
     assert!(task.contains("name=\"from\" value=\"first\""), "{task}");
-    let again = site.fill_in(&format!("/runs/{run}/retry"), "from=first&by=ann&back=/runs").await;
+    let again =
+        site.submit_form(&format!("/runs/{run}/retry"), "from=first&by=ann&back=/runs").await;
     let path = again.header("location").unwrap().to_owned();
     assert!(path.starts_with("/runs/") && !path.ends_with(&run.to_string()), "{path}");
     assert!(site.page(&path).await.contains(&format!("href=\"/runs/{run}\"")));
 }
 
 #[tokio::test]
-async fn a_schedule_tells_what_comes_and_begins_at_once_if_asked() {
+async fn schedule_page_shows_upcoming_runs_and_can_trigger_one() {
     let site = Site::new();
     assert!(site.page("/schedules").await.contains("No schedules yet"));
     let nightly = "{name: nightly, schedule: '30 2 * * *', tasks: [{id: a, run: 'true'}]}";
@@ -264,7 +265,7 @@ async fn a_schedule_tells_what_comes_and_begins_at_once_if_asked() {
     let page = site.page("/schedules/nightly").await;
     assert!(page.contains("Upcoming runs") && page.contains("the cluster had no leader"), "{page}");
     assert!(!page.contains("Daylight saving change"), "{page}");
-    // Whichever change comes next: one has it come later, the other twice.
+    // Either change affects it: in spring it fires later, and in autumn it fires twice.
     let paris = "{name: paris, timezone: Europe/Paris, schedule: {cron: '30 2 * * *', dst: both}, \
                  tasks: [{id: a, run: 'true'}]}";
     site.put_yaml("/v1/workflows/paris", &[], paris).await.is(201);
@@ -277,21 +278,21 @@ async fn a_schedule_tells_what_comes_and_begins_at_once_if_asked() {
     site.put_yaml("/v1/workflows/morning", &[], morning.as_str()).await.is(201);
     assert!(!site.page("/schedules/morning").await.contains("Daylight saving change"));
     let source = format!("source={}", nightly.replace(' ', "+"));
-    let checked = site.fill_in("/check", &source).await.text;
+    let checked = site.submit_form("/check", &source).await.text;
     assert!(checked.contains("Upcoming runs") && checked.contains(", 02:30</time>"), "{checked}");
-    let begun = site.fill_in("/schedules/nightly/trigger", "").await;
+    let begun = site.submit_form("/schedules/nightly/trigger", "").await;
     assert!(begun.header("location").unwrap().starts_with("/runs/"), "{}", begun.text);
 }
 
 #[tokio::test]
-async fn a_backfill_is_looked_at_before_it_is_started() {
+async fn backfill_is_previewed_before_it_starts() {
     let site = Site::new();
     let daily = "{name: daily, schedule: '0 3 * * *', tasks: [{id: a, noop: true}]}";
     site.put_yaml("/v1/workflows/daily", &[], daily).await.is(201);
-    let wish = "schedule=daily&from=2026-11-01&to=2026-11-03&parallel=2";
-    let page = site.page(&format!("/backfills?{wish}")).await;
+    let body = "schedule=daily&from=2026-11-01&to=2026-11-03&parallel=2";
+    let page = site.page(&format!("/backfills?{body}")).await;
     assert!(page.contains("November 2026") && page.contains("Start 3 runs"), "{page}");
-    assert_eq!(site.fill_in("/backfills", wish).await.status, 303);
+    assert_eq!(site.submit_form("/backfills", body).await.status, 303);
     let page = site.page("/backfills").await;
     assert!(page.contains("/cancel\""), "{page}");
     let wrong = site.page("/backfills?schedule=daily&from=soon").await;
@@ -299,15 +300,15 @@ async fn a_backfill_is_looked_at_before_it_is_started() {
 }
 
 #[tokio::test]
-async fn settings_are_set_and_what_they_say_is_not_shown() {
+async fn settings_can_be_set_and_values_stay_hidden() {
     let site = Site::new();
     site.bare.has_secret_key(KeyId(1));
     for kind in ["variables", "secrets"] {
         let path = format!("/settings/{kind}");
-        assert_eq!(site.fill_in(&path, "name=REGION&value=europe").await.status, 303);
+        assert_eq!(site.submit_form(&path, "name=REGION&value=europe").await.status, 303);
         let page = site.page("/settings").await;
         assert!(page.contains("REGION") && !page.contains("europe"), "{page}");
-        assert_eq!(site.fill_in(&format!("{path}/delete"), "name=REGION").await.status, 303);
+        assert_eq!(site.submit_form(&format!("{path}/delete"), "name=REGION").await.status, 303);
     }
     assert!(!site.page("/settings").await.contains("REGION"));
     let days = json!({"include": ["MON-FRI"]});
@@ -316,59 +317,64 @@ async fn settings_are_set_and_what_they_say_is_not_shown() {
 }
 
 #[tokio::test]
-async fn the_text_of_a_token_is_on_one_page_and_no_other() {
+async fn token_value_is_shown_only_once() {
     let site = Site::new();
-    let made = site.fill_in("/tokens", "name=ci&role=viewer&workflows=&expires_in=90d").await;
+    let made = site.submit_form("/tokens", "name=ci&role=viewer&workflows=&expires_in=90d").await;
     assert!(made.text.contains("<code>qr_"), "{}", made.text);
     let page = site.page("/tokens").await;
     assert!(page.contains("/tokens/ci/revoke") && !page.contains("<code>qr_"), "{page}");
-    let again = site.fill_in("/tokens", "name=ci&role=viewer").await;
+    let again = site.submit_form("/tokens", "name=ci&role=viewer").await;
     assert!(again.text.contains("revoke it or choose another name"), "{}", again.text);
-    assert_eq!(site.fill_in("/tokens/ci/revoke", "").await.status, 303);
+    assert_eq!(site.submit_form("/tokens/ci/revoke", "").await.status, 303);
     let audit = site.page("/audit?subject=token").await;
     assert!(audit.contains("revoke") && audit.contains("token/ci"), "{audit}");
 }
 
 #[tokio::test]
-async fn a_pool_is_made_changed_and_deleted() {
+async fn pool_is_created_changed_and_deleted() {
     let site = Site::new();
-    assert_eq!(site.fill_in("/pools", "name=reports&slots=3").await.status, 303);
+    assert_eq!(site.submit_form("/pools", "name=reports&slots=3").await.status, 303);
     assert!(site.page("/pools").await.contains("0 of 3"));
-    assert_eq!(site.fill_in("/pools", "name=reports&slots=many").await.status, 422);
-    assert_eq!(site.fill_in("/pools", "name=a%2Fb&slots=1").await.status, 422);
+    assert_eq!(site.submit_form("/pools", "name=reports&slots=many").await.status, 422);
+    assert_eq!(site.submit_form("/pools", "name=a%2Fb&slots=1").await.status, 422);
     assert!(site.page("/pools/reports").await.contains("None."));
-    assert_eq!(site.fill_in("/pools/reports/delete", "by=&reason=").await.status, 303);
+    assert_eq!(site.submit_form("/pools/reports/delete", "by=&reason=").await.status, 303);
     assert_eq!(site.get("/pools/reports").await.status, 404);
 }
 
 #[tokio::test]
-async fn what_cannot_be_saved_or_started_stays_in_its_form() {
+async fn rejected_input_stays_in_the_form() {
     let site = Site::new();
     let typed = "{name: typed, params: {n: {type: int}}, tasks: [{id: a, run: 'true'}]}";
     site.put_yaml("/v1/workflows/typed", &[], typed).await.is(201);
-    for (given, said) in [("params.n=many", "many"), ("", "n")] {
-        let page = site.fill_in("/workflows/typed/run", given).await;
+    for (given, expected) in [("params.n=many", "many"), ("", "n")] {
+        let page = site.submit_form("/workflows/typed/run", given).await;
         assert_eq!(page.status, 200);
-        assert!(page.text.contains("class=\"fault\"") && page.text.contains(said), "{}", page.text);
+        assert!(
+            page.text.contains("class=\"fault\"") && page.text.contains(expected),
+            "{}",
+            page.text
+        );
     }
     assert_eq!(site.bare.live_runs(), 0);
 
     let bad = "source=tasks%3A+%5B%7Bid%3A+a%2C+rum%3A+x%7D%5D";
-    let page = site.fill_in("/new", bad).await.text;
+    let page = site.submit_form("/new", bad).await.text;
     assert!(page.contains("Not saved") && page.contains("rum: x"), "{page}");
-    let found = site.fill_in("/check", bad).await.text;
+    let found = site.submit_form("/check", bad).await.text;
     assert!(found.contains("data-line=\"1\"") && !found.contains("<html"), "{found}");
 
     let mine = "version=1&source=tasks%3A+%5B%7Bid%3A+a%2C+run%3A+mine%7D%5D";
     site.put_yaml("/v1/workflows/typed", &[], ONE.replace("one", "typed").as_str()).await.is(200);
-    let page = site.fill_in("/workflows/typed/edit", mine).await.text;
+    let page = site.submit_form("/workflows/typed/edit", mine).await.text;
     assert!(page.contains("Review the newer changes") && page.contains("run: mine"), "{page}");
-    let over = site.fill_in("/workflows/typed/edit", &mine.replace("version=1", "version=2")).await;
-    assert_eq!(over.status, 303, "{}", over.text);
+    let overwritten =
+        site.submit_form("/workflows/typed/edit", &mine.replace("version=1", "version=2")).await;
+    assert_eq!(overwritten.status, 303, "{}", overwritten.text);
 }
 
 #[tokio::test]
-async fn pages_of_other_sites_change_nothing() {
+async fn cross_site_writes_are_rejected() {
     let site = Site::new();
     let headers: [&[(&str, &str)]; 4] = [
         &[("sec-fetch-site", "cross-site")],
@@ -389,7 +395,7 @@ async fn pages_of_other_sites_change_nothing() {
 }
 
 #[tokio::test]
-async fn without_a_quorum_pages_show_what_is_known_and_change_nothing() {
+async fn pages_are_read_only_without_quorum() {
     let site = Site::new();
     let run = site.start(ONE).await;
     site.bare.cluster_becomes(|cluster| {
@@ -399,49 +405,49 @@ async fn without_a_quorum_pages_show_what_is_known_and_change_nothing() {
     assert!(page.contains("No quorum.") && page.contains(">12s</time> ago"), "{page}");
     assert!(page.contains("<button class=\"grave\" disabled>"), "{page}");
     site.bare.fail_next(ProposeError::NoLeader, 1);
-    let refused = site.fill_in(&format!("/runs/{run}/cancel"), "").await;
+    let refused = site.submit_form(&format!("/runs/{run}/cancel"), "").await;
     assert_eq!(refused.status, 503);
     assert!(refused.text.contains("The cluster has no leader"), "{}", refused.text);
 }
 
 #[tokio::test]
-async fn what_is_nowhere_is_told_in_a_page() {
+async fn unknown_paths_get_an_html_error_page() {
     let site = Site::new();
     for path in ["/workflows/none", "/runs/none", "/assets/none"] {
         let page = site.get(path).await;
         assert!(page.status.is_client_error(), "{path}: {}", page.status);
-        assert_whole(path, &page.text);
+        assert_well_formed(path, &page.text);
     }
     site.get("/nowhere").await.refused(404, "no-such-route");
     for path in ["/nowhere", "/runs/", "/workflows/"] {
         let page =
             site.send(Method::GET, path, &[("accept", "text/html,*/*")], Body::empty()).await;
         assert_eq!(page.status, 404, "{path}");
-        assert_whole(path, &page.text);
+        assert_well_formed(path, &page.text);
         assert!(page.text.contains(&format!("page {path} not found")), "{path}");
     }
 }
 
-/// Whose token was wrong, or whose button was refused, has its address in the browser.
+/// After a rejected sign-in or action, the browser's address bar shows the form's action URL.
 #[tokio::test]
-async fn who_loads_the_address_of_a_button_is_taken_to_where_it_is() {
+async fn get_of_a_form_action_redirects_to_its_page() {
     let site = Site::new();
-    for (path, above) in [
+    for (path, parent) in [
         ("/sign-in", "/"),
         ("/runs/none/cancel", "/runs/none"),
         ("/pools/p/delete", "/pools/p"),
         ("/backfills/7/cancel", "/backfills"),
     ] {
-        let answer = site.get(path).await;
+        let response = site.get(path).await;
         assert_eq!(
-            (answer.status, answer.header("location")),
-            (StatusCode::SEE_OTHER, Some(above))
+            (response.status, response.header("location")),
+            (StatusCode::SEE_OTHER, Some(parent))
         );
     }
 }
 
 #[tokio::test]
-async fn a_year_of_runs_is_a_picture_and_a_table() {
+async fn trend_page_has_a_chart_and_a_table() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
     assert!(site.page("/workflows/chain/trend").await.contains("No run history"));
@@ -451,7 +457,7 @@ async fn a_year_of_runs_is_a_picture_and_a_table() {
     let trend = site.get("/v1/workflows/chain/trend").await.is(200);
     let day = &trend["days"][0];
     assert_eq!((&day["runs"], &day["failed"]), (&json!(2), &json!(2)), "{trend}");
-    // Once they have left the live state they are the same.
+    // The trend is the same after the runs move to the history.
     site.bare.pass(DurationMs(60_000));
     assert_eq!(site.bare.live_runs(), 0);
     assert_eq!(site.get("/v1/workflows/chain/trend").await.is(200), trend);
@@ -462,7 +468,7 @@ async fn a_year_of_runs_is_a_picture_and_a_table() {
 }
 
 #[tokio::test]
-async fn how_a_node_did_lately_is_drawn_where_it_matters() {
+async fn health_samples_are_charted_on_the_relevant_pages() {
     let site = Site::new();
     assert!(!site.page("/cluster").await.contains("<figure"));
     let at = |seconds: u64| UnixMs(1_795_167_000_000 + seconds * 1_000);
@@ -472,10 +478,10 @@ async fn how_a_node_did_lately_is_drawn_where_it_matters() {
         Vital { at: at(20), leader: Some(2), term: 5, wait_max: DurationMs(90_000), ..well };
     site.bare.did(vec![well, badly, after]);
     let page = site.page("/cluster").await;
-    for said in
+    for expected in
         ["700ms, node 1, term 4, no quorum", "data-state=\"asking\"><title>2026-11-20 09:30:20"]
     {
-        assert!(page.contains(said), "{said}: {page}");
+        assert!(page.contains(expected), "{expected}: {page}");
     }
     assert!(site.page("/pools").await.contains("09:30:20 UTC, 1m30s, quorum OK"));
     let (late_max, lease_min) = (DurationMs(90_000), Some(DurationMs(120_000)));
@@ -483,11 +489,11 @@ async fn how_a_node_did_lately_is_drawn_where_it_matters() {
     site.bare.worker();
     site.put_yaml("/v1/workflows/nightly", &[], "schedule: '0 2 * * *'\ntasks: [{id: a, run: x}]")
         .await;
-    for (path, said) in
+    for (path, expected) in
         [("/schedules", "UTC, 1m30s, quorum OK"), ("/workers", "UTC, 2m, quorum OK")]
     {
         let page = site.page(path).await;
-        assert!(page.contains(said), "{path}: {page}");
+        assert!(page.contains(expected), "{path}: {page}");
     }
     site.bare.did((0..4_320).map(|at| Vital { at: UnixMs(at), ..well }).collect());
     let vitals = site.get("/v1/cluster/vitals").await.is(200);
@@ -495,11 +501,11 @@ async fn how_a_node_did_lately_is_drawn_where_it_matters() {
 }
 
 #[tokio::test]
-async fn the_api_is_explained_with_what_the_binary_has() {
+async fn api_docs_use_only_embedded_assets() {
     let site = Site::new();
     let page = site.page("/docs").await;
-    assert!(!page.contains("//"), "nothing is loaded from elsewhere: {page}");
-    assert!(page.contains("<code>GET /v1/runs</code>"), "without scripts it is a table: {page}");
+    assert!(!page.contains("//"), "the page loads external resources: {page}");
+    assert!(page.contains("<code>GET /v1/runs</code>"), "the no-script table is missing: {page}");
     for (name, word) in [("swagger-ui.css", ".swagger-ui"), ("swagger-ui-bundle.js", "OpenAPI")] {
         let path = format!("/docs/{name}");
         assert!(page.contains(&path), "{page}");
@@ -516,7 +522,7 @@ async fn the_api_is_explained_with_what_the_binary_has() {
 }
 
 #[tokio::test]
-async fn the_bell_rings_when_the_run_changes_and_when_nobody_leads() {
+async fn live_reload_fires_on_run_change_and_leader_loss() {
     let site = Site::new();
     let run = site.start(ONE).await;
     let mut bell = site.stream(&format!("/bell?topic=run:{run}"), &[]).await;

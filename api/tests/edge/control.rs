@@ -1,4 +1,4 @@
-//! Runs that are done again, whole or in part, and tasks that end by the word of a person.
+//! Full and partial reruns, and operator actions on tasks.
 
 use quorate_model::{DurationMs, Outcome, RunId, TaskId};
 use serde_json::{Value, json};
@@ -7,14 +7,14 @@ use crate::site::{CHAIN, ONE, Site};
 
 const DAY: DurationMs = DurationMs(24 * 3_600_000);
 
-/// A run of [`CHAIN`] that failed in its second task.
+/// Starts a run of [`CHAIN`] that fails in its second task.
 async fn failed(site: &Site) -> RunId {
     let run = site.start(CHAIN).await;
     let worker = site.bare.worker();
     site.bare.succeed(worker, run, 0, r#"{"rows": 7}"#);
     let second = TaskId::new(run, 1);
-    let tried = site.bare.assign(worker, second);
-    site.bare.report(worker, second, tried, Outcome::Exited { code: 3 });
+    let attempt = site.bare.assign(worker, second);
+    site.bare.report(worker, second, attempt, Outcome::Exited { code: 3 });
     run
 }
 
@@ -24,18 +24,18 @@ async fn states(site: &Site, run: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn a_run_is_done_again_from_where_it_failed() {
+async fn rerun_starts_at_the_failed_task() {
     let site = Site::new();
     let earlier = failed(&site).await;
-    // It executes what the earlier one did, whatever the name means by now.
+    // A rerun uses the original run's version, even if the workflow has changed since.
     site.put_yaml("/v1/workflows/chain", &[], &CHAIN.replace("echo 2", "echo 3")).await.is(200);
     site.bare.pass(DAY);
-    let wish = json!({ "params": { "day": "tuesday" }, "by": "ann", "reason": "disk was full" });
-    let answer = site.post(&format!("/v1/runs/{earlier}/retry"), &wish).await;
-    let started = answer.is(201);
+    let body = json!({ "params": { "day": "tuesday" }, "by": "ann", "reason": "disk was full" });
+    let response = site.post(&format!("/v1/runs/{earlier}/retry"), &body).await;
+    let started = response.is(201);
     assert_eq!((&started["workflow"], &started["version"]), (&json!("chain"), &json!(1)));
     let id = started["id"].as_str().unwrap();
-    let run = site.get(answer.header("location").unwrap()).await.is(200);
+    let run = site.get(response.header("location").unwrap()).await.is(200);
     assert_eq!((&run["trigger"], &run["params"]["day"]), (&json!("retry"), &json!("tuesday")));
     assert_eq!(run["retry"], json!({ "of": earlier, "by": "ann", "reason": "disk was full" }));
     assert_eq!(run["labels"], json!({ "team": "data" }));
@@ -56,7 +56,7 @@ async fn a_run_is_done_again_from_where_it_failed() {
 }
 
 #[tokio::test]
-async fn what_was_done_with_another_parameter_is_named() {
+async fn rerun_warns_about_tasks_that_used_an_old_parameter() {
     let site = Site::new();
     let source = "\
 params: {day: monday, days: 1}
@@ -70,10 +70,10 @@ tasks:
     site.bare.succeed(worker, run, 0, "{}");
     site.bare.succeed(worker, run, 1, "{}");
     let tell = TaskId::new(run, 2);
-    let tried = site.bare.assign(worker, tell);
-    site.bare.report(worker, tell, tried, Outcome::Exited { code: 3 });
-    let wish = json!({ "params": { "day": "tuesday" } });
-    let started = site.post(&format!("/v1/runs/{run}/retry"), &wish).await.is(201);
+    let attempt = site.bare.assign(worker, tell);
+    site.bare.report(worker, tell, attempt, Outcome::Exited { code: 3 });
+    let body = json!({ "params": { "day": "tuesday" } });
+    let started = site.post(&format!("/v1/runs/{run}/retry"), &body).await.is(201);
     let warnings = started["warnings"].as_array().unwrap();
     assert_eq!(warnings.len(), 1, "{warnings:?}");
     assert_eq!(
@@ -83,7 +83,7 @@ tasks:
 }
 
 #[tokio::test]
-async fn what_cannot_be_done_again_is_refused() {
+async fn invalid_reruns_are_rejected() {
     let site = Site::new();
     let open = site.start(CHAIN).await;
     let path = format!("/v1/runs/{open}/retry");
@@ -104,7 +104,7 @@ async fn what_cannot_be_done_again_is_refused() {
 }
 
 #[tokio::test]
-async fn a_part_of_a_workflow_is_done_or_only_shown() {
+async fn part_of_a_workflow_can_be_run_or_previewed() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
     let path = "/v1/workflows/chain/runs";
@@ -125,7 +125,7 @@ async fn a_part_of_a_workflow_is_done_or_only_shown() {
     assert_eq!(site.post("/v1/runs", &inline).await.is(200)["tasks"][0]["state"], "queued");
     let earlier = site.post(path, &json!({ "until": "sceond", "dry_run": true })).await;
     earlier.refused(422, "validation");
-    assert_eq!(site.bare.applied(), before, "nothing of it reached the log");
+    assert_eq!(site.bare.applied(), before, "a dry run must not reach the log");
     site.get(&format!("/v1/runs/{}", shown["run"]["id"].as_str().unwrap()))
         .await
         .refused(404, "no-such-run");
@@ -138,21 +138,21 @@ async fn a_part_of_a_workflow_is_done_or_only_shown() {
 }
 
 #[tokio::test]
-async fn a_task_ends_by_the_word_of_a_person() {
+async fn operator_can_force_a_task_result() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     let worker = site.bare.worker();
     let first = TaskId::new(run, 0);
-    let tried = site.bare.assign(worker, first);
+    let attempt = site.bare.assign(worker, first);
     let tasks = format!("/v1/runs/{run}/tasks");
-    // Who answers for what is held does not mean what runs.
+    // With `only_held`, a running task is not affected.
     let held = json!({ "only_held": true });
     site.post(&format!("{tasks}/first/mark-success"), &held).await.refused(409, "conflict");
-    let word = json!({ "by": "ann", "comment": "done by hand", "outputs": { "rows": 1 } });
-    site.post(&format!("{tasks}/first/mark-success"), &word).await.is(200);
+    let decision = json!({ "by": "ann", "comment": "done by hand", "outputs": { "rows": 1 } });
+    site.post(&format!("{tasks}/first/mark-success"), &decision).await.is(200);
     let view = site.get(&format!("{tasks}/first")).await.is(200);
     assert_eq!((&view["state"], &view["stopping"]), (&json!("running"), &json!(true)));
-    site.bare.report(worker, first, tried, Outcome::Stopped);
+    site.bare.report(worker, first, attempt, Outcome::Stopped);
     let view = site.get(&format!("{tasks}/first")).await.is(200);
     assert_eq!((&view["state"], &view["outputs"]["rows"]), (&json!("succeeded"), &json!(1)));
     assert_eq!(view["note"], "by ann: done by hand");
@@ -166,7 +166,7 @@ async fn a_task_ends_by_the_word_of_a_person() {
 }
 
 #[tokio::test]
-async fn a_failed_task_is_tried_again_while_its_run_goes_on() {
+async fn failed_task_can_be_retried_in_an_active_run() {
     let site = Site::new();
     let source = "\
 tasks:
@@ -176,8 +176,8 @@ tasks:
 ";
     let run = site.start(source).await;
     let (worker, load) = (site.bare.worker(), TaskId::new(run, 0));
-    let tried = site.bare.assign(worker, load);
-    site.bare.report(worker, load, tried, Outcome::Exited { code: 3 });
+    let attempt = site.bare.assign(worker, load);
+    site.bare.report(worker, load, attempt, Outcome::Exited { code: 3 });
     let (id, tasks) = (run.to_string(), format!("/v1/runs/{run}/tasks"));
     assert_eq!(states(&site, &id).await, ["failed", "upstream_failed", "queued"]);
     site.post(&format!("{tasks}/use/retry"), &json!({})).await.refused(409, "conflict");
@@ -186,7 +186,7 @@ tasks:
 }
 
 #[tokio::test]
-async fn what_no_worker_can_do_yet_is_written_and_not_begun() {
+async fn unsupported_task_kind_can_be_stored_but_not_run() {
     let site = Site::new();
     let source = "tasks: [{id: publish, docker: {image: a}}]\n";
     site.put_yaml("/v1/workflows/publish", &[], source).await.is(201);

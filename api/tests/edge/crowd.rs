@@ -1,4 +1,4 @@
-//! Pages about more than they have room for, and about what waits for others.
+//! Console pages for very large runs and for queued runs.
 
 use quorate_model::command::AskPerson;
 use quorate_model::{Command as Proposed, TaskId};
@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::site::Site;
 
-/// A question is found wherever it stands: a page reads a thousand tasks of a run.
+/// A page reads only the first 1,000 tasks of a run, but must show approvals at any position.
 #[tokio::test]
-async fn a_question_behind_a_thousand_tasks_is_asked() {
+async fn approval_after_a_thousand_tasks_is_shown() {
     let site = Site::new();
     let tasks: String = (0..1_000).map(|at| format!("  - {{id: n{at}, run: ls}}\n")).collect();
     let text = format!("name: large\ntasks:\n{tasks}  - {{id: last, approval: Ship it?}}\n");
@@ -46,7 +46,7 @@ async fn all_tasks_of_a_large_run_are_listed_page_by_page() {
 }
 
 #[tokio::test]
-async fn runs_that_wait_for_their_turn_say_for_what() {
+async fn queued_runs_show_what_they_wait_for() {
     let site = Site::new();
     let one = "{name: one, concurrency: 1, tasks: [{id: a, run: ls}]}";
     let (_, second) = (site.start(one).await, site.start(one).await);

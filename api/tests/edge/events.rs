@@ -1,4 +1,4 @@
-//! The stream of changes.
+//! The event stream.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::site::{CHAIN, ONE, SOON, Site, Stream};
 
-/// The next event, pings passed over: its id, its name and its data.
+/// Returns the ID, name and data of the next event, skipping pings.
 async fn next(stream: &mut Stream) -> (Option<u64>, String, Value) {
     loop {
         let text = stream.until("\n\n").await;
@@ -25,7 +25,7 @@ async fn next(stream: &mut Stream) -> (Option<u64>, String, Value) {
 }
 
 #[tokio::test]
-async fn tells_those_who_watch_a_run_what_changes() {
+async fn streams_the_changes_of_a_watched_run() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     let mut stream = site.stream(&format!("/v1/events?topics=run:{run}"), &[]).await;
@@ -42,14 +42,14 @@ async fn tells_those_who_watch_a_run_what_changes() {
 }
 
 #[tokio::test]
-async fn goes_on_where_a_client_left_off() {
+async fn resumes_from_the_last_event_id() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     let worker = site.bare.worker();
     site.bare.succeed(worker, run, 0, "{}");
     site.bare.succeed(worker, run, 1, "{}");
     let path = format!("/v1/events?topics=run:{run}");
-    // Everything of the entry that was seen last, and of those after it.
+    // The stream resumes with all events of the last entry seen, then those of later entries.
     let mut stream = site.stream(&path, &[("last-event-id", "5")]).await;
     let mut seen = Vec::new();
     loop {
@@ -64,22 +64,22 @@ async fn goes_on_where_a_client_left_off() {
     assert_eq!(
         seen,
         ["6 task.updated succeeded", "6 run.updated succeeded"],
-        "each once, as it is"
+        "each object once, in its current state"
     );
-    // Only what came after the entry that was read.
+    // With `index`, only events after that entry are sent.
     let mut stream = site.stream(&format!("{path}&index=5"), &[]).await;
     assert_eq!(next(&mut stream).await.0, Some(6));
     site.stream("/v1/events?topics=cluster", &[]).await;
     let bad = [("last-event-id", "x")];
-    let answer = site.send(Method::GET, &path, &bad, Body::empty()).await;
-    answer.refused(400, "bad-header");
+    let response = site.send(Method::GET, &path, &bad, Body::empty()).await;
+    response.refused(400, "bad-header");
 }
 
 #[tokio::test]
-async fn says_reset_where_it_no_longer_knows_what_was_missed() {
+async fn sends_reset_when_missed_events_are_gone() {
     let site = Site::new();
     site.start(ONE).await;
-    // A node that has just begun knows nothing of before.
+    // A node that has just started has no earlier events.
     let site = Site { router: quorate_api::router(site.bare.clone(), Gate::Open), bare: site.bare };
     let mut stream = site.stream("/v1/events", &[("last-event-id", "1")]).await;
     let reset = loop {
@@ -94,14 +94,14 @@ async fn says_reset_where_it_no_longer_knows_what_was_missed() {
     loop {
         let (_, name, change) = next(&mut stream).await;
         if name == "run.updated" {
-            assert_eq!(change["run"]["id"], json!(run), "and it goes on");
+            assert_eq!(change["run"]["id"], json!(run), "the stream continues after a reset");
             break;
         }
     }
 }
 
 #[tokio::test]
-async fn tells_of_workflows_workers_and_leaders() {
+async fn streams_workflow_worker_and_leader_changes() {
     let site = Site::new();
     let mut all = site.stream("/v1/events", &[("accept", "application/x-ndjson")]).await;
     let line = |text: String| serde_json::from_str::<Value>(&text).unwrap();
@@ -116,7 +116,7 @@ async fn tells_of_workflows_workers_and_leaders() {
         (&worker["type"], &worker["worker"]["state"]),
         (&json!("worker.updated"), &json!("live"))
     );
-    // Who may not see tokens does not learn that there is a new one.
+    // The event must not reveal the new token to callers who may not list tokens.
     site.post("/v1/tokens", &json!({ "name": "ci", "role": "viewer" })).await.is(201);
     let setting = line(all.until("\n").await);
     assert_eq!(setting, json!({ "type": "settings.updated", "index": 3 }));
@@ -139,7 +139,7 @@ async fn watches_the_runs_of_a_workflow() {
 }
 
 #[tokio::test]
-async fn a_client_that_stops_reading_holds_up_nobody() {
+async fn slow_client_blocks_nothing() {
     let site = Site::new();
     let mut stream = site.stream("/v1/events?topics=workflow:one", &[]).await;
     for _ in 0..quorate_api::EVENTS_KEPT_MAX / 2 {
@@ -156,20 +156,20 @@ async fn a_client_that_stops_reading_holds_up_nobody() {
 }
 
 #[tokio::test]
-async fn a_node_keeps_so_many_streams_open_and_no_more() {
+async fn open_streams_are_limited() {
     let site = Site::new();
     let mut streams = Vec::new();
     for _ in 0..quorate_api::STREAMS_MAX {
         streams.push(site.stream("/v1/events", &[]).await);
     }
-    let answer = site.get("/v1/events").await;
-    assert_eq!(answer.refused(429, "too-many-streams")["retryable"], true);
+    let response = site.get("/v1/events").await;
+    assert_eq!(response.refused(429, "too-many-streams")["retryable"], true);
     streams.pop();
     site.stream("/v1/events", &[]).await;
 }
 
 #[tokio::test]
-async fn a_node_has_so_many_requests_wait_and_no_more() {
+async fn blocking_queries_are_limited() {
     let site = Site::new();
     let run = site.start(ONE).await;
     let path = format!("/v1/runs/{run}/wait");
@@ -179,7 +179,8 @@ async fn a_node_has_so_many_requests_wait_and_no_more() {
         let path = format!("{path}?timeout=300s");
         waiting.spawn(async move { site.open(Method::GET, &path, &[], Body::empty()).await });
     }
-    let first = tokio::time::timeout(SOON, waiting.join_next()).await.expect("one is refused");
+    let first =
+        tokio::time::timeout(SOON, waiting.join_next()).await.expect("one request is rejected");
     assert_eq!(first.unwrap().unwrap().status(), 429);
     let one_more = async || site.get(&format!("{path}?timeout=1ms")).await;
     assert_eq!(one_more().await.refused(429, "too-many-streams")["retryable"], true);

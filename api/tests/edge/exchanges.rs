@@ -1,4 +1,4 @@
-//! What every route answers, over a bare state.
+//! A golden test of every route's response, over an in-memory backend.
 
 use std::path::Path;
 
@@ -12,36 +12,36 @@ use crate::exchange::{Answer, Ask, Play, Step};
 use crate::site::Site;
 use crate::triggers::SIGNED_HUB;
 
-/// Looks at something that is to happen.
-const LOOKS_MAX: usize = 20;
+/// Maximum polls while waiting for a condition.
+const POLLS_MAX: usize = 20;
 
 impl Site {
-    pub(crate) async fn answer(&self, ask: &Ask) -> Answer {
-        let (method, body) = (ask.method.parse::<Method>().unwrap(), ask.body.clone());
+    pub(crate) async fn answer(&self, request: &Ask) -> Answer {
+        let (method, body) = (request.method.parse::<Method>().unwrap(), request.body.clone());
         let mut headers = vec![("content-type", "application/json")];
-        headers.extend(ask.is_signed.then_some(("x-hub-signature-256", SIGNED_HUB)));
-        if ask.target == "/v1/events" {
-            let mut stream = self.stream(&ask.target, &[]).await;
+        headers.extend(request.is_signed.then_some(("x-hub-signature-256", SIGNED_HUB)));
+        if request.target == "/v1/events" {
+            let mut stream = self.stream(&request.target, &[]).await;
             let first = stream.until("event: ").await + &stream.until("\n\n").await;
             let media = ("content-type".to_owned(), "text/event-stream".to_owned());
             return Answer { status: 200, headers: vec![media], body: first.into_bytes() };
         }
-        let sent = self.send(method, &ask.target, &headers, body.unwrap_or_default()).await;
+        let sent = self.send(method, &request.target, &headers, body.unwrap_or_default()).await;
         let headers = sent.headers.iter();
         let headers =
             headers.map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()));
         Answer { status: sent.status.as_u16(), headers: headers.collect(), body: sent.text.into() }
     }
 
-    /// Does what a leader and a worker would do now. Tasks called `long` go on.
+    /// Does one round of leader and worker work. Tasks whose name starts with `long` keep running.
     fn work(&self, holder: Holder) {
         self.bare.decide();
         let (mut ready, mut effects) = (Vec::new(), Vec::new());
-        // Nobody has labels here.
-        let is_for_anybody =
+        // The test worker has no labels.
+        let needs_no_labels =
             |state: &State, task| state.task_definition(task).unwrap().demand.labels.is_empty();
         self.bare.with_state(&mut |state| {
-            ready = state.ready().filter(|&task| is_for_anybody(state, task)).collect();
+            ready = state.ready().filter(|&task| needs_no_labels(state, task)).collect();
         });
         for &task in &ready {
             self.bare.assign(holder, task);
@@ -63,8 +63,8 @@ impl Site {
                 }
             };
             let (Effect::Start(dispatch) | Effect::Stop(dispatch, _)) = effect;
-            let tried: (Attempt, u64) = (dispatch.attempt, dispatch.token.0);
-            self.bare.report(holder, dispatch.task, tried, outcome);
+            let attempt: (Attempt, u64) = (dispatch.attempt, dispatch.token.0);
+            self.bare.report(holder, dispatch.task, attempt, outcome);
         }
         self.bare.decide();
     }
@@ -73,7 +73,7 @@ impl Site {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         match words[..] {
             ["until", target, pointer, value] => {
-                for _ in 0..LOOKS_MAX {
+                for _ in 0..POLLS_MAX {
                     self.work(holder);
                     if self.get(target).await.is(200).pointer(pointer).is_some_and(|v| v == value) {
                         return;
@@ -86,9 +86,9 @@ impl Site {
                 let cause = LeaseEnd::Expired;
                 self.bare.commit(Command::EndLease(EndLease { worker, epoch, cause }));
             }
-            // It is one of three.
+            // The cluster already has three voters.
             ["gain", "a", "voter"] => {}
-            _ => panic!("nobody knows how to {words:?}"),
+            _ => panic!("unknown action {words:?}"),
         }
     }
 }
@@ -99,14 +99,14 @@ fn task_of(effect: &Effect) -> TaskId {
 }
 
 #[tokio::test]
-async fn every_route_answers_as_written_down() {
+async fn every_route_matches_the_golden_file() {
     let site = Site::new();
     site.bare.has_secret_key(KeyId(1));
     let (holder, mut play) = (site.bare.worker(), Play::default());
     for line in Play::lines() {
         match play.step(line) {
             Step::Act(words) => site.act(&words, holder).await,
-            Step::Ask(ask) => play.note(&ask, &site.answer(&ask).await),
+            Step::Ask(request) => play.note(&request, &site.answer(&request).await),
         }
     }
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/edge/exchanges.golden");

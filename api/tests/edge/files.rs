@@ -44,7 +44,7 @@ async fn shows_a_log_as_the_task_wrote_it() {
 }
 
 #[tokio::test]
-async fn tells_lines_with_time_stream_and_where_to_go_on() {
+async fn log_lines_have_time_stream_and_next_offset() {
     let site = Site::new();
     let (_, path) = logged(&site, true).await;
     let ndjson = [("accept", "application/x-ndjson")];
@@ -66,7 +66,7 @@ async fn tells_lines_with_time_stream_and_where_to_go_on() {
 }
 
 #[tokio::test]
-async fn begins_a_log_at_an_instant() {
+async fn log_can_start_at_a_timestamp() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     let task = TaskId::new(run, 0);
@@ -83,7 +83,7 @@ async fn begins_a_log_at_an_instant() {
     assert_eq!(late.text.lines().next(), Some("18001"));
     assert_eq!(late.text.lines().count(), 1_999);
     let offset: usize = late.header("quorate-log-offset").unwrap().parse().unwrap();
-    assert!(offset > log.len() / 2, "the hours before were not read: from {offset} on");
+    assert!(offset > log.len() / 2, "earlier hours must be skipped, but it starts at {offset}");
     assert_eq!(since("2026-11-20T00:00:00Z").await.text.lines().count(), 20_000);
     assert_eq!(since("2100-01-01T00:00:00Z").await.text, "");
     since("soon").await.refused(400, "bad-query");
@@ -98,7 +98,7 @@ async fn follows_a_log_until_the_attempt_has_ended() {
     let task = TaskId::new(run, 0);
     site.bare.write(task, None, "2026-11-20T09:30:01Z stdout F three\n", false);
     assert_eq!(stream.until("\n").await, "three\n");
-    // Out of reach for a moment, as in an election.
+    // The worker is briefly unreachable, as during an election.
     site.bare.workers_are_unreachable(true);
     site.bare.write(task, None, "2026-11-20T09:30:02Z stdout F fo", false);
     site.bare.workers_are_unreachable(false);
@@ -116,7 +116,7 @@ async fn does_not_wait_for_a_log_that_is_not_followed() {
 }
 
 #[tokio::test]
-async fn serves_what_a_task_left_whole_or_in_ranges() {
+async fn serves_artifacts_whole_or_in_ranges() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     let worker = site.bare.worker();
@@ -132,7 +132,7 @@ async fn serves_what_a_task_left_whole_or_in_ranges() {
     assert_eq!(site.get(&base).await.is(200), expected);
     let path = format!("{base}/report.md");
     let whole = site.get(&path).await;
-    assert_eq!(whole.text, text, "of more than one read");
+    assert_eq!(whole.text, text, "the file spans several reads");
     assert_eq!(whole.header("content-length"), Some(text.len().to_string().as_str()));
     assert_eq!(whole.header("content-type"), Some("text/markdown; charset=utf-8"));
     let part = |range| site.send(Method::GET, &path, range, Body::empty());
@@ -149,7 +149,7 @@ async fn serves_what_a_task_left_whole_or_in_ranges() {
 }
 
 #[tokio::test]
-async fn asks_which_file_is_meant() {
+async fn ambiguous_artifact_needs_a_task() {
     let site = Site::new();
     let both = "{name: both, tasks: [\
         {id: a, run: echo, artifacts: [x/out.csv]}, {id: b, run: echo, artifacts: [x/out.csv]}]}";
@@ -165,11 +165,11 @@ async fn asks_which_file_is_meant() {
 }
 
 #[tokio::test]
-async fn what_matched_a_pattern_is_found_by_its_own_name() {
+async fn glob_matches_are_served_by_their_own_names() {
     let site = Site::new();
     let run = site.start("{name: many, tasks: [{id: a, run: echo, artifacts: [out/*.csv]}]}").await;
     let (worker, task) = (site.bare.worker(), TaskId::new(run, 0));
-    // Where a worker keeps files, it lists under the pattern what it stood for.
+    // The worker stores the list of matching files under the pattern's name.
     site.bare.write(task, Some("out/*.csv"), "out/x.csv\nout/y.csv", true);
     site.bare.write(task, Some("out/x.csv"), "1\n", true);
     site.bare.write(task, Some("out/y.csv"), "22\n", true);
@@ -185,13 +185,13 @@ async fn what_matched_a_pattern_is_found_by_its_own_name() {
 }
 
 #[tokio::test]
-async fn a_failure_leaves_what_it_got_to() {
+async fn failed_task_keeps_the_artifacts_it_wrote() {
     let site = Site::new();
     let run = site.start("{name: w, tasks: [{id: a, run: x, artifacts: [trace, report]}]}").await;
     let (worker, task) = (site.bare.worker(), TaskId::new(run, 0));
-    let tried = site.bare.assign(worker, task);
+    let attempt = site.bare.assign(worker, task);
     site.bare.write(task, Some("trace"), "why", true);
-    site.bare.report(worker, task, tried, Outcome::Exited { code: 3 });
+    site.bare.report(worker, task, attempt, Outcome::Exited { code: 3 });
     let base = format!("/v1/runs/{run}/artifacts");
     let expected = json!({ "items": [{ "path": "trace", "task": "a", "attempt": 1, "size": 3 }] });
     assert_eq!(site.get(&base).await.is(200), expected);
@@ -200,11 +200,11 @@ async fn a_failure_leaves_what_it_got_to() {
 }
 
 #[tokio::test]
-async fn what_a_person_declares_done_has_left_nothing() {
+async fn task_marked_successful_has_no_artifacts() {
     let site = Site::new();
     let run = site.start("{name: w, tasks: [{id: a, run: echo, artifacts: [out.csv]}]}").await;
     let (worker, task) = (site.bare.worker(), TaskId::new(run, 0));
-    let tried = site.bare.assign(worker, task);
+    let attempt = site.bare.assign(worker, task);
     site.bare.commit(Command::DecideTask(DecideTask {
         task,
         verdict: Verdict::Succeeded,
@@ -213,7 +213,7 @@ async fn what_a_person_declares_done_has_left_nothing() {
         by: String::new(),
         comment: String::new(),
     }));
-    site.bare.report(worker, task, tried, Outcome::Stopped);
+    site.bare.report(worker, task, attempt, Outcome::Stopped);
     let left = site.get(&format!("/v1/runs/{run}/artifacts")).await.is(200);
     assert_eq!(left, json!({ "items": [] }));
 }

@@ -1,4 +1,4 @@
-//! The kinds of channel: what each takes, and what it is sent.
+//! Notification channel kinds: their options and payloads.
 
 use std::collections::BTreeMap;
 
@@ -22,26 +22,26 @@ fn options(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Whatever is said of a run is text to those who get it.
+/// Alert details must reach the receiver as plain text, never as markup or a template.
 #[test]
-fn every_body_is_json_whatever_is_told() {
+fn every_body_is_valid_json_for_any_alert_text() {
     let letter = letter(&["\"}}, ${{ x }} <!channel> & \u{1f4a5}\n", &"x".repeat(5_000)]);
     for kind in KINDS {
         let all = kind.needs.iter().chain(kind.takes).filter(|name| **name != "body");
         let given: Vec<(&str, &str)> = all.map(|name| (*name, "http://x/\"")).collect();
         let given = options(&given);
         assert_eq!(kind.check(&given), Ok(()), "{}", kind.name);
-        let Some(telling) = kind.telling(&given, &letter) else { continue };
-        let telling = telling.unwrap_or_else(|error| panic!("{}: {error}", kind.name));
-        let body: Value = serde_json::from_str(&telling.body)
-            .unwrap_or_else(|error| panic!("{}: {error}: {}", kind.name, telling.body));
-        assert!(!body.to_string().is_empty() && telling.url.starts_with("http"), "{body}");
-        assert!(kind.name != "slack" || !telling.body.contains("<!channel>"));
+        let Some(request) = kind.telling(&given, &letter) else { continue };
+        let request = request.unwrap_or_else(|error| panic!("{}: {error}", kind.name));
+        let body: Value = serde_json::from_str(&request.body)
+            .unwrap_or_else(|error| panic!("{}: {error}: {}", kind.name, request.body));
+        assert!(!body.to_string().is_empty() && request.url.starts_with("http"), "{body}");
+        assert!(kind.name != "slack" || !request.body.contains("<!channel>"));
     }
 }
 
 #[test]
-fn a_webhook_has_the_body_and_the_headers_that_it_is_given() {
+fn webhook_uses_the_configured_body_and_headers() {
     let given = options(&[
         ("url", "http://x"),
         ("header.Authorization", "Bearer 1"),
@@ -49,14 +49,14 @@ fn a_webhook_has_the_body_and_the_headers_that_it_is_given() {
     ]);
     let kind = Kind::named("webhook").unwrap();
     kind.check(&given).unwrap();
-    let telling = kind.telling(&given, &letter(&["a", "b"])).unwrap().unwrap();
-    assert_eq!(telling.headers, options(&[("authorization", "Bearer 1")]));
-    assert_eq!(telling.body, r#"{"n": 2, "to": "http://x"}"#);
+    let request = kind.telling(&given, &letter(&["a", "b"])).unwrap().unwrap();
+    assert_eq!(request.headers, options(&[("authorization", "Bearer 1")]));
+    assert_eq!(request.body, r#"{"n": 2, "to": "http://x"}"#);
 }
 
-/// It keeps track of each trouble, so it hears of hundreds at once, however much there is to say.
+/// Alertmanager tracks each problem, so it must receive every alert, even with long details.
 #[test]
-fn alertmanager_hears_of_a_thousand_troubles() {
+fn alertmanager_receives_a_thousand_alerts() {
     let notice = |node| Notice {
         kind: AlertKind::Disk,
         at: UnixMs(0),
@@ -67,17 +67,17 @@ fn alertmanager_hears_of_a_thousand_troubles() {
     let kind = Kind::named("alertmanager").unwrap();
     assert_eq!(usize::from(kind.notices_max), notices.len());
     let options = options(&[("url", "http://x")]);
-    let told = kind.letters("k", "c", "http://x", &notices, 1_000).into_iter().flat_map(|letter| {
-        let telling = kind.telling(&options, &letter).unwrap().unwrap();
-        serde_json::from_str::<Vec<Value>>(&telling.body).unwrap()
+    let sent = kind.letters("k", "c", "http://x", &notices, 1_000).into_iter().flat_map(|letter| {
+        let request = kind.telling(&options, &letter).unwrap().unwrap();
+        serde_json::from_str::<Vec<Value>>(&request.body).unwrap()
     });
-    let nodes = told.map(|alert| alert["labels"]["node"].as_str().unwrap().to_owned());
+    let nodes = sent.map(|alert| alert["labels"]["node"].as_str().unwrap().to_owned());
     assert!(nodes.eq((1..=1_000).map(|node| node.to_string())));
 }
 
-/// It keeps an incident for each trouble, and would never hear of the end of the others.
+/// `PagerDuty` keeps one incident per request. In a batch, the other problems would never resolve.
 #[test]
-fn pagerduty_hears_of_one_trouble_at_a_time() {
+fn pagerduty_gets_one_request_per_problem() {
     let notice = |kind, node| Notice {
         kind,
         at: UnixMs(0),
@@ -93,9 +93,9 @@ fn pagerduty_hears_of_one_trouble_at_a_time() {
         notice(DiskFreed, 4),
     ];
     let kind = Kind::named("pagerduty").unwrap();
-    let told = kind.letters("k", "c", "http://x", &notices, 6).into_iter().map(|letter| {
-        let telling = kind.telling(&options(&[("key", "r")]), &letter).unwrap().unwrap();
-        let body: Value = serde_json::from_str(&telling.body).unwrap();
+    let sent = kind.letters("k", "c", "http://x", &notices, 6).into_iter().map(|letter| {
+        let request = kind.telling(&options(&[("key", "r")]), &letter).unwrap().unwrap();
+        let body: Value = serde_json::from_str(&request.body).unwrap();
         let word = |name: &str| body[name].as_str().unwrap().to_owned();
         (
             letter.key().to_owned(),
@@ -104,16 +104,16 @@ fn pagerduty_hears_of_one_trouble_at_a_time() {
             letter.value()["count"].clone(),
         )
     });
-    let said = |key: &str, action: &str, group: &str, count: u64| {
+    let expected = |key: &str, action: &str, group: &str, count: u64| {
         (key.to_owned(), action.to_owned(), group.to_owned(), json!(count))
     };
     assert_eq!(
-        told.collect::<Vec<_>>(),
+        sent.collect::<Vec<_>>(),
         [
-            said("k-0", "trigger", "c/disk/node-1", 1),
-            said("k-1", "resolve", "c/node_lost/node-2", 2),
-            said("k-2", "trigger", "c/node_lost/node-3", 1),
-            said("k-3", "resolve", "c/disk/node-4", 1),
+            expected("k-0", "trigger", "c/disk/node-1", 1),
+            expected("k-1", "resolve", "c/node_lost/node-2", 2),
+            expected("k-2", "trigger", "c/node_lost/node-3", 1),
+            expected("k-3", "resolve", "c/disk/node-4", 1),
         ]
     );
     let slack = Kind::named("slack").unwrap();
@@ -121,7 +121,7 @@ fn pagerduty_hears_of_one_trouble_at_a_time() {
 }
 
 #[test]
-fn says_what_is_wrong_with_a_channel() {
+fn invalid_channel_options_are_explained() {
     assert!(Kind::named("slak").unwrap_err().contains("slack"));
     let refused = |kind: &str, pairs: &[(&str, &str)]| {
         Kind::named(kind).unwrap().check(&options(pairs)).unwrap_err()
@@ -141,7 +141,7 @@ fn says_what_is_wrong_with_a_channel() {
 }
 
 #[test]
-fn a_letter_says_the_first_and_counts_the_rest() {
+fn title_names_the_first_alert_and_the_count() {
     let one = letter(&["load failed"]);
     assert_eq!(one.title(), "etl has failed: load failed");
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Workflows of which not every run may go at once.
+//! Concurrency limits of workflows.
 
 use quorate_model::TaskId;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ tasks: [{id: only, run: ./load}]
 ";
 
 #[tokio::test]
-async fn a_run_waits_for_those_with_its_key_and_names_them() {
+async fn run_queues_behind_runs_with_the_same_key() {
     let site = Site::new();
     let first = site.start(BY_REGION).await;
     let second = site.start(BY_REGION).await;
@@ -31,7 +31,7 @@ async fn a_run_waits_for_those_with_its_key_and_names_them() {
 
     let us = site.post("/v1/workflows/load/runs", &json!({ "params": { "region": "us" } })).await;
     let us = site.get(us.header("location").unwrap()).await.is(200);
-    assert_eq!(us["state"], "running", "its key is another");
+    assert_eq!(us["state"], "running", "it has a different key");
 
     let worker = site.bare.worker();
     assert_eq!(site.bare.live_runs(), 3);
@@ -42,7 +42,7 @@ async fn a_run_waits_for_those_with_its_key_and_names_them() {
 }
 
 #[tokio::test]
-async fn one_more_is_refused_where_the_workflow_says_so() {
+async fn run_over_the_limit_is_rejected_with_on_conflict_skip() {
     let site = Site::new();
     let text = "{name: one, concurrency: {limit: 1, on_conflict: skip}, run: sleep 9}";
     let first = site.start(text).await;
@@ -54,7 +54,7 @@ async fn one_more_is_refused_where_the_workflow_says_so() {
 }
 
 #[tokio::test]
-async fn a_run_that_was_replaced_says_by_which() {
+async fn replaced_run_names_its_replacement() {
     let site = Site::new();
     let text = "{name: one, concurrency: {on_conflict: replace}, run: sleep 9}";
     let (old, new) = (site.start(text).await, site.start(text).await);
@@ -65,7 +65,7 @@ async fn a_run_that_was_replaced_says_by_which() {
 }
 
 #[tokio::test]
-async fn a_key_that_does_not_evaluate_is_refused() {
+async fn key_that_fails_to_evaluate_is_rejected() {
     let site = Site::new();
     let text = "{name: one, params: {n: 0}, concurrency: {key: '${{ 1 // params.n }}'}, run: ls}";
     let refused = site.post("/v1/runs", &json!({ "workflow": text })).await;

@@ -1,4 +1,4 @@
-//! The list of runs: live and finished as one, newest first, a page at a time.
+//! The paginated list of runs, which merges live and archived runs, newest first.
 
 use quorate_model::{DurationMs, TaskId};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ fn ids(page: &Value) -> Vec<String> {
     items.iter().map(|item| item["id"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Walks through all pages, with `between` after each.
+/// Fetches all pages, calling `between` after each.
 async fn walk(site: &Site, query: &str, between: impl AsyncFn()) -> Vec<String> {
     let (mut all, mut token) = (Vec::new(), String::new());
     loop {
@@ -27,15 +27,15 @@ async fn walk(site: &Site, query: &str, between: impl AsyncFn()) -> Vec<String> 
 }
 
 #[tokio::test]
-async fn tokens_backfills_and_the_queue_have_pages_too() {
+async fn tokens_backfills_and_the_queue_are_paginated() {
     let site = Site::new();
     let worker = site.bare.worker();
     let source = "{name: w, schedule: {every: 1h}, tasks: [{id: a, run: ls}]}";
     site.put_yaml("/v1/workflows/w", &[], source).await.is(201);
-    let wish = json!({ "schedule": "w", "instants": ["2026-11-20T02:00"] });
+    let body = json!({ "schedule": "w", "instants": ["2026-11-20T02:00"] });
     for name in ["a", "b", "c"] {
         site.post("/v1/tokens", &json!({ "name": name, "role": "viewer" })).await.is(201);
-        site.post("/v1/backfills", &wish).await.is(201);
+        site.post("/v1/backfills", &body).await.is(201);
         site.post("/v1/workflows/w/runs", &json!({})).await.is(201);
     }
     for (path, field) in [("/v1/tokens", "name"), ("/v1/backfills", "id"), ("/v1/queue", "run")] {
@@ -44,7 +44,7 @@ async fn tokens_backfills_and_the_queue_have_pages_too() {
         let first = site.get(&format!("{path}?limit=2&count=true")).await.is(200);
         assert_eq!((of(&first).len(), &first["total"]), (2, &json!(3)), "{path}");
         if path == "/v1/queue" {
-            // What leaves the queue meanwhile does not shift it.
+            // A task that leaves the queue does not shift the next page.
             let last = first["items"][1]["run"].as_str().unwrap().parse().unwrap();
             site.bare.assign(worker, TaskId::new(last, 0));
         }
@@ -57,7 +57,7 @@ async fn tokens_backfills_and_the_queue_have_pages_too() {
 }
 
 #[tokio::test]
-async fn pages_stay_put_while_runs_come_and_leave_for_history() {
+async fn pages_are_stable_while_runs_start_and_are_archived() {
     let site = Site::new();
     let mut expected = Vec::new();
     for _ in 0..5 {
@@ -69,18 +69,18 @@ async fn pages_stay_put_while_runs_come_and_leave_for_history() {
         site.bare.pass(TICK);
     }
     expected.reverse();
-    assert!((5..10).contains(&site.bare.live_runs()), "some have left, some have not");
+    assert!((5..10).contains(&site.bare.live_runs()), "only some runs are archived");
     let listed = walk(&site, "", async || {
-        // One comes, and time goes by so that others leave.
+        // Add a run, and advance time so that others are archived.
         site.finish(ONE).await;
         site.bare.pass(DurationMs(5_000));
     })
     .await;
-    assert_eq!(listed, expected, "none twice, none passed over");
+    assert_eq!(listed, expected, "no run is repeated or skipped");
 }
 
 #[tokio::test]
-async fn lists_runs_of_the_same_instant_by_id() {
+async fn runs_created_at_the_same_time_sort_by_id() {
     let site = Site::new();
     for _ in 0..7 {
         site.start(ONE).await;
@@ -95,7 +95,7 @@ async fn lists_runs_of_the_same_instant_by_id() {
 }
 
 #[tokio::test]
-async fn filters_hold_for_live_and_finished_runs_alike() {
+async fn filters_apply_to_live_and_archived_runs() {
     let site = Site::new();
     let old = site.finish(ONE).await.to_string();
     site.bare.pass(DurationMs(24 * 3_600_000));
@@ -130,7 +130,7 @@ async fn filters_hold_for_live_and_finished_runs_alike() {
     let of_one = site.get("/v1/workflows/one/runs?state=succeeded").await.is(200);
     assert_eq!(ids(&of_one), [old]);
     let brief = site.get("/v1/runs").await.is(200);
-    assert_eq!(brief["items"][0].get("params"), None, "lists are brief");
+    assert_eq!(brief["items"][0].get("params"), None, "lists omit parameters");
     let tokenless = site.get("/v1/runs?limit=1").await.is(200);
     let token = tokenless["next_page_token"].as_str().unwrap();
     let other_list = format!("/v1/runs?limit=1&state=running&page_token={token}");
@@ -138,7 +138,7 @@ async fn filters_hold_for_live_and_finished_runs_alike() {
 }
 
 #[tokio::test]
-async fn looks_through_a_long_history_in_steps() {
+async fn scans_a_long_history_in_steps() {
     let site = Site::new();
     let wanted = site.finish(ONE).await.to_string();
     let worker = site.bare.worker();

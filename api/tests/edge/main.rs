@@ -1,4 +1,4 @@
-//! The edge over a bare state: every route, what it answers and what it refuses.
+//! Tests of every route's responses and errors, over an in-memory backend.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

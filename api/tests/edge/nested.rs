@@ -1,11 +1,11 @@
-//! Runs within runs: how they are found, and how items of a task are named.
+//! Sub-workflow runs: how they are listed, and how `for_each` items are named.
 
 use quorate_model::{DurationMs, Outcome, RunId, TaskId};
 use serde_json::{Value, json};
 
 use crate::site::{ONE, Site};
 
-/// A task for each of two items, then another workflow.
+/// A `for_each` task with two items, followed by a sub-workflow.
 const AROUND: &str = "\
 name: around
 tasks:
@@ -23,7 +23,7 @@ fn id(value: &Value) -> RunId {
 }
 
 #[tokio::test]
-async fn a_run_and_those_within_it_know_each_other() {
+async fn parent_and_child_runs_link_to_each_other() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/one", &[], ONE).await.is(201);
     let (worker, run) = (site.bare.worker(), site.start(AROUND).await);
@@ -42,8 +42,8 @@ async fn a_run_and_those_within_it_know_each_other() {
         site.get(&format!("{path}/tasks/{missing}")).await.refused(404, "no-such-task");
     }
     site.bare.succeed(worker, part, 0, r#"{"n": 1}"#);
-    let tried = site.get(&format!("{path}/tasks/load[0]/attempts/latest")).await.is(200);
-    assert_eq!(tried["state"], "succeeded");
+    let attempt = site.get(&format!("{path}/tasks/load[0]/attempts/latest")).await.is(200);
+    assert_eq!(attempt["state"], "succeeded");
     site.bare.succeed(worker, part, 1, r#"{"n": 2}"#);
     let load = site.get(&format!("{path}/tasks/load")).await.is(200);
     assert_eq!(load["outputs"], json!([{"n": 1}, {"n": 2}]));
@@ -53,9 +53,9 @@ async fn a_run_and_those_within_it_know_each_other() {
     let inner = id(&call["runs"][0]["run"]);
     assert_eq!(call["waits_for"], format!("child run {inner}"));
     site.bare.succeed(worker, inner, 0, "{}");
-    let happened = site.get(&format!("{path}/events")).await.is(200);
+    let events = site.get(&format!("{path}/events")).await.is(200);
     let of = |event: &str| {
-        let found = happened["items"].as_array().unwrap().iter();
+        let found = events["items"].as_array().unwrap().iter();
         found
             .filter(|item| item["event"] == event)
             .map(|item| id(&item["child"]))
@@ -64,7 +64,7 @@ async fn a_run_and_those_within_it_know_each_other() {
     assert_eq!((of("child.started"), of("child.ended")), (vec![part, inner], vec![part, inner]));
 
     let (run, part, inner) = (run.to_string(), part.to_string(), inner.to_string());
-    // While they are live, and when they have left for the history.
+    // Check the runs while they are live, and again after they move to the history.
     for _ in 0..2 {
         let list = async |query: &str| ids(&site.get(&format!("/v1/runs?{query}")).await.is(200));
         assert_eq!(list("").await, [run.as_str()]);
@@ -72,11 +72,11 @@ async fn a_run_and_those_within_it_know_each_other() {
         assert_eq!(list("children=true").await.len(), 3);
         assert_eq!(list(&format!("id={}", &part[24..])).await, [part.as_str()]);
         let parent = format!("parent={run}");
-        let mut within = list(&parent).await;
-        within.sort();
+        let mut children = list(&parent).await;
+        children.sort();
         let mut expected = vec![part.clone(), inner.clone()];
         expected.sort();
-        assert_eq!(within, expected);
+        assert_eq!(children, expected);
         let first = site.get(&format!("/v1/runs?{parent}&limit=1")).await.is(200);
         let token = first["next_page_token"].as_str().unwrap();
         let second = list(&format!("{parent}&limit=1&page_token={token}")).await;
@@ -88,9 +88,9 @@ async fn a_run_and_those_within_it_know_each_other() {
     assert_eq!(site.get(&format!("{path}/tasks/load[1]")).await.is(200)["item"], json!({"b": 1}));
 }
 
-/// It is done without the run around it, but could look up what that was given.
+/// The rerun has no parent, but the original run could read its parent's variables.
 #[tokio::test]
-async fn a_run_within_another_is_done_again_with_the_variables_of_both() {
+async fn rerun_of_a_child_run_keeps_the_parent_variables() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/one", &[], ONE).await.is(201);
     let around = "{name: around, tasks: [{id: call, workflow: one}]}";
@@ -101,8 +101,8 @@ async fn a_run_within_another_is_done_again_with_the_variables_of_both() {
     let path = format!("/v1/runs/{}/tasks/call", run.as_str().unwrap());
     let inner = id(&site.get(&path).await.is(200)["runs"][0]["run"]);
     let (worker, only) = (site.bare.worker(), TaskId::new(inner, 0));
-    let tried = site.bare.assign(worker, only);
-    site.bare.report(worker, only, tried, Outcome::Exited { code: 1 });
+    let attempt = site.bare.assign(worker, only);
+    site.bare.report(worker, only, attempt, Outcome::Exited { code: 1 });
     let again = site.post(&format!("/v1/runs/{inner}/retry"), &json!({})).await.is(201);
     let again = site.get(&format!("/v1/runs/{}", id(&again["id"]))).await.is(200);
     assert_eq!(again["vars"], vars["vars"]);

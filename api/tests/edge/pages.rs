@@ -1,4 +1,4 @@
-//! What people see on the pages of the console, written down; and how they find something there.
+//! Golden tests of console pages, and tests of search and filters.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -10,12 +10,11 @@ use crate::console::{asking, failed};
 use crate::exchange::mask::mask;
 use crate::site::{CHAIN, ONE, Site};
 
-/// The part of a page that is not around every other, as people could see it at any time: without
-/// ids, and without what is drawn by how long something took.
+/// Extracts the main content of a page, masking IDs and everything that depends on timing.
 fn main_of(page: &str) -> String {
     static BARS: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r#" (x|y|width|height|rx)="[0-9.]+%?""#).unwrap());
-    // Before numbers are masked: it may be one, but for a letter.
+    // Mask short IDs before numbers, because an ID may consist only of digits.
     static ENDS: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"([> ])[0-9a-f]{8}<").unwrap());
     static AGES: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"(>)[^<>]+(</time>)|\b(?:\d+[hms]){2}\b").unwrap());
@@ -29,7 +28,7 @@ fn main_of(page: &str) -> String {
 }
 
 #[tokio::test]
-async fn pages_look_as_written_down() {
+async fn pages_match_the_golden_file() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
     let run = site.finish(ONE).await;
@@ -62,15 +61,15 @@ async fn pages_look_as_written_down() {
 }
 
 #[tokio::test]
-async fn an_error_far_up_in_a_log_is_found_and_seen_among_its_lines() {
+async fn early_error_in_a_long_log_is_found_and_shown_in_context() {
     let site = Site::new();
     let run = site.start(ONE).await;
     let (worker, task) = (site.bare.worker(), TaskId::new(run, 0));
-    let tried = site.bare.assign(worker, task);
+    let attempt = site.bare.assign(worker, task);
     let line = |text: &str| format!("2026-11-20T09:30:00.1Z stdout F {text}\n");
     let rows = line("a row as any other").repeat(3_000);
     site.bare.write(task, None, &(rows.clone() + &line("Error: no disk") + &rows), true);
-    site.bare.report(worker, task, tried, Outcome::Exited { code: 1 });
+    site.bare.report(worker, task, attempt, Outcome::Exited { code: 1 });
     let path = format!("/runs/{run}/tasks/only");
     let page = site.page(&path).await;
     assert!(page.contains("href=\"?attempt=1&#38;find=error\" id=\"trouble\""), "{page}");
@@ -84,7 +83,7 @@ async fn an_error_far_up_in_a_log_is_found_and_seen_among_its_lines() {
 }
 
 #[tokio::test]
-async fn workflows_are_found_by_a_piece_of_the_name_and_by_label() {
+async fn workflows_filter_by_partial_name_and_label() {
     let site = Site::new();
     site.finish(ONE).await;
     let run = failed(&site).await;
@@ -134,7 +133,7 @@ run: 'true'
 }
 
 #[tokio::test]
-async fn how_far_a_follower_is_behind_and_how_old_a_snapshot_is_can_be_seen() {
+async fn cluster_page_shows_follower_lag_and_snapshot_age() {
     let site = Site::new();
     site.start(ONE).await;
     site.bare.cluster_becomes(|cluster| {

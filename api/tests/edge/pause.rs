@@ -1,4 +1,4 @@
-//! Pausing runs and workflows, and having them go on.
+//! Pausing and resuming runs and workflows.
 
 use quorate_model::{Outcome, TaskId};
 use serde_json::{Value, json};
@@ -6,16 +6,16 @@ use serde_json::{Value, json};
 use crate::site::{CHAIN, ONE, Site};
 
 #[tokio::test]
-async fn a_paused_run_tells_so_and_goes_on_when_resumed() {
+async fn paused_run_shows_the_pause_and_can_be_resumed() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     let worker = site.bare.worker();
     let first = TaskId::new(run, 0);
-    let tried = site.bare.assign(worker, first);
+    let attempt = site.bare.assign(worker, first);
     let path = format!("/v1/runs/{run}");
-    let words = json!({ "by": "ann", "reason": "look first" });
-    assert_eq!(site.post(&format!("{path}/pause"), &words).await.is(200)["id"], json!(run));
-    site.bare.report(worker, first, tried, Outcome::Succeeded { outputs: None });
+    let attribution = json!({ "by": "ann", "reason": "look first" });
+    assert_eq!(site.post(&format!("{path}/pause"), &attribution).await.is(200)["id"], json!(run));
+    site.bare.report(worker, first, attempt, Outcome::Succeeded { outputs: None });
 
     let view = site.get(&path).await.is(200);
     assert_eq!((&view["state"], &view["tasks"]["queued"]), (&json!("paused"), &json!(1)));
@@ -40,15 +40,15 @@ async fn a_paused_run_tells_so_and_goes_on_when_resumed() {
         .filter_map(|event| Some((event["event"].as_str()?, event["by"].as_str()?)))
         .collect();
     assert_eq!(by_hand, [("run.paused", "ann"), ("run.resumed", "bob")]);
-    site.post(&format!("{path}/pause"), &words).await.refused(409, "run-ended");
+    site.post(&format!("{path}/pause"), &attribution).await.refused(409, "run-ended");
 }
 
 #[tokio::test]
-async fn a_paused_workflow_holds_its_runs_and_those_to_come() {
+async fn paused_workflow_pauses_current_and_future_runs() {
     let site = Site::new();
     let before = site.start(ONE).await;
-    let words = json!({ "by": "ann", "reason": "maintenance" });
-    site.post("/v1/workflows/one/pause", &words).await.is(200);
+    let attribution = json!({ "by": "ann", "reason": "maintenance" });
+    site.post("/v1/workflows/one/pause", &attribution).await.is(200);
     let after = site.start(ONE).await;
     for run in [before, after] {
         let view = site.get(&format!("/v1/runs/{run}")).await.is(200);
@@ -68,7 +68,7 @@ async fn a_paused_workflow_holds_its_runs_and_those_to_come() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_paused_is_refused() {
+async fn invalid_pauses_are_rejected() {
     let site = Site::new();
     let none = "/v1/runs/019a0000-0000-7000-8000-000000000000/pause";
     site.post(none, &json!({})).await.refused(404, "no-such-run");

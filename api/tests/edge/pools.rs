@@ -1,4 +1,4 @@
-//! Pools, and what else a task may ask for of whoever carries it out.
+//! Pools, priorities and worker requirements.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -22,7 +22,7 @@ async fn set(site: &Site, name: &str, slots: Value) -> crate::site::Answer {
 }
 
 #[tokio::test]
-async fn a_pool_is_made_held_and_deleted() {
+async fn pool_limits_tasks_and_cannot_be_deleted_in_use() {
     let site = Site::new();
     let refused = site.post("/v1/runs", &json!({ "workflow": PRINT })).await;
     let detail = refused.refused(422, "validation")["detail"].to_string();
@@ -38,7 +38,7 @@ async fn a_pool_is_made_held_and_deleted() {
     assert_eq!(site.get("/v1/pools").await.is(200)["items"][0]["name"], "printer");
     let two = site.get(&format!("/v1/runs/{run}/tasks/two")).await.is(200);
     assert_eq!(two["waits_for"], "a slot in pool printer (1 of 2 in use)");
-    assert_eq!(two["stuck"], Value::Null, "it will come by itself");
+    assert_eq!(two["stuck"], Value::Null, "it starts once a slot is free");
     let queue = site.get("/v1/queue").await.is(200);
     let [queued] = &queue["items"].as_array().unwrap()[..] else { panic!("{queue}") };
     assert_eq!((&queued["task"], &queued["workflow"]), (&json!("two"), &json!("print")));
@@ -59,7 +59,7 @@ async fn a_pool_is_made_held_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_pool_that_nothing_runs_on_can_be_deleted() {
+async fn idle_pool_can_be_deleted() {
     let site = Site::new();
     set(&site, "printer", json!(0)).await.is(200);
     site.send(Method::DELETE, "/v1/pools/printer", &[], Body::empty()).await.is(204);
@@ -73,7 +73,7 @@ async fn a_pool_that_nothing_runs_on_can_be_deleted() {
 }
 
 #[tokio::test]
-async fn a_task_that_no_worker_suits_says_what_lacks() {
+async fn unplaceable_task_names_the_missing_requirement() {
     let site = Site::new();
     let text = "{name: far, tasks: [{id: a, run: ls, group: etl}, \
                 {id: b, run: ls, resources: {cpu: 3}}, {id: c, run: ls}]}";
@@ -96,7 +96,7 @@ async fn a_task_that_no_worker_suits_says_what_lacks() {
         listed["items"][1]["waits_for"],
         "a worker with 3 cores; no live worker is large enough"
     );
-    // The queue says it of all, the first page of what waiting does not help.
+    // The queue page shows all reasons. The home page shows only tasks that waiting cannot unblock.
     let (queue, home) = (site.page("/pools").await, site.page("/").await);
     for lack in [
         "a worker with group=etl; no live worker matches",

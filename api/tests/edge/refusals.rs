@@ -1,4 +1,4 @@
-//! What no route lets through, and how it says so.
+//! Requests that all routes reject, and the errors that they return.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::console::asking;
 use crate::site::{CHAIN, Site};
 
-/// Every route that reads, with names that may or may not exist.
+/// Read routes. The objects in their paths need not exist.
 const READS: [&str; 23] = [
     "/v1/workflows",
     "/v1/workflows/chain",
@@ -36,11 +36,11 @@ const READS: [&str; 23] = [
 ];
 
 #[tokio::test]
-async fn refuses_a_parameter_that_no_route_knows() {
+async fn rejects_unknown_query_parameters() {
     let site = Site::new();
     for path in READS {
-        let answer = site.get(&format!("{path}?wiat=1s")).await;
-        answer.refused(400, "unknown-parameter");
+        let response = site.get(&format!("{path}?wiat=1s")).await;
+        response.refused(400, "unknown-parameter");
     }
     let problem = site.get("/v1/runs?stat=failed").await.refused(400, "unknown-parameter");
     assert_eq!(problem["detail"], "unknown query parameter \"stat\"; did you mean \"state\"?");
@@ -57,14 +57,14 @@ async fn refuses_a_parameter_that_no_route_knows() {
         (Method::POST, "/v1/cluster/leader"),
     ];
     for (method, path) in writes {
-        let answer = site.send(method, &format!("{path}?dry=1"), &[], CHAIN).await;
-        answer.refused(400, "unknown-parameter");
+        let response = site.send(method, &format!("{path}?dry=1"), &[], CHAIN).await;
+        response.refused(400, "unknown-parameter");
     }
     assert_eq!(site.bare.applied(), 0, "none of it reached the log");
 }
 
 #[tokio::test]
-async fn refuses_parameters_that_make_no_sense() {
+async fn rejects_invalid_query_parameters() {
     let site = Site::new();
     for query in [
         "limit=0",
@@ -95,7 +95,7 @@ async fn refuses_parameters_that_make_no_sense() {
 }
 
 #[tokio::test]
-async fn says_in_words_what_the_router_itself_refuses() {
+async fn router_errors_are_problem_details() {
     let site = Site::new();
     site.get("/v2/runs").await.refused(404, "no-such-route");
     let patch = site.send(Method::PATCH, "/v1/runs", &[], Body::empty()).await;
@@ -109,19 +109,19 @@ async fn says_in_words_what_the_router_itself_refuses() {
 }
 
 #[tokio::test]
-async fn a_wrong_answer_is_told_the_flag_that_answers_have() {
+async fn invalid_approval_input_suggests_the_input_flag() {
     let site = Site::new();
     let run = asking(&site).await;
     let path = format!("/v1/runs/{run}/tasks/sign_off/approve");
     for copies in [json!("many"), json!([])] {
-        let answer = site.post(&path, &json!({"inputs": {"copies": copies}})).await;
-        let help = answer.refused(422, "validation")["errors"][0]["help"].to_string();
+        let response = site.post(&path, &json!({"inputs": {"copies": copies}})).await;
+        let help = response.refused(422, "validation")["errors"][0]["help"].to_string();
         assert!(help.contains("-i copies=3"), "{help}");
     }
 }
 
 #[tokio::test]
-async fn refuses_bodies_that_are_not_what_they_should_be() {
+async fn rejects_invalid_bodies() {
     let site = Site::new();
     let json = [("content-type", "application/json")];
     let send = |body: &'static str| site.send(Method::POST, "/v1/runs", &json, body);
@@ -142,15 +142,15 @@ async fn refuses_bodies_that_are_not_what_they_should_be() {
     let one = json!({ "workflow": crate::site::ONE, "labels": { "a": "x".repeat(257) } });
     site.post("/v1/runs", &one).await.refused(422, "validation");
     let form = [("content-type", "application/x-www-form-urlencoded")];
-    let answer = site.send(Method::POST, "/v1/runs", &form, CHAIN).await;
-    answer.refused(415, "unsupported-media-type");
-    let answer = site.send(Method::POST, "/v1/runs", &[], vec![0xff, 0xfe]).await;
-    answer.refused(400, "syntax");
+    let response = site.send(Method::POST, "/v1/runs", &form, CHAIN).await;
+    response.refused(415, "unsupported-media-type");
+    let response = site.send(Method::POST, "/v1/runs", &[], vec![0xff, 0xfe]).await;
+    response.refused(400, "syntax");
     assert_eq!(site.bare.applied(), 0, "none of it reached the log");
 }
 
 #[tokio::test]
-async fn refuses_a_body_of_five_megabytes_and_takes_one_of_four() {
+async fn enforces_the_body_size_limit() {
     let site = Site::new();
     let pad = |bytes: usize| format!("{CHAIN}#{}\n", "x".repeat(bytes - CHAIN.len() - 2));
     let over = quorate_api::BODY_BYTES_MAX + 1;
@@ -158,24 +158,24 @@ async fn refuses_a_body_of_five_megabytes_and_takes_one_of_four() {
         site.put_yaml("/v1/workflows/chain", &[], &pad(bytes)).await.refused(413, "body-too-large");
     }
     assert_eq!(site.bare.applied(), 0);
-    // At the limit the body is read; that a document is shorter is a rule of documents.
-    let answer = site.put_yaml("/v1/workflows/chain", &[], &pad(over - 1)).await;
-    assert_ne!(answer.status, 413, "{}", answer.text);
+    // A body at the limit is read. Workflow files have their own size limit.
+    let response = site.put_yaml("/v1/workflows/chain", &[], &pad(over - 1)).await;
+    assert_ne!(response.status, 413, "{}", response.text);
 }
 
 #[tokio::test]
-async fn refuses_a_head_of_more_than_its_size() {
+async fn rejects_oversized_headers() {
     let site = Site::new();
     let long = "x".repeat(quorate_api::HEADER_BYTES_MAX);
-    let answer = site.send(Method::GET, "/v1/version", &[("x-long", &long)], Body::empty()).await;
-    answer.refused(431, "headers-too-large");
+    let response = site.send(Method::GET, "/v1/version", &[("x-long", &long)], Body::empty()).await;
+    response.refused(431, "headers-too-large");
     site.get(&format!("/v1/runs?id={long}")).await.refused(431, "headers-too-large");
     let fits = [("x-long", &long[..long.len() - 100])];
     site.send(Method::GET, "/v1/version", &fits, Body::empty()).await.is(200);
 }
 
 #[tokio::test]
-async fn tells_what_the_cluster_cannot_do_now() {
+async fn reports_cluster_unavailability() {
     let site = Site::new();
     let put = || site.put_yaml("/v1/workflows/chain", &[], CHAIN);
     for (fault, status, code) in [
@@ -186,21 +186,21 @@ async fn tells_what_the_cluster_cannot_do_now() {
         (ProposeError::Stopping, 503, "stopping"),
     ] {
         site.bare.fail_next(fault, 1);
-        let answer = put().await;
-        let problem = answer.refused(status, code);
+        let response = put().await;
+        let problem = response.refused(status, code);
         let retryable = status >= 429;
         assert_eq!(problem["retryable"], retryable);
-        assert_eq!(answer.header("retry-after"), retryable.then_some("1"));
+        assert_eq!(response.header("retry-after"), retryable.then_some("1"));
     }
     site.bare.fail_next(ProposeError::DiskFull("node 1 has no room".to_owned()), 1);
     let full = put().await;
     assert_eq!(full.refused(503, "disk-full")["detail"], "node 1 has no room");
-    assert_eq!(full.header("retry-after"), Some("10"), "somebody has to make room first");
+    assert_eq!(full.header("retry-after"), Some("10"), "an operator must free space first");
     put().await.is(201);
     site.bare.cluster_becomes(|cluster| cluster.leader = None);
-    let answer = site.get("/v1/workflows").await;
-    answer.refused(503, "no-leader");
-    assert_eq!(answer.header("quorate-known-leader"), None);
+    let response = site.get("/v1/workflows").await;
+    response.refused(503, "no-leader");
+    assert_eq!(response.header("quorate-known-leader"), None);
     let stale = site.get("/v1/workflows?stale=true").await;
     assert_eq!(stale.is(200)["items"][0]["name"], "chain");
     assert_eq!(stale.header("quorate-node"), Some("1"));
@@ -211,9 +211,9 @@ async fn tells_what_the_cluster_cannot_do_now() {
     assert_eq!(site.get("/healthz").await.text, "ok\n");
 }
 
-/// Whoever asks a node that has no room for news gets them from the leader all the same.
+/// A node with a full disk cannot store new entries, but still serves fresh data from the leader.
 #[tokio::test]
-async fn a_node_without_room_has_the_leader_answer_reads() {
+async fn node_with_full_disk_forwards_reads_to_the_leader() {
     let (site, leader) = (Site::new(), Site::new());
     leader.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
     let address = leader.listen().await;
@@ -222,15 +222,15 @@ async fn a_node_without_room_has_the_leader_answer_reads() {
         cluster.leader = Some(2);
         cluster.members[1].address = address.to_string();
     });
-    let news = site.get("/v1/workflows/chain").await;
-    assert_eq!(news.is(200)["name"], "chain");
-    assert_eq!(news.header("quorate-node"), Some("1"), "who was asked says so");
+    let forwarded = site.get("/v1/workflows/chain").await;
+    assert_eq!(forwarded.is(200)["name"], "chain");
+    assert_eq!(forwarded.header("quorate-node"), Some("1"), "the header names the contacted node");
     site.get("/v1/workflows/other").await.refused(404, "no-such-workflow");
     let cluster = site.get("/v1/cluster").await;
     assert_eq!(cluster.is(200)["storage"]["state"], "full", "it is this node's own view");
     site.post("/v1/workflows/chain/runs", &json!({})).await.refused(503, "disk-full");
 
-    // Two nodes that take each other for the leader do not go on for ever.
+    // Two nodes that each consider the other the leader must not forward in a loop.
     let itself = site.listen().await;
     site.bare.cluster_becomes(|cluster| cluster.members[1].address = itself.to_string());
     site.get("/v1/workflows/chain").await.refused(503, "disk-full");
@@ -266,20 +266,20 @@ async fn shows_and_changes_the_cluster() {
 }
 
 #[tokio::test]
-async fn a_change_of_the_members_happens_once_for_one_key() {
+async fn membership_change_runs_once_per_idempotency_key() {
     let site = Site::new();
     let keyed = |key| [("content-type", "application/json"), ("idempotency-key", key)];
     let join = json!({ "address": "127.0.0.1:7009" }).to_string();
     for replayed in [None, Some("true")] {
         let path = "/v1/cluster/members";
-        let answer = site.send(Method::POST, path, &keyed("join"), join.clone()).await;
-        assert_eq!(answer.header("idempotency-replayed"), replayed);
-        assert_eq!(answer.is(201)["node"], 9);
+        let response = site.send(Method::POST, path, &keyed("join"), join.clone()).await;
+        assert_eq!(response.header("idempotency-replayed"), replayed);
+        assert_eq!(response.is(201)["node"], 9);
     }
     for replayed in [None, Some("true")] {
         let path = "/v1/cluster/members/9";
-        let answer = site.send(Method::DELETE, path, &keyed("leave"), Body::empty()).await;
-        assert_eq!(answer.header("idempotency-replayed"), replayed);
-        answer.is(204);
+        let response = site.send(Method::DELETE, path, &keyed("leave"), Body::empty()).await;
+        assert_eq!(response.header("idempotency-replayed"), replayed);
+        response.is(204);
     }
 }

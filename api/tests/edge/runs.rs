@@ -1,4 +1,4 @@
-//! Runs: started, watched, waited for, cancelled, and what is left of them.
+//! Starting, watching, waiting for and cancelling runs, and their history.
 
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ async fn follows_a_run_from_start_to_history() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
     let body = json!({ "params": { "day": "monday" }, "labels": { "by": "me" } });
-    let answer = site.post("/v1/workflows/chain/runs", &body).await;
-    let started = answer.is(201);
-    let path = answer.header("location").unwrap().to_owned();
+    let response = site.post("/v1/workflows/chain/runs", &body).await;
+    let started = response.is(201);
+    let path = response.header("location").unwrap().to_owned();
     let run = started["id"].as_str().unwrap().parse().unwrap();
     assert_eq!(path, format!("/v1/runs/{run}"));
     assert_eq!((&started["workflow"], &started["version"]), (&json!("chain"), &json!(1)));
@@ -59,19 +59,19 @@ async fn follows_a_run_from_start_to_history() {
 
     site.bare.pass(DAY);
     assert_eq!(site.bare.live_runs(), 0);
-    assert_eq!(site.get(&path).await.is(200), ended, "history tells the same");
+    assert_eq!(site.get(&path).await.is(200), ended, "the archived run is identical");
     assert_eq!(site.get(&format!("{path}/tasks")).await.is(200)["items"][0]["id"], "first");
 }
 
 #[tokio::test]
-async fn tells_what_happened_in_the_order_of_the_log() {
+async fn lists_run_events_in_log_order() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     let worker = site.bare.worker();
     let first = TaskId::new(run, 0);
-    let tried = site.bare.assign(worker, first);
+    let attempt = site.bare.assign(worker, first);
     site.bare.cluster_becomes(|cluster| (cluster.leader, cluster.term) = (Some(2), 5));
-    site.bare.report(worker, first, tried, Outcome::Lost);
+    site.bare.report(worker, first, attempt, Outcome::Lost);
     site.bare.succeed(worker, run, 0, "{}");
     site.bare.succeed(worker, run, 1, "{}");
     let mut events: Vec<Value> = Vec::new();
@@ -85,7 +85,7 @@ async fn tells_what_happened_in_the_order_of_the_log() {
         }
     }
     for event in &events {
-        let leader = if event["index"].as_u64() <= Some(tried.1) { 1 } else { 2 };
+        let leader = if event["index"].as_u64() <= Some(attempt.1) { 1 } else { 2 };
         assert_eq!(event["leader"], leader, "{event}");
     }
     let shown: Vec<String> = events
@@ -116,18 +116,18 @@ async fn tells_what_happened_in_the_order_of_the_log() {
     assert_eq!(events[4]["attempt"], 2);
 }
 
-/// A task that must not begin twice by itself.
+/// A task that must not be retried automatically after its worker is lost.
 const HELD: &str = "{name: held, tasks: [{id: only, run: pay, on_lost: hold}]}";
 
 #[tokio::test]
-async fn a_held_task_waits_for_a_person_and_says_so() {
+async fn held_task_waits_for_a_manual_decision() {
     let site = Site::new();
     let run = site.start(HELD).await;
     let path = format!("/v1/runs/{run}/tasks/only");
     site.post(&format!("{path}/retry"), &json!({})).await.refused(409, "conflict");
     let (worker, task) = (site.bare.worker(), TaskId::new(run, 0));
-    let tried = site.bare.assign(worker, task);
-    site.bare.report(worker, task, tried, Outcome::Lost);
+    let attempt = site.bare.assign(worker, task);
+    site.bare.report(worker, task, attempt, Outcome::Lost);
 
     let view = site.get(&path).await.is(200);
     assert_eq!((&view["state"], &view["held"]), (&json!("lost"), &json!(true)));
@@ -150,7 +150,7 @@ async fn a_held_task_waits_for_a_person_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_held_task_is_declared_what_it_came_to() {
+async fn held_task_can_be_marked_successful_or_failed() {
     let site = Site::new();
     let worker = site.bare.worker();
     for (verb, body, state) in [
@@ -159,8 +159,8 @@ async fn a_held_task_is_declared_what_it_came_to() {
     ] {
         let run = site.start(HELD).await;
         let task = TaskId::new(run, 0);
-        let tried = site.bare.assign(worker, task);
-        site.bare.report(worker, task, tried, Outcome::Lost);
+        let attempt = site.bare.assign(worker, task);
+        site.bare.report(worker, task, attempt, Outcome::Lost);
         let path = format!("/v1/runs/{run}/tasks/only");
         let unknown = json!({ "verdict": "retry" });
         site.post(&format!("{path}/{verb}"), &unknown).await.refused(400, "unknown-field");
@@ -181,20 +181,20 @@ async fn a_held_task_is_declared_what_it_came_to() {
 }
 
 #[tokio::test]
-async fn the_late_word_of_a_worker_is_marked() {
+async fn late_worker_report_is_marked() {
     let site = Site::new();
     let run = site.start(HELD).await;
     let (worker, task) = (site.bare.worker(), TaskId::new(run, 0));
-    let tried = site.bare.assign(worker, task);
-    site.bare.report(worker, task, tried, Outcome::Lost);
-    site.bare.report(worker, task, tried, Outcome::Succeeded { outputs: None });
+    let attempt = site.bare.assign(worker, task);
+    site.bare.report(worker, task, attempt, Outcome::Lost);
+    site.bare.report(worker, task, attempt, Outcome::Succeeded { outputs: None });
     let view = site.get(&format!("/v1/runs/{run}/tasks/only")).await.is(200);
     assert_eq!((&view["state"], &view["held"]), (&json!("succeeded"), &json!(false)));
     assert_eq!(view["attempts"][0]["late"], true);
 }
 
 #[tokio::test]
-async fn starts_what_comes_along_as_yaml_or_json() {
+async fn starts_inline_workflows_from_yaml_or_json() {
     let site = Site::new();
     let yaml = [("content-type", "application/yaml")];
     let nameless = "run: echo hi";
@@ -208,7 +208,7 @@ async fn starts_what_comes_along_as_yaml_or_json() {
 }
 
 #[tokio::test]
-async fn refuses_a_run_that_cannot_be() {
+async fn rejects_invalid_run_requests() {
     let site = Site::new();
     site.post("/v1/workflows/none/runs", &json!({})).await.refused(404, "no-such-workflow");
     site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
@@ -227,11 +227,11 @@ async fn refuses_a_run_that_cannot_be() {
     site.bare.pass(DAY);
     assert_eq!(site.bare.live_runs(), 0);
     let problem = site.post("/v1/runs", &own).await.refused(409, "run-exists");
-    assert_eq!(problem["run"], id, "history counts as well");
+    assert_eq!(problem["run"], id, "archived run IDs also conflict");
 }
 
 #[tokio::test]
-async fn answers_a_repeat_as_the_first_time() {
+async fn retry_replays_the_original_response() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
     let headers = [("content-type", "application/json"), ("idempotency-key", "k1")];
@@ -239,13 +239,13 @@ async fn answers_a_repeat_as_the_first_time() {
         |body: &'static str| site.send(Method::POST, "/v1/workflows/chain/runs", &headers, body);
     let first = start("{}").await;
     let again = start("{}").await;
-    assert_eq!(again.is(201), first.is(201), "the run of the first time, not one of its own");
+    assert_eq!(again.is(201), first.is(201), "the retry returns the original run");
     assert_eq!(again.header("location"), first.header("location"));
     assert_eq!(first.header("idempotency-replayed"), None);
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
     start("{ }").await.refused(422, "idempotency-key-reused");
     site.send(Method::DELETE, "/v1/workflows/chain", &[], "").await.is(204);
-    // By now the edge itself would refuse it; but it was accepted once.
+    // A new request would now be rejected, but this one was accepted earlier.
     let late = start("{}").await;
     assert_eq!(late.is(201), first.json());
     assert_eq!(late.header("idempotency-replayed"), Some("true"));
@@ -259,12 +259,12 @@ async fn answers_a_repeat_as_the_first_time() {
 }
 
 #[tokio::test]
-async fn repeats_refusals_and_every_other_write_alike() {
+async fn replays_errors_and_other_writes() {
     let site = Site::new();
     let key = [("idempotency-key", "put")];
     let first = site.put_yaml("/v1/workflows/chain", &key, CHAIN).await;
     let again = site.put_yaml("/v1/workflows/chain", &key, CHAIN).await;
-    assert_eq!(again.is(201), first.is(201), "created, though it is there by now");
+    assert_eq!(again.is(201), first.is(201), "the replay is still 201 Created");
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
     let delete = async |headers: &[(&str, &str)]| {
         site.send(Method::DELETE, "/v1/workflows/chain", headers, "").await
@@ -282,7 +282,7 @@ async fn repeats_refusals_and_every_other_write_alike() {
 }
 
 #[tokio::test]
-async fn an_answer_that_was_lost_can_be_asked_for_again() {
+async fn retry_recovers_a_lost_response() {
     let site = Site::new();
     site.bare.lose_next(ProposeError::Unknown);
     let headers = [("content-type", "application/yaml"), ("idempotency-key", "k")];
@@ -295,12 +295,12 @@ async fn an_answer_that_was_lost_can_be_asked_for_again() {
 }
 
 #[tokio::test]
-async fn cancels_a_run_once_everything_of_it_is_gone() {
+async fn run_is_cancelled_once_all_its_tasks_stop() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
     let worker = site.bare.worker();
     let first = TaskId::new(run, 0);
-    let tried = site.bare.assign(worker, first);
+    let attempt = site.bare.assign(worker, first);
     let path = format!("/v1/runs/{run}");
     let cancel =
         || async { site.post(&format!("{path}/cancel"), &json!({ "reason": "no" })).await };
@@ -309,7 +309,7 @@ async fn cancels_a_run_once_everything_of_it_is_gone() {
     assert_eq!((&view["state"], &view["stopping"]), (&json!("running"), &json!(true)));
     assert_eq!(view["reason"], "no");
     cancel().await.is(202);
-    site.bare.report(worker, first, tried, Outcome::Stopped);
+    site.bare.report(worker, first, attempt, Outcome::Stopped);
     let view = site.get(&path).await.is(200);
     assert_eq!((&view["state"], &view["stopping"]), (&json!("cancelled"), &json!(false)));
     assert_eq!(view["tasks"]["cancelled"], 2);
@@ -324,7 +324,7 @@ async fn cancels_a_run_once_everything_of_it_is_gone() {
 }
 
 #[tokio::test]
-async fn waits_for_the_end_of_a_run_or_the_time_given() {
+async fn wait_returns_when_the_run_finishes_or_on_timeout() {
     let site = Site::new();
     let run = site.start(ONE).await;
     let path = format!("/v1/runs/{run}/wait");
@@ -378,9 +378,9 @@ async fn a_blocking_query_returns_at_the_next_change() {
     site.get("/v1/workers/999").await.refused(404, "no-such-worker");
 }
 
-/// What the log does not know of it, its leader does.
+/// This status is not in the log. Only the leader knows it.
 #[tokio::test]
-async fn a_worker_that_can_begin_nothing_is_seen_to() {
+async fn worker_that_cannot_start_tasks_is_shown_as_ineligible() {
     let site = Site::new();
     let Holder(worker, _) = site.bare.worker();
     let lease_left = Duration::from_secs(7);
@@ -394,15 +394,15 @@ async fn a_worker_that_can_begin_nothing_is_seen_to() {
 }
 
 #[tokio::test]
-async fn a_worker_is_drained_and_taken_back() {
+async fn worker_is_drained_and_made_eligible_again() {
     let site = Site::new();
     let Holder(worker, _) = site.bare.worker();
     let path = format!("/v1/workers/{}", worker.0);
     let view = site.get(&path).await.is(200);
     assert_eq!((&view["state"], &view["eligible"]), (&json!("live"), &json!(true)));
     let why = json!({ "by": "ann", "reason": "new disk" });
-    let answer = site.post(&format!("{path}/drain"), &why).await.is(200);
-    assert_eq!(answer["id"], json!(worker.0));
+    let response = site.post(&format!("{path}/drain"), &why).await.is(200);
+    assert_eq!(response["id"], json!(worker.0));
     let view = site.get(&path).await.is(200);
     assert_eq!((&view["state"], &view["eligible"]), (&json!("live"), &json!(false)));
     assert_eq!(

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::site::{Answer, ONE, Site};
 
-/// At 9:30 UTC in the first state of a site.
+/// The clock of a new site starts at 09:30 UTC.
 const HOURLY: &str = "\
 name: etl
 timezone: Europe/Paris
@@ -33,7 +33,7 @@ fn locals(page: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_schedule_tells_when_it_comes_and_what_became_of_it() {
+async fn schedule_shows_upcoming_times_and_past_outcomes() {
     let site = site().await;
     let listed = site.get("/v1/schedules").await.is(200);
     assert_eq!(
@@ -69,10 +69,10 @@ async fn a_schedule_tells_when_it_comes_and_what_became_of_it() {
 }
 
 #[tokio::test]
-async fn a_paused_schedule_tells_what_it_would_make_up_for() {
+async fn paused_schedule_shows_its_pending_catch_up() {
     let site = site().await;
-    let words = json!({ "by": "ann", "reason": "lunch" });
-    site.post("/v1/schedules/etl/pause", &words).await.is(200);
+    let attribution = json!({ "by": "ann", "reason": "lunch" });
+    site.post("/v1/schedules/etl/pause", &attribution).await.is(200);
     site.bare.pass(HOUR);
     site.bare.lead();
     let instant = async |at: &str| site.get(&format!("/v1/schedules/etl/instants/{at}")).await;
@@ -92,8 +92,8 @@ async fn a_paused_schedule_tells_what_it_would_make_up_for() {
     let view = site.get("/v1/schedules/etl").await.is(200);
     assert_eq!((&view["state"], &view["skipped"]), (&json!("active"), &json!(1)));
 
-    // Several in a row that came to the same are told together, and nothing between them is one.
-    site.post("/v1/schedules/etl/pause", &words).await.is(200);
+    // Consecutive times with the same outcome are merged. Times between them are not scheduled.
+    site.post("/v1/schedules/etl/pause", &attribution).await.is(200);
     site.bare.pass(DurationMs(3 * HOUR.0));
     site.post("/v1/schedules/etl/resume", &json!({})).await.is(200);
     site.bare.lead();
@@ -102,7 +102,7 @@ async fn a_paused_schedule_tells_what_it_would_make_up_for() {
 }
 
 #[tokio::test]
-async fn who_resumes_a_schedule_is_told_what_begins_then() {
+async fn resuming_starts_the_announced_catch_up_runs() {
     let site = site().await;
     let all = format!("catchup: all\n{HOURLY}");
     site.put_yaml("/v1/workflows/etl", &[], &all).await.is(200);
@@ -110,7 +110,7 @@ async fn who_resumes_a_schedule_is_told_what_begins_then() {
     site.bare.pass(DurationMs(3 * HOUR.0));
     site.bare.lead();
     let view = site.get("/v1/schedules/etl").await.is(200);
-    // It tells of all up to now, and the bare state is in November.
+    // The backlog extends to the real current time, while the test state is in November 2026.
     assert!(view["fired"] == 0 && view["backlog"]["starts"].as_u64() >= Some(3), "{view}");
     site.post("/v1/schedules/etl/resume", &json!({})).await.is(200);
     site.bare.lead();
@@ -118,7 +118,7 @@ async fn who_resumes_a_schedule_is_told_what_begins_then() {
 }
 
 #[tokio::test]
-async fn a_backlog_is_counted_or_says_that_it_is_not() {
+async fn backlog_is_counted_or_marked_as_truncated() {
     let site = site().await;
     let backlog = async |catchup: &str, schedule: &str| {
         let file = format!("{{name: etl, catchup: {catchup}, schedule: {schedule}, run: ls}}");
@@ -126,14 +126,14 @@ async fn a_backlog_is_counted_or_says_that_it_is_not() {
         site.get("/v1/schedules/etl").await.is(200)["backlog"].clone()
     };
     site.post("/v1/schedules/etl/pause", &json!({})).await.is(200);
-    // More than a leader decides at once: the bare state is in November 2026, and this is later.
+    // More than a leader plans at once: the real time is well after the state's November 2026.
     let all = backlog("{mode: all, limit: 1000}", "'0 * * * *'").await;
     assert!(all["starts"].as_u64() > Some(500) && all["more"].is_null(), "{all}");
     assert_eq!(backlog("last", "{every: 10s}").await["more"], true);
 }
 
 #[tokio::test]
-async fn a_schedule_tells_what_it_would_make_up_for_after_an_outage() {
+async fn schedule_previews_catch_up_after_an_outage() {
     let site = site().await;
     let path = "/v1/schedules/etl/backlog?since=2026-11-20T00:30:00Z";
     let missed = &site.get(path).await.is(200)["items"][0];
@@ -148,7 +148,7 @@ async fn a_schedule_tells_what_it_would_make_up_for_after_an_outage() {
 }
 
 #[tokio::test]
-async fn a_calendar_leaves_days_out() {
+async fn calendar_excludes_days() {
     let site = Site::new();
     let json = [("content-type", "application/json")];
     let put = async |days: Value| {
@@ -169,7 +169,7 @@ async fn a_calendar_leaves_days_out() {
     let remove = site.send(Method::DELETE, "/v1/calendars/office", &[], Body::empty()).await;
     remove.refused(409, "setting-in-use");
 
-    // From a Friday morning: that day, no Saturday, no Sunday, and no Monday.
+    // From Friday morning: Friday fires, and Saturday, Sunday and the excluded Monday do not.
     let saturday = site.get("/v1/schedules/w/instants/2026-11-21T12:00").await.is(200);
     assert_eq!(saturday["outcome"], "skipped", "{saturday}");
     let next = site.get("/v1/schedules/w/next?from=2026-11-20T10:00:00Z&count=2").await.is(200);
@@ -184,7 +184,7 @@ async fn a_calendar_leaves_days_out() {
 }
 
 #[tokio::test]
-async fn those_that_come_next_are_first_where_that_is_asked_for() {
+async fn schedules_can_be_ordered_by_next_time() {
     let site = site().await;
     for (name, cron) in [("evening", "0 18 * * *"), ("soon", "45 * * * *")] {
         let text = format!("{{name: {name}, schedule: {cron:?}, tasks: [{{id: a, noop: true}}]}}");
@@ -211,7 +211,7 @@ async fn those_that_come_next_are_first_where_that_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a_document_tells_when_its_schedules_come() {
+async fn validation_lists_upcoming_scheduled_times() {
     let site = Site::new();
     let yaml = [("content-type", "application/yaml")];
     let path = "/v1/workflows/validate";
@@ -221,7 +221,7 @@ async fn a_document_tells_when_its_schedules_come() {
 }
 
 #[tokio::test]
-async fn what_is_no_schedule_is_refused() {
+async fn invalid_schedule_requests_are_rejected() {
     let site = site().await;
     for path in ["/v1/schedules/none", "/v1/schedules/etl:daily/next"] {
         site.get(path).await.refused(404, "no-such-schedule");
@@ -234,7 +234,7 @@ async fn what_is_no_schedule_is_refused() {
     site.get("/v1/schedules/etl/instants/soon").await.refused(400, "bad-path");
 }
 
-/// Waits until a list is no longer as it was.
+/// Waits until a resource differs from the response `seen`.
 async fn next(site: &Site, path: &str, seen: &Answer) -> Value {
     let mut index = seen.header("quorate-index").unwrap().to_owned();
     loop {
@@ -247,7 +247,7 @@ async fn next(site: &Site, path: &str, seen: &Answer) -> Value {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_list_to_change_hears_of_all_that_it_shows() {
+async fn blocking_queries_wake_on_every_visible_change() {
     let site = site().await;
     let schedules = site.get("/v1/schedules").await;
     site.bare.pass(HOUR);
@@ -265,8 +265,8 @@ async fn who_waits_for_a_list_to_change_hears_of_all_that_it_shows() {
         assert_eq!(next(&site, path, &seen).await[size], 2);
     }
 
-    let wish = json!({ "schedule": "etl", "from": "2026-11-20T02:00", "to": "2026-11-20T04:30" });
-    let id = site.post("/v1/backfills", &wish).await.is(201)["id"].clone();
+    let body = json!({ "schedule": "etl", "from": "2026-11-20T02:00", "to": "2026-11-20T04:30" });
+    let id = site.post("/v1/backfills", &body).await.is(201)["id"].clone();
     for path in ["/v1/backfills".to_owned(), format!("/v1/backfills/{id}")] {
         let backfills = site.get(&path).await;
         site.bare.lead();
@@ -280,19 +280,19 @@ async fn who_waits_for_a_list_to_change_hears_of_all_that_it_shows() {
 }
 
 #[tokio::test]
-async fn a_backfill_runs_for_the_instants_of_a_span() {
+async fn backfill_runs_each_scheduled_time_in_a_range() {
     let site = site().await;
-    let mut wish = json!({
+    let mut body = json!({
         "schedule": "etl", "from": "2026-11-20T02:00", "to": "2026-11-20T04:30",
         "params": { "region": "asia" }, "order": "descending", "by": "ann",
     });
-    let planned = site.post("/v1/backfills?dry_run=true", &wish).await.is(200);
+    let planned = site.post("/v1/backfills?dry_run=true", &body).await.is(200);
     let hours =
         ["2026-11-20T04:00:00+01:00", "2026-11-20T03:00:00+01:00", "2026-11-20T02:00:00+01:00"];
     assert_eq!(locals(&planned), hours);
     assert_eq!(site.get("/v1/backfills").await.is(200)["items"], json!([]));
 
-    let id = site.post("/v1/backfills", &wish).await.is(201)["id"].as_u64().unwrap();
+    let id = site.post("/v1/backfills", &body).await.is(201)["id"].as_u64().unwrap();
     let path = format!("/v1/backfills/{id}");
     site.post(&format!("{path}/pause"), &json!({})).await.is(200);
     site.bare.lead();
@@ -307,7 +307,7 @@ async fn a_backfill_runs_for_the_instants_of_a_span() {
     let runs = site.get("/v1/runs?workflow=etl").await.is(200);
     let run = &runs["items"][0];
     assert_eq!((&run["trigger"], &run["schedule"]), (&json!("backfill"), &json!("etl")));
-    // The schedule itself was not there yet.
+    // The schedule did not exist yet at that time.
     let instant = site.get("/v1/schedules/etl/instants/2026-11-20T04:00").await.is(200);
     let made = &instant["backfills"][0];
     assert_eq!((&instant["outcome"], &made["run"]), (&json!("backfilled"), &run["id"]));
@@ -317,12 +317,12 @@ async fn a_backfill_runs_for_the_instants_of_a_span() {
     for (name, text) in [("late", text.replace("etl", "report")), ("report", text.to_owned())] {
         site.put_yaml(&format!("/v1/workflows/{name}"), &[], &text).await.is(201);
     }
-    wish["dependents"] = json!(true);
-    let planned = site.post("/v1/backfills?dry_run=true", &wish).await.is(200);
+    body["dependents"] = json!(true);
+    let planned = site.post("/v1/backfills?dry_run=true", &body).await.is(200);
     let schedules: Vec<_> =
         planned["items"].as_array().unwrap().iter().map(|one| &one["schedule"]).collect();
     assert_eq!(schedules, ["etl", "etl", "etl", "report", "late"]);
-    // What came between one instant that is named and its next.
+    // Dependents run for the period from each selected time to the next scheduled time.
     let named = ["2026-11-20T03:00", "2026-11-20T04:00"];
     let list = json!({ "schedule": "etl", "instants": named, "dependents": true });
     let planned = site.post("/v1/backfills?dry_run=true", &list).await.is(200);
@@ -330,10 +330,10 @@ async fn a_backfill_runs_for_the_instants_of_a_span() {
         planned["items"].as_array().unwrap().iter().map(|one| &one["schedule"]).collect();
     assert_eq!(schedules, ["etl", "etl", "report", "late"]);
 
-    wish["params"]["regoin"] = json!("eu");
-    site.post("/v1/backfills", &wish).await.refused(422, "validation");
-    wish = json!({ "schedule": "etl", "from": "2020-01-01", "to": "2020-01-02" });
-    site.post("/v1/backfills", &wish).await.refused(404, "no-such-instant");
+    body["params"]["regoin"] = json!("eu");
+    site.post("/v1/backfills", &body).await.refused(422, "validation");
+    body = json!({ "schedule": "etl", "from": "2020-01-01", "to": "2020-01-02" });
+    site.post("/v1/backfills", &body).await.refused(404, "no-such-instant");
     site.post("/v1/backfills", &json!({ "failed_of": id })).await.refused(404, "no-such-instant");
     site.post("/v1/backfills", &json!({ "failed_of": 99 })).await.refused(404, "no-such-backfill");
 }

@@ -1,4 +1,4 @@
-//! Variables, environments and secrets: set, read, depended on, deleted.
+//! Variables, environments and secrets: reads, conditional writes and deletion.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -13,7 +13,7 @@ pub(crate) async fn put(site: &Site, path: &str, headers: &[(&str, &str)], body:
 }
 
 #[tokio::test]
-async fn a_variable_has_versions_that_writes_can_depend_on() {
+async fn variable_versions_support_conditional_writes() {
     let site = Site::new();
     let path = "/v1/variables/zone";
     let zone = |text: &str| json!({ "value": text });
@@ -38,7 +38,7 @@ async fn a_variable_has_versions_that_writes_can_depend_on() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_used_is_refused_when_it_is_set() {
+async fn invalid_settings_are_rejected() {
     let site = Site::new();
     for (path, body, word) in [
         ("/v1/variables/a-b", json!({"value": 1}), "letters, digits and '_'"),
@@ -53,7 +53,7 @@ async fn what_cannot_be_used_is_refused_when_it_is_set() {
 }
 
 #[tokio::test]
-async fn a_secret_goes_in_and_never_out() {
+async fn secret_values_are_never_returned() {
     let site = Site::new();
     let path = "/v1/secrets/TOKEN";
     let body = |text: &str| json!({ "value": text });
@@ -61,7 +61,7 @@ async fn a_secret_goes_in_and_never_out() {
     assert!(refused["detail"].as_str().unwrap().contains("make one"), "{refused}");
     site.bare.has_secret_key(KeyId(1));
     put(&site, path, &[("idempotency-key", "k")], body("hunter2")).await.is(201);
-    // What names the request in the log says nothing of the value, so that nobody can try any.
+    // The idempotency hash in the log excludes the value, so that it cannot be brute-forced.
     let again = put(&site, path, &[("idempotency-key", "k")], body("hunter3")).await;
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
     let found = site.get(path).await;
@@ -74,7 +74,7 @@ async fn a_secret_goes_in_and_never_out() {
         put(&site, path, &[], body(text)).await.is(200);
     }
 
-    // A node with another key cannot add to what it could not open; it can once all have changed.
+    // A node with a different key cannot add secrets until the key has been rotated.
     site.bare.has_secret_key(KeyId(2));
     let cluster = site.get("/v1/cluster").await.is(200);
     assert_eq!(cluster["secret_key"], json!({"id": "0000000000000001", "held": false}));
@@ -85,7 +85,7 @@ async fn a_secret_goes_in_and_never_out() {
 }
 
 #[tokio::test]
-async fn lists_go_by_name_and_page_by_page() {
+async fn lists_are_sorted_by_name_and_paginated() {
     let site = Site::new();
     for name in ["c", "a", "b"] {
         put(&site, &format!("/v1/environments/{name}"), &[], json!({"env": {"A": name}}))

@@ -1,4 +1,4 @@
-//! A router over a bare backend, asked without a network.
+//! Test harness: calls the router in-process, over an in-memory backend.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use tower::ServiceExt;
 use crate::bare::Bare;
 use crate::openapi;
 
-/// How long anything in a test may take that does not wait on purpose.
+/// Timeout for every test step that does not wait on purpose.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
-/// Two tasks, one after the other; the run's output is the second's.
+/// Two sequential tasks. The run's output comes from the second.
 pub(crate) const CHAIN: &str = "\
 name: chain
 labels: {team: data}
@@ -41,7 +41,7 @@ pub(crate) struct Site {
     pub(crate) router: Router,
 }
 
-/// An answer, read to its end.
+/// A fully read response.
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
@@ -57,7 +57,7 @@ impl Answer {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
 
-    /// A problem with this code; returns it.
+    /// Asserts that this is a problem with the given status and code, and returns it.
     #[track_caller]
     pub(crate) fn refused(&self, status: u16, code: &str) -> Value {
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{}", self.text);
@@ -83,14 +83,14 @@ impl Site {
         Self::behind(Gate::Open)
     }
 
-    /// Lets in whom the gate does.
+    /// Creates a site with the given authentication mode.
     pub(crate) fn behind(gate: Gate) -> Self {
         let bare = Arc::new(Bare::new());
         let router = quorate_api::router(Arc::clone(&bare) as _, gate);
         Self { bare, router }
     }
 
-    /// Answers on loopback as well, for as long as the test takes.
+    /// Also serves the router on a loopback port until the test ends.
     pub(crate) async fn listen(&self) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -115,7 +115,7 @@ impl Site {
         answer
     }
 
-    /// Sends a request whose answer may have no end.
+    /// Sends a request and leaves the body unread, because it may be endless.
     pub(crate) async fn open(
         &self,
         method: Method,
@@ -128,8 +128,8 @@ impl Site {
             request = request.header(*name, *value);
         }
         let request = request.body(body.into()).unwrap();
-        let answer = tokio::time::timeout(SOON, self.router.clone().oneshot(request)).await;
-        answer.unwrap().unwrap()
+        let response = tokio::time::timeout(SOON, self.router.clone().oneshot(request)).await;
+        response.unwrap().unwrap()
     }
 
     pub(crate) async fn get(&self, path: &str) -> Answer {
@@ -152,13 +152,13 @@ impl Site {
         self.send(Method::PUT, path, &all, text.to_owned()).await
     }
 
-    /// Starts a run of a document.
+    /// Starts a run of an inline workflow.
     pub(crate) async fn start(&self, source: &str) -> RunId {
         let started = self.post("/v1/runs", &json!({ "workflow": source })).await.is(201);
         started["id"].as_str().unwrap().parse().unwrap()
     }
 
-    /// Starts a run of one task and lets it succeed; it is live still.
+    /// Runs a single-task workflow to success. The run stays in the live state.
     pub(crate) async fn finish(&self, source: &str) -> RunId {
         let run = self.start(source).await;
         let worker = self.bare.worker();
@@ -174,7 +174,7 @@ impl Site {
     }
 }
 
-/// An answer that may have no end.
+/// A streaming response.
 pub(crate) struct Stream {
     pub(crate) headers: HeaderMap,
     body: BodyDataStream,
@@ -182,7 +182,7 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// Reads until `end` came; returns what came up to there, and no more.
+    /// Reads up to and including `end`, and returns that text.
     pub(crate) async fn until(&mut self, end: &str) -> String {
         loop {
             if let Some(at) = self.read.find(end) {
@@ -191,7 +191,8 @@ impl Stream {
             }
             let next = tokio::time::timeout(SOON, self.body.next()).await;
             let next = next.unwrap_or_else(|_| panic!("no {end:?} after {:?}", self.read));
-            let next = next.unwrap_or_else(|| panic!("the end, no {end:?}: {:?}", self.read));
+            let next =
+                next.unwrap_or_else(|| panic!("stream ended before {end:?}: {:?}", self.read));
             self.read.push_str(std::str::from_utf8(&next.unwrap()).unwrap());
         }
     }

@@ -1,4 +1,4 @@
-//! Requests that say that something happened.
+//! Webhook and file triggers.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -19,7 +19,7 @@ run: echo
 
 const PATH: &str = "/v1/workflows/orders/triggers/main";
 
-/// `KOOH`, which signs all for whoever knows HOOK: in base64 and in hexadecimal digits.
+/// The fake signature for the secret `HOOK` (its reversed name, `KOOH`), in base64 and in hex.
 const SIGNED: &str = "v1,eA== v1,S09PSA==";
 pub(crate) const SIGNED_HUB: &str = "sha256=4b4f4f48";
 
@@ -48,10 +48,10 @@ async fn each_event_starts_one_run() {
     assert_eq!((&run["params"]["id"], &run["trigger"]), (&json!(7), &json!("event")), "{run}");
 
     let audit = site.get("/v1/audit").await.is(200);
-    let deed = &audit["items"][0];
-    assert_eq!((&deed["verb"], &deed["who"]), (&json!("start"), &json!("HOOK")), "{audit}");
+    let record = &audit["items"][0];
+    assert_eq!((&record["verb"], &record["who"]), (&json!("start"), &json!("HOOK")), "{audit}");
 
-    // The same event, sent again a moment later, is signed anew.
+    // A redelivery of the same event has a new timestamp and signature.
     let later = (seconds() + 1).to_string();
     let headers =
         [("webhook-id", "e1"), ("webhook-timestamp", &later), ("webhook-signature", SIGNED)];
@@ -70,7 +70,7 @@ async fn each_event_starts_one_run() {
 }
 
 #[tokio::test]
-async fn what_is_not_signed_starts_nothing() {
+async fn unsigned_request_starts_nothing() {
     let site = site().await;
     let now = seconds().to_string();
     let (old, early) = ((seconds() - 400).to_string(), (seconds() + 400).to_string());
@@ -86,18 +86,18 @@ async fn what_is_not_signed_starts_nothing() {
     send(&site, &[("x-hub-signature-256", "4b4f4f48")], body).await.refused(400, "bad-header");
     let signed = [("x-hub-signature-256", SIGNED_HUB)];
     send(&site, &signed, "{\"id\": \"seven\"}").await.refused(422, "validation");
-    // What was signed with a time, sent again as if it had none.
+    // A captured timestamped message must not be replayable under the scheme without timestamps.
     let recorded = format!("e.{old}.{body}");
     send(&site, &signed, &recorded).await.refused(401, "bad-signature");
     for path in ["/v1/workflows/orders/triggers/after", "/v1/workflows/none/triggers/main"] {
-        let answer = site.send(Method::POST, path, &signed, body.to_owned()).await;
-        answer.refused(404, "no-such-trigger");
+        let response = site.send(Method::POST, path, &signed, body.to_owned()).await;
+        response.refused(404, "no-such-trigger");
     }
     assert_eq!(site.bare.live_runs(), 0);
 }
 
 #[tokio::test]
-async fn what_may_not_begin_now_begins_when_it_is_sent_again() {
+async fn skipped_event_starts_a_run_when_redelivered() {
     let site = Site::new();
     let one = format!("concurrency: {{limit: 1, on_conflict: skip}}\n{ORDERS}");
     site.put_yaml("/v1/workflows/orders", &[], &one).await.is(201);
@@ -110,13 +110,13 @@ async fn what_may_not_begin_now_begins_when_it_is_sent_again() {
     site.post(&cancel, &json!({})).await.is(202);
     let second = send(&site, &hub, "{\"id\": 2}").await.is(201);
     assert_eq!(send(&site, &hub, "{\"id\": 2}").await.is(201)["id"], second["id"]);
-    // Those of today, the one that ended and the one that goes.
+    // The cancelled run and the active one.
     assert_eq!(site.bare.live_runs(), 2);
 }
 
-/// Or each file in another folder, however old, would start a run.
+/// Otherwise every existing file under the new path, however old, would start a run.
 #[tokio::test]
-async fn a_trigger_that_looks_elsewhere_starts_nothing_for_what_was_there_before() {
+async fn changing_the_path_of_a_file_trigger_ignores_older_files() {
     let site = Site::new();
     let mut seen = Vec::new();
     for (path, poll) in [("/in/*.csv", "30s"), ("/in/*.csv", "10s"), ("/in/*", "10s")] {
@@ -130,9 +130,9 @@ async fn a_trigger_that_looks_elsewhere_starts_nothing_for_what_was_there_before
     assert!(seen[0].is_string() && seen[0] == seen[1] && seen[1] != seen[2], "{seen:?}");
 }
 
-/// Whoever has recorded a request that has no time in it can send it at any time.
+/// A captured request without a timestamp can be replayed at any time.
 #[tokio::test]
-async fn an_event_of_days_ago_is_known_again() {
+async fn event_replayed_after_days_is_rejected() {
     let site = site().await;
     let hub = [("x-hub-signature-256", SIGNED_HUB)];
     send(&site, &hub, "{\"id\": 1}").await.is(201);

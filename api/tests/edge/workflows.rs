@@ -1,4 +1,4 @@
-//! Workflows: put, read, depended on, deleted.
+//! Workflows: storing, reading, conditional writes and deletion.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -18,14 +18,14 @@ tasks:
 #[tokio::test]
 async fn editors_get_the_schema_of_a_workflow_file() {
     let site = Site::new();
-    let answer = site.get("/v1/schema/workflow.json").await;
-    assert_eq!(answer.header("content-type"), Some("application/schema+json"));
-    let schema = answer.is(200);
+    let response = site.get("/v1/schema/workflow.json").await;
+    assert_eq!(response.header("content-type"), Some("application/schema+json"));
+    let schema = response.is(200);
     assert_eq!(schema, serde_json::from_str::<serde_json::Value>(JSON_SCHEMA).unwrap());
 }
 
 #[tokio::test]
-async fn puts_a_workflow_and_knows_when_nothing_changed() {
+async fn storing_an_unchanged_workflow_keeps_its_version() {
     let site = Site::new();
     let first = site.put_yaml("/v1/workflows/chain", &[], CHAIN).await;
     assert_eq!(first.is(201), json!({ "name": "chain", "version": 1, "changed": true }));
@@ -57,7 +57,7 @@ async fn puts_a_workflow_and_knows_when_nothing_changed() {
 }
 
 #[tokio::test]
-async fn an_earlier_version_comes_back_as_a_new_one() {
+async fn restoring_a_version_creates_a_new_one() {
     let site = Site::new();
     let path = "/v1/workflows/chain";
     site.put_yaml(path, &[], CHAIN).await.is(201);
@@ -73,7 +73,7 @@ async fn an_earlier_version_comes_back_as_a_new_one() {
 }
 
 #[tokio::test]
-async fn draws_the_tasks_of_a_workflow() {
+async fn renders_the_workflow_graph() {
     let site = Site::new();
     site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(201);
     let picture = site.get("/v1/workflows/chain/graph").await;
@@ -101,7 +101,7 @@ async fn creates_a_workflow_once() {
 }
 
 #[tokio::test]
-async fn writes_only_where_the_version_is_the_one_expected() {
+async fn conditional_writes_require_the_expected_version() {
     let site = Site::new();
     let path = "/v1/workflows/chain";
     let other = CHAIN.replace("echo 2", "echo 3");
@@ -120,7 +120,7 @@ async fn writes_only_where_the_version_is_the_one_expected() {
     let same = site.send(Method::GET, path, &[("if-none-match", &tag)], Body::empty()).await;
     assert_eq!(same.status, 304);
     assert!(same.text.is_empty());
-    // It looks different then, though its version is the same.
+    // Pausing changes the entity tag, although the version stays the same.
     site.post(&format!("{path}/pause"), &json!({})).await.is(200);
     let paused = site.send(Method::GET, path, &[("if-none-match", &tag)], Body::empty()).await;
     let tag = paused.header("etag").unwrap().to_owned();
@@ -136,7 +136,7 @@ async fn writes_only_where_the_version_is_the_one_expected() {
 }
 
 #[tokio::test]
-async fn points_at_every_fault_of_a_document() {
+async fn reports_every_error_with_its_position() {
     let site = Site::new();
     let problem = site.put_yaml("/v1/workflows/round", &[], CYCLE).await.refused(422, "validation");
     let faults = problem["errors"].as_array().unwrap();
@@ -150,7 +150,7 @@ async fn points_at_every_fault_of_a_document() {
     let problem = site.put_yaml("/v1/workflows/x", &[], broken).await.refused(400, "syntax");
     assert!(problem["errors"][0]["line"].is_u64(), "{problem}");
 
-    // The same document is no bad request where it was sent to hear what is wrong with it.
+    // The validate route returns 200 for the same invalid file.
     let yaml = [("content-type", "application/yaml")];
     let validity = site.send(Method::POST, "/v1/workflows/validate", &yaml, CYCLE).await.is(200);
     assert_eq!(validity["valid"], false);
@@ -173,7 +173,7 @@ async fn lists_workflows_by_name_a_page_at_a_time() {
         let items = page["items"].as_array().unwrap();
         assert!(items.len() <= 2);
         names.extend(items.iter().map(|item| item["name"].as_str().unwrap().to_owned()));
-        // What comes in before the page does not shift it.
+        // A workflow added before the cursor does not shift the next page.
         site.put_yaml("/v1/workflows/aa", &[], &ONE.replace("one", "aa")).await;
         match page["next_page_token"].as_str() {
             Some(token) => path = format!("/v1/workflows?limit=2&page_token={token}"),
