@@ -1,4 +1,4 @@
-//! The cluster under simulation: its hosts, what is done to them, and what is looked at.
+//! The simulated cluster: its hosts, and the operations that crash and restart them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,30 +18,29 @@ use crate::seeds::Seeds;
 use crate::worker::keeper::simulated::Keepers;
 use crate::worker::{Profile, Worker, WorkerOptions};
 
-/// How often the hosts take turns, and how fine the network's time is, in milliseconds. Each host's
-/// own timers are exact within it. Most of what a seed takes is turns in which nobody has anything to
-/// do, so not all are fine.
+/// Possible tick lengths in milliseconds. A tick sets how often hosts are scheduled and the
+/// network's time resolution; each host's own timers are exact within it. Idle ticks dominate the
+/// run time, so only some seeds use short ones.
 const TICK_MS: [u64; 4] = [2, 5, 5, 10];
 
-/// How long a message takes on a good network.
+/// The latency range of a healthy network.
 pub(super) const LATENCY_MS: [u64; 2] = [1, 5];
 
-/// Segments under way on one connection; more would be a fault of the simulator.
+/// The limit on segments in flight per connection. Exceeding it indicates a simulator bug.
 const SEGMENTS_MAX: usize = 1 << 20;
 
-/// How much of a second a clock may gain or lose for what is promised to hold, in millionths:
-/// half of what a leader allows each side.
+/// The clock drift under which the guarantees must hold, in ppm: half of what the leader allows.
 const DRIFT_ALLOWED_PPM: u64 = 5_000;
 
-/// How much the clock of a worker may be off that is to be found out, in millionths. For as long
-/// the margin for what a kill takes makes up for it: here it takes no time.
+/// The largest drift of a faulty worker clock, in ppm. Until the leader detects it, the kill margin
+/// covers the error, because simulated kills are instantaneous.
 const DRIFT_PPM_MAX: u64 = 50_000;
 
-/// How long a worker that leaves lets its tasks run on.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a draining worker lets its tasks run.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a worker looks whether it is to leave.
-const LEAVES_EVERY: Duration = Duration::from_millis(50);
+/// How often a worker checks for a shutdown request.
+const SHUTDOWN_POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// The cluster, and the network between its hosts.
 pub(super) struct Cluster {
@@ -55,25 +54,25 @@ pub(super) struct Cluster {
     pub(super) keepers: Keepers,
 }
 
-/// Workers that are to stop in good order, and give their leases back. Clones share it.
+/// Workers that were asked to shut down gracefully and release their leases. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Departures(Arc<Mutex<BTreeSet<String>>>);
 
 impl Departures {
-    /// Has a worker leave soon, if it runs.
+    /// Asks a worker to shut down soon, if it is running.
     pub(super) fn ask(&self, worker: &str) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(worker.to_owned());
     }
 
-    /// Whether it was asked to; no longer from now on, if it is `over`.
-    fn is_asked(&self, worker: &str, over: bool) -> bool {
+    /// Returns whether a shutdown was requested. Also removes the request if `clear` is set.
+    fn is_asked(&self, worker: &str, clear: bool) -> bool {
         let mut asked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if over { asked.remove(worker) } else { asked.contains(worker) }
+        if clear { asked.remove(worker) } else { asked.contains(worker) }
     }
 }
 
 impl Cluster {
-    /// Sets up as many hosts as chance has it.
+    /// Sets up a random number of servers and workers.
     pub(super) fn new(seed: u64, machines: Machines, dice: &mut Dice) -> Self {
         let master_names: Vec<String> =
             (1..=dice.pick(&[1, 3, 3, 3, 5])).map(|n| format!("m{n}")).collect();
@@ -111,13 +110,13 @@ impl Cluster {
         let seeds: Vec<String> =
             masters.names.iter().map(|name| format!("{name}:{PORT}")).collect();
         for (number, name) in worker_names.iter().enumerate() {
-            let is_off = number > 0 && dice.percent(20);
-            let most = if is_off { DRIFT_PPM_MAX } else { DRIFT_ALLOWED_PPM };
-            let ppm = i64::try_from(dice.within(0..=2 * most)).expect("it is small");
-            machines.add(name, ppm - i64::try_from(most).expect("it is small"));
+            let is_faulty = number > 0 && dice.percent(20);
+            let drift_max = if is_faulty { DRIFT_PPM_MAX } else { DRIFT_ALLOWED_PPM };
+            let ppm = i64::try_from(dice.within(0..=2 * drift_max)).expect("the value fits");
+            machines.add(name, ppm - i64::try_from(drift_max).expect("the value fits"));
             let worker = Host {
                 name: name.clone(),
-                slots: u32::try_from(dice.within(2..=6)).expect("it is small"),
+                slots: u32::try_from(dice.within(2..=6)).expect("the value fits"),
                 seeds: seeds.clone(),
                 departures: departures.clone(),
             };
@@ -129,12 +128,12 @@ impl Cluster {
         Self { sim, machines, masters, processes, oracle, worker_names, departures, keepers }
     }
 
-    /// Every host.
+    /// Returns the names of all hosts.
     pub(super) fn hosts(&self) -> Vec<String> {
         self.masters.names.iter().chain(&self.worker_names).cloned().collect()
     }
 
-    /// Lets a tick pass, on all hosts and in all kernels.
+    /// Advances all hosts and their kernels by one tick.
     pub(super) fn step(&mut self) {
         self.machines.set_elapsed(self.sim.elapsed());
         if let Err(error) = self.sim.step() {
@@ -144,7 +143,7 @@ impl Cluster {
         self.keepers.step(self.sim.elapsed(), |host| self.machines.boottime(host));
     }
 
-    /// Stops a host as if its plug had been pulled, or only its process killed.
+    /// Kills a host's process. With `power`, also simulates a power failure.
     pub(super) fn crash(&mut self, host: &str, power: bool) {
         tracing::info!(host, power, "crash");
         self.masters.forget(host);
@@ -156,13 +155,13 @@ impl Cluster {
         }
     }
 
-    /// Kills keepers of a worker, and with them all that they hold.
+    /// Kills the selected keepers of a worker, along with their tasks.
     pub(super) fn kill_keepers(&mut self, host: &str, which: &[bool]) {
         tracing::info!(host, ?which, "a keeper is killed");
         self.keepers.kill(host, which);
     }
 
-    /// Puts empty disks into the machine of a node that was removed, and has it join anew.
+    /// Wipes the disks of a removed node and restarts it, so that it joins as a new node.
     pub(super) fn replace(&mut self, host: &str) {
         self.crash(host, false);
         self.machines.replace_disks(host);
@@ -175,8 +174,8 @@ impl Cluster {
         self.start(host);
     }
 
-    /// Stops the hosts that run though their disk is broken: their nodes may be on the way
-    /// down, and it would be too late to start them when they are.
+    /// Stops hosts whose disk has failed. Their nodes may be about to exit, and nothing would
+    /// restart them afterwards.
     pub(super) fn stop_what_fails(&mut self) {
         for host in self.hosts() {
             if self.machines.disks(&host).iter().any(SimDisk::is_broken) {
@@ -185,14 +184,14 @@ impl Cluster {
         }
     }
 
-    /// Starts a host that was stopped, or that has stopped by itself.
+    /// Starts a host that was stopped or has exited.
     pub(super) fn start(&mut self, host: &str) {
         if self.departures.is_asked(host, true) && self.sim.is_host_running(host) {
-            // It would be gone when nobody starts it any more.
+            // It is about to exit, and nothing would restart it afterwards.
             self.crash(host, false);
         }
         if self.sim.is_host_running(host) {
-            // What was to break has not yet.
+            // Cancel any disk failure that has not happened yet.
             return self.machines.disks(host).iter().for_each(SimDisk::repair);
         }
         tracing::info!(host, "start");
@@ -203,7 +202,7 @@ impl Cluster {
     }
 }
 
-/// The software of a worker's host.
+/// The process that runs on a worker host.
 #[derive(Clone, Debug)]
 struct Host {
     name: String,
@@ -214,15 +213,15 @@ struct Host {
 
 impl Host {
     async fn run(self) -> turmoil::Result {
-        let name = self.name.parse().expect("this is a name");
+        let name = self.name.parse().expect("the name is valid");
         let (labels, resources) = (BTreeMap::new(), Resources::default());
         let profile = Profile { name, labels, slots: self.slots, resources };
         let seeds = Arc::new(Seeds::new(self.seeds, ClusterId::NONE.into()));
         let worker = Worker::start(WorkerOptions::new(self.name.clone(), profile, seeds))?;
         while !self.departures.is_asked(&self.name, false) {
-            tokio::time::sleep(LEAVES_EVERY).await;
+            tokio::time::sleep(SHUTDOWN_POLL_EVERY).await;
         }
-        worker.stop(PATIENCE).await;
+        worker.stop(DRAIN_TIMEOUT).await;
         self.departures.is_asked(&self.name, true);
         Ok(())
     }

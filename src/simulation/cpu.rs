@@ -1,7 +1,7 @@
-//! The processor of a machine, which can be taken from its process: SIGSTOP, a quota, swapping.
+//! Simulates process pauses, as caused by SIGSTOP, CPU quotas or swapping.
 //!
-//! Clocks go on meanwhile, and what is sent to the process waits for it. When it goes on it finds
-//! all timers due and all messages there at once, in any order.
+//! Clocks keep running during a pause, and incoming messages queue up. When the process resumes,
+//! all its timers and messages are ready at once, in random order.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -10,26 +10,26 @@ use quorate_raft::machine::Turns;
 
 use super::dice::Dice;
 
-/// A processor. Clones are the same one.
+/// A simulated CPU. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cpu(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Steps of tasks until the process stands still.
+    /// The number of task polls left before the process pauses.
     stops_in: Option<u64>,
-    /// Tasks that have had something to do since.
+    /// Tasks that became runnable during the pause.
     waiting: Vec<Waker>,
 }
 
 impl Cpu {
-    /// Stops the process after so many steps of its tasks: between a sync and its answer, a check
-    /// and what was checked for, or wherever else that is.
+    /// Pauses the process after `steps` task polls. The pause can land anywhere, such as between a
+    /// sync and its acknowledgement, or between a check and the action that it guards.
     pub(super) fn stop_after(&self, steps: u64) {
         self.lock().stops_in.get_or_insert(steps);
     }
 
-    /// Lets the process go on.
+    /// Resumes the process.
     pub(super) fn resume(&self, dice: &mut Dice) {
         let mut inner = self.lock();
         inner.stops_in = None;
@@ -39,7 +39,7 @@ impl Cpu {
         }
     }
 
-    /// The turns of a new task.
+    /// Returns the gate that a new task passes before each poll.
     pub(super) fn turns(&self) -> Turns {
         let cpu = self.clone();
         Box::new(move |context| cpu.poll_turn(context))
@@ -51,7 +51,7 @@ impl Cpu {
             None => {}
             Some(0) => {
                 if inner.waiting.is_empty() {
-                    tracing::info!("the process stands still");
+                    tracing::info!("the process is paused");
                 }
                 inner.waiting.push(context.waker().clone());
                 return Poll::Pending;

@@ -1,4 +1,4 @@
-//! What becomes of the data of a node while it is down. It is repaired or refused, never believed.
+//! Corrupts a stopped node's data. The node must repair the data or refuse to start.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use super::dice::Dice;
 use super::disk::{Image, SimDisk};
 
-/// What a node finds at its next start.
+/// The corruption that a node finds at its next start.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Damage {
-    /// A bit of the log is flipped, which has the votes, too.
+    /// A bit flip in the log, which also stores the votes.
     LogBit,
-    /// One of the newest snapshot.
+    /// A bit flip in the newest snapshot.
     SnapshotBit,
     IdentityBit,
     LogWiped,
-    /// The log is a copy from before the last start.
+    /// The log is replaced by a copy from before the last start.
     LogRolledBack,
 }
 
@@ -23,13 +23,14 @@ impl Damage {
     pub(super) const ALL: [Self; 5] =
         [Self::LogBit, Self::SnapshotBit, Self::IdentityBit, Self::LogWiped, Self::LogRolledBack];
 
-    /// Whether a node may start with it: a bit may lie between two records, and a snapshot can be
-    /// made again.
+    /// Returns whether a node may start with this corruption. A flipped bit may lie between two
+    /// records, and a snapshot can be rebuilt.
     pub(super) fn is_bearable(self) -> bool {
         matches!(self, Self::LogBit | Self::SnapshotBit)
     }
 
-    /// Does it to the node in `dir`, whose `log` was `old` once. `None` if it has no such thing yet.
+    /// Corrupts the node in `dir`. `old` is an earlier image of its `log`. Returns `None` if the
+    /// targeted data does not exist yet.
     pub(super) fn inflict(
         self,
         dir: &Path,
@@ -47,7 +48,7 @@ impl Damage {
     }
 }
 
-/// Takes a damage back when it is dropped, so also where the node is killed as it starts.
+/// Undoes a corruption on drop, which also covers a node that is killed during startup.
 pub(super) struct Remedy(Option<Box<dyn FnOnce()>>);
 
 impl Remedy {
@@ -55,7 +56,7 @@ impl Remedy {
         Self(Some(Box::new(undo)))
     }
 
-    /// Leaves the damage as it is.
+    /// Leaves the corruption in place.
     pub(super) fn withhold(mut self) {
         self.0 = None;
     }
@@ -75,15 +76,15 @@ fn newest_snapshot(dir: &Path) -> Option<PathBuf> {
 }
 
 fn flip(file: PathBuf, dice: &mut Dice) -> Remedy {
-    let whole = fs::read(&file).expect("the file is there");
-    let mut flipped = whole.clone();
-    flipped[dice.index(whole.len())] ^= 1 << dice.index(8);
-    fs::write(&file, flipped).expect("it can be written");
-    Remedy::new(move || fs::write(file, whole).expect("it can be written"))
+    let original = fs::read(&file).expect("the file is there");
+    let mut flipped = original.clone();
+    flipped[dice.index(original.len())] ^= 1 << dice.index(8);
+    fs::write(&file, flipped).expect("the file is writable");
+    Remedy::new(move || fs::write(file, original).expect("the file is writable"))
 }
 
 fn swap(log: SimDisk, other: Image) -> Remedy {
-    let whole = log.image();
+    let original = log.image();
     log.restore(other);
-    Remedy::new(move || log.restore(whole))
+    Remedy::new(move || log.restore(original))
 }

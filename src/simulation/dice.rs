@@ -1,9 +1,9 @@
-//! Chance that can be had again: the same seed rolls the same.
+//! A deterministic pseudo-random number generator.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// SplitMix64: small, good enough, and not a dependency.
+/// SplitMix64, which is good enough here and needs no dependency.
 #[derive(Clone, Debug)]
 pub(super) struct Dice(u64);
 
@@ -20,17 +20,17 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// A number from the range.
+    /// Returns a number in the range.
     pub(super) fn within(&mut self, range: RangeInclusive<u64>) -> u64 {
         range.start() + self.roll() % (range.end() - range.start() + 1)
     }
 
-    /// So many milliseconds.
+    /// Returns a duration in the range, which is given in milliseconds.
     pub(super) fn ms(&mut self, range: RangeInclusive<u64>) -> Duration {
         Duration::from_millis(self.within(range))
     }
 
-    /// An index into something of `length`, which is not 0.
+    /// Returns an index below `length`, which must not be 0.
     pub(super) fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.roll() % length as u64).expect("an index is below a length")
     }
@@ -43,7 +43,7 @@ impl Dice {
         from[self.index(from.len())]
     }
 
-    /// Some of these, each as likely as not.
+    /// Returns a random subset, including each element with a probability of 50%.
     pub(super) fn some<T: Copy>(&mut self, from: &[T]) -> Vec<T> {
         from.iter().copied().filter(|_| self.percent(50)).collect()
     }

@@ -1,4 +1,4 @@
-//! A disk in memory that loses at a power cut what was not synced, as real ones do.
+//! An in-memory disk that, like a real one, can lose unsynced writes on power failure.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,16 +10,16 @@ use quorate_raft::wal::disk::{Disk, DiskFile};
 
 use super::dice::Dice;
 
-/// What a real disk writes as one, made small so that small frames are torn.
+/// The unit of atomic writes. It is small so that even small frames get torn.
 const SECTOR_BYTES: usize = 64;
 
 /// How long a sync takes, in microseconds.
 const SYNC_US: std::ops::RangeInclusive<u64> = 100..=3_000;
 
-/// The error of the operating system for a disk that is broken.
+/// The OS error code of a failed disk.
 const EIO: i32 = 5;
 
-/// A disk. Clones are the same one.
+/// A simulated disk. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct SimDisk(Arc<Mutex<Inner>>);
 
@@ -27,22 +27,22 @@ pub(super) struct SimDisk(Arc<Mutex<Inner>>);
 struct Inner {
     dice: Dice,
     files: BTreeMap<String, Arc<Mutex<Bytes>>>,
-    /// What a power cut may undo, in order: names, and the file that had each before, if any.
+    /// Unsynced directory changes, in order: each name with the file that it referred to before.
     unsynced: Vec<(String, Option<Arc<Mutex<Bytes>>>)>,
     /// Added to every sync.
     slowness: Duration,
-    /// Syncs until they fail.
+    /// The number of syncs left before they start to fail.
     fails_in: Option<u64>,
 }
 
-/// The bytes of a file, and what of them is durable.
+/// A file's current and durable contents.
 #[derive(Clone, Debug, Default)]
 struct Bytes {
     now: Vec<u8>,
     durable: Vec<u8>,
-    /// Pieces of writes, and cuts, since the last sync.
+    /// Sector writes and truncations since the last sync.
     pending: Vec<Change>,
-    /// Where the last write began that reserved no space, and the last such that was synced.
+    /// The offset of the last write other than preallocation, and of the last such synced write.
     written_at: usize,
     synced_at: usize,
 }
@@ -81,37 +81,37 @@ impl SimDisk {
         })))
     }
 
-    /// Makes syncs slower by so much.
+    /// Adds a delay to every sync.
     pub(super) fn slow_down(&self, by: Duration) {
         self.lock().slowness = by;
     }
 
-    /// Lets the sync after so many fail, and all that follow, until the machine starts anew.
+    /// Makes all syncs fail after `syncs` more have succeeded, until the machine restarts.
     pub(super) fn fail_after(&self, syncs: u64) {
         self.lock().fails_in = Some(syncs);
     }
 
-    /// Lets no further sync fail.
+    /// Stops syncs from failing.
     pub(super) fn repair(&self) {
         self.lock().fails_in = None;
     }
 
-    /// Whether it is, or will be, broken.
+    /// Returns whether the disk has failed or is about to.
     pub(super) fn is_failing(&self) -> bool {
         self.lock().fails_in.is_some()
     }
 
-    /// Whether it has come to the sync that fails, which the node may know already.
+    /// Returns whether syncs now fail. The node may already have noticed.
     pub(super) fn is_broken(&self) -> bool {
         self.lock().fails_in == Some(0)
     }
 
-    /// Leaves of what was not synced what chance leaves. Nobody may have files open.
+    /// Simulates a power failure, losing a random part of the unsynced data. No file may be open.
     pub(super) fn cut_power(&self) {
         let mut inner = self.lock();
         let Inner { dice, files, unsynced, fails_in, .. } = &mut *inner;
         *fails_in = None;
-        // File systems keep the order of names: what is lost is the last of them.
+        // File systems keep directory changes in order, so only a suffix is lost.
         let kept = dice.index(unsynced.len() + 1);
         for (name, before) in unsynced.drain(..).skip(kept).rev() {
             let undone = match before {
@@ -131,15 +131,15 @@ impl SimDisk {
         Image(self.lock().files.iter().map(|(name, bytes)| (name.clone(), copy(bytes))).collect())
     }
 
-    /// Puts other files in the place of all. Nobody may have files open.
+    /// Replaces all files with those of an image. No file may be open.
     pub(super) fn restore(&self, image: Image) {
         let mut inner = self.lock();
         let files = image.0.into_iter().map(|(name, bytes)| (name, Arc::new(Mutex::new(bytes))));
         (inner.files, inner.unsynced) = (files.collect(), Vec::new());
     }
 
-    /// Flips a bit, and answers what flips it back. Not of the last write to a file: nobody can tell
-    /// damage there from a write that was torn.
+    /// Flips a bit and returns a function that restores it. Spares a file's last write, where
+    /// corruption is indistinguishable from a torn write.
     pub(super) fn flip(&self, dice: &mut Dice) -> Option<impl Fn() + use<>> {
         let inner = self.lock();
         let file = Arc::clone(inner.files.values().nth(dice.index(inner.files.len()))?);
@@ -170,9 +170,9 @@ impl Bytes {
     }
 
     fn tear(&mut self, dice: &mut Dice) {
-        let most = dice.pick(&[0, 50, 90, 100]);
+        let survival_percent = dice.pick(&[0, 50, 90, 100]);
         for change in std::mem::take(&mut self.pending) {
-            if dice.percent(most) {
+            if dice.percent(survival_percent) {
                 change.apply(&mut self.durable);
             }
         }
@@ -272,7 +272,7 @@ impl DiskFile for SimFile {
         }
         let mut rest = bytes;
         while !rest.is_empty() {
-            // Long runs of the same are reserved space, and not worth tearing.
+            // Long writes are preallocated zeros, which are not worth tearing finely.
             let sector =
                 if rest.len() > 64 * SECTOR_BYTES { 64 * SECTOR_BYTES } else { SECTOR_BYTES };
             let length = (sector - offset % sector).min(rest.len());

@@ -1,51 +1,51 @@
-//! What can be wrong with a cluster for a while: how each thing begins, and how it ends.
+//! Temporary faults of links and hosts, and how each is injected and healed.
 
 use std::time::Duration;
 
 use super::cluster::{Cluster, LATENCY_MS};
 use super::dice::Dice;
 
-/// Something that is wrong until it is put right.
+/// A fault that lasts until it is healed.
 #[derive(Debug)]
 pub(super) enum Harm {
-    /// With the links from one host to another.
+    /// A fault of the links between these pairs of hosts.
     Links(Vec<(String, String)>, Line),
-    /// With a host.
+    /// A fault of a host.
     Host(String, Ailment),
 }
 
-/// What a link is like.
+/// A link fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Line {
-    /// It drops everything. Nobody sends that again here, so connections say nothing any more.
+    /// Drops all traffic. The simulator does not retransmit, so open connections go silent.
     Cut,
-    /// The same, in one direction.
+    /// Drops all traffic in one direction.
     OneWay,
-    /// Everything comes in the end, and at once: so TCP makes up for packets that are lost.
+    /// Holds traffic and later delivers it all at once, like TCP retransmission after packet loss.
     Held,
-    /// Messages take up to so long, and overtake each other.
+    /// Delays messages by up to this long, which also reorders them.
     Slow(Duration),
     Throttled,
-    /// Its connections are reset as this begins.
+    /// Resets the open connections.
     Reset,
 }
 
-/// What a host suffers from.
+/// A host fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Ailment {
-    /// Its process has ended or is about to, and must be started.
+    /// The process has exited or is about to, and must be restarted.
     Down,
-    /// Its node was removed from the cluster, and is to come back as a new one.
+    /// The node was removed from the cluster and will rejoin as a new node.
     Removed,
-    /// Its process stands still, after so many steps.
+    /// The process freezes after this many steps.
     Paused(u64),
-    /// Its keepers and their tasks stand still.
+    /// The keepers and their tasks freeze.
     KeepersPaused,
-    /// Syncs take so much longer.
+    /// Syncs take this much longer.
     SlowDisk(Duration),
-    /// So many bytes are left.
+    /// Only this many bytes are free.
     FullDisk(u64),
-    /// Its wall clock is so many seconds ahead.
+    /// The wall clock is this many seconds ahead.
     WallClock(i64),
 }
 
@@ -71,7 +71,7 @@ impl Line {
             Self::Cut => sim.partition(a, b),
             Self::OneWay => sim.partition_oneway(a, b),
             Self::Held => sim.hold(a, b),
-            Self::Slow(most) => sim.set_link_max_message_latency(a, b, most),
+            Self::Slow(latency_max) => sim.set_link_max_message_latency(a, b, latency_max),
             Self::Throttled => machines.wire(a, b).set_throttled(true),
             Self::Reset => machines.wire(a, b).reset(),
         }

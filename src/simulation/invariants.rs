@@ -1,4 +1,4 @@
-//! What must hold at every step, whatever goes wrong.
+//! Safety invariants, which must hold at every step under any fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,19 +8,19 @@ use quorate_raft::Node;
 use super::cluster::Cluster;
 use super::routine;
 
-/// Ticks between two looks at what is dear to look at.
-const LOOK_EVERY: u64 = 10;
+/// The number of ticks between expensive checks.
+const CHECK_EVERY: u64 = 10;
 
-/// What was seen so far.
+/// The observations that later steps are checked against.
 #[derive(Debug, Default)]
 pub(super) struct Invariants {
-    /// Terms, and who led in them.
+    /// Pairs of term and leader.
     leaders: BTreeSet<(u64, u64)>,
     /// The hash of the state after each entry.
     states: BTreeMap<u64, u64>,
-    /// Of the schedule of the [routine]: where it began, and how many instants were decided.
+    /// The starting position of the [routine] schedule, and its number of decided scheduled times.
     instants: Option<(u64, u64)>,
-    /// What each process of a master, by its number, has shown last.
+    /// The last observation of each server process, by process number.
     seen: BTreeMap<u64, Seen>,
     ticks: u64,
 }
@@ -33,7 +33,7 @@ struct Seen {
 }
 
 impl Invariants {
-    /// Looks at everything.
+    /// Checks all invariants.
     pub(super) fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
         self.ticks += 1;
         let nodes = cluster.masters.nodes();
@@ -41,7 +41,7 @@ impl Invariants {
             let process = cluster.masters.process(name);
             self.check_leader(name, node)?;
             self.check_state(name, node, process, cluster)?;
-            if self.ticks.is_multiple_of(LOOK_EVERY) {
+            if self.ticks.is_multiple_of(CHECK_EVERY) {
                 self.check_progress(name, node, process)?;
             }
         }
@@ -49,10 +49,10 @@ impl Invariants {
         if let Some(furthest) = furthest {
             furthest.with_state(|state| check_processes(state, cluster))?;
         }
-        if self.ticks.is_multiple_of(LOOK_EVERY) {
+        if self.ticks.is_multiple_of(CHECK_EVERY) {
             let mut again = cluster.processes.again().into_iter();
             if let Some(task) = again.find(|&task| cluster.oracle.begins_once(task)) {
-                return Err(format!("{task} began again, though nobody knows how it had ended"));
+                return Err(format!("{task} started again, although its outcome was unknown"));
             }
         }
         let mut violations = cluster.processes.violations();
@@ -61,8 +61,8 @@ impl Invariants {
         violations.into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// Whoever leads knows itself for the leader of its term. A term may have more than one,
-    /// each with a greater id than the one before: openraft elects by both.
+    /// A leader must name itself as the leader of its term. A term may have several leaders with
+    /// increasing ids, because openraft orders votes by both term and node id.
     fn check_leader(&mut self, name: &str, node: &Node) -> Result<(), String> {
         let leadership = node.leadership();
         let leadership = leadership.borrow();
@@ -71,13 +71,13 @@ impl Invariants {
         }
         let known = leadership.leader.as_ref().map(|(id, _)| *id);
         if known != Some(node.id()) {
-            return Err(format!("{name} leads, and knows another leader: {leadership:?}"));
+            return Err(format!("{name} is the leader but names another: {leadership:?}"));
         }
         self.leaders.insert((leadership.term, node.id()));
         Ok(())
     }
 
-    /// Entries do not change, and the same entries make the same state.
+    /// Applied entries never change, and the same entries produce the same state.
     fn check_state(
         &mut self,
         name: &str,
@@ -97,18 +97,19 @@ impl Invariants {
         node.with_state(|state| {
             let (at, hash) = (state.applied().0, state.hash());
             match self.states.insert(at, hash) {
-                // It was looked at when the first node had come there.
+                // This state was checked when the first node reached it.
                 Some(known) if known == hash => return Ok(()),
                 Some(_) => {
-                    let other = "is in another state than others were";
-                    return Err(format!("{name} {other} at entry {at}"));
+                    return Err(format!("{name} diverged from the other nodes at entry {at}"));
                 }
                 None => {}
             }
             if let Some((begun, decided)) = routine::instants(state) {
                 let (known, most) = *self.instants.get_or_insert((begun, decided));
                 if begun != known {
-                    return Err(format!("{name} at entry {at}: an instant has not one decision"));
+                    return Err(format!(
+                        "{name} at entry {at}: a scheduled time was not decided exactly once"
+                    ));
                 }
                 self.instants = Some((known, most.max(decided)));
             }
@@ -117,7 +118,7 @@ impl Invariants {
         })
     }
 
-    /// Terms and commits never go back while a node runs.
+    /// The term and the commit index never decrease while a node runs.
     fn check_progress(&mut self, name: &str, node: &Node, process: u64) -> Result<(), String> {
         let status = node.status();
         let seen = self.seen.entry(process).or_default();
@@ -128,31 +129,31 @@ impl Invariants {
         Ok(())
     }
 
-    /// How many instants of the schedule were decided.
+    /// Returns the number of decided scheduled times.
     pub(super) fn instants(&self) -> u64 {
         self.instants.map_or(0, |(_, decided)| decided)
     }
 
-    /// How many terms had a leader.
+    /// Returns the number of terms that had a leader.
     pub(super) fn terms(&self) -> usize {
         self.leaders.len()
     }
 }
 
-/// What runs has a right to: its attempt is in flight, and nobody was told that it is over.
+/// Every process must belong to a running attempt, and the pool's limit must hold.
 fn check_processes(state: &State, cluster: &Cluster) -> Result<(), String> {
     let alive = cluster.processes.alive();
     let shares = |(_, dispatch): &&(String, Dispatch)| cluster.oracle.shares_slot(dispatch.task);
     if alive.iter().filter(shares).count() > 1 {
-        return Err(format!("two have the only slot of a pool: {alive:?}"));
+        return Err(format!("several tasks run in a pool with one slot: {alive:?}"));
     }
     for (host, dispatch) in alive {
         let flight = state.task(dispatch.task).ok().and_then(|task| task.flight());
         let is_in_flight = flight.is_some_and(|flight| flight.token == dispatch.token);
-        // The token is the entry that assigned it.
+        // The fencing token is the index of the entry that assigned the attempt.
         if !is_in_flight && state.applied().0 >= dispatch.token.0 {
             return Err(format!(
-                "{dispatch} still runs on {host}, but at entry {} it is over",
+                "{dispatch} still runs on {host}, but has ended as of entry {}",
                 state.applied()
             ));
         }

@@ -1,4 +1,4 @@
-//! The machines of the simulation: clocks that are wrong, disks that forget.
+//! Simulated machines, with drifting clocks and disks that lose unsynced data.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -17,16 +17,16 @@ use super::disk::SimDisk;
 use super::store::SimStore;
 use super::wire::Wire;
 
-/// When the simulation begins, since the Unix epoch: the first of January 2026.
+/// The simulation's start time since the Unix epoch: 1 January 2026.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
-/// A billionth, of which the rate of a clock is counted.
+/// Clock rates are measured in parts per billion.
 const PPB: u128 = 1_000_000_000;
 
-/// The size of all disks of a machine together: small, so that the limits for small ones hold.
+/// The total disk size of a machine. It is small, so that the thresholds for small disks apply.
 const DISK_BYTES: u64 = 1 << 30;
 
-/// All machines. Clones are the same ones.
+/// All machines. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct Machines(Arc<Mutex<Inner>>);
 
@@ -34,23 +34,23 @@ pub(super) struct Machines(Arc<Mutex<Inner>>);
 struct Inner {
     dice: Dice,
     hosts: BTreeMap<String, Hardware>,
-    /// By their ends, in the order of the names.
+    /// Keyed by the sorted pair of host names.
     wires: BTreeMap<[String; 2], Wire>,
-    /// Which host runs in which runtime. A host that starts anew gets a new one.
+    /// The host of each Tokio runtime. A restarted host gets a new runtime.
     runtimes: HashMap<Id, String>,
-    /// Since the simulation began; where none of its hosts runs.
+    /// The elapsed simulated time, for callers outside any host.
     elapsed: Duration,
 }
 
 #[derive(Debug)]
 struct Hardware {
-    /// What the clock showed when the simulation began.
+    /// The boot-time clock at the start of the simulation.
     boottime: Duration,
-    /// How far it goes in a second, in nanoseconds.
+    /// How far the clock advances per second, in nanoseconds.
     rate: u64,
     /// How far the wall clock is ahead, in seconds.
     wall_ahead_s: i64,
-    /// What is left of its disks, in bytes.
+    /// The free disk space.
     bytes_free: u64,
     cpu: Cpu,
     disks: BTreeMap<String, SimDisk>,
@@ -68,7 +68,7 @@ impl Machines {
         })))
     }
 
-    /// Adds a machine whose clock gains `ppm` millionths.
+    /// Adds a machine whose clock gains `ppm` parts per million.
     pub(super) fn add(&self, host: &str, ppm: i64) {
         let mut inner = self.lock();
         let boottime = inner.dice.ms(1_000..=100_000_000);
@@ -86,19 +86,19 @@ impl Machines {
         inner.hosts.insert(host.to_owned(), hardware);
     }
 
-    /// Runs a new process on a machine: `main`, and all else in this runtime.
+    /// Runs `main` as a new process on a machine. All tasks in this runtime belong to that process.
     pub(super) async fn run<T>(self, host: String, main: impl Future<Output = T>) -> T {
         self.with(&host, |hardware| hardware.cpu = Cpu::default());
         self.lock().runtimes.insert(Handle::current().id(), host);
         machine::task(main).await
     }
 
-    /// The processor of a machine, as its present process has it.
+    /// Returns the CPU of a machine's current process.
     pub(super) fn cpu(&self, host: &str) -> Cpu {
         self.with(host, |hardware| hardware.cpu.clone())
     }
 
-    /// What lies between two machines.
+    /// Returns the link between two machines.
     pub(super) fn wire(&self, a: &str, b: &str) -> Wire {
         self.lock().wires.entry([a.min(b), a.max(b)].map(str::to_owned)).or_default().clone()
     }
@@ -107,7 +107,7 @@ impl Machines {
         self.lock().elapsed = elapsed;
     }
 
-    /// What a wall clock shows that is right, since the Unix epoch.
+    /// Returns the correct wall time since the Unix epoch.
     pub(super) fn true_time(&self) -> Duration {
         EPOCH + self.elapsed()
     }
@@ -116,7 +116,7 @@ impl Machines {
         turmoil::sim_elapsed().unwrap_or_else(|| self.lock().elapsed)
     }
 
-    /// What the clock of a machine shows.
+    /// Reads a machine's boot-time clock.
     pub(super) fn boottime(&self, host: &str) -> Duration {
         let elapsed = self.elapsed();
         self.lock().hosts[host].boottime(elapsed)
@@ -126,7 +126,7 @@ impl Machines {
         self.with(host, |hardware| hardware.wall_ahead_s = ahead_s);
     }
 
-    /// Leaves so much of the disks of a machine; all of it, if `None`.
+    /// Sets a machine's free disk space. `None` frees the whole disk.
     pub(super) fn set_room(&self, host: &str, bytes_free: Option<u64>) {
         self.with(host, |hardware| hardware.bytes_free = bytes_free.unwrap_or(DISK_BYTES));
     }
@@ -136,7 +136,7 @@ impl Machines {
         self.lock().hosts[host].disks.values().cloned().collect()
     }
 
-    /// Leaves on all disks what a power cut leaves.
+    /// Simulates a power failure on all of a machine's disks.
     pub(super) fn cut_power(&self, host: &str) {
         let mut inner = self.lock();
         let Inner { dice, hosts, .. } = &mut *inner;
@@ -145,12 +145,12 @@ impl Machines {
         hardware.stores.values().for_each(|store| store.cut_power(dice));
     }
 
-    /// Has a machine lose its history of finished runs, as one does that sets a damaged one aside.
+    /// Deletes a machine's history of finished runs, as when a node sets a corrupt history aside.
     pub(super) fn lose_history(&self, host: &str) {
         self.with(host, |hardware| hardware.stores.clear());
     }
 
-    /// Puts empty disks into a machine.
+    /// Replaces a machine's disks with empty ones.
     pub(super) fn replace_disks(&self, host: &str) {
         self.with(host, |hardware| {
             hardware.disks.clear();
@@ -162,14 +162,14 @@ impl Machines {
         change(self.lock().hosts.get_mut(host).expect("the machine was added"))
     }
 
-    /// The machine that runs what calls this.
+    /// Returns the host on which the caller runs.
     fn here(&self) -> String {
         let host = self.lock().runtimes.get(&Handle::current().id()).cloned();
         host.expect("every runtime runs on a machine")
     }
 
-    fn on_this<T>(&self, look: impl FnOnce(&mut Hardware) -> T) -> T {
-        self.with(&self.here(), look)
+    fn on_this<T>(&self, access: impl FnOnce(&mut Hardware) -> T) -> T {
+        self.with(&self.here(), access)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

@@ -1,4 +1,4 @@
-//! A master: the real node and the real duties of a leader, behind a simulated door.
+//! Simulated servers: the real node and leader duties, with simulated clients and operators.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -22,47 +22,47 @@ use super::routine;
 use crate::leader::{self, Sessions};
 use crate::link;
 
-/// Where every master listens.
+/// The port that every server listens on.
 pub(super) const PORT: u16 = 7400;
 
 /// How long a submission may take before its outcome counts as unknown.
 const SUBMIT_DEADLINE: Duration = Duration::from_secs(3);
 
-/// How long a node may take to be let in.
+/// Timeout of a join request.
 const JOIN_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Between two tries to be let in.
+/// The delay between join attempts.
 const JOIN_PAUSE: Duration = Duration::from_millis(300);
 
-/// After a start that was refused: by then its tasks have ended, however slow the disk.
+/// The delay after a failed start, long enough for its tasks to end even on a slow disk.
 const RESTART_PAUSE: Duration = Duration::from_secs(3);
 
-/// How often an operator looks whether there is something to do, and how long that may take.
+/// How often an operator polls for an action, and the timeout of that action.
 const OPERATE_EVERY: Duration = Duration::from_millis(50);
 const OPERATE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// How long a new connection may take to say what it is.
+/// The handshake timeout.
 const GREETING_MAX: Duration = Duration::from_secs(5);
 
 /// How long to wait if a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(1);
 
-/// Entries of the log behind which a snapshot is taken: few, so that many are.
+/// Possible snapshot intervals in log entries. Most are small, to produce many snapshots.
 const SNAPSHOT_AFTER: [u64; 3] = [20, 100, 100_000];
 
-/// The size of a file of the log, in bytes: small, so that many are begun.
+/// The size of a log segment. It is small, to produce many segments.
 const SEGMENT_BYTES: u64 = 32 * 1024;
 
-/// What all masters share with those who watch them.
+/// The state shared by all servers and the test harness.
 #[derive(Clone, Debug)]
 pub(super) struct Masters {
     pub(super) machines: Machines,
     pub(super) oracle: Oracle,
-    /// What runs on the workers: somebody who looks after them can see that.
+    /// The task processes on the workers, which operators can inspect.
     processes: Processes,
-    /// Those that run.
+    /// The running servers and their pending actions.
     running: Arc<Mutex<Running>>,
-    /// How long a worker holds what it was given.
+    /// The worker lease duration.
     pub(super) lease: Duration,
     pub(super) names: Vec<String>,
 }
@@ -70,38 +70,38 @@ pub(super) struct Masters {
 #[derive(Debug)]
 struct Running {
     nodes: BTreeMap<String, Node>,
-    /// The number of the process at each host, running or not, and how many there were.
+    /// The number of each host's latest process, and the total number of processes started.
     processes: BTreeMap<String, u64>,
     begun: u64,
     dice: Dice,
-    /// Whether clients ask for more.
+    /// Whether clients still submit new work.
     is_open: bool,
-    /// The first master founds the cluster, once.
+    /// Whether the first server has bootstrapped the cluster, which happens only once.
     is_founded: bool,
     orders: BTreeMap<String, Order>,
-    /// What nodes are to find at their next start.
+    /// The corruption to inject at each node's next start.
     damages: BTreeMap<String, Damage>,
-    /// The log of each before its last start.
+    /// Each node's log as it was before its last start.
     old_logs: BTreeMap<String, Image>,
-    /// Where an operator carries one out.
+    /// Hosts with an operator action in progress.
     operating: BTreeSet<String>,
     /// Hosts whose node was removed from the cluster.
     removed: Vec<String>,
-    /// Hosts that will never be reached again.
+    /// Hosts that are permanently unreachable.
     given_up: BTreeSet<String>,
     violations: Vec<String>,
-    /// What those did who look after the cluster, and how often.
+    /// Counts of operator commands, by kind.
     steered: BTreeMap<&'static str, u64>,
 }
 
-/// What an operator does.
+/// An operator action.
 #[derive(Clone, Debug)]
 pub(super) enum Order {
-    /// Hands leadership to another node.
+    /// Transfers leadership to another node.
     Transfer,
     /// Removes the node of a host from the cluster.
     Remove(String),
-    /// Stops the node in good order.
+    /// Shuts the node down gracefully.
     Shutdown,
 }
 
@@ -134,23 +134,24 @@ impl Masters {
         Self { machines, oracle, processes, running, lease, names }
     }
 
-    /// Has those who look after the cluster know that a host will never be reached again.
+    /// Informs the operators that a host is permanently unreachable.
     pub(super) fn give_up(&self, host: &str) {
         self.lock().given_up.insert(host.to_owned());
     }
 
-    /// The nodes that run.
+    /// Returns the running nodes.
     pub(super) fn nodes(&self) -> BTreeMap<String, Node> {
         self.lock().nodes.clone()
     }
 
-    /// A host whose node takes itself for the leader.
+    /// Returns a host whose node believes that it is the leader.
     pub(super) fn leader(&self) -> Option<String> {
         let leads = |(_, node): &(String, Node)| node.leadership().borrow().leads;
         self.nodes().into_iter().find(leads).map(|(name, _)| name)
     }
 
-    /// The nodes that run and that a leader counts: one may have been removed, and nobody told.
+    /// Returns the running nodes that the leader lists as members. A node may have been removed
+    /// without the harness being notified.
     pub(super) fn members(&self) -> Vec<Node> {
         let nodes = self.nodes();
         let known = self.leader().map(|leader| nodes[&leader].status().members);
@@ -160,17 +161,17 @@ impl Masters {
         nodes.into_values().filter(counts).collect()
     }
 
-    /// Has a node that has just gone down find a damage at its next start.
+    /// Schedules corruption for the next start of a node that has just stopped.
     pub(super) fn damage(&self, name: &str, damage: Damage) {
         self.lock().damages.insert(name.to_owned(), damage);
     }
 
-    /// The number of the process that runs at a host, or did. Each has a new one.
+    /// Returns the unique number of a host's current or last process.
     pub(super) fn process(&self, name: &str) -> u64 {
         self.lock().processes.get(name).copied().unwrap_or_default()
     }
 
-    fn runs(&self, name: &str, node: &Node) {
+    fn register_process(&self, name: &str, node: &Node) {
         let mut inner = self.lock();
         inner.nodes.insert(name.to_owned(), node.clone());
         inner.begun += 1;
@@ -178,19 +179,19 @@ impl Masters {
         inner.processes.insert(name.to_owned(), process);
     }
 
-    /// It runs no more: nobody may hold it up, and nobody operates it.
+    /// Drops the handle of a stopped node, which would keep it alive, and its pending actions.
     pub(super) fn forget(&self, name: &str) {
         let mut inner = self.lock();
         inner.orders.remove(name);
         inner.damages.remove(name);
         inner.operating.remove(name);
         let gone = inner.nodes.remove(name);
-        // A node that is dropped may call back.
+        // Release the lock first, because dropping a node may call back into this type.
         drop(inner);
         drop(gone);
     }
 
-    /// Whether each of them has a vote, and no change is under way, as the leader knows.
+    /// Returns whether the leader sees all servers as voters and no membership change in progress.
     pub(super) fn are_all_voters(&self) -> bool {
         let leaders = self.nodes().into_values().map(|node| node.status());
         leaders.filter(|status| status.leads).any(|status| {
@@ -199,14 +200,14 @@ impl Masters {
         })
     }
 
-    /// From now on nobody asks for anything new.
+    /// Stops new submissions and operator actions.
     pub(super) fn close(&self) {
         let mut inner = self.lock();
         inner.is_open = false;
         inner.orders.clear();
     }
 
-    /// Has an operator at `name` do something soon, if it runs.
+    /// Queues an operator action at host `name`, if it is running.
     pub(super) fn order(&self, name: &str, order: Order) {
         let mut inner = self.lock();
         if inner.nodes.contains_key(name) {
@@ -214,13 +215,13 @@ impl Masters {
         }
     }
 
-    /// Whether nothing is under way that an operator was to do.
+    /// Returns whether no operator action is queued or in progress.
     pub(super) fn are_left_alone(&self) -> bool {
         let inner = self.lock();
         inner.orders.is_empty() && inner.operating.is_empty()
     }
 
-    /// Hosts whose node was removed since this was asked last.
+    /// Returns the hosts whose node was removed since the last call.
     pub(super) fn removed(&self) -> Vec<String> {
         std::mem::take(&mut self.lock().removed)
     }
@@ -245,7 +246,7 @@ impl Masters {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs a master until it stops by itself.
+    /// Runs a server until it stops.
     pub(super) async fn run(self, name: String) -> turmoil::Result {
         let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
         let log = self.machines.disks(&name).first().map(SimDisk::image).unwrap_or_default();
@@ -260,7 +261,7 @@ impl Masters {
             }
         };
         self.lock().old_logs.insert(name.clone(), log);
-        self.runs(&name, &node);
+        self.register_process(&name, &node);
         let sessions = Arc::new(Sessions::new(node.clone(), Arc::default(), self.lease));
         let stop = CancellationToken::new();
         machine::spawn(leader::run(
@@ -281,7 +282,8 @@ impl Masters {
         Ok(())
     }
 
-    /// Opens a node with the damage that it is to find, if any. What it refuses is put right.
+    /// Opens a node after injecting any scheduled corruption. If the node refuses to start, undoes
+    /// the corruption and tries again.
     async fn open_damaged(&self, name: &str) -> Result<Node, OpenError> {
         let damage = self.lock().damages.remove(name);
         let inflicted = damage.and_then(|damage| {
@@ -290,14 +292,14 @@ impl Masters {
         });
         if let Some((damage, remedy)) = inflicted {
             if let Ok(node) = self.open(name).await {
-                tracing::info!(?damage, "a damage is borne");
+                tracing::info!(?damage, "started despite corruption");
                 if !damage.is_bearable() {
                     self.violated(format!("{name} starts in spite of {damage:?}"));
                 }
                 remedy.withhold();
                 return Ok(node);
             }
-            tracing::info!(?damage, "a damage is refused");
+            tracing::info!(?damage, "refused to start with corruption");
             drop(remedy);
             tokio::time::sleep(RESTART_PAUSE).await;
         }
@@ -328,13 +330,13 @@ impl Masters {
                 Ok(joined) => {
                     return Start::Join { node_id: joined.node, cluster_id: joined.cluster };
                 }
-                Err(error) => tracing::debug!(%error, "not let in"),
+                Err(error) => tracing::debug!(%error, "could not join"),
             }
             tokio::time::sleep(JOIN_PAUSE).await;
         }
     }
 
-    /// An operator at this master.
+    /// Performs the operator actions queued for this server.
     async fn operate(self, name: String, node: Node) {
         loop {
             tokio::time::sleep(OPERATE_EVERY).await;
@@ -369,12 +371,12 @@ impl Masters {
         }
     }
 
-    /// What somebody does who looks after the cluster: decides what was lost with its worker, has a
-    /// worker drained now and then, but for the time when everything must end, and has one forgotten
-    /// that will never be reached again, once nothing runs there any more.
-    fn look_after(&self, node: &Node, is_open: bool) -> Vec<Request> {
+    /// Returns routine operator commands. They resolve held tasks, occasionally drain a worker
+    /// (except in the liveness phase), and remove a permanently unreachable worker once nothing
+    /// runs on it.
+    fn operator_requests(&self, node: &Node, is_open: bool) -> Vec<Request> {
         const VERDICTS: [Verdict; 3] = [Verdict::Retry, Verdict::Failed, Verdict::Succeeded];
-        let (drains, goes_on) = self.roll(|dice| (dice.percent(5), dice.percent(30)));
+        let (drains, undrains) = self.roll(|dice| (dice.percent(5), dice.percent(30)));
         let given_up = self.lock().given_up.clone();
         let alive: BTreeSet<TaskId> =
             self.processes.alive().iter().map(|(_, dispatch)| dispatch.task).collect();
@@ -385,33 +387,33 @@ impl Masters {
                 let held = (0..).zip(&found.tasks).filter(move |(_, task)| held(task));
                 held.map(move |(index, _)| TaskId { run, index })
             });
-            let mut wanted: Vec<Request> = held.map(|task| decide(task, verdict)).collect();
-            wanted.extend(routine::missing(state));
+            let mut requests: Vec<Request> = held.map(|task| decide(task, verdict)).collect();
+            requests.extend(routine::missing(state));
             let workers = state.workers();
-            let is_over = |worker: &Worker| {
+            let is_abandoned = |worker: &Worker| {
                 let is_away = !worker.is_live() && !worker.running.is_empty();
                 let is_given_up = given_up.contains(worker.name.as_str());
                 is_away && is_given_up && worker.running.is_disjoint(&alive)
             };
-            let over = workers.iter().filter(|(_, worker)| is_over(worker));
-            wanted.extend(over.map(|(&worker, _)| forget(worker)));
+            let abandoned = workers.iter().filter(|(_, worker)| is_abandoned(worker));
+            requests.extend(abandoned.map(|(&worker, _)| forget(worker)));
             let drained = workers.iter().filter(|(_, worker)| worker.drain.is_some());
-            if !is_open || goes_on {
-                wanted.extend(drained.map(|(&worker, _)| set_eligibility(worker, true)));
+            if !is_open || undrains {
+                requests.extend(drained.map(|(&worker, _)| set_eligibility(worker, true)));
             } else if drains && let Some((&worker, _)) = workers.iter().nth(nth) {
-                wanted.push(set_eligibility(worker, false));
+                requests.push(set_eligibility(worker, false));
             }
-            wanted
+            requests
         })
     }
 
-    /// A client of this master: asks, and tells the oracle what it was told.
+    /// A client of this server, which submits requests and reports their outcomes to the oracle.
     async fn submit(self, node: Node) {
         loop {
             let pause = self.roll(|dice| dice.ms(500..=4_000));
             tokio::time::sleep(pause).await;
             let is_open = self.lock().is_open;
-            for request in self.look_after(&node, is_open) {
+            for request in self.operator_requests(&node, is_open) {
                 let counted = if matches!(request.command, Command::DecideTask(_)) {
                     "held tasks decided"
                 } else if matches!(request.command, Command::SetEligibility(_)) {
@@ -432,9 +434,9 @@ impl Masters {
             if let Some(cancel) = self.oracle.cancel() {
                 let _ = node.propose(cancel, SUBMIT_DEADLINE).await;
             }
-            let question = self.oracle.ask();
-            let answer = node.propose(question.request.clone(), SUBMIT_DEADLINE).await;
-            question.answered(answer);
+            let submission = self.oracle.ask();
+            let answer = node.propose(submission.request.clone(), SUBMIT_DEADLINE).await;
+            submission.answered(answer);
         }
     }
 }
@@ -465,14 +467,14 @@ async fn accept(listener: TcpListener, node: Node, sessions: Arc<Sessions>) {
         };
         let (node, sessions) = (node.clone(), Arc::clone(&sessions));
         machine::spawn(async move {
-            if let Err(error) = converse(stream, node, sessions).await {
+            if let Err(error) = serve_connection(stream, node, sessions).await {
                 tracing::debug!(%error, "connection refused");
             }
         });
     }
 }
 
-async fn converse(
+async fn serve_connection(
     stream: TcpStream,
     node: Node,
     sessions: Arc<Sessions>,

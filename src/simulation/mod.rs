@@ -1,11 +1,11 @@
-//! The whole cluster in one thread, under faults, decided by a seed.
+//! Deterministic simulation testing: a whole cluster in one thread, with faults chosen by a seed.
 //!
-//! The real nodes, leaders, sessions, leases and outboxes run; simulated are the network (by
-//! turmoil), the clocks, the disks, and the processes of tasks. First anything may go wrong,
-//! and at every step the [invariants] are checked; then all is put right but for what a
-//! cluster must be able to live with, and everything that was acknowledged must be completed.
+//! The real nodes, leader duties, sessions, leases and outboxes run. The network (turmoil), clocks,
+//! disks and task processes are simulated. In the safety phase any fault may occur, and the
+//! [invariants] are checked at every step. In the liveness phase all faults are healed, except for
+//! permanent ones that a cluster must tolerate, and every acknowledged run must finish.
 //!
-//! A seed runs in a process of its own: some counters live as long as one.
+//! Each seed runs in its own process, because some counters are process-wide.
 
 mod cluster;
 mod cpu;

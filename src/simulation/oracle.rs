@@ -1,7 +1,7 @@
-//! What clients were told, and what may follow from it.
+//! Tracks the responses that clients received and checks the state against them.
 //!
-//! A write that failed without doubt never happened. One that timed out may have, or may yet.
-//! One that was acknowledged has, for ever, and a repeat of it gets the same answer.
+//! A write that definitely failed never takes effect. A write that timed out may take effect at any
+//! time. An acknowledged write is permanent, and retrying it returns the same response.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,16 +21,16 @@ use uuid::Uuid;
 use super::dice::Dice;
 use super::routine::{is_metronome, pool};
 
-/// Tasks of a run.
+/// The number of tasks in a run.
 const TASKS: std::ops::RangeInclusive<u64> = 1..=4;
 
-/// Runs that are asked for at most: one worker with two slots may be left to do them all.
+/// The limit on submitted runs. A single worker with two slots may have to finish them all.
 const RUNS_MAX: usize = 30;
 
-/// How long a task takes, in milliseconds: now and then longer than a lease.
+/// Possible task durations in milliseconds. Some exceed the lease.
 const TASK_MS: [u64; 6] = [1, 20, 200, 900, 2_500, 6_000];
 
-/// What clients know. Clones share it.
+/// The clients' combined knowledge. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct Oracle(Arc<Mutex<Inner>>);
 
@@ -42,7 +42,7 @@ struct Inner {
     counts: Counts,
 }
 
-/// What became of questions.
+/// Counts of submissions, by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
     pub(super) acknowledged: u64,
@@ -55,16 +55,16 @@ pub(super) struct Counts {
 #[derive(Clone, Debug)]
 struct Known {
     request: Request,
-    /// Asked, and not answered yet, by so many clients.
+    /// The number of clients that are waiting for a response.
     asking: u64,
-    /// It may have happened for all that clients know.
+    /// A submission had an unknown outcome, so the run may exist.
     is_in_doubt: bool,
     acknowledged: Option<LogIndex>,
-    /// Whether it was said to be new. That may be heard after an answer to a repeat.
+    /// A response reported the run as new. That response may arrive after the one to a retry.
     was_new: bool,
 }
 
-/// A question that is under way. Dropped without an answer, it is in doubt for ever.
+/// A submission in flight. Dropping it without a response makes its outcome permanently unknown.
 #[derive(Debug)]
 pub(super) struct Question {
     oracle: Oracle,
@@ -91,12 +91,12 @@ impl Oracle {
         })))
     }
 
-    /// What a client asks next: mostly something new, at times something again.
+    /// Returns a client's next submission: usually a new run, and sometimes a retry.
     pub(super) fn ask(&self) -> Question {
         let mut inner = self.lock();
         let Inner { dice, runs, .. } = &mut *inner;
         let doubtful = |known: &Known| known.acknowledged.is_none() && known.asking == 0;
-        let again: Vec<RunId> = if runs.len() >= RUNS_MAX {
+        let retryable: Vec<RunId> = if runs.len() >= RUNS_MAX {
             runs.keys().copied().collect()
         } else if dice.percent(50) {
             runs.iter().filter(|(_, known)| doubtful(known)).map(|(&run, _)| run).collect()
@@ -105,7 +105,7 @@ impl Oracle {
         } else {
             Vec::new()
         };
-        let run = if again.is_empty() {
+        let run = if retryable.is_empty() {
             let bits = u128::from(dice.roll()) << 64 | u128::from(dice.roll());
             let run = RunId(Uuid::from_u128(bits));
             let request = start_run(run, dice);
@@ -119,15 +119,15 @@ impl Oracle {
             runs.insert(run, known);
             run
         } else {
-            dice.pick(&again)
+            dice.pick(&retryable)
         };
-        let known = runs.get_mut(&run).expect("it was picked from them");
+        let known = runs.get_mut(&run).expect("the run is known");
         known.asking += 1;
         let request = known.request.clone();
         Question { oracle: self.clone(), run, request, is_answered: false }
     }
 
-    /// A run that was acknowledged, to be cancelled.
+    /// Occasionally returns a request to cancel an acknowledged run.
     pub(super) fn cancel(&self) -> Option<Request> {
         let mut inner = self.lock();
         let Inner { dice, runs, counts, .. } = &mut *inner;
@@ -149,44 +149,46 @@ impl Oracle {
         )
     }
 
-    /// The runs that must be there for ever.
+    /// Returns the acknowledged runs, which must never be lost.
     pub(super) fn acknowledged(&self) -> Vec<RunId> {
         let inner = self.lock();
         let known = inner.runs.iter().filter(|(_, known)| known.acknowledged.is_some());
         known.map(|(&run, _)| run).collect()
     }
 
-    /// Whether nothing is in a state that it cannot be in.
+    /// Checks that the state contains no run whose submission definitely failed.
     pub(super) fn check(&self, state: &State) -> Result<(), String> {
         let inner = self.lock();
-        let asked_for = |run: &Run| !is_metronome(&run.workflow);
-        for (run, _) in state.runs().iter().filter(|(_, run)| asked_for(run)) {
+        let is_submitted = |run: &Run| !is_metronome(&run.workflow);
+        for (run, _) in state.runs().iter().filter(|(_, run)| is_submitted(run)) {
             let possible = inner.runs.get(run).is_some_and(|known| {
                 known.asking > 0 || known.is_in_doubt || known.acknowledged.is_some()
             });
             if !possible {
-                return Err(format!("{run} is there, though its submission failed for certain"));
+                return Err(format!("{run} exists, although its submission definitely failed"));
             }
         }
         Ok(())
     }
 
-    /// Whether a task must not begin twice, whatever becomes of its worker.
+    /// Returns whether a task must start at most once, even if its worker is lost.
     pub(super) fn begins_once(&self, task: TaskId) -> bool {
-        self.says(task, |said| said.on_lost == OnLost::Fail && said.retry.limit == 0)
+        self.task_matches(task, |definition| {
+            definition.on_lost == OnLost::Fail && definition.retry.limit == 0
+        })
     }
 
     /// Whether a task shares the only slot of a pool.
     pub(super) fn shares_slot(&self, task: TaskId) -> bool {
-        self.says(task, |said| said.demand.pool.is_some())
+        self.task_matches(task, |definition| definition.demand.pool.is_some())
     }
 
-    fn says(&self, task: TaskId, what: impl FnOnce(&TaskDefinition) -> bool) -> bool {
+    fn task_matches(&self, task: TaskId, predicate: impl FnOnce(&TaskDefinition) -> bool) -> bool {
         let inner = self.lock();
         let command = inner.runs.get(&task.run).map(|known| &known.request.command);
         let Some(Command::StartRun(start)) = command else { return false };
         let WorkflowSource::Inline { definition, .. } = &start.source else { return false };
-        definition.tasks.get(task.index as usize).is_some_and(what)
+        definition.tasks.get(task.index as usize).is_some_and(predicate)
     }
 
     pub(super) fn violations(&self) -> Vec<String> {
@@ -199,7 +201,7 @@ impl Oracle {
 
     fn settle(&self, run: RunId, learn: impl FnOnce(&mut Known)) {
         let mut inner = self.lock();
-        let known = inner.runs.get_mut(&run).expect("it was asked for");
+        let known = inner.runs.get_mut(&run).expect("the run was submitted");
         known.asking -= 1;
         learn(known);
     }
@@ -210,7 +212,7 @@ impl Oracle {
 }
 
 impl Question {
-    /// Takes in the answer.
+    /// Records the response.
     pub(super) fn answered(mut self, answer: Result<Committed, ProposeError>) {
         self.is_answered = true;
         let (oracle, run) = (self.oracle.clone(), self.run);
@@ -240,10 +242,10 @@ impl Question {
     }
 }
 
-/// A run of a workflow that comes along.
+/// Builds a request that starts a random inline workflow.
 fn start_run(run: RunId, dice: &mut Dice) -> Request {
-    let name = "simulated".parse().expect("this is a name");
-    let count = u32::try_from(dice.within(TASKS)).expect("they are few");
+    let name = "simulated".parse().expect("the name is valid");
+    let count = u32::try_from(dice.within(TASKS)).expect("the count fits");
     let tasks = (0..count).map(|index| task(index, dice)).collect();
     let definition = Definition {
         timeout: dice.percent(5).then(|| DurationMs(dice.within(2_000..=20_000))),
@@ -251,7 +253,7 @@ fn start_run(run: RunId, dice: &mut Dice) -> Request {
         ..Definition::default()
     };
     let source = WorkflowSource::Inline { name, definition };
-    // Some make way for the others.
+    // Some runs are preemptible.
     let priority = dice.percent(25).then_some(-PRIORITY_MAX);
     let start = StartRun { priority, ..StartRun::new(run, source) };
     let key = IdempotencyKey { key: run.to_string(), request_hash: 1 };
@@ -260,15 +262,15 @@ fn start_run(run: RunId, dice: &mut Dice) -> Request {
 
 fn task(index: u32, dice: &mut Dice) -> TaskDefinition {
     let needs: Vec<u32> = (0..index).filter(|_| dice.percent(40)).collect();
-    // How long it takes, how many of its attempts fail, and whether it ends when it is asked to.
+    // The task's duration, its number of failing attempts, and whether it exits when asked to.
     let fails: u64 = dice.pick(&[0, 0, 0, 1, 9]);
     let polite: u64 = dice.within(0..=1);
     let env = [("MS", dice.pick(&TASK_MS)), ("FAILS", fails), ("POLITE", polite)];
     let env = env.map(|(name, value)| (name.to_owned(), value.to_string()));
-    let limit = u32::try_from(dice.within(0..=3)).expect("it is small");
+    let limit = u32::try_from(dice.within(0..=3)).expect("the value fits");
     let params = Json::new(&json!({ "run": "true" }));
-    let action = Action::Work { kind: "run".parse().expect("this is a name"), params };
-    let id = format!("t{index}").parse().expect("this is a name");
+    let action = Action::Work { kind: "run".parse().expect("the name is valid"), params };
+    let id = format!("t{index}").parse().expect("the name is valid");
     let pool = dice.percent(15).then(|| PoolShare { name: pool(), slots: 1 });
     TaskDefinition {
         demand: Demand { pool, ..Demand::default() },

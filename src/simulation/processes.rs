@@ -1,29 +1,29 @@
-//! What runs where: the table of all processes of tasks, of all machines, seen at once.
+//! A global table of the task processes on all machines.
 //!
-//! No real cluster can be looked at like this. Two attempts of a task that overlap by a
-//! millisecond are found, and so is one that runs without a right to.
+//! No real cluster offers such a view. It detects two attempts of a task that overlap by even a
+//! millisecond, and any attempt that runs without a valid assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_model::{Dispatch, TaskId};
 
-/// The table. Clones are the same one.
+/// The process table. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Processes(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// By number: the machine, and by whose authority it runs.
+    /// The host and the assignment of each live process, by process number.
     alive: BTreeMap<u64, (String, Dispatch)>,
     begun: u64,
-    /// Tasks that began at all, and those that did more than once.
+    /// Tasks that have started, and tasks that have started more than once.
     seen: BTreeSet<TaskId>,
     again: BTreeSet<TaskId>,
     violations: Vec<String>,
 }
 
-/// A process. It is dead when this is dropped.
+/// A running process. Dropping it ends the process.
 #[derive(Debug)]
 pub(crate) struct Running {
     table: Processes,
@@ -53,22 +53,22 @@ impl Processes {
         Running { table: self.clone(), number }
     }
 
-    /// What runs, and where.
+    /// Returns the live processes with their hosts.
     pub(super) fn alive(&self) -> Vec<(String, Dispatch)> {
         self.lock().alive.values().cloned().collect()
     }
 
-    /// How many have begun.
+    /// Returns the number of processes started so far.
     pub(super) fn begun(&self) -> u64 {
         self.lock().begun
     }
 
-    /// Tasks that have begun more than once.
+    /// Returns the tasks that have started more than once.
     pub(super) fn again(&self) -> BTreeSet<TaskId> {
         self.lock().again.clone()
     }
 
-    /// What should never have happened.
+    /// Returns the overlapping attempts detected so far.
     pub(super) fn violations(&self) -> Vec<String> {
         self.lock().violations.clone()
     }

@@ -1,5 +1,5 @@
-//! What goes on in every cluster whoever asks: a schedule that comes each second, and a pool with a
-//! single slot.
+//! The background workload of every simulated cluster: a schedule that fires each second, and a
+//! pool with a single slot.
 
 use std::time::Duration;
 
@@ -10,25 +10,25 @@ use quorate_model::{Command, DurationMs, Name, Request, State};
 /// The workflow with the schedule.
 const METRONOME: &str = "metronome";
 
-/// From one instant to the next.
+/// The schedule's interval.
 const PERIOD: DurationMs = DurationMs(1_000);
 
-/// The pool.
+/// The pool's name.
 const POOL: &str = "narrow";
 
 pub(super) fn pool() -> Name {
-    POOL.parse().expect("this is a name")
+    POOL.parse().expect("the name is valid")
 }
 
 pub(super) fn is_metronome(workflow: &Name) -> bool {
     workflow.as_str() == METRONOME
 }
 
-/// What of it is not there yet.
+/// Returns the requests that create the workflow and the pool, if they are missing.
 pub(super) fn missing(state: &State) -> Vec<Request> {
     let mut missing = Vec::new();
     if !state.workflows().keys().any(is_metronome) {
-        let (name, definition) = (METRONOME.parse().expect("this is a name"), metronome());
+        let (name, definition) = (METRONOME.parse().expect("the name is valid"), metronome());
         missing.push(Command::PutWorkflow(PutWorkflow { name, definition, expected: None }));
     }
     if !state.pools().contains_key(&pool()) {
@@ -38,23 +38,23 @@ pub(super) fn missing(state: &State) -> Vec<Request> {
 }
 
 fn metronome() -> Definition {
-    let main = "main".parse().expect("this is a name");
+    let main = "main".parse().expect("the name is valid");
     let schedule = ScheduleDefinition::new(main, Timing::Every { period: PERIOD });
-    let task = TaskDefinition::new("beat".parse().expect("this is a name"), Action::Noop);
+    let task = TaskDefinition::new("beat".parse().expect("the name is valid"), Action::Noop);
     Definition { tasks: vec![task], schedules: vec![schedule], ..Definition::default() }
 }
 
-/// How many instants had come when the schedule began, if it has, and how many are decided since. The
-/// first stays the same as long as each instant has come to one decision.
+/// Returns the schedule's starting position, in periods, and the number of scheduled times decided
+/// since. The first value is constant as long as each scheduled time is decided exactly once.
 pub(super) fn instants(state: &State) -> Option<(u64, u64)> {
-    let schedule = state.schedule(&METRONOME.parse().expect("this is a name"))?;
+    let schedule = state.schedule(&METRONOME.parse().expect("the name is valid"))?;
     let counts = schedule.counts;
     let decided = counts.fired + counts.skipped + counts.missed;
     Some(((schedule.cursor.0 / PERIOD.0).wrapping_sub(decided), decided))
 }
 
-/// Whether every instant is decided that has come by a time since the Unix epoch.
+/// Returns whether all scheduled times up to `due`, measured from the Unix epoch, are decided.
 pub(super) fn is_up_to(state: &State, due: Duration) -> bool {
-    let schedule = state.schedule(&METRONOME.parse().expect("this is a name"));
+    let schedule = state.schedule(&METRONOME.parse().expect("the name is valid"));
     schedule.is_none_or(|schedule| Duration::from_millis(schedule.cursor.after(PERIOD).0) > due)
 }

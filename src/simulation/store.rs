@@ -1,4 +1,4 @@
-//! The history's store in memory. After a power cut it is as it was synced last, or later.
+//! An in-memory history store. A power failure may roll it back to its last sync.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use super::dice::Dice;
 
 type Maps = BTreeMap<String, BTreeMap<Vec<u8>, Vec<u8>>>;
 
-/// A store. Clones are the same one.
+/// A simulated store. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SimStore(Arc<Mutex<Inner>>);
 
@@ -20,7 +20,7 @@ struct Inner {
 }
 
 impl SimStore {
-    /// Leaves what was synced, or all that there is.
+    /// Simulates a power failure, which keeps either everything or only the synced data.
     pub(super) fn cut_power(&self, dice: &mut Dice) {
         let mut inner = self.lock();
         if dice.percent(50) {
@@ -42,8 +42,8 @@ struct SimTree {
 }
 
 impl SimTree {
-    fn with<T>(&self, look: impl FnOnce(&mut BTreeMap<Vec<u8>, Vec<u8>>) -> T) -> T {
-        look(self.store.lock().now.entry(self.name.clone()).or_default())
+    fn with<T>(&self, access: impl FnOnce(&mut BTreeMap<Vec<u8>, Vec<u8>>) -> T) -> T {
+        access(self.store.lock().now.entry(self.name.clone()).or_default())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own: some counters of the libraries live as long as one.
+//! Runs many seeds, each in its own process, because some libraries keep process-wide counters.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -9,24 +9,24 @@ use std::time::{Duration, Instant};
 
 use super::verdict::{Verdict, judge};
 
-/// Says which seed a process is to run.
+/// Selects the seed that a process runs.
 const SEED: &str = "QUORATE_SIMULATION_SEED";
 
-/// How many seeds to run, and the first.
+/// The number of seeds to run, and the first seed.
 const SEEDS: &str = "QUORATE_SIMULATION_SEEDS";
 const FIRST: &str = "QUORATE_SIMULATION_FIRST";
 
-/// Seeds that are run where nobody asks for more: half a minute on two slow cores.
+/// The default number of seeds: half a minute on two slow cores.
 const SEEDS_DEFAULT: u64 = 12;
 
-/// Seeds that are run where nothing may be left out: two minutes.
+/// The number of seeds in a full test run: two minutes.
 const SEEDS_COMPULSORY: u64 = 60;
 
-/// Says that nothing may be left out.
+/// Requests a full test run, in which nothing is skipped.
 const COMPULSORY: &str = "QUORATE_TESTS_COMPULSORY";
 
-/// What at least one of [`SEEDS_COMPULSORY`] must have met, or they prove nothing.
-const DEMANDED: [&str; 33] = [
+/// Events that must each occur at least once in a full run. Otherwise the run proves too little.
+const REQUIRED_EVENTS: [&str; 33] = [
     "leaders",
     "expiries",
     "releases",
@@ -62,39 +62,39 @@ const DEMANDED: [&str; 33] = [
     "processes",
 ];
 
-/// Before each line that a seed's process tells.
-const MARK: &str = "simulated:";
+/// The prefix of each result line that a seed's process prints.
+const PREFIX: &str = "simulated:";
 
 fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("it is a number"))
+    std::env::var(name).ok().map(|text| text.parse().expect("the variable is a number"))
 }
 
-/// One seed, in this process: the one that it was started for, or the first.
+/// Runs one seed in this process: the one in the environment, or seed 1.
 #[test]
 fn a_seed_keeps_every_promise() {
     let seed = number(SEED).unwrap_or(1);
     let dir = tempfile::tempdir().unwrap();
     let Verdict { violation, hash, lines, simulated, took, counts } = judge(seed, dir.path());
-    say(format_args!("\n{MARK} hash {hash}"));
-    say(format_args!("{MARK} lines {lines}"));
-    say(format_args!("{MARK} simulated {}", simulated.as_millis()));
-    say(format_args!("{MARK} took {}", took.as_millis()));
-    counts.iter().for_each(|(name, count)| say(format_args!("{MARK} {name} {count}")));
+    print_line(format_args!("\n{PREFIX} hash {hash}"));
+    print_line(format_args!("{PREFIX} lines {lines}"));
+    print_line(format_args!("{PREFIX} simulated {}", simulated.as_millis()));
+    print_line(format_args!("{PREFIX} took {}", took.as_millis()));
+    counts.iter().for_each(|(name, count)| print_line(format_args!("{PREFIX} {name} {count}")));
     if let Some(violation) = violation {
         panic!("seed {seed}: {violation}");
     }
 }
 
-/// To standard output itself, past the test harness: this is shown also if all is well.
-fn say(what: std::fmt::Arguments<'_>) {
+/// Writes directly to standard output, bypassing test capture, so it is also shown on success.
+fn print_line(what: std::fmt::Arguments<'_>) {
     writeln!(std::io::stdout(), "{what}").unwrap();
 }
 
-/// What a process tells of its seed.
-type Told = BTreeMap<String, u64>;
+/// The counters that a process reports for its seed.
+type Counters = BTreeMap<String, u64>;
 
 /// Runs a seed in a new process.
-fn run(seed: u64) -> Result<Told, String> {
+fn run(seed: u64) -> Result<Counters, String> {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "simulation::tests::a_seed_keeps_every_promise"]);
     command.args(["--test-threads=1", "--nocapture"]).env(SEED, seed.to_string());
@@ -107,21 +107,21 @@ fn run(seed: u64) -> Result<Told, String> {
              --bin quorate -- --exact simulation::tests::a_seed_keeps_every_promise --nocapture"
         ));
     }
-    let told = text.lines().filter_map(|line| line.strip_prefix(MARK)?.rsplit_once(' '));
-    Ok(told.map(|(name, count)| (name.trim().to_owned(), count.parse().unwrap())).collect())
+    let counters = text.lines().filter_map(|line| line.strip_prefix(PREFIX)?.rsplit_once(' '));
+    Ok(counters.map(|(name, count)| (name.trim().to_owned(), count.parse().unwrap())).collect())
 }
 
 #[test]
-fn the_same_seed_is_the_same_run_in_another_process() {
+fn same_seed_gives_the_same_trace_in_another_process() {
     for seed in [1, 5] {
         let other = std::thread::spawn(move || run(seed).unwrap());
         let (one, other) = (run(seed).unwrap(), other.join().unwrap());
         let same = |name| one[name] == other[name];
         assert!(
             same("hash") && same("lines"),
-            "seed {seed} has two traces; does RUSTFLAGS stand in for .cargo/config.toml?"
+            "seed {seed} has two traces; does RUSTFLAGS override .cargo/config.toml?"
         );
-        assert!(one["lines"] > 10, "a trace that says nothing is equal to any");
+        assert!(one["lines"] > 10, "the trace is too short for a meaningful comparison");
     }
 }
 
@@ -131,12 +131,12 @@ fn many_seeds_keep_every_promise() {
     let count = if is_compulsory { SEEDS_COMPULSORY } else { SEEDS_DEFAULT };
     let (count, first) = (number(SEEDS).unwrap_or(count), number(FIRST).unwrap_or(1));
     let (begun, next) = (Instant::now(), AtomicU64::new(first));
-    let (told, failed) = (Mutex::new(Told::new()), Mutex::new(Vec::new()));
+    let (counters, failed) = (Mutex::new(Counters::new()), Mutex::new(Vec::new()));
     let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|&seed| seed < first + count);
     let work = || {
         while let Some(seed) = take() {
             match run(seed) {
-                Ok(one) => add(&mut told.lock().unwrap(), one),
+                Ok(one) => add(&mut counters.lock().unwrap(), one),
                 Err(failure) => failed.lock().unwrap().push(failure),
             }
         }
@@ -147,22 +147,24 @@ fn many_seeds_keep_every_promise() {
             scope.spawn(work);
         }
     });
-    let (told, failed) = (told.into_inner().unwrap(), failed.into_inner().unwrap());
-    report(count, begun.elapsed(), &told);
+    let (counters, failed) = (counters.into_inner().unwrap(), failed.into_inner().unwrap());
+    report(count, begun.elapsed(), &counters);
     assert!(failed.is_empty(), "{} of {count} seeds failed:\n{}", failed.len(), failed.join("\n"));
-    let missed = DEMANDED.iter().find(|name| told.get(**name).is_none_or(|&count| count == 0));
-    assert!(missed.is_none() || count < SEEDS_COMPULSORY, "no seed met {missed:?}");
+    let missed =
+        REQUIRED_EVENTS.iter().find(|name| counters.get(**name).is_none_or(|&count| count == 0));
+    assert!(missed.is_none() || count < SEEDS_COMPULSORY, "no seed covered {missed:?}");
 }
 
-fn add(sum: &mut Told, one: Told) {
+fn add(sum: &mut Counters, one: Counters) {
     for (name, count) in one.into_iter().filter(|(name, _)| name != "hash") {
         *sum.entry(name).or_default() += count;
     }
 }
 
-fn report(count: u64, took: Duration, told: &Told) {
-    let seconds = |name| told.get(name).map_or(0.0, |&ms| Duration::from_millis(ms).as_secs_f64());
-    say(format_args!(
+fn report(count: u64, took: Duration, counters: &Counters) {
+    let seconds =
+        |name| counters.get(name).map_or(0.0, |&ms| Duration::from_millis(ms).as_secs_f64());
+    print_line(format_args!(
         "\n{count} seeds in {:.0} s, {:.1} a second; {:.0} simulated seconds, {:.1} for each \
          second of a core",
         took.as_secs_f64(),
@@ -170,6 +172,6 @@ fn report(count: u64, took: Duration, told: &Told) {
         seconds("simulated"),
         seconds("simulated") / seconds("took").max(0.001),
     ));
-    let counts = told.iter().filter(|(name, _)| *name != "simulated" && *name != "took");
-    counts.for_each(|(name, count)| say(format_args!("{count:>9}  {name}")));
+    let counts = counters.iter().filter(|(name, _)| *name != "simulated" && *name != "took");
+    counts.for_each(|(name, count)| print_line(format_args!("{count:>9}  {name}")));
 }

@@ -1,4 +1,4 @@
-//! The trace of a run: every line that the product logs, hashed, and what is counted of it.
+//! The trace of a simulation: a hash of all log lines, and counters of notable events.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,10 +12,10 @@ use tracing_subscriber::fmt::time::FormatTime;
 
 use super::machines::Machines;
 
-/// Shows the trace on standard error as it comes.
+/// If set, the trace is also printed to standard error.
 const SHOW: &str = "QUORATE_SIMULATION_SHOW";
 
-/// What a run is worth nothing without, over many seeds: a name, and how a line about it reads.
+/// The events to count for coverage: a name, and a substring of the log line that reports it.
 const COUNTED: [(&str, &str); 28] = [
     ("leaders", "became leader"),
     ("expiries", "cause=Expired"),
@@ -39,15 +39,15 @@ const COUNTED: [(&str, &str); 28] = [
     ("full disks", "now=\"full\""),
     ("quarantines", "worker clock is drifting"),
     ("preemptions", "reason=Preempted"),
-    ("pauses", "the process stands still"),
+    ("pauses", "the process is paused"),
     ("stopped keepers killed", "the kernel kills a keeper"),
     ("resets", "a connection is reset"),
-    ("damages refused", "a damage is refused"),
-    ("damages borne", "a damage is borne"),
+    ("damages refused", "refused to start with corruption"),
+    ("damages borne", "started despite corruption"),
     ("histories refilled", "finished runs repaired"),
 ];
 
-/// The trace. Clones are the same one.
+/// The trace. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct Trace(Arc<Mutex<Inner>>);
 
@@ -58,21 +58,23 @@ struct Inner {
     line: Vec<u8>,
     counts: BTreeMap<&'static str, u64>,
     show: bool,
-    /// Where the run keeps its files.
+    /// The simulation's working directory.
     dir: String,
 }
 
 impl Trace {
-    /// Takes in what is logged in this thread from now on.
+    /// Starts capturing this thread's log output.
     pub(super) fn start(machines: &Machines) -> (Self, tracing::subscriber::DefaultGuard) {
         let show = std::env::var_os(SHOW).is_some();
         let counts = COUNTED.iter().map(|&(name, _)| (name, 0)).collect();
-        let dir = std::env::current_dir().and_then(std::fs::canonicalize).expect("it is there");
+        let dir =
+            std::env::current_dir().and_then(std::fs::canonicalize).expect("the directory exists");
         let dir = dir.to_string_lossy().into_owned();
         let inner = Inner { hash: 0, lines: 0, line: Vec::new(), counts, show, dir };
         let trace = Self(Arc::new(Mutex::new(inner)));
         let filter = std::env::var(SHOW).ok().filter(|filter| filter.contains('='));
-        // Its spans say which machine a line is of, and cost a fifth of a run: for readers only.
+        // Turmoil's spans name each line's host but cost a fifth of the run time, so they are
+        // enabled only when the trace is printed.
         let spans = if show { "turmoil=info" } else { "turmoil=warn" };
         let filter = filter.unwrap_or_else(|| format!("quorate=debug,quorate_raft=debug,{spans}"));
         let subscriber = tracing_subscriber::fmt()
@@ -84,13 +86,13 @@ impl Trace {
         (trace, tracing::subscriber::set_default(subscriber))
     }
 
-    /// The hash of all lines, and how many they were.
+    /// Returns the hash of all lines and their number.
     pub(super) fn hash(&self) -> (u64, u64) {
         let inner = self.lock();
         (inner.hash, inner.lines)
     }
 
-    /// How often each thing was seen that is counted.
+    /// Returns the count of each event.
     pub(super) fn counts(&self) -> BTreeMap<&'static str, u64> {
         self.lock().counts.clone()
     }
@@ -102,7 +104,7 @@ impl Trace {
 
 impl Inner {
     fn end_line(&mut self) {
-        // Where the run keeps its files is no part of it.
+        // The working directory differs between runs and must not affect the hash.
         let line = String::from_utf8_lossy(&self.line).replace(&self.dir, "");
         for (name, mark) in COUNTED {
             if line.contains(mark) {
@@ -111,7 +113,7 @@ impl Inner {
         }
         self.lines += 1;
         for &byte in line.as_bytes() {
-            // FNV-1a: this is no secret, and every byte counts.
+            // FNV-1a: it need not be cryptographic, only sensitive to every byte.
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
         if self.show {

@@ -1,4 +1,4 @@
-//! One seed, from the first fault to the verdict.
+//! Runs one seed: injects faults, heals them, and checks that the cluster makes progress.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,25 +16,25 @@ use super::machines::Machines;
 use super::routine;
 use super::trace::Trace;
 
-/// How long anything may go wrong, in milliseconds.
-const DANGER_MS: std::ops::RangeInclusive<u64> = 10_000..=40_000;
+/// The length of the fault phase, in milliseconds.
+const FAULT_PHASE_MS: std::ops::RangeInclusive<u64> = 10_000..=40_000;
 
-/// How long, once all is well, nothing may begin or end while something is left to do: the
-/// longest task, the longest wait for a retry and the longest lease come to less.
+/// The longest allowed time without progress after healing. It exceeds the sum of the longest task,
+/// retry delay and lease.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
-/// How long the last order of an operator may take: longer than anybody waits for one.
+/// The time allowed for the last operator action. It exceeds the timeout of such an action.
 const ORDERS_MAX: Duration = Duration::from_secs(10);
 
-/// How long after the first quiet second a cluster that is well may be without a leader.
+/// How long a healed cluster may be without a leader.
 const LEADER_MAX: Duration = Duration::from_secs(15);
 
-/// What came of a seed.
+/// The result of a seed.
 #[derive(Debug)]
 pub(super) struct Verdict {
-    /// What was violated, if anything.
+    /// The violated property, if any.
     pub(super) violation: Option<String>,
-    /// Equal for equal seeds.
+    /// The hash of the trace, which depends only on the seed.
     pub(super) hash: u64,
     pub(super) lines: u64,
     pub(super) simulated: Duration,
@@ -55,17 +55,17 @@ pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
     let outcome = run.go(&mut cluster, &mut dice);
     let (hash, lines) = trace.hash();
     let mut counts = trace.counts();
-    let asked = cluster.oracle.counts();
+    let submissions = cluster.oracle.counts();
     counts.extend(cluster.masters.steered());
     counts.extend([
         ("terms", run.invariants.terms() as u64),
         ("instants decided", run.invariants.instants()),
         ("processes", cluster.processes.begun()),
-        ("acknowledged", asked.acknowledged),
-        ("unknown", asked.unknown),
-        ("failed for certain", asked.refused),
-        ("repeats answered", asked.replayed),
-        ("cancels", asked.cancels),
+        ("acknowledged", submissions.acknowledged),
+        ("unknown", submissions.unknown),
+        ("failed for certain", submissions.refused),
+        ("repeats answered", submissions.replayed),
+        ("cancels", submissions.cancels),
     ]);
     Verdict {
         violation: outcome.err().map(|what| format!("{what} (at {:?})", cluster.sim.elapsed())),
@@ -84,7 +84,7 @@ struct Run {
 
 impl Run {
     fn go(&mut self, cluster: &mut Cluster, dice: &mut Dice) -> Result<(), String> {
-        let end = cluster.sim.elapsed() + dice.ms(DANGER_MS);
+        let end = cluster.sim.elapsed() + dice.ms(FAULT_PHASE_MS);
         let begin = dice.ms(0..=4_000);
         self.nemesis = Some(Nemesis::new(Dice::new(dice.roll()), begin));
         while cluster.sim.elapsed() < end {
@@ -93,21 +93,21 @@ impl Run {
         cluster.masters.close();
         let mut nemesis = self.nemesis.take().expect("it was set above");
         nemesis.heal(cluster);
-        self.wait(cluster, ORDERS_MAX, "the end of the last order", |cluster| {
+        self.wait(cluster, ORDERS_MAX, "the end of the last operator action", |cluster| {
             cluster.masters.are_left_alone()
         })?;
-        // What was stopped or removed by an order that was under way.
+        // Heal again, because an operator action in progress may have stopped or removed a node.
         nemesis.heal(cluster);
-        tracing::info!("all is put right");
+        tracing::info!("all faults are healed");
         self.wait(cluster, LEADER_MAX, "a leader", |cluster| cluster.masters.leader().is_some())?;
         self.wait(cluster, STALL_MAX, "every run on every node", |cluster| {
             let (runs, nodes) = (cluster.oracle.acknowledged(), cluster.masters.members());
-            nodes.iter().all(|node| runs.iter().all(|&run| knows(node, run)))
+            nodes.iter().all(|node| runs.iter().all(|&run| has_run(node, run)))
         })?;
         let due = cluster.machines.true_time();
-        self.wait(cluster, STALL_MAX, "the decision of every instant so far", |cluster| {
+        self.wait(cluster, STALL_MAX, "a decision for every scheduled time", |cluster| {
             let nodes = cluster.masters.members();
-            // One whose clock was put right believes that only after minutes.
+            // A node accepts a corrected clock only after several minutes.
             nodes.iter().any(|node| node.clock_leap().is_some())
                 || nodes.iter().any(|node| node.with_state(|state| routine::is_up_to(state, due)))
         })?;
@@ -137,15 +137,15 @@ impl Run {
     fn wait(
         &mut self,
         cluster: &mut Cluster,
-        most: Duration,
+        timeout: Duration,
         what: &str,
-        mut is_so: impl FnMut(&Cluster) -> bool,
+        mut condition: impl FnMut(&Cluster) -> bool,
     ) -> Result<(), String> {
-        let deadline = cluster.sim.elapsed() + most;
+        let deadline = cluster.sim.elapsed() + timeout;
         let mut ticks: u64 = 0;
-        while !ticks.is_multiple_of(50) || !is_so(cluster) {
+        while !ticks.is_multiple_of(50) || !condition(cluster) {
             if cluster.sim.elapsed() > deadline {
-                return Err(format!("{what} did not come within {most:?}"));
+                return Err(format!("timed out after {timeout:?} waiting for {what}"));
             }
             self.step(cluster)?;
             ticks += 1;
@@ -154,7 +154,7 @@ impl Run {
     }
 }
 
-fn knows(node: &quorate_raft::Node, run: RunId) -> bool {
+fn has_run(node: &quorate_raft::Node, run: RunId) -> bool {
     node.with_state(|state| state.runs().contains_key(&run)) || has_ended(node, run)
 }
 

@@ -1,4 +1,4 @@
-//! What turmoil's network cannot do to the connections between two hosts: reset and throttle them.
+//! Connection resets and throttling, which turmoil's network does not provide.
 
 use std::io;
 use std::pin::Pin;
@@ -12,25 +12,25 @@ use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use turmoil::net::TcpStream;
 
-/// What a byte takes on a connection that is throttled: 64 kbit/s.
+/// The time per byte on a throttled connection: 64 kbit/s.
 const BYTE_TIME: Duration = Duration::from_micros(125);
 
-/// What such a connection sends at once.
+/// The largest write on a throttled connection.
 const SEGMENT_BYTES_MAX: usize = 1_400;
 
-/// What lies between two hosts. Clones are the same one.
+/// The link between two hosts. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wire(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Of the connections that there are.
+    /// Cancelled to reset the existing connections.
     reset: CancellationToken,
     is_throttled: bool,
 }
 
 impl Wire {
-    /// Resets the connections that there are. New ones can be made at once.
+    /// Resets the existing connections. New connections work immediately.
     pub(super) fn reset(&self) {
         std::mem::take(&mut self.lock().reset).cancel();
     }
@@ -39,11 +39,12 @@ impl Wire {
         self.lock().is_throttled = is_throttled;
     }
 
-    /// Has a new connection go over it.
+    /// Wraps a new connection so that this link's faults apply to it.
     pub(super) fn carry(self, stream: TcpStream) -> Connection {
         let reset = self.lock().reset.clone();
-        let way = || Way { reset: Box::pin(reset.clone().cancelled_owned()), busy: None };
-        Connection { stream, wire: self, inward: way(), outward: way() }
+        let direction =
+            || Direction { reset: Box::pin(reset.clone().cancelled_owned()), busy: None };
+        Connection { stream, wire: self, inward: direction(), outward: direction() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -51,24 +52,24 @@ impl Wire {
     }
 }
 
-/// The end of a connection at the host that made it. The other hears of a reset when this is dropped.
+/// The client's end of a connection. The server notices a reset when this is dropped.
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: TcpStream,
     wire: Wire,
-    inward: Way,
-    outward: Way,
+    inward: Direction,
+    outward: Direction,
 }
 
-/// One direction of a connection: each may have a task of its own to wake.
+/// One direction of a connection. Each direction may have its own task to wake.
 #[derive(Debug)]
-struct Way {
+struct Direction {
     reset: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// Until the last bytes are through.
+    /// Completes when the previous bytes have been transmitted.
     busy: Option<Pin<Box<Sleep>>>,
 }
 
-impl Way {
+impl Direction {
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.reset.poll_unpin(context).is_ready() {
             tracing::info!("a connection is reset");
@@ -81,7 +82,7 @@ impl Way {
         Poll::Ready(Ok(()))
     }
 
-    fn pass(&mut self, bytes: usize, wire: &Wire) {
+    fn throttle(&mut self, bytes: usize, wire: &Wire) {
         if wire.lock().is_throttled {
             let takes = BYTE_TIME * u32::try_from(bytes).expect("a buffer is small");
             self.busy = Some(Box::pin(tokio::time::sleep(takes)));
@@ -97,9 +98,9 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         let Self { stream, wire, inward, .. } = self.get_mut();
         ready!(inward.poll_ready(context))?;
-        let room = buffer.remaining();
+        let capacity = buffer.remaining();
         ready!(Pin::new(stream).poll_read(context, buffer))?;
-        inward.pass(room - buffer.remaining(), wire);
+        inward.throttle(capacity - buffer.remaining(), wire);
         Poll::Ready(Ok(()))
     }
 }
@@ -116,7 +117,7 @@ impl AsyncWrite for Connection {
             bytes = &bytes[..bytes.len().min(SEGMENT_BYTES_MAX)];
         }
         let written = ready!(Pin::new(stream).poll_write(context, bytes))?;
-        outward.pass(written, wire);
+        outward.throttle(written, wire);
         Poll::Ready(Ok(written))
     }
 

@@ -1,45 +1,45 @@
-//! How a schedule fires each of its ticks once, small enough for every state of it.
+//! A model of exactly-once schedule firing, small enough to check exhaustively.
 //!
-//! The leader in office proposes what is to become of the next tick that is due: a run, or none.
-//! Proposals are committed late, twice or not at all, under this leader or a later one. A new
-//! leader may come up from a snapshot. The schedule is edited while a tick is due. Runs end and
-//! are forgotten. Perhaps everything is set back to an older copy by people. What a run does
-//! to the world is told apart by the id of the run.
+//! A tick is one scheduled time. The current leader proposes to fire or skip the next due tick.
+//! Proposals are committed late, twice or never, under this leader or a later one. A new leader may
+//! start from a snapshot. The schedule can be edited while a tick is due. Runs finish and are
+//! pruned. An operator may restore an older backup. External systems deduplicate a run's side
+//! effects by its run id.
 
 use std::collections::BTreeSet;
 
 use stateright::{Model, Property};
 
-/// Ticks of the schedule.
+/// The number of scheduled times.
 const TICKS: u8 = 2;
 
-/// What makes a tick fire once.
+/// The rules that make each tick fire exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Applying the entry checks that the tick comes next. The leader knew less.
+    /// Apply checks that the tick is the next one, because the leader's view may be stale.
     CursorInApply,
-    /// A run begins once the entry is committed.
+    /// A run starts only after its entry is committed.
     CommitBeforeAct,
-    /// One entry advances the cursor and makes the run.
+    /// A single entry both advances the cursor and creates the run.
     OneEntry,
-    /// The id of a run follows from schedule, version and tick.
+    /// The run id is derived from the schedule, its version and the tick.
     IdFromTick,
-    /// A new version of the schedule goes on where the old one was.
+    /// A new version of the schedule keeps the cursor.
     CursorOutlivesVersion,
     /// The cursor is in the snapshot.
     CursorInSnapshot,
 }
 
-/// How far the model goes.
+/// The limits of the state space.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// Leaders, one after another.
+    /// Successive leaders.
     pub(crate) terms: u8,
     /// Versions of the schedule.
     pub(crate) versions: u8,
-    /// Times that everything is set back to an older copy.
+    /// Restores from a backup.
     pub(crate) restores: u8,
-    /// Proposals under way at once.
+    /// Proposals in flight at once.
     pub(crate) proposals: usize,
 }
 
@@ -48,75 +48,75 @@ pub(crate) struct Bounds {
 pub(crate) struct RunId {
     tick: u8,
     version: u8,
-    /// Another for each proposal, where ids are minted; 0 where they are not.
+    /// Unique per proposal if ids are random, and 0 if they are derived.
     minted: u8,
 }
 
-/// What is proposed.
+/// A proposed log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Proposal {
     /// The tick fires.
     Fire(RunId),
     /// The tick is skipped, because of an overlap for example.
     Skip { tick: u8 },
-    /// The first of two entries, where it takes two.
+    /// The first of two entries, without [`Rule::OneEntry`].
     Advance { tick: u8 },
-    /// The second.
+    /// The second of those entries.
     Create(RunId),
 }
 
-/// What is committed.
+/// The committed state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Facts {
     version: u8,
-    /// The last tick that something was decided of.
+    /// The last decided tick.
     cursor: u8,
-    /// Runs that are not forgotten yet.
+    /// Runs that have not been pruned.
     live: BTreeSet<RunId>,
     /// How often each tick was decided, and how often fired.
     decided: [u8; TICKS as usize],
     fired: [u8; TICKS as usize],
 }
 
-/// Everything, at one instant.
+/// The global state of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     facts: Facts,
-    /// Ticks whose time has come.
+    /// The number of ticks that are due.
     due: u8,
     term: u8,
-    /// The cursor as the leader before knew it, who may not know of being deposed.
+    /// The cursor as seen by the previous leader, which may not know that it is deposed.
     deposed_cursor: Option<u8>,
     proposals: BTreeSet<Proposal>,
     minted: u8,
-    /// Runs that did something to the world.
+    /// Runs that have had external side effects.
     begun: BTreeSet<RunId>,
     copy: Option<Facts>,
     restores: u8,
 }
 
-/// What may happen.
+/// A state transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// The time of a tick comes.
+    /// The next tick becomes due.
     Tick,
-    /// The leader in office, or the one before, decides what becomes of the next tick.
+    /// The current or the deposed leader decides the next tick.
     Propose { fires: bool, is_deposed: bool },
     /// A proposal is committed, and perhaps once more later.
     Commit { proposal: Proposal, again: bool },
-    /// A proposal comes to nothing.
+    /// A proposal is lost.
     Lose(Proposal),
-    /// What a committed run is for begins.
+    /// A committed run starts its side effects.
     Begin(RunId),
-    /// A run has ended, and is forgotten.
+    /// A run finishes and is pruned.
     Forget(RunId),
-    /// Another leader is elected, perhaps one that came up from a snapshot.
+    /// A new leader is elected, possibly one that started from a snapshot.
     Elect { from_snapshot: bool },
-    /// People edit the schedule.
+    /// A user edits the schedule.
     Edit,
-    /// People take a copy of everything.
+    /// An operator takes a backup.
     Copy,
-    /// People set everything back to it. What was under way is gone.
+    /// An operator restores the backup. Proposals in flight are lost.
     Restore,
 }
 
@@ -146,7 +146,7 @@ impl FireModel {
             state.begun.insert(run);
         }
         if is_deposed {
-            // Nothing of it can be committed.
+            // A deposed leader cannot commit anything.
         } else if self.has(Rule::OneEntry) {
             state.proposals.insert(Proposal::Fire(run));
         } else {
@@ -178,7 +178,7 @@ impl FireModel {
 }
 
 impl Facts {
-    /// Makes a run, unless there is one of this id.
+    /// Creates a run unless its id exists. Returns whether it was created.
     fn create(&mut self, run: RunId) -> bool {
         let is_new = self.live.insert(run);
         if is_new {
@@ -302,7 +302,7 @@ impl Model for FireModel {
         (state != *last).then_some(state)
     }
 
-    /// Nothing is asked of what comes after a tick was decided twice.
+    /// Stops exploring states that are well past a duplicate decision.
     fn within_boundary(&self, state: &State) -> bool {
         state.facts.decided.iter().all(|count| *count <= 2) && state.minted <= 4
     }
@@ -314,14 +314,17 @@ impl Model for FireModel {
             }),
             Property::always(NONE_PASSED_OVER, |model: &Self, state: &State| {
                 let cursor = state.facts.cursor;
-                let is_under_way = |tick| {
-                    let of = |proposal: &Proposal| matches!(proposal, Proposal::Create(run) if run.tick == tick);
+                let is_in_flight = |tick| {
+                    let of = |proposal: &Proposal| {
+                        let Proposal::Create(run) = proposal else { return false };
+                        run.tick == tick
+                    };
                     !model.has(Rule::OneEntry) && state.proposals.iter().any(of)
                 };
                 state
                     .facts
                     .decisions()
-                    .all(|(tick, count)| (count > 0) == (tick <= cursor) || is_under_way(tick))
+                    .all(|(tick, count)| (count > 0) == (tick <= cursor) || is_in_flight(tick))
             }),
             Property::always(COMMITTED_FIRST, |_, state: &State| {
                 let fired = (1..).zip(state.facts.fired);
@@ -344,14 +347,14 @@ impl Model for FireModel {
                     state.term > 1 && state.facts.cursor > state.deposed_cursor.unwrap_or(TICKS)
                 },
             ),
-            Property::sometimes("a proposal comes again after its tick", |_, state: &State| {
-                let is_over = |proposal: &Proposal| match proposal {
+            Property::sometimes("a proposal is repeated after its tick", |_, state: &State| {
+                let is_stale = |proposal: &Proposal| match proposal {
                     Proposal::Fire(run) | Proposal::Create(run) => run.tick <= state.facts.cursor,
                     Proposal::Skip { tick } | Proposal::Advance { tick } => {
                         *tick <= state.facts.cursor
                     }
                 };
-                state.proposals.iter().any(is_over)
+                state.proposals.iter().any(is_stale)
             }),
         ]
     }
@@ -364,7 +367,7 @@ pub(crate) const DECIDED_ONCE: &str = "a tick is decided once";
 pub(crate) const NONE_PASSED_OVER: &str = "exactly the ticks up to the cursor are decided";
 
 /// I2.
-pub(crate) const COMMITTED_FIRST: &str = "what begins was fired by a committed entry";
+pub(crate) const COMMITTED_FIRST: &str = "a started run was fired by a committed entry";
 
-/// What the world can tell apart.
-pub(crate) const ONE_EFFECT: &str = "a tick is one run to the world";
+/// External systems see at most one run id per tick.
+pub(crate) const ONE_EFFECT: &str = "a tick has side effects under one run id";

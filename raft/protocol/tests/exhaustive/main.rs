@@ -1,7 +1,7 @@
-//! The protocols that the guarantees rest on, as models of which every state is visited: with
-//! all rules nothing goes wrong, and without any one of them something does.
+//! Exhaustive model checking of the protocols behind the guarantees. The invariants hold with all
+//! rules, and removing a rule produces a counterexample.
 
-#![allow(clippy::print_stdout, reason = "how far a model went is for people")]
+#![allow(clippy::print_stdout, reason = "the tests report the size of each state space")]
 
 mod fire_once;
 mod fire_once_rules;
@@ -10,7 +10,7 @@ mod lease_rules;
 
 use stateright::{Checker, HasDiscoveries, Model};
 
-/// Visits every state. Fails if a property does not hold, or is never put to the test.
+/// Visits every state. Fails if an invariant is violated or a `sometimes` property is unreachable.
 fn exhaust<M>(model: M) -> impl Checker<M>
 where
     M: Model + Send + Sync + 'static,
@@ -24,7 +24,7 @@ where
     checker
 }
 
-/// How to break a property in the fewest steps; `None` if that takes more than `steps_max`.
+/// Returns the shortest counterexample to a property, or `None` if it exceeds `steps_max`.
 fn counterexample<M>(
     model: impl Fn() -> M,
     property: &'static str,
@@ -35,10 +35,10 @@ where
     M::State: std::fmt::Debug + std::hash::Hash + Send + Sync + Clone + PartialEq,
     M::Action: std::fmt::Debug + PartialEq + Clone,
 {
-    // Deeper and deeper, for of those found in one go the checker keeps the last.
+    // Use iterative deepening, because the checker keeps only the last counterexample of a search.
     (1..=steps_max).find_map(|steps| {
         let wanted = HasDiscoveries::AnyOf([property].into());
-        // One thread: with more a state may be met first on a longer way, and be cut off.
+        // Use one thread. With more, a state may first be reached by a longer path and be cut off.
         let checker = model().checker().target_max_depth(steps + 2);
         let checker = checker.finish_when(wanted).spawn_bfs().join();
         checker.discovery(property).map(stateright::Path::into_actions)

@@ -1,14 +1,15 @@
-//! The lease protocol between a worker and the leaders, small enough for every state of it.
+//! A model of the lease protocol between a worker and the leaders, small enough to check
+//! exhaustively.
 //!
-//! One task, and two workers to run it. The first follows the protocol step by step. The second
-//! is the worst that a rival can be: it begins in the instant that an attempt is given to it,
-//! and never loses its lease. Messages are delayed, overtake each other, come twice or not at
-//! all. A deposed leader lives on, with what it knew when it was deposed, for as long as it
-//! likes. Time passes in ticks without a bound: only what is left of each span is in the state.
+//! There is one task and two workers. The first follows the protocol step by step. The second, the
+//! rival, is the worst case: it starts an attempt the moment it is assigned and never loses its
+//! lease. Messages are delayed, reordered, duplicated or lost. A deposed leader keeps running
+//! indefinitely with its stale state. Time is unbounded, because the state holds only the remaining
+//! ticks of each timer.
 //!
-//! Three things are taken for granted. Entries are committed in one order, and only by the
-//! leader in office (Raft). A registration is proposed and answered in one step. Bytes on their
-//! way to a process are gone with the process.
+//! The model makes three assumptions. Entries are committed in one order, and only by the current
+//! leader (Raft). A registration is proposed and answered in one step. Messages in flight to a
+//! process are lost when it exits.
 
 mod state;
 
@@ -19,59 +20,59 @@ use stateright::{Model, Property};
 use state::{Deposed, Facts, Holder, Set, Worker};
 pub(crate) use state::{Message, State};
 
-/// How long a renewal holds, in ticks of the leader's clock.
+/// The lease duration, in ticks of the leader's clock.
 const LEASE: u8 = 2;
 
-/// By how much the worker's clock may lag behind over one lease.
+/// How far the worker's clock may fall behind during one lease.
 const DRIFT: u8 = 1;
 
 /// How long after the deadline a process may still execute.
 const KILL: u8 = 1;
 
-/// A lease as the worker counts it, in ticks of the leader's clock.
+/// The longest that the worker may hold a lease, in ticks of the leader's clock.
 const HELD: u8 = LEASE + DRIFT;
 
-/// What becomes of the task when the lease of the first worker ends.
+/// What happens to the task when the first worker's lease expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AtDeadline {
-    /// It is killed, and given away.
+    /// It is killed and reassigned.
     Dies,
-    /// It goes on, and is given to nobody before the worker has spoken.
+    /// It keeps running, and is not reassigned until the worker reports on it.
     GoesOn,
 }
 
-/// What keeps two attempts apart. The tests leave them out, one by one.
+/// The rules that prevent overlapping attempts. The tests disable them one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// R1: a renewal holds from when it was sent, not from when its answer came.
+    /// R1: a renewal counts from when the request was sent, not from when the response arrived.
     CountFromSend,
-    /// R1: an answer that comes after the deadline revives nothing.
+    /// R1: a response that arrives after the deadline does not revive the lease.
     NeverRevive,
     /// R2: a leader grants a renewal only once a quorum has confirmed that it leads.
     QuorumBeforeRenewal,
-    /// R3: the leader waits for what the worker's clock may lag behind.
+    /// R3: the leader adds a margin for the worker's clock drift.
     DriftMargin,
     /// R3: the leader waits for the kernel to carry out the kill.
     KillMargin,
     /// R3: once the end of a lease is proposed, no renewal of it is granted.
     MarkEnding,
-    /// R4: a new leader takes every worker as heard just now.
+    /// R4: a new leader gives every worker a full lease.
     NewLeaderWaits,
-    /// R5: what is decided is carried out once it is committed.
+    /// R5: a decision is acted on only after it is committed.
     CommitBeforeAct,
     /// R6: nothing starts after the deadline.
     StartInsideLease,
-    /// R6: an attempt that is known has been started, and is not again.
+    /// R6: a known attempt is never started again.
     StartOnce,
-    /// R7: what names another registration is refused.
+    /// R7: an order for another registration is refused.
     OwnEpoch,
     /// R8: every process is killed at the deadline.
     KillAtDeadline,
-    /// R9: a release is said once nothing runs.
+    /// R9: a worker sends a release only when nothing is running.
     ReleaseWhenQuiet,
-    /// R9: whoever said a release never resumes that registration, restarts included.
+    /// R9: a worker never resumes a registration that it released, even after a restart.
     ReleaseIsFinal,
-    /// R9: a registration is asked for once nothing runs, for it ends the one before.
+    /// R9: a worker registers only when nothing is running, since that ends its old registration.
     RegisterWhenQuiet,
     /// R10: a resumed session begins once a quorum has confirmed that the leader leads.
     QuorumBeforeResume,
@@ -79,32 +80,32 @@ pub(crate) enum Rule {
     FenceReports,
     /// I9: the end of an attempt is reported once its processes are gone.
     ReportWhenDead,
-    /// What goes on is not given away by the end of its lease, nor by the next registration.
+    /// Neither lease expiry nor a new registration reassigns a task that outlives its lease.
     KeepWhatGoesOn,
-    /// A worker says of an earlier registration's attempt that it is lost only if it is not there.
+    /// A worker reports an earlier registration's attempt as lost only if it does not have it.
     LookBeforeDisowning,
 }
 
-/// What shows that the model gets anywhere.
+/// Events that the exploration must reach, to show that the model is not vacuous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A deposed leader found no quorum, and granted nothing.
     RenewalWithoutQuorum,
-    /// A renewal came while the end of the lease was on its way.
+    /// A renewal arrived while the end of the lease was being committed.
     RenewalWhileEnding,
-    /// An answer came after the deadline.
+    /// A renewal response arrived after the deadline.
     LateAnswer,
-    /// The order to start came after the deadline.
+    /// A start order arrived after the deadline.
     LateStart,
-    /// The order to start was of another registration.
+    /// A start order was for another registration.
     ForeignStart,
-    /// The order to start came again.
+    /// A start order was duplicated.
     RepeatedStart,
-    /// A report came when another attempt was in flight, or none.
+    /// A report arrived for an attempt that was not in flight.
     StaleReport,
-    /// The end of a lease came into the log through the next leader.
+    /// The next leader committed the end of a lease that its predecessor proposed.
     InheritedEnd,
-    /// The kernel killed what outlived the lease.
+    /// The kernel killed a process at the lease deadline.
     Killed,
     /// A restarted agent found its task running, and resumed.
     Adopted,
@@ -125,10 +126,10 @@ impl Event {
     ];
 }
 
-/// How far the model goes. Everything else is without a bound.
+/// The limits of the state space. Everything else is unbounded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// Leaders, one after another.
+    /// Successive leaders.
     pub(crate) terms: u8,
     /// Attempts of the task.
     pub(crate) attempts: u8,
@@ -136,46 +137,46 @@ pub(crate) struct Bounds {
     pub(crate) registrations: u8,
     /// Restarts of its agent.
     pub(crate) restarts: u8,
-    /// Messages under way at once.
+    /// Messages in flight at once.
     pub(crate) messages: usize,
 }
 
-/// What may happen.
+/// A state transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// Time passes.
     Tick,
-    /// Another leader is elected. Does what the old one had proposed survive?
+    /// A new leader is elected. The old leader's pending proposal may survive.
     Elect { ending_survives: bool },
-    /// The leader in office gives the task to the first worker, or to the rival.
+    /// The current leader assigns the task to the first worker or to the rival.
     Assign { to_rival: bool },
-    /// A leader, in office or not, tells the first worker to start what it holds for in flight.
+    /// A current or deposed leader orders the first worker to start the attempt it sees in flight.
     Order { term: u8 },
-    /// The leader in office proposes the end of the first worker's lease.
+    /// The current leader proposes the end of the first worker's lease.
     ProposeEnd,
-    /// That is committed.
+    /// That proposal is committed.
     CommitEnd,
-    /// A deposed leader decides the same by itself.
+    /// A deposed leader ends the lease and reassigns the task without committing.
     ActUncommitted { term: u8 },
-    /// The first worker asks for a longer lease.
+    /// The first worker requests a renewal.
     Renew { term: u8 },
     /// A process of the first worker ends.
     Exit { attempt: u8 },
-    /// The end of an attempt is committed. Does the worker hear of it?
+    /// An attempt's outcome is committed. The acknowledgement may be lost.
     Record { attempt: u8, is_heard: bool },
     /// The process of the rival ends, and that is committed.
     RivalExit { attempt: u8 },
-    /// The first worker says that it stops.
+    /// The first worker releases its lease.
     Release,
-    /// It registers anew.
+    /// The first worker registers again.
     Register,
     /// Its agent restarts; the keeper and the tasks stay.
     Restart,
-    /// Its machine restarts, where tasks go on otherwise.
+    /// Its machine reboots. Modelled only for tasks that continue without a leader.
     Reboot,
-    /// It says that it does not have what is in flight with it under an earlier registration.
+    /// It reports an attempt of an earlier registration as lost.
     Disown,
-    /// The agent goes on under its registration, with this leader.
+    /// The agent resumes its registration with the leader of `term`.
     Resume { term: u8 },
     /// A message arrives.
     Deliver(Message),
@@ -199,21 +200,21 @@ impl LeaseModel {
         Self { bounds, without, at_deadline: AtDeadline::Dies, seen: AtomicU32::new(0) }
     }
 
-    /// The same, with a task that goes on when its lease ends.
+    /// Creates a model whose task continues when its lease expires.
     pub(crate) fn going_on(bounds: Bounds, without: &'static [Rule]) -> Self {
         Self { at_deadline: AtDeadline::GoesOn, ..Self::new(bounds, without) }
     }
 
-    fn goes_on(&self) -> bool {
+    fn outlives_lease(&self) -> bool {
         self.at_deadline == AtDeadline::GoesOn
     }
 
-    /// Whether the end of a lease says nothing of the task.
+    /// Returns whether the attempt stays assigned when the lease ends.
     fn keeps(&self) -> bool {
-        self.goes_on() && self.has(Rule::KeepWhatGoesOn)
+        self.outlives_lease() && self.has(Rule::KeepWhatGoesOn)
     }
 
-    /// The lease ends unheard.
+    /// Ends a lease by expiry.
     fn expire(&self, facts: &mut Facts, epoch: u8) {
         if facts.holds(epoch) {
             facts.is_live = false;
@@ -223,13 +224,13 @@ impl LeaseModel {
         }
     }
 
-    /// What of `events` never happened.
+    /// Returns the events that never occurred.
     pub(crate) fn missed(&self) -> Vec<Event> {
         let seen = self.seen.load(Ordering::Relaxed);
         Event::ALL.into_iter().filter(|event| seen & (1 << *event as u32) == 0).collect()
     }
 
-    fn see(&self, event: Event) {
+    fn mark_reached(&self, event: Event) {
         self.seen.fetch_or(1 << event as u32, Ordering::Relaxed);
     }
 
@@ -237,8 +238,8 @@ impl LeaseModel {
         !self.without.contains(&rule)
     }
 
-    /// How long the leader lets a worker go unheard.
-    fn patience(&self) -> u8 {
+    /// Returns how long the leader waits for a renewal before it ends a lease.
+    fn lease_timeout(&self) -> u8 {
         let drift = if self.has(Rule::DriftMargin) { DRIFT } else { 0 };
         let kill = if self.has(Rule::KillMargin) { KILL } else { 0 };
         LEASE + drift + kill
@@ -246,10 +247,10 @@ impl LeaseModel {
 
     fn tick(&self, state: &mut State) {
         let worker = &mut state.worker;
-        let kills = !self.goes_on() && self.has(Rule::KillAtDeadline);
+        let kills = !self.outlives_lease() && self.has(Rule::KillAtDeadline);
         if worker.left == 0 && kills && !worker.running.is_empty() {
             worker.running = Set::default();
-            self.see(Event::Killed);
+            self.mark_reached(Event::Killed);
         }
         worker.left = worker.left.saturating_sub(1);
         state.wait = state.wait.saturating_sub(1);
@@ -271,9 +272,9 @@ impl LeaseModel {
         let deposed = Deposed { facts: state.facts, wait };
         state.deposed[usize::from(state.term)] = Some(deposed);
         state.term += 1;
-        state.wait = if self.has(Rule::NewLeaderWaits) { self.patience() } else { 0 };
+        state.wait = if self.has(Rule::NewLeaderWaits) { self.lease_timeout() } else { 0 };
         if let (Some(epoch), true) = (state.ending.take(), ending_survives) {
-            self.see(Event::InheritedEnd);
+            self.mark_reached(Event::InheritedEnd);
             self.expire(&mut state.facts, epoch);
         }
     }
@@ -281,7 +282,7 @@ impl LeaseModel {
     fn record(&self, state: &mut State, attempt: u8, is_heard: bool) {
         let is_current = state.facts.is_with_worker(attempt);
         if !is_current {
-            self.see(Event::StaleReport);
+            self.mark_reached(Event::StaleReport);
         }
         if is_current || !self.has(Rule::FenceReports) {
             state.facts.holder = None;
@@ -298,7 +299,7 @@ impl LeaseModel {
         }
         state.facts.epoch += 1;
         state.facts.is_live = true;
-        state.wait = self.patience();
+        state.wait = self.lease_timeout();
         let worker = &mut state.worker;
         worker.epoch = state.facts.epoch;
         worker.left = HELD;
@@ -318,51 +319,53 @@ impl LeaseModel {
         });
     }
 
-    /// What ran is gone, and nobody has seen how it ended.
+    /// Kills all processes without recording their outcomes.
     fn reboot(&self, state: &mut State) {
         state.worker.running = Set::default();
         state.worker.left = 0;
         self.restart(state);
     }
 
-    /// The attempt in flight that the worker does not have, though it is said to.
+    /// Returns the attempt that is assigned to the worker but that it would report as lost.
     fn missing(&self, state: &State) -> Option<u8> {
         let Facts { begun, holder, .. } = state.facts;
         let Some(Holder::Worker { epoch }) = holder else { return None };
         let worker = &state.worker;
-        let is_there = worker.running.or(worker.unrecorded).has(begun);
+        let is_present = worker.running.or(worker.unrecorded).has(begun);
         let is_asked = worker.sessions.has(state.term) && worker.left > 0 && epoch < worker.epoch;
-        let says_so = !is_there || !self.has(Rule::LookBeforeDisowning) && !worker.told.has(begun);
-        (is_asked && says_so).then_some(begun)
+        let reports_lost =
+            !is_present || !self.has(Rule::LookBeforeDisowning) && !worker.told.has(begun);
+        (is_asked && reports_lost).then_some(begun)
     }
 
     fn deliver(&self, state: &mut State, message: Message) {
         match message {
-            Message::Renew { term, epoch, age } => self.hear_renewal(state, term, epoch, age),
+            Message::Renew { term, epoch, age } => self.handle_renewal(state, term, epoch, age),
             Message::Renewed { epoch, age } => self.extend(state, epoch, age),
             Message::Start { attempt, epoch } => self.start(state, attempt, epoch),
             Message::Release { epoch } => state.facts.end_lease(epoch),
         }
     }
 
-    fn hear_renewal(&self, state: &mut State, term: u8, epoch: u8, age: u8) {
+    fn handle_renewal(&self, state: &mut State, term: u8, epoch: u8, age: u8) {
         let granted = if term == state.term {
             let is_ending = state.ending == Some(epoch);
             if is_ending {
-                self.see(Event::RenewalWhileEnding);
+                self.mark_reached(Event::RenewalWhileEnding);
             }
             state.facts.holds(epoch) && !(is_ending && self.has(Rule::MarkEnding))
         } else if self.has(Rule::QuorumBeforeRenewal) {
-            self.see(Event::RenewalWithoutQuorum);
+            self.mark_reached(Event::RenewalWithoutQuorum);
             false
         } else {
             state.facts_of(term).is_some_and(|facts| facts.holds(epoch))
         };
         if granted {
             if term == state.term {
-                state.wait = self.patience();
+                state.wait = self.lease_timeout();
             } else if let Some(Some(deposed)) = state.deposed.get_mut(usize::from(term)) {
-                deposed.wait = if self.has(Rule::CommitBeforeAct) { 0 } else { self.patience() };
+                deposed.wait =
+                    if self.has(Rule::CommitBeforeAct) { 0 } else { self.lease_timeout() };
             }
             state.messages.insert(Message::Renewed { epoch, age });
         }
@@ -371,7 +374,7 @@ impl LeaseModel {
     fn extend(&self, state: &mut State, epoch: u8, age: u8) {
         let worker = &mut state.worker;
         if worker.left == 0 {
-            self.see(Event::LateAnswer);
+            self.mark_reached(Event::LateAnswer);
         }
         let is_mine = worker.epoch == epoch && !worker.has_released;
         if is_mine && (worker.left > 0 || !self.has(Rule::NeverRevive)) {
@@ -391,7 +394,7 @@ impl LeaseModel {
             (is_known, Event::RepeatedStart),
         ] {
             if refused {
-                self.see(event);
+                self.mark_reached(event);
             }
         }
         let refused = (is_foreign && self.has(Rule::OwnEpoch))
@@ -407,7 +410,7 @@ impl LeaseModel {
         }
     }
 
-    /// What the first worker may do.
+    /// Adds the first worker's enabled actions.
     fn worker_actions(&self, state: &State, actions: &mut Vec<Action>) {
         let worker = &state.worker;
         let is_quiet = worker.running.is_empty();
@@ -432,13 +435,13 @@ impl LeaseModel {
         if holds && may_leave && self.has_room(state) {
             actions.push(Action::Release);
         }
-        let may_register = is_quiet || self.goes_on() || !self.has(Rule::RegisterWhenQuiet);
+        let may_register = is_quiet || self.outlives_lease() || !self.has(Rule::RegisterWhenQuiet);
         if !holds && may_register && worker.epoch < self.bounds.registrations {
             actions.push(Action::Register);
         }
         if worker.restarts < self.bounds.restarts {
             actions.push(Action::Restart);
-            actions.extend(self.goes_on().then_some(Action::Reboot));
+            actions.extend(self.outlives_lease().then_some(Action::Reboot));
         }
         actions.extend(self.missing(state).map(|_| Action::Disown));
     }
@@ -465,8 +468,8 @@ impl LeaseModel {
             }
         }
         for term in 0..=state.term {
-            let lets = state.worker.sessions.has(term) && self.has_room(state);
-            if lets && state.order(term).is_some_and(|order| !state.messages.contains(&order)) {
+            let can_send = state.worker.sessions.has(term) && self.has_room(state);
+            if can_send && state.order(term).is_some_and(|order| !state.messages.contains(&order)) {
                 actions.push(Action::Order { term });
             }
         }
@@ -507,7 +510,7 @@ impl Model for LeaseModel {
     fn init_states(&self) -> Vec<State> {
         let mut state = State::new();
         state.worker.left = HELD;
-        state.wait = self.patience();
+        state.wait = self.lease_timeout();
         vec![state]
     }
 
@@ -565,7 +568,7 @@ impl Model for LeaseModel {
             }
             Action::Resume { term } => {
                 if !state.worker.running.is_empty() && state.worker.sessions.is_empty() {
-                    self.see(Event::Adopted);
+                    self.mark_reached(Event::Adopted);
                 }
                 state.worker.sessions = state.worker.sessions.with(term);
             }
@@ -599,7 +602,7 @@ impl Model for LeaseModel {
                 Property::sometimes("the task outlives its registration", |_, state: &State| {
                     state.worker.running.has(1) && state.worker.epoch == 2
                 }),
-                Property::sometimes("what is gone begins elsewhere", |_, state: &State| {
+                Property::sometimes("a lost attempt restarts elsewhere", |_, state: &State| {
                     state.rival.has(2) && state.started.has(1) && state.worker.epoch == 2
                 }),
             ],
@@ -630,4 +633,4 @@ pub(crate) const STARTS_ONCE: &str = "an attempt starts at most once";
 pub(crate) const AUTHORISED: &str = "a process belongs to the attempt in flight";
 
 /// I7.
-pub(crate) const ACCOUNTED_FOR: &str = "no lease outlasts what the leader reckons with";
+pub(crate) const ACCOUNTED_FOR: &str = "no lease outlasts the leader's deadline for it";

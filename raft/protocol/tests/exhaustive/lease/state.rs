@@ -1,10 +1,10 @@
-//! What there is at one instant, and what must be so.
+//! The state of the lease model, and its invariants.
 
 use std::collections::BTreeSet;
 
 use super::KILL;
 
-/// A few small numbers as one byte.
+/// A bit set of numbers below 8.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Set(u8);
 
@@ -42,7 +42,7 @@ impl Set {
     }
 }
 
-/// Who has the attempt in flight.
+/// The worker that the current attempt is assigned to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Holder {
     /// The first worker, under this registration.
@@ -51,10 +51,10 @@ pub(crate) enum Holder {
     Rival,
 }
 
-/// What is committed.
+/// The committed state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    /// Attempts begun; the last is in flight if there is a holder.
+    /// The number of attempts assigned. The last one is in flight if there is a holder.
     pub(super) begun: u8,
     pub(super) holder: Option<Holder>,
     /// The last registration of the first worker.
@@ -67,7 +67,7 @@ impl Facts {
         self.is_live && self.epoch == epoch
     }
 
-    /// The lease ends: what the first worker has is lost.
+    /// Ends the lease, which loses the first worker's attempt.
     pub(super) fn end_lease(&mut self, epoch: u8) {
         if self.holds(epoch) {
             self.is_live = false;
@@ -81,7 +81,7 @@ impl Facts {
         }
     }
 
-    /// The rival has ended an attempt, if it was the one in flight.
+    /// Ends the rival's attempt, if it is the one in flight.
     pub(super) fn lose_rival(&mut self, attempt: u8) {
         if (self.holder, self.begun) == (Some(Holder::Rival), attempt) {
             self.holder = None;
@@ -98,7 +98,7 @@ impl Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Deposed {
     pub(super) facts: Facts,
-    /// As [`State::wait`]; kept only where somebody acts on it.
+    /// Like [`State::wait`]. Tracked only if a deposed leader can act on it.
     pub(super) wait: u8,
 }
 
@@ -107,29 +107,29 @@ pub(crate) struct Deposed {
 pub(crate) struct Worker {
     /// Its registration.
     pub(super) epoch: u8,
-    /// Ticks to its deadline; 0 if it has passed.
+    /// Ticks until its lease deadline, or 0 if that has passed.
     pub(super) left: u8,
     /// Attempts that have a process.
     pub(super) running: Set,
-    /// Attempts that the agent remembers to have started.
+    /// Attempts that the agent remembers starting.
     pub(super) known: Set,
-    /// Attempts whose end is on disk and not known to be recorded.
+    /// Attempts whose outcome is on disk but not yet acknowledged.
     pub(super) unrecorded: Set,
-    /// Attempts whose end was ever told: the words may come again at any time.
+    /// Attempts whose outcome was ever reported. The report may be redelivered at any time.
     pub(super) told: Set,
-    /// Terms of the leaders that let this process of the agent in.
+    /// The terms of the leaders that admitted the current agent process.
     pub(super) sessions: Set,
-    /// It has said a release.
+    /// Whether it has sent a release.
     pub(super) has_released: bool,
     pub(super) restarts: u8,
 }
 
-/// What is under way.
+/// A message in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Message {
-    /// Asks the leader of a term for a longer lease. Sent `age` ticks ago.
+    /// A renewal request to the leader of `term`, sent `age` ticks ago.
     Renew { term: u8, epoch: u8, age: u8 },
-    /// The answer to what was sent `age` ticks ago.
+    /// The response to a request that was sent `age` ticks ago.
     Renewed { epoch: u8, age: u8 },
     /// Start an attempt.
     Start { attempt: u8, epoch: u8 },
@@ -137,13 +137,13 @@ pub(crate) enum Message {
     Release { epoch: u8 },
 }
 
-/// Everything, at one instant.
+/// The global state of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     pub(super) facts: Facts,
     /// The registration whose end is proposed and not committed.
     pub(super) ending: Option<u8>,
-    /// The term of the leader in office, from 0.
+    /// The current leader's term, starting at 0.
     pub(super) term: u8,
     /// Ticks until it may propose the end of the first worker's lease.
     pub(super) wait: u8,
@@ -154,7 +154,7 @@ pub(crate) struct State {
     pub(super) messages: BTreeSet<Message>,
     /// Attempts that had a process on the first worker.
     pub(super) started: Set,
-    /// One of them had two.
+    /// Whether one of those attempts was started twice.
     pub(super) started_twice: bool,
 }
 
@@ -185,7 +185,7 @@ impl State {
         }
     }
 
-    /// What the leader of a term knows, in office or not.
+    /// Returns the committed state as seen by the leader of `term`, current or deposed.
     pub(super) fn facts_of(&self, term: u8) -> Option<Facts> {
         if term == self.term {
             return Some(self.facts);
@@ -193,7 +193,7 @@ impl State {
         self.deposed.get(usize::from(term)).copied().flatten().map(|deposed| deposed.facts)
     }
 
-    /// What the leader of a term would have the first worker start.
+    /// Returns the start order that the leader of `term` would send to the first worker.
     pub(super) fn order(&self, term: u8) -> Option<Message> {
         let facts = self.facts_of(term)?;
         match facts.holder? {
@@ -225,7 +225,7 @@ impl State {
             && self.rival.numbers().all(rightful)
     }
 
-    /// I7: no lease outlasts what the leader in office reckons with.
+    /// I7: no lease outlasts the current leader's deadline for it.
     pub(super) fn is_accounted_for(&self) -> bool {
         let Worker { epoch, left, has_released, .. } = self.worker;
         let is_void = has_released || left == 0;
