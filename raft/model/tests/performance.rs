@@ -1,8 +1,8 @@
-//! What a transition costs. The bounds are generous, for a debug build on a busy machine: they
-//! catch what grows with the size of the DAG and should not. For figures:
+//! Checks the cost of state transitions. The limits are generous enough for a debug build on a busy
+//! machine, and catch costs that wrongly grow with the size of the DAG. To measure, run
 //! `cargo test --release -p quorate-model --test performance -- --nocapture --test-threads=1`.
-#![allow(clippy::disallowed_methods, reason = "a test may look at the clock, the model may not")]
-#![allow(clippy::print_stderr, reason = "the figures are for people")]
+#![allow(clippy::disallowed_methods, reason = "tests may read the clock, unlike the model")]
+#![allow(clippy::print_stderr, reason = "the tests print their measurements")]
 
 mod notation;
 mod timetable;
@@ -19,10 +19,10 @@ use quorate_model::{
 use serde_json::json;
 use uuid::Uuid;
 
-/// What one transition may take at most, in a debug build among others.
+/// The limit on the mean time per transition, even in a debug build.
 const TRANSITION_MAX: Duration = Duration::from_micros(500);
 
-/// What an item may take in a snapshot, in bytes.
+/// The limit on the snapshot size per `for_each` item.
 const ITEM_BYTES_MAX: usize = 200;
 
 #[derive(Default)]
@@ -37,7 +37,7 @@ struct Bench {
 impl Bench {
     fn apply(&mut self, commands: Vec<Command>) -> Applied {
         self.index += 1;
-        self.transitions += u32::try_from(commands.len()).expect("a few thousand");
+        self.transitions += u32::try_from(commands.len()).expect("the count fits");
         let requests = commands.into_iter().map(Request::from).collect();
         let begun = Instant::now();
         let proposed_at = UnixMs(self.index);
@@ -61,8 +61,8 @@ impl Bench {
         self.apply(vec![Command::RegisterWorker(register)]);
     }
 
-    /// Decides about schedules until none is due.
-    fn turn_schedules(&mut self) {
+    /// Advances schedules until none is due.
+    fn advance_schedules(&mut self) {
         loop {
             let now = UnixMs(self.index + 1);
             let begun = Instant::now();
@@ -96,15 +96,15 @@ impl Bench {
         }
     }
 
-    fn judge(&self, what: &str) {
+    fn assert_cost(&self, what: &str) {
         let each = self.applying / self.transitions;
         let planned = self.planning / self.transitions;
         eprintln!(
             "{what}: {} transitions, apply {each:?} and plan {planned:?} each",
             self.transitions
         );
-        assert!(each < TRANSITION_MAX, "{what}: {each:?} for a transition");
-        assert!(planned < TRANSITION_MAX, "{what}: {planned:?} to plan one");
+        assert!(each < TRANSITION_MAX, "{what}: {each:?} to apply a transition");
+        assert!(planned < TRANSITION_MAX, "{what}: {planned:?} to plan a transition");
     }
 }
 
@@ -115,7 +115,7 @@ fn report(effect: &Effect) -> Command {
     Command::ReportTask(ReportTask { task, attempt, token, worker, epoch, outcome, usage })
 }
 
-/// One task, then all but two of `count` side by side, then one.
+/// Builds a fan-out and fan-in DAG of `count` tasks.
 fn fan(count: u32) -> Definition {
     let task = |at: u32, needs| notation::task(&format!("t{at}"), needs).expect("a name");
     let last = count - 1;
@@ -124,7 +124,7 @@ fn fan(count: u32) -> Definition {
     notation::of_tasks(tasks.chain([task(last, (1..last).collect())]).collect())
 }
 
-/// One task after another.
+/// Builds a linear DAG of `count` tasks.
 fn chain(count: u32) -> Definition {
     let task = |at: u32| match at.checked_sub(1) {
         Some(before) => format!("t{at}<-t{before} "),
@@ -134,17 +134,17 @@ fn chain(count: u32) -> Definition {
 }
 
 #[test]
-fn ten_thousand_tasks_out_and_in() {
+fn fan_out_and_in_of_ten_thousand_tasks() {
     let mut bench = Bench::default();
     bench.register();
     bench.start(1, fan(10_000));
     bench.run_to_the_end();
-    bench.judge("a fan of 10,000 tasks");
+    bench.assert_cost("a fan of 10,000 tasks");
 }
 
-/// T17: none is lost, and none costs more than it would alone.
+/// T17: every schedule fires, and each costs no more than it would alone.
 #[test]
-fn ten_thousand_schedules_at_one_second() {
+fn ten_thousand_schedules_due_in_the_same_second() {
     const AT: u64 = 20_000;
     let mut bench = Bench::default();
     let mut definition = chain(1);
@@ -154,15 +154,15 @@ fn ten_thousand_schedules_at_one_second() {
         let put = PutWorkflow { name, definition, expected: None };
         bench.apply(vec![Command::PutWorkflow(put)]);
     }
-    bench.turn_schedules();
+    bench.advance_schedules();
     assert_eq!(bench.state.runs().len(), 0);
     bench.index = AT;
-    bench.turn_schedules();
+    bench.advance_schedules();
     assert_eq!(bench.state.runs().len(), 10_000);
-    bench.judge("10,000 schedules at one second");
+    bench.assert_cost("10,000 schedules at one second");
 }
 
-/// Each is a task of a run, and has what it is told from the one that it is an item of.
+/// Each item is a task of a child run, which shares the parent task's definition.
 #[test]
 fn ten_thousand_items_of_one_task() {
     let mut bench = Bench::default();
@@ -176,7 +176,7 @@ fn ten_thousand_items_of_one_task() {
     eprintln!("10,000 items: a snapshot of {bytes} bytes");
     assert!(bytes < 10_000 * ITEM_BYTES_MAX, "a snapshot takes {bytes} bytes");
     bench.run_to_the_end();
-    bench.judge("a task for 10,000 items");
+    bench.assert_cost("a task for 10,000 items");
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn a_thousand_runs_of_ten_tasks() {
         bench.start(run, chain(10));
     }
     bench.run_to_the_end();
-    bench.judge("1,000 runs of 10 tasks");
+    bench.assert_cost("1,000 runs of 10 tasks");
 }
 
 #[test]
@@ -200,12 +200,12 @@ fn ten_thousand_tasks_with_templates() {
     bench.register();
     bench.start(1, definition);
     bench.run_to_the_end();
-    bench.judge("10,000 tasks with templates");
+    bench.assert_cost("10,000 tasks with templates");
 }
 
-/// Whoever waits for what is not there costs the others nothing, and does not hold them up.
+/// Tasks that no worker can run must neither slow down nor block the others.
 #[test]
-fn a_thousand_tasks_behind_ten_thousand_that_no_worker_suits() {
+fn a_thousand_tasks_behind_ten_thousand_unassignable_ones() {
     let mut bench = Bench::default();
     let mut stuck = fan(10_000);
     for task in &mut stuck.tasks {
@@ -215,12 +215,12 @@ fn a_thousand_tasks_behind_ten_thousand_that_no_worker_suits() {
     bench.register();
     bench.start(1, stuck);
     bench.start(2, fan(1_000));
-    // From here on: to make 10,000 tasks ready is one transition.
+    // Measure only from here, because making 10,000 tasks ready counts as one transition.
     let Bench { state, index, .. } = bench;
     let mut bench = Bench { state, index, ..Bench::default() };
     bench.run_until_nothing_is_planned();
-    assert_eq!(bench.state.ready_count(), 10_000, "all but those that cannot begin are through");
-    bench.judge("1,000 tasks behind 10,000 that no worker suits");
+    assert_eq!(bench.state.ready_count(), 10_000, "only the unassignable tasks remain");
+    bench.assert_cost("1,000 tasks behind 10,000 that no worker suits");
 }
 
 #[test]
@@ -233,13 +233,13 @@ fn a_copy_of_the_state_does_not_copy_the_runs() {
     let copying = begun.elapsed();
     eprintln!("a copy of a state with a run of 10,000 tasks: {copying:?}");
     assert!(copying < Duration::from_millis(5), "{copying:?} to copy a state for a snapshot");
-    // While the copy is held the first change pays for copying the run, the others do not.
+    // While the copy is held, only the first change pays for copying the run.
     bench.run_to_the_end();
-    bench.judge("a fan of 10,000 tasks while a snapshot is taken");
+    bench.assert_cost("a fan of 10,000 tasks while a snapshot is taken");
     drop(copy);
 }
 
-/// Every node digests its state now and then, on a core that has better things to do.
+/// Every node hashes its state periodically, which must not take much CPU time.
 #[test]
 fn a_digest_of_ten_thousand_tasks_takes_milliseconds() {
     let mut bench = Bench::default();

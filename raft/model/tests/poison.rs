@@ -1,5 +1,5 @@
-//! Entries that nobody should propose. A panic in apply would kill every node, and again on
-//! every replay; so whatever an entry says, it is applied or refused.
+//! Malformed and extreme log entries. A panic in apply would crash every node, again on every
+//! replay, so every entry must be either applied or rejected.
 
 mod notation;
 mod replicas;
@@ -56,7 +56,7 @@ fn register(lease: u64) -> Command {
 }
 
 #[test]
-fn ids_that_never_were_are_refused() {
+fn unknown_ids_are_rejected() {
     let mut replicas = Replicas::default();
     propose(&mut replicas, 0, start("a")).expect("a run");
     for task in [TaskId { run: RUN, index: u32::MAX }, TaskId { run: RunId(Uuid::max()), index: 0 }]
@@ -90,9 +90,10 @@ fn ids_that_never_were_are_refused() {
 }
 
 #[test]
-fn the_end_of_time_is_a_time() {
+fn maximum_timestamps_and_durations_do_not_overflow() {
     let mut replicas = Replicas::default();
-    let line = "a:timeout=18446744073709551615:retry=3:delay=18446744073709551615:backoff=4294967295:max=18446744073709551615";
+    let line = "a:timeout=18446744073709551615:retry=3:delay=18446744073709551615\
+                :backoff=4294967295:max=18446744073709551615";
     propose(&mut replicas, u64::MAX, register(u64::MAX)).expect("a worker");
     let mut definition = notation::workflow(line).expect("a workflow");
     definition.timeout = Some(DurationMs(u64::MAX));
@@ -113,20 +114,20 @@ fn the_end_of_time_is_a_time() {
 }
 
 #[test]
-fn the_end_of_the_log_does_not_panic() {
+fn maximum_log_index_does_not_panic() {
     let mut state = State::default();
     let commands = [register(1), register(1), Command::MintNodeId(MintNodeId {}), start("a")];
     let requests = commands.into_iter().map(Request::from).collect();
     state.apply(LogIndex(u64::MAX), Entry { proposed_at: UnixMs(u64::MAX), requests });
 }
 
-/// Somebody took the id that the run of an instant has: the instant is over, and nothing waits.
+/// If a scheduled run's id is already taken, that scheduled time is skipped and the next follows.
 #[test]
-fn an_id_that_is_taken_does_not_hold_up_a_schedule() {
+fn taken_run_id_does_not_block_a_schedule() {
     let mut replicas = Replicas::default();
     let mut definition = notation::workflow("a").expect("a workflow");
     definition.schedules = timetable::schedules("every=1000").expect("a schedule");
-    propose(&mut replicas, 1, put(definition)).expect("it is put");
+    propose(&mut replicas, 1, put(definition)).expect("the workflow is stored");
     let schedule: ScheduleId = "w".parse().expect("an id");
     let run = schedule.run(1, UnixMs(1_000));
     let other = notation::workflow("b").expect("a workflow");
@@ -136,10 +137,10 @@ fn an_id_that_is_taken_does_not_hold_up_a_schedule() {
     for _ in 0..2 {
         let due = plan::due_schedules(&replicas.state, UnixMs(1_000));
         for turn in plan::turns(&due, UnixMs(1_000), &|fire| Ok(fire.said.params.clone().into())) {
-            propose(&mut replicas, 1_000, turn).expect("its turn");
+            propose(&mut replicas, 1_000, turn).expect("the schedule advances");
         }
     }
-    let found = replicas.state.schedule(&schedule).expect("it is there");
+    let found = replicas.state.schedule(&schedule).expect("the schedule exists");
     assert_eq!((found.cursor, found.counts.skipped), (UnixMs(1_000), 1));
     assert_eq!(replicas.state.next_schedule(), Some(UnixMs(2_000)));
 }
@@ -173,7 +174,8 @@ fn a_name_has_at_most_128_bytes() {
 fn a_task_has_at_most_a_thousand_retries() {
     let mut replicas = Replicas::default();
     let definition = |limit| notation::workflow(&format!("a:retry={limit}")).expect("a workflow");
-    propose(&mut replicas, 0, put(definition(validate::RETRIES_MAX))).expect("as many as may be");
+    propose(&mut replicas, 0, put(definition(validate::RETRIES_MAX)))
+        .expect("the maximum is accepted");
     let limit = validate::RETRIES_MAX + 1;
     let reason = validate::DefinitionError::TooManyRetries { id: notation::name("a"), limit };
     let refused = propose(&mut replicas, 0, put(definition(limit)));
@@ -209,7 +211,7 @@ fn outputs_take_at_most_64_kib() {
 fn a_workflow_has_at_most_ten_thousand_tasks() {
     let mut replicas = Replicas::default();
     let most = u32::try_from(validate::TASKS_MAX).unwrap();
-    propose(&mut replicas, 0, put(notation::wide(most, 1))).expect("as many tasks as may be");
+    propose(&mut replicas, 0, put(notation::wide(most, 1))).expect("the maximum is accepted");
     let refused = propose(&mut replicas, 0, put(notation::wide(most + 1, 1)));
     let reason = validate::DefinitionError::TooManyTasks { tasks: u64::from(most) + 1 };
     assert_eq!(refused, Err(Rejection::BadDefinition(reason)));
@@ -224,7 +226,7 @@ fn a_workflow_has_at_most_fifty_thousand_edges() {
     definition.tasks.push(notation::task("last", vec![0, 1, 2, 3, 4]).unwrap());
     let edges = |d: &Definition| d.tasks.iter().map(|task| task.needs.len()).sum::<usize>();
     assert_eq!(edges(&definition), validate::EDGES_MAX);
-    propose(&mut replicas, 0, put(definition.clone())).expect("as many edges as may be");
+    propose(&mut replicas, 0, put(definition.clone())).expect("the maximum is accepted");
     definition.tasks.push(notation::task("over", vec![0]).unwrap());
     let reason = validate::DefinitionError::TooManyEdges { edges: edges(&definition) as u64 };
     let refused = propose(&mut replicas, 0, put(definition));
@@ -232,7 +234,7 @@ fn a_workflow_has_at_most_fifty_thousand_edges() {
 }
 
 #[test]
-fn a_cycle_of_ten_thousand_tasks_is_named_in_short() {
+fn error_for_a_cycle_of_ten_thousand_tasks_is_short() {
     let mut definition = notation::wide(10_000, 1);
     definition.tasks[0].needs = vec![9_999];
     let error = definition.validate().unwrap_err().to_string();
@@ -241,7 +243,7 @@ fn a_cycle_of_ten_thousand_tasks_is_named_in_short() {
 }
 
 #[test]
-fn json_that_is_none_is_carried_and_not_read() {
+fn invalid_json_is_stored_without_being_parsed() {
     let text = bincode::serde::encode_to_vec("{not json", bincode::config::standard()).unwrap();
     let (params, _): (Json, usize) =
         bincode::serde::decode_from_slice(&text, bincode::config::standard()).unwrap();
@@ -253,7 +255,7 @@ fn json_that_is_none_is_carried_and_not_read() {
 }
 
 #[test]
-fn keys_and_texts_of_any_kind_are_carried() {
+fn keys_and_reasons_accept_any_characters() {
     let mut replicas = Replicas::default();
     for key in ["\0", "\u{10ffff}", " ", "'; drop table", &"ä".repeat(127)] {
         let key = Some(IdempotencyKey { key: key.to_owned(), request_hash: u64::MAX });
@@ -269,12 +271,12 @@ fn keys_and_texts_of_any_kind_are_carried() {
         0,
         Command::CancelRun(CancelRun { run: RUN, reason, by: String::new(), grace: None }),
     )
-    .expect("cut");
+    .expect("the reason is truncated");
     replicas.agree();
 }
 
 #[test]
-fn bytes_at_random_are_no_entry_or_one_that_can_be_applied() {
+fn corrupted_entry_fails_to_decode_or_applies_cleanly() {
     let mut dice = 1_u64;
     let mut roll = || {
         dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

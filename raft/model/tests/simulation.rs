@@ -1,6 +1,6 @@
-//! Seeded worlds in which everything goes wrong that may, and commands at random, many of them
-//! stale, repeated, reordered or nonsense. Every failure names its seed; `QUORATE_SEED` runs one,
-//! `QUORATE_SEEDS` many.
+//! Randomized tests of the state machine: simulated clusters with faults, and random commands that
+//! are often stale, repeated, reordered or invalid. Every failure prints its seed. `QUORATE_SEED`
+//! selects one seed, and `QUORATE_SEEDS` sets their number.
 
 mod dice;
 mod fuzz;
@@ -17,14 +17,14 @@ use quorate_model::UnixMs;
 use replicas::Replicas;
 use world::World;
 
-/// Worlds in one test run: what two cores do in a few seconds.
+/// The default number of seeds, which takes a few seconds on two cores.
 const WORLDS: u64 = 40;
 
-/// Steps of trouble before a world is healed.
+/// The number of steps with faults before a simulated cluster is healed.
 const STEPS: u64 = 300;
 
 #[test]
-fn every_run_ends_once_the_world_is_healed() {
+fn every_run_ends_once_faults_are_healed() {
     #[rustfmt::skip]
     let demanded = [
         "Start", "Stop", "Replayed", "Ready", "Running", "Retrying", "Succeeded",
@@ -43,13 +43,14 @@ fn every_run_ends_once_the_world_is_healed() {
 }
 
 #[test]
-fn commands_at_random_keep_the_invariants_and_replay_to_the_same_state() {
-    // Every refusal but those that take a mass of input, which scripts have.
+fn random_commands_keep_the_invariants_and_replay_to_the_same_state() {
+    // Every rejection except those that need very large input, which the scripts cover.
     #[rustfmt::skip]
     let demanded = [
         "NoSuchWorkflow", "NoSuchVersion", "VersionMismatch", "BadDefinition", "RunExists",
         "NoSuchRun", "RunEnded", "NoSuchTask", "NotReady", "StaleAttempt", "NoSuchWorker",
-        "StaleEpoch", "NoFreeSlot", "NotHeld", "Ineligible", "Held", "Returned", "LabelsDiffer", "BadSlots", "KeyReused", "BadKey",
+        "StaleEpoch", "NoFreeSlot", "NotHeld", "Ineligible", "Held", "Returned", "LabelsDiffer",
+        "BadSlots", "KeyReused", "BadKey",
         "Replayed", "Succeeded", "Failed", "Skipped", "UpstreamFailed", "Cancelled", "TimedOut",
         "RunSkipped", "NoSuchSchedule", "ScheduleMovedOn", "NoSuchBackfill", "BackfillOver",
         "BackfillMovedOn", "BadBackfill", "Nested", "TokenExists", "NoSuchToken", "BadScope",

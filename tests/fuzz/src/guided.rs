@@ -1,9 +1,9 @@
-//! Hands a target to libFuzzer, which keeps the inputs that reach new code, and goes on from them.
+//! Runs a target under libFuzzer, for coverage-guided fuzzing.
 //!
-//! `cargo fuzz` does the same for a program of its own, which could not reach the readers that
-//! are private, as most are. So the test becomes that program.
+//! `cargo fuzz` builds a separate binary, which could not reach the mostly private parsers. The
+//! test binary therefore calls libFuzzer itself.
 
-#![allow(unsafe_code, reason = "libFuzzer is called as C")]
+#![allow(unsafe_code, reason = "libFuzzer has a C interface")]
 
 use std::ffi::{CString, c_char, c_int};
 use std::fs;
@@ -27,13 +27,13 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     TARGET.wait()(input);
 });
 
-/// Goes on from what is `sound` and from what earlier runs have found. Ends the process.
-pub(crate) fn fuzz(target: Target, sound: &[Vec<u8>]) {
+/// Fuzzes from the `valid` inputs and those that earlier runs found. Exits the process.
+pub(crate) fn fuzz(target: Target, valid: &[Vec<u8>]) {
     TARGET.set(target).expect("a process has one target");
     let given = |name| std::env::var(name).expect("scripts/fuzz sets it");
     let found = PathBuf::from(given("QUORATE_FUZZ_FOUND"));
     fs::create_dir_all(&found).expect("the folder can be made");
-    for (number, input) in sound.iter().enumerate() {
+    for (number, input) in valid.iter().enumerate() {
         fs::write(found.join(format!("sound-{number}")), input).expect("an input can be written");
     }
     let arguments = [
@@ -43,8 +43,8 @@ pub(crate) fn fuzz(target: Target, sound: &[Vec<u8>]) {
         format!("-artifact_prefix={}-", found.display()),
         found.display().to_string(),
     ];
-    let mut arguments = arguments.map(|text| CString::new(text).expect("it is text").into_raw());
-    let mut count = c_int::try_from(arguments.len()).expect("they are few");
-    // SAFETY: there are as many arguments as is said, each ends in a zero, and none is freed.
+    let mut arguments = arguments.map(|text| CString::new(text).expect("no NUL byte").into_raw());
+    let mut count = c_int::try_from(arguments.len()).expect("the count fits");
+    // SAFETY: `count` is the number of arguments, each is NUL-terminated, and none is freed.
     unsafe { LLVMFuzzerRunDriver(&mut count, &mut arguments.as_mut_ptr(), LLVMFuzzerTestOneInput) };
 }

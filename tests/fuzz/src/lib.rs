@@ -1,9 +1,8 @@
-//! Feeds broken input to whatever reads what others wrote. For tests.
+//! A fuzzing harness for tests of the code that parses external input.
 //!
-//! A target is one function over bytes, which panics if something is wrong and otherwise says
-//! in a word or two what came of them. Within `cargo test` it gets its corpus, which is committed,
-//! and then a second of mutants by proptest: the same each time. `scripts/fuzz` has libFuzzer
-//! search for as long as it is told to.
+//! A target is a function over bytes. It panics on a bug, and otherwise returns a short description
+//! of the outcome. Under `cargo test` it gets its committed corpus, and then one second of
+//! deterministic proptest mutations. `scripts/fuzz` runs libFuzzer for a given time instead.
 
 #[cfg(fuzzing)]
 mod guided;
@@ -18,11 +17,10 @@ use std::time::{Duration, Instant};
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
 
-/// How long mutants are tried within `cargo test`.
-const BRIEFLY: Duration = Duration::from_secs(1);
+/// How long mutated inputs are tried under `cargo test`.
+const MUTATION_TIME: Duration = Duration::from_secs(1);
 
-/// The longest that one input may take, on a machine with much else to do. Input that takes
-/// longer is a way to stop a node.
+/// The time limit per input, even on a busy machine. A slower input is a denial-of-service risk.
 const INPUT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How much of a bad input is printed.
@@ -31,15 +29,14 @@ const SHOWN_BYTES_MAX: usize = 512;
 /// See the [crate].
 pub type Target = fn(&[u8]) -> String;
 
-/// What is fed, and to what.
+/// The inputs and the coverage requirements of a fuzz test.
 #[derive(Debug)]
 pub struct Fuzz {
-    /// The folder with the corpus; its name is that of the target.
+    /// The corpus directory, which is named after the target.
     pub corpus: PathBuf,
-    /// Sound inputs, made by the code that is tested, to begin from.
+    /// Valid starting inputs, produced by the code under test.
     pub seeds: Vec<Vec<u8>>,
-    /// What must come of some input, or the target is not reached: the beginnings of what it
-    /// says.
+    /// Outcome prefixes that some input must produce, to show that the target is really exercised.
     pub demanded: &'static [&'static str],
 }
 
@@ -48,47 +45,51 @@ impl Fuzz {
     ///
     /// # Panics
     ///
-    /// If the target does, or takes too long, or nothing `demanded` ever comes of an input.
+    /// Panics if the target panics or is too slow, or if a `demanded` outcome never occurs.
     pub fn run(self, target: Target) {
-        let mut sound = read_all(&self.corpus);
-        assert!(!sound.is_empty(), "{}: no corpus", self.corpus.display());
-        sound.extend_from_slice(&self.seeds);
+        let mut valid = read_all(&self.corpus);
+        assert!(!valid.is_empty(), "{}: no corpus", self.corpus.display());
+        valid.extend_from_slice(&self.seeds);
         #[cfg(fuzzing)]
-        guided::fuzz(target, &sound);
+        guided::fuzz(target, &valid);
 
-        let mut said: BTreeSet<_> = sound.iter().map(|input| self.feed(target, input)).collect();
-        let (mutants, mut runner) = (mutant::mutants(sound), TestRunner::deterministic());
+        let mut outcomes: BTreeSet<_> =
+            valid.iter().map(|input| self.feed(target, input)).collect();
+        let (mutants, mut runner) = (mutant::mutants(valid), TestRunner::deterministic());
         let begun = Instant::now();
-        while begun.elapsed() < BRIEFLY {
+        while begun.elapsed() < MUTATION_TIME {
             let mutant = mutants.new_tree(&mut runner).expect("none is rejected");
-            said.insert(self.feed(target, &mutant.current()));
+            outcomes.insert(self.feed(target, &mutant.current()));
         }
         for demanded in self.demanded {
-            let is_reached = said.iter().any(|words| words.starts_with(demanded));
-            assert!(is_reached, "no input came to {demanded:?}, only to {said:?}");
+            let is_reached = outcomes.iter().any(|outcome| outcome.starts_with(demanded));
+            assert!(is_reached, "no input produced {demanded:?}; the outcomes were {outcomes:?}");
         }
     }
 
     fn feed(&self, target: Target, input: &[u8]) -> String {
         let begun = Instant::now();
-        let Ok(words) = catch_unwind(|| target(input)) else { self.blame(input, "it panicked") };
+        let Ok(outcome) = catch_unwind(|| target(input)) else {
+            self.report_failure(input, "it panicked")
+        };
         if begun.elapsed() > INPUT_TIME_MAX {
-            self.blame(input, &format!("it took {:?}", begun.elapsed()));
+            self.report_failure(input, &format!("it took {:?}", begun.elapsed()));
         }
-        words
+        outcome
     }
 
-    /// Says which input it was, and leaves it where it can be taken into the corpus.
-    fn blame(&self, input: &[u8], what: &str) -> ! {
+    /// Saves a failing input to a file, so that it can be added to the corpus, and panics.
+    fn report_failure(&self, input: &[u8], what: &str) -> ! {
         let name = self.corpus.file_name().unwrap_or_default().display();
         let path = std::env::temp_dir().join(format!("quorate-fuzz-{name}-{}", std::process::id()));
-        let left = fs::write(&path, input).map_or_else(|e| e.to_string(), |()| "left".to_owned());
+        let status =
+            fs::write(&path, input).map_or_else(|e| e.to_string(), |()| "saved".to_owned());
         let shown = input[..input.len().min(SHOWN_BYTES_MAX)].escape_ascii();
-        panic!("{name}: {what}: {} ({left}): {shown}", path.display());
+        panic!("{name}: {what}: {} ({status}): {shown}", path.display());
     }
 }
 
-/// The inputs in a folder, in the order of their names.
+/// Reads the inputs in a directory, sorted by file name.
 fn read_all(folder: &Path) -> Vec<Vec<u8>> {
     let mut paths: Vec<PathBuf> = fs::read_dir(folder)
         .map(|entries| entries.flatten().map(|entry| entry.path()).collect())

@@ -1,8 +1,8 @@
-//! Chance that can be had again: the same seed rolls the same.
+//! A deterministic pseudo-random number generator, and a runner for seeded tests.
 
 use std::collections::BTreeSet;
 
-/// SplitMix64: small, good enough, and not a dependency.
+/// SplitMix64, which is good enough here and needs no dependency.
 #[derive(Clone, Debug)]
 pub(crate) struct Dice(u64);
 
@@ -19,12 +19,12 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.roll() % bound
     }
 
-    /// An index into something of `length`, which is not 0.
+    /// Returns an index below `length`, which must not be 0.
     pub(crate) fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).expect("an index is below a length")
     }
@@ -38,10 +38,11 @@ impl Dice {
     }
 }
 
-/// Runs a test with `count` seeds, or as many as `QUORATE_SEEDS` says, or with the one in
-/// `QUORATE_SEED`; a failure names its seed.
-/// Each returns what it has reached, and together they must reach all that is `demanded`: a
-/// test that never gets anywhere proves nothing.
+/// Runs a test with `count` seeds. `QUORATE_SEEDS` overrides the count, and `QUORATE_SEED` selects
+/// a single seed. A failure prints its seed.
+///
+/// Each seed returns the outcomes that it reached. Together they must cover all of `demanded`,
+/// which keeps the test from passing vacuously.
 pub(crate) fn with_seeds(
     count: u64,
     demanded: &[&str],
@@ -55,8 +56,8 @@ pub(crate) fn with_seeds(
         match std::panic::catch_unwind(|| test(seed)) {
             Ok(seen) => reached.extend(seen),
             Err(panic) => {
-                let words = panic.downcast_ref::<String>().cloned().unwrap_or_default();
-                panic!("failed with QUORATE_SEED={seed}: {words}");
+                let message = panic.downcast_ref::<String>().cloned().unwrap_or_default();
+                panic!("failed with QUORATE_SEED={seed}: {message}");
             }
         }
     }

@@ -1,5 +1,4 @@
-//! F1: whatever a log says, applying it does not panic, keeps the invariants and comes to the
-//! same state again.
+//! F1: applying any log never panics, preserves the invariants and is deterministic.
 
 mod template;
 
@@ -11,17 +10,17 @@ use quorate_model::{Entry, LogIndex, State, UnixMs};
 use crate::dice::Dice;
 use crate::nonsense::Nonsense;
 
-/// Entries of a seed: enough for a run to begin, go wrong and end.
+/// Entries per seed input: enough for a run to start, fail and finish.
 const SEED_ENTRIES: u64 = 40;
 
-/// What decoding may allocate, so that the input decides how large a log is.
+/// The allocation limit for decoding, so that a small input cannot claim a huge entry.
 const DECODED_BYTES_MAX: usize = 1 << 20;
 
 fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<DECODED_BYTES_MAX>()
 }
 
-/// The input is entries, one behind another, until one cannot be read.
+/// Decodes and applies consecutive entries until one fails to decode.
 fn apply_entries(input: &[u8]) -> String {
     let (mut state, mut again) = (State::default(), State::default());
     let (mut rest, mut index, mut answers, mut refusals) = (input, 0, 0, 0);
@@ -37,7 +36,7 @@ fn apply_entries(input: &[u8]) -> String {
             break;
         }
     }
-    assert_eq!(state.hash(), again.hash(), "a replay comes to something else");
+    assert_eq!(state.hash(), again.hash(), "a replay produced a different state");
     let (format, plain) = (quorate_model::FormatVersion::LATEST, bincode::config::standard());
     let written = format.scope(|| bincode::serde::encode_to_vec(&state, plain));
     let written = written.expect("a state can be written");

@@ -1,5 +1,5 @@
-//! F7: a template comes to a bounded text or to a reason, and what stands in a param arrives as
-//! it is: nothing in it is evaluated.
+//! F7: a template renders to a bounded string or fails with a bounded error. Parameter values are
+//! passed through unchanged and never evaluated.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,34 +17,34 @@ use uuid::Uuid;
 
 use crate::notation;
 
-/// What a reason may come to: it is shown to people, and stands in the log.
+/// The size limit of an error message, which is shown to users and stored in the log.
 const REASON_BYTES_MAX: usize = 64 * 1024;
 
-/// The input is a template, and behind the first zero the value of a param.
+/// The input is a template, optionally followed by a zero byte and a parameter value.
 fn render(input: &[u8]) -> String {
     let text = String::from_utf8_lossy(input);
     let (template, value) = text.split_once('\0').unwrap_or((&text, "${{ 1 }}"));
-    let is_sound = quorate_expression::references(template).is_ok();
+    let is_valid = quorate_expression::references(template).is_ok();
     let state = with_run(definition(template), value);
     let proposed = decisions(&state, &state.workers().keys().copied().collect());
     let [first, second] = proposed.as_slice() else { panic!("two tasks are ready") };
     if value.len() <= RENDERED_BYTES_MAX {
-        assert_eq!(env(second, "PLAIN"), value, "a param is passed on as it is");
+        assert_eq!(env(second, "PLAIN"), value, "a parameter is passed through unchanged");
     }
     if let Command::FailTask(failed) = first {
         assert!(failed.reason.len() <= REASON_BYTES_MAX, "{} bytes", failed.reason.len());
-        return format!("a reason; {}", if is_sound { "well formed" } else { "not well formed" });
+        return format!("failed; {}", if is_valid { "well formed" } else { "not well formed" });
     }
-    assert!(is_sound, "what cannot be read cannot be rendered");
+    assert!(is_valid, "a template that does not parse must not render");
     let rendered = env(first, "ANY");
     assert!(rendered.len() <= RENDERED_BYTES_MAX, "{} bytes", rendered.len());
     if !is_template(template) {
-        assert_eq!(rendered, template, "a text that is no template stays");
+        assert_eq!(rendered, template, "a string without template syntax is unchanged");
     }
-    "a text".to_owned()
+    "rendered".to_owned()
 }
 
-/// A task with the template, and one that passes the param on.
+/// Builds a workflow with one task that renders the template and one that renders the parameter.
 fn definition(template: &str) -> Definition {
     let task = |id: &str, name: &str, text: &str| {
         let mut task = notation::task(id, Vec::new()).expect("a name");
@@ -88,9 +88,9 @@ fn env<'a>(assigned: &'a Command, name: &str) -> &'a str {
 }
 
 #[test]
-fn no_template_panics_or_reads_what_a_param_says() {
+fn no_template_panics_or_evaluates_a_parameter_value() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/fuzz/template");
-    let demanded = &["a text", "a reason; well formed", "a reason; not well formed"];
+    let demanded = &["rendered", "failed; well formed", "failed; not well formed"];
     let seeds = deep_templates().map(String::into_bytes).into();
     on_server_stack(move || Fuzz { corpus, seeds, demanded }.run(render));
 }

@@ -1,8 +1,8 @@
-//! What a run comes to, worked out from the description of the rules and nothing else.
+//! A reference model that computes a run's result from the documented rules alone.
 
 use quorate_model::TaskEnd;
 
-/// When a task starts.
+/// A trigger rule.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rule {
     AllSuccess,
@@ -15,97 +15,97 @@ pub(super) enum Rule {
     Always,
 }
 
-/// What a task does.
+/// The kind of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deed {
-    /// What its tries say.
+    /// Runs attempts with predetermined outcomes.
     Work,
     Nothing,
     /// Waits for a while.
     Rest,
-    /// Takes its first targets, or its last.
+    /// A switch that takes either its first arm or its default.
     Choose {
         takes_first: bool,
     },
     Ask(Answer),
 }
 
-/// What comes of a question.
+/// The outcome of an approval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Yes,
     No,
-    /// None in time, which means yes or no.
+    /// A timeout, which approves or rejects.
     Silence {
         means_yes: bool,
     },
 }
 
-/// Who does the work of a task. It comes to the same.
+/// How a task's work is executed. This must not affect the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hand {
     Worker,
-    /// A run that does it for one item.
+    /// A `for_each` child run with one item.
     ForItem,
-    /// A run of a workflow with one task, for each try.
+    /// A single-task sub-workflow run for each attempt.
     Workflow,
 }
 
-/// What there is to say of a task besides its rule.
+/// A task's properties other than its trigger rule.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Traits {
     pub(super) deed: Deed,
     pub(super) hand: Hand,
-    /// What its condition comes to, if it has one.
+    /// The value of its condition, if it has one.
     pub(super) condition: Option<bool>,
     pub(super) is_disabled: bool,
     pub(super) goes_on: bool,
-    /// Whether its condition looks at the state of what it needs.
+    /// Whether its condition inspects the state of its upstream tasks.
     pub(super) judges: bool,
-    /// How long it waits when its turn has come: it changes when, and not what.
+    /// Its start delay, which must affect only timing.
     pub(super) delay_ms: u64,
 }
 
-/// A task: what it waits for, and how each try ends.
+/// A task, with its dependencies and the outcome of each attempt.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    /// Tasks before it.
+    /// Its upstream tasks.
     pub(super) needs: Vec<usize>,
     pub(super) rule: Rule,
     pub(super) retries: u32,
-    /// Whether each try succeeds.
+    /// Whether each attempt succeeds.
     pub(super) tries: Vec<bool>,
     pub(super) traits: Traits,
-    /// What it has come to by the word of a person, whatever it would have come to.
+    /// A result forced by an operator.
     pub(super) told: Option<TaskEnd>,
 }
 
-/// What becomes of all.
+/// The expected result of a run.
 #[derive(Debug)]
 pub(super) struct Account {
     pub(super) ends: Vec<TaskEnd>,
-    /// How often each is started.
+    /// How often each task starts.
     pub(super) starts: Vec<usize>,
     pub(super) succeeds: bool,
 }
 
-/// What a task has come to, as one that needs it sees it.
+/// An upstream task's result, as seen by one downstream task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     Success,
     Failure,
     Skip,
-    /// It chose others.
+    /// A switch chose other tasks.
     Passed,
-    /// It chose this one.
+    /// A switch chose this task.
     Chosen,
 }
 
 fn is_failure(end: TaskEnd) -> bool {
-    is_its_own(end) || end == TaskEnd::UpstreamFailed
+    is_own_failure(end) || end == TaskEnd::UpstreamFailed
 }
 
-fn is_its_own(end: TaskEnd) -> bool {
+fn is_own_failure(end: TaskEnd) -> bool {
     matches!(end, TaskEnd::Failed | TaskEnd::TimedOut | TaskEnd::Lost | TaskEnd::Cancelled)
 }
 
@@ -121,7 +121,7 @@ impl Rule {
         Self::Always,
     ];
 
-    /// Whether a task may start whose predecessors have come to this so far.
+    /// Returns whether a task may start, given its upstream results so far.
     pub(super) fn is_met(self, needs: &[Option<Seen>]) -> bool {
         let has = |seen: Seen| needs.contains(&Some(seen));
         let have_ended = needs.iter().all(Option::is_some);
@@ -144,7 +144,7 @@ impl Rule {
             }
     }
 
-    /// What becomes of a task that never starts, its predecessors having all ended.
+    /// Returns the result of a task whose rule is unmet after all upstream tasks have ended.
     fn otherwise(self, a_need_failed: bool) -> TaskEnd {
         match self {
             Self::AllSuccess
@@ -166,7 +166,7 @@ impl Rule {
         }
     }
 
-    fn asks_for_failures(self, judges: bool) -> bool {
+    fn handles_failures(self, judges: bool) -> bool {
         match self {
             Self::OneFailed | Self::AllFailed => true,
             Self::AllDone | Self::Always => judges,
@@ -178,9 +178,8 @@ impl Rule {
     }
 }
 
-/// Whether the task at `after` is one that the switch at `before` may leave out, and is left
-/// out by it. Of the tasks that need it and do not begin at once, every second is of the
-/// first arm.
+/// Returns whether the switch at `before` skips its target at `after`. The targets alternate
+/// between the first arm and the default.
 fn is_passed_over(plans: &[Plan], before: usize, after: usize, takes_first: bool) -> bool {
     targets(plans, before).iter().position(|&target| target == after).is_some_and(|at| {
         let is_of_first = at % 2 == 0;
@@ -194,7 +193,7 @@ pub(super) fn targets(plans: &[Plan], switch: usize) -> Vec<usize> {
     (0..plans.len()).filter(|&at| waits(&plans[at])).collect()
 }
 
-/// How a task looks to one that needs it.
+/// Returns how the task at `after` sees the result of the task at `before`.
 pub(super) fn seen(plans: &[Plan], before: usize, after: usize, end: TaskEnd) -> Seen {
     let traits = plans[before].traits;
     match (end, traits.deed) {
@@ -209,7 +208,7 @@ pub(super) fn seen(plans: &[Plan], before: usize, after: usize, end: TaskEnd) ->
         {
             Seen::Chosen
         }
-        (end, _) if is_its_own(end) && traits.goes_on => Seen::Success,
+        (end, _) if is_own_failure(end) && traits.goes_on => Seen::Success,
         (TaskEnd::Succeeded | TaskEnd::Disabled, _) => Seen::Success,
         (end, _) if is_failure(end) => Seen::Failure,
         _ => Seen::Skip,
@@ -217,7 +216,7 @@ pub(super) fn seen(plans: &[Plan], before: usize, after: usize, end: TaskEnd) ->
 }
 
 impl Account {
-    /// Tasks come after what they need.
+    /// Computes the expected result. `plans` must be in topological order.
     pub(super) fn of(plans: &[Plan]) -> Self {
         let (mut ends, mut starts) = (Vec::new(), Vec::new());
         for (at, plan) in plans.iter().enumerate() {
@@ -226,49 +225,49 @@ impl Account {
             let (end, started) = if let Some(end) = plan.told {
                 (end, 0)
             } else if plan.rule.is_met(&needs) {
-                plan.once_it_is_its_turn()
+                plan.result_when_ready()
             } else {
                 (plan.rule.otherwise(needs.contains(&Some(Seen::Failure))), 0)
             };
             ends.push(end);
             starts.push(started);
         }
-        let fails = |at: usize| is_failure(ends[at]) && !is_provided_for(plans, at, &ends);
+        let fails = |at: usize| is_failure(ends[at]) && !is_handled(plans, at, &ends);
         let succeeds = !(0..plans.len()).any(fails);
         Self { ends, starts, succeeds }
     }
 }
 
-/// Whether a task is done again with what failed: it did, or it comes after one that did.
+/// Returns whether a rerun of failed tasks includes a task: it failed, or is downstream of one.
 pub(super) fn is_redone(plans: &[Plan], ends: &[TaskEnd], at: usize) -> bool {
-    let failed = is_failure(ends[at]) && !is_provided_for(plans, at, ends);
+    let failed = is_failure(ends[at]) && !is_handled(plans, at, ends);
     failed || plans[at].needs.iter().any(|&need| is_redone(plans, ends, need))
 }
 
-/// Whether all that comes after a task is there for what goes well, so that nothing begins when it
-/// fails that would not begin anyway.
+/// Returns whether no downstream task reacts to failures, so that this task's failure starts
+/// nothing extra.
 pub(super) fn is_waited_for(plans: &[Plan], at: usize) -> bool {
     let mut after = (0..plans.len()).filter(|&after| plans[after].needs.contains(&at));
     after.all(|after| {
-        let is_there_for_failures =
+        let reacts_to_failures =
             matches!(plans[after].rule, Rule::AllDone | Rule::OneFailed | Rule::AllFailed);
-        !is_there_for_failures && is_waited_for(plans, after)
+        !reacts_to_failures && is_waited_for(plans, after)
     })
 }
 
-/// Whether a failure does not fail the run.
-fn is_provided_for(plans: &[Plan], at: usize, ends: &[TaskEnd]) -> bool {
+/// Returns whether a task's failure is handled, and so does not fail the run.
+fn is_handled(plans: &[Plan], at: usize, ends: &[TaskEnd]) -> bool {
     let after = || plans.iter().zip(ends).filter(|(plan, _)| plan.needs.contains(&at));
-    let goes_on = is_its_own(ends[at]) && plans[at].traits.goes_on;
-    let is_asked_for = after().all(|(plan, _)| {
-        !plan.traits.is_disabled && plan.rule.asks_for_failures(plan.traits.judges)
+    let goes_on = is_own_failure(ends[at]) && plans[at].traits.goes_on;
+    let all_handle_it = after().all(|(plan, _)| {
+        !plan.traits.is_disabled && plan.rule.handles_failures(plan.traits.judges)
     });
-    goes_on || (is_asked_for && after().any(|(_, end)| *end != TaskEnd::Skipped))
+    goes_on || (all_handle_it && after().any(|(_, end)| *end != TaskEnd::Skipped))
 }
 
 impl Plan {
-    /// What becomes of it, and how often it is started.
-    fn once_it_is_its_turn(&self) -> (TaskEnd, usize) {
+    /// Returns the task's result and its number of starts, given that its trigger rule is met.
+    fn result_when_ready(&self) -> (TaskEnd, usize) {
         if self.traits.is_disabled {
             return (TaskEnd::Disabled, 0);
         }

@@ -1,4 +1,4 @@
-//! A run of the plans, one thing after another.
+//! Drives a generated run through the state machine, one step at a time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,18 +21,18 @@ use crate::replicas::Replicas;
 
 pub(super) const RUN: RunId = RunId(Uuid::from_u128(1));
 
-/// More steps than any run of these takes: each task, each try, and the waits in between.
+/// An upper bound on the steps of any generated run, including all attempts and delays.
 pub(super) const STEPS_MAX: usize = 500;
 
-/// A cluster of one worker, and a run of the plans.
+/// A cluster with one worker that executes a generated run.
 pub(super) struct Course<'p> {
     pub(super) plans: &'p [Plan],
     replicas: Replicas,
     now: u64,
-    /// The run that is looked at.
+    /// The run under test.
     pub(super) run: RunId,
     pub(super) running: Vec<Dispatch>,
-    /// How often each task of it was started.
+    /// How often each of its tasks was started.
     pub(super) started: Vec<usize>,
 }
 
@@ -65,7 +65,7 @@ impl<'p> Course<'p> {
         course
     }
 
-    /// Does the run again that has ended.
+    /// Reruns the finished run.
     pub(super) fn again(&mut self, scope: Scope) {
         let state = &self.replicas.state;
         let run = Arc::clone(&state.runs()[&self.run]);
@@ -77,7 +77,7 @@ impl<'p> Course<'p> {
         self.propose(Command::StartRun(Box::new(start))).expect("it is accepted");
     }
 
-    /// Goes on until the run has ended.
+    /// Steps until the run has ended.
     pub(super) fn finish(&mut self, choices: &[usize]) -> (Vec<TaskEnd>, bool) {
         for choice in choices.iter().cycle().take(STEPS_MAX) {
             if self.has_ended() {
@@ -85,8 +85,8 @@ impl<'p> Course<'p> {
             }
             self.step(*choice);
         }
-        let RunStatus::Ended { end, .. } = self.status() else { panic!("the run goes on") };
-        let ends = self.ends().into_iter().map(|end| end.expect("it is over")).collect();
+        let RunStatus::Ended { end, .. } = self.status() else { panic!("the run has not ended") };
+        let ends = self.ends().into_iter().map(|end| end.expect("the task has ended")).collect();
         (ends, end == RunEnd::Succeeded)
     }
 
@@ -103,17 +103,17 @@ impl<'p> Course<'p> {
         applied.answers.into_iter().next().and_then(|answer| answer.reply.ok())
     }
 
-    /// The position of the task that an attempt is for, and which try at it it is, from 0. It
-    /// may be that of a run that does the task.
+    /// Returns the task position and the zero-based attempt number of a dispatch. A dispatch in a
+    /// child run counts for the parent task.
     fn place(&self, dispatch: Dispatch) -> (usize, usize) {
         let run = &self.replicas.state.runs()[&dispatch.task.run];
-        let around = run.parent.as_ref().map(|of| (of.task.position(), of.attempt.0 - 1));
-        let (position, before) = around.unwrap_or_else(|| (dispatch.task.position(), 0));
-        let at = usize::try_from(before + dispatch.attempt.0 - 1).expect("a handful");
+        let parent = run.parent.as_ref().map(|of| (of.task.position(), of.attempt.0 - 1));
+        let (position, before) = parent.unwrap_or_else(|| (dispatch.task.position(), 0));
+        let at = usize::try_from(before + dispatch.attempt.0 - 1).expect("the value fits");
         (position, at)
     }
 
-    /// I3: nothing starts before its rule says so.
+    /// I3: no task starts before its trigger rule is met.
     fn check_start(&self, dispatch: Dispatch) {
         let (at, _) = self.place(dispatch);
         let ends = self.ends();
@@ -122,8 +122,9 @@ impl<'p> Course<'p> {
             assert!(dag.iter().all(Option::is_some), "{dispatch} starts too early: {ends:?}");
             return;
         };
-        let see = |&need: &usize| Some(account::seen(self.plans, need, at, ends[need]?));
-        let needs: Vec<Option<Seen>> = plan.needs.iter().map(see).collect();
+        let upstream_result =
+            |&need: &usize| Some(account::seen(self.plans, need, at, ends[need]?));
+        let needs: Vec<Option<Seen>> = plan.needs.iter().map(upstream_result).collect();
         assert!(plan.rule.is_met(&needs), "{dispatch} starts too early: {plan:?} {ends:?}");
     }
 
@@ -155,7 +156,7 @@ impl<'p> Course<'p> {
         self.propose(Command::ReportTask(report)).expect("it is the attempt in flight");
     }
 
-    /// One thing happens: work is given out, an attempt ends, or time passes.
+    /// Assigns ready work, then ends an attempt, answers an approval or advances the clock.
     pub(super) fn step(&mut self, choice: usize) {
         self.now += 1;
         let connected = self.replicas.state.workers().keys().copied().collect::<BTreeSet<_>>();
@@ -175,19 +176,19 @@ impl<'p> Course<'p> {
         let count = self.running.len() + asked.len();
         if count == 0 {
             let next = self.replicas.state.next_deadline();
-            self.now = next.expect("whatever has not ended waits for something").0;
+            self.now = next.expect("an idle unfinished run has a timer").0;
             self.propose(Command::AdvanceClock(AdvanceClock {}));
             return;
         }
         let choice = choice % count;
         if let Some(&(task, verdict)) = asked.get(choice) {
-            self.decide(task, verdict).expect("it asks");
+            self.decide(task, verdict).expect("the task is waiting for approval");
             return;
         }
         let dispatch = self.running.swap_remove(choice - asked.len());
         let (position, at) = self.place(dispatch);
         let plan = self.plans.get(position);
-        // A hook fails, for that is to change nothing.
+        // Hooks always fail, which must not affect the run's result.
         let outcome = match plan.and_then(|plan| plan.tries.get(at)) {
             Some(true) => Outcome::Succeeded { outputs: None },
             Some(false) | None => Outcome::Exited { code: 1 },
@@ -195,7 +196,7 @@ impl<'p> Course<'p> {
         self.report(dispatch, outcome);
     }
 
-    /// The questions that somebody is about to answer.
+    /// Returns the open approvals that will be answered, with their answers.
     fn asked(&self) -> Vec<(TaskId, Verdict)> {
         let tasks = self.replicas.state.runs()[&self.run].tasks.iter().zip(self.plans).enumerate();
         let answers = tasks.filter_map(|(at, (task, plan))| {
@@ -217,21 +218,21 @@ impl<'p> Course<'p> {
         self.propose(Command::DecideTask(decide))
     }
 
-    /// A person has a task end, if it has not. What runs of it is killed.
+    /// Forces the result of an unfinished task and kills its attempts. Returns whether it worked.
     pub(super) fn overrule(&mut self, at: usize, verdict: Verdict) -> bool {
-        let is_told = self.decide(TaskId::new(self.run, at), verdict).is_some();
+        let is_accepted = self.decide(TaskId::new(self.run, at), verdict).is_some();
         let running = std::mem::take(&mut self.running);
         for dispatch in running {
-            if is_told && self.place(dispatch).0 == at {
+            if is_accepted && self.place(dispatch).0 == at {
                 self.report(dispatch, Outcome::Stopped);
             } else {
                 self.running.push(dispatch);
             }
         }
-        is_told
+        is_accepted
     }
 
-    /// Has the run start nothing more, or go on.
+    /// Pauses or resumes the run.
     pub(super) fn pause(&mut self, is_paused: bool) {
         let (run, by, reason) = (self.run, String::new(), String::new());
         let command = if is_paused {
@@ -242,12 +243,12 @@ impl<'p> Course<'p> {
         self.propose(command);
     }
 
-    /// Compares with what was to be expected.
+    /// Compares the run with the reference model's result.
     pub(super) fn check(&self, account: &Account) {
         let expected: Vec<_> = account.ends.iter().copied().map(Some).collect();
         assert_eq!(self.ends(), expected);
         assert_eq!(self.started, account.starts);
-        let RunStatus::Ended { end, .. } = self.status() else { panic!("the run goes on") };
+        let RunStatus::Ended { end, .. } = self.status() else { panic!("the run has not ended") };
         assert_eq!(end == RunEnd::Succeeded, account.succeeds);
     }
 

@@ -1,6 +1,5 @@
-//! The life of a run, against an account of it that shares no code with the model: what each
-//! task comes to follows from the graph, the rules and how each try ends, in whatever order the
-//! reports come.
+//! Property tests that compare runs with an independent reference model. Each task's result depends
+//! only on the graph, the trigger rules and the attempt outcomes, and not on the order of reports.
 
 mod account;
 mod course;
@@ -20,10 +19,10 @@ use crate::notation;
 use account::{Account, Answer, Deed, Hand, Plan, Rule, Traits};
 use course::{Course, RUN, STEPS_MAX};
 
-/// With the end that each is for: success, failure, neither of them, any.
+/// The hooks that run when a run ends.
 const HOOKS: [Hook; 4] = [Hook::Success, Hook::Failure, Hook::Cancel, Hook::Finally];
 
-/// Up to nine tasks with up to three retries each, and how each try ends.
+/// Generates up to nine tasks with up to three retries each, and the outcome of each attempt.
 fn plans() -> impl Strategy<Value = Vec<Plan>> {
     let rule = prop::sample::select(Rule::ALL.to_vec());
     let tries = prop::collection::vec(prop::bool::weighted(0.55), 8);
@@ -75,7 +74,7 @@ fn answer() -> impl Strategy<Value = Answer> {
 fn definition(plans: &[Plan]) -> Definition {
     let task = |(at, plan): (usize, &Plan)| {
         let needs =
-            plan.needs.iter().map(|&need| u32::try_from(need).expect("a handful")).collect();
+            plan.needs.iter().map(|&need| u32::try_from(need).expect("the value fits")).collect();
         let mut task = notation::task(&format!("t{at}"), needs).expect("a name");
         task.trigger_rule = match plan.rule {
             Rule::AllSuccess => TriggerRule::AllSuccess,
@@ -114,12 +113,12 @@ fn definition(plans: &[Plan]) -> Definition {
     notation::of_tasks(plans.iter().enumerate().map(task).collect())
 }
 
-/// The only task of a line.
+/// Parses a single task.
 fn one(line: &str) -> TaskDefinition {
     notation::workflow(line).expect("a workflow").tasks.remove(0)
 }
 
-/// The same with hooks behind it, of which every second is a workflow.
+/// Appends the hooks to a definition. Every second hook is a sub-workflow.
 fn with_hooks(mut definition: Definition) -> Definition {
     let lines = ["success", "failure:call=inner", "cancel", "finally:call=inner"];
     for (hook, line) in HOOKS.into_iter().zip(lines) {
@@ -143,7 +142,7 @@ fn switch(plans: &[Plan], at: usize, takes_first: bool) -> Switch {
     let targets = account::targets(plans, at);
     let every_second = |from: usize| {
         let targets = targets.iter().skip(from).step_by(2);
-        targets.map(|&target| u32::try_from(target).expect("a handful")).collect()
+        targets.map(|&target| u32::try_from(target).expect("the value fits")).collect()
     };
     let arms = vec![Arm { when: takes_first.to_string(), then: every_second(0) }];
     Switch { arms, otherwise: every_second(1) }
@@ -153,7 +152,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_run_comes_to_what_its_graph_and_its_tries_say(
+    fn run_matches_the_reference_model(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
         let mut course = Course::new(&plans, slots);
@@ -162,7 +161,7 @@ proptest! {
     }
 
     #[test]
-    fn a_pause_changes_when_and_not_what(
+    fn pause_changes_timing_but_not_results(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
         before in 0..12_usize, while_paused in 0..6_usize,
     ) {
@@ -175,7 +174,7 @@ proptest! {
         course.pause(true);
         let started = course.started.clone();
         for &choice in choices.iter().take(while_paused) {
-            // What runs goes on to its end; what is asked may be answered.
+            // Running attempts still finish, and approvals can still be answered.
             if !course.running.is_empty() {
                 course.step(choice);
             }
@@ -187,7 +186,7 @@ proptest! {
     }
 
     #[test]
-    fn where_a_failure_is_to_stop_the_run_nothing_begins_after_it(
+    fn on_failure_stop_starts_nothing_after_a_failure(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
         let account = Account::of(&plans);
@@ -208,18 +207,18 @@ proptest! {
         for dispatch in std::mem::take(&mut course.running) {
             course.report(dispatch, Outcome::Stopped);
         }
-        let RunStatus::Ended { end, .. } = course.status() else { panic!("the run goes on") };
+        let RunStatus::Ended { end, .. } = course.status() else { panic!("the run has not ended") };
         prop_assert_eq!(end, RunEnd::Failed);
         prop_assert_eq!(&course.started, &started);
         for ((before, after), expected) in ends.into_iter().zip(course.ends()).zip(account.ends) {
             prop_assert_eq!(after, before.or(Some(TaskEnd::Cancelled)));
-            // What had ended before, or by the same failure, is what it would have been anyway.
+            // Every task that was not cancelled has the result that it would have had anyway.
             prop_assert!(after == Some(expected) || after == Some(TaskEnd::Cancelled));
         }
     }
 
     #[test]
-    fn a_task_that_a_person_has_end_counts_as_what_they_said(
+    fn manually_ended_task_counts_as_its_forced_result(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
         before in 0..12_usize, at: prop::sample::Index, verdict in 0..4_usize,
     ) {
@@ -243,14 +242,14 @@ proptest! {
         }
         let (ends, succeeds) = course.finish(&choices);
         let mut account = Account::of(course.plans);
-        // How often it had begun by then, nobody foretells.
+        // The reference model cannot predict how often the task had started by then.
         account.starts[at] = course.started[at];
         prop_assert_eq!((&ends, succeeds), (&account.ends, account.succeeds));
         prop_assert_eq!(&course.started, &account.starts);
     }
 
     #[test]
-    fn a_failure_that_is_taken_back_in_its_run_had_more_tries_or_was_none(
+    fn reopened_failure_equals_more_retries_or_a_success(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
         let mut more = plans.clone();
@@ -279,11 +278,11 @@ proptest! {
                     Verdict::Succeeded
                 };
                 let task = TaskId::new(course.run, at);
-                course.decide(task, verdict).expect("it has failed, and its run goes on");
+                course.decide(task, verdict).expect("the task has failed and its run is active");
             }
         }
         let mut account = Account::of(&more);
-        // How often it had begun by then, nobody foretells.
+        // The reference model cannot predict how often these tasks had started by then.
         for at in (0..more.len()).filter(|&at| more[at].told.is_some()) {
             account.starts[at] = course.started[at];
         }
@@ -291,7 +290,7 @@ proptest! {
     }
 
     #[test]
-    fn hooks_come_when_all_is_over_and_change_nothing(
+    fn hooks_run_last_and_do_not_change_the_result(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
         let mut course = Course::of(&plans, slots, with_hooks(definition(&plans)));
@@ -306,7 +305,7 @@ proptest! {
     }
 
     #[test]
-    fn a_run_that_is_done_again_comes_to_the_same_and_starts_no_more_than_it_must(
+    fn rerun_has_the_same_result_and_starts_only_the_needed_tasks(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
         let Account { ends, starts, succeeds } = Account::of(&plans);
@@ -318,7 +317,8 @@ proptest! {
             }
             course.again(scope);
             prop_assert_eq!(course.finish(&choices), (ends.clone(), succeeds));
-            let is_redone = |at: usize| scope == Scope::All || account::is_redone(&plans, &ends, at);
+            let is_redone =
+                |at: usize| scope == Scope::All || account::is_redone(&plans, &ends, at);
             let expected: Vec<usize> =
                 (0..plans.len()).map(|at| if is_redone(at) { starts[at] } else { 0 }).collect();
             prop_assert_eq!(&course.started, &expected);
@@ -337,7 +337,8 @@ proptest! {
         }
         let had_ended = course.has_ended();
         let (ends, started) = (course.ends(), course.started.clone());
-        let cancel = CancelRun { run: RUN, reason: "no".to_owned(), by: String::new(), grace: None };
+        let cancel =
+            CancelRun { run: RUN, reason: "no".to_owned(), by: String::new(), grace: None };
         prop_assert_eq!(course.propose(Command::CancelRun(cancel)).is_some(), !had_ended);
         for dispatch in std::mem::take(&mut course.running) {
             course.report(dispatch, Outcome::Stopped);

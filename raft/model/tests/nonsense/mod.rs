@@ -1,5 +1,5 @@
-//! Commands at random: half of them fit the state they meet, the rest are stale, repeated,
-//! or name what never was.
+//! A random command generator. About half of its commands are valid in the current state. The rest
+//! are stale, repeated or refer to things that never existed.
 
 use quorate_model::command::{
     AdvanceBackfill, AdvanceClock, AdvanceSchedule, AmendRun, AskPerson, AssignTask, BeginDeed,
@@ -27,10 +27,10 @@ use crate::dice::Dice;
 use crate::notation;
 use crate::world::{VERDICTS, dag, is_held};
 
-/// Lines that break a rule, each another one.
+/// Invalid workflows, each of which breaks a different rule.
 const BROKEN: [&str; 6] = ["", "a a", "a b<-@7", "a b c<-@1,@0", "a<-b b<-a", "a:retry=1001"];
 
-/// Attempts that are remembered, to be reported once more.
+/// How many started attempts are remembered for later, possibly duplicate, reports.
 const REMEMBERED_MAX: usize = 100;
 
 pub(crate) struct Nonsense {
@@ -44,7 +44,7 @@ impl Nonsense {
         Self { dice, now: 1_000, started: Vec::new() }
     }
 
-    /// An entry of up to four requests, and the clock that it was proposed by.
+    /// Returns an entry's proposal time and up to four requests.
     pub(crate) fn entry(&mut self, state: &State) -> (u64, Vec<Request>) {
         self.now = match self.dice.below(20) {
             0 => self.now.saturating_sub(5_000),
@@ -94,15 +94,15 @@ impl Nonsense {
             21 => Command::PruneHistory(PruneHistory { runs: vec![self.run()] }),
             22 => Command::MintNodeId(MintNodeId {}),
             23 | 24 => Command::DecideTask(self.decide(state)),
-            25 => self.bar(state),
+            25 => self.eligibility_command(state),
             26 => self.decide_start(state),
             27..=30 => self.intervene(),
             31 => self.set_pool(),
             32..=38 => self.advance(state),
-            39..=41 => self.nest(state),
+            39..=41 => self.child_command(state),
             42 | 43 => self.set(state),
-            44 => self.tell(state),
-            45 | 46 => self.let_in(),
+            44 => self.alert_command(state),
+            45 | 46 => self.token_command(),
             47 | 48 => self.fire(state),
             49 | 50 => Command::PreemptTask(self.preempt(state)),
             _ => Command::AdvanceClock(AdvanceClock {}),
@@ -110,7 +110,7 @@ impl Nonsense {
     }
 
     fn small(&mut self) -> u32 {
-        u32::try_from(self.dice.below(4)).expect("a handful")
+        u32::try_from(self.dice.below(4)).expect("the value fits")
     }
 
     fn workflow(&mut self) -> quorate_model::Name {
@@ -120,7 +120,7 @@ impl Nonsense {
     fn definition(&mut self) -> quorate_model::workflow::Definition {
         if self.dice.percent(20) {
             let line = self.dice.pick(&BROKEN);
-            return notation::workflow(line).expect("a line can be read, though it means nothing");
+            return notation::workflow(line).expect("an invalid workflow still parses");
         }
         let mut definition = dag::any(&mut self.dice);
         definition.concurrency = self.dice.percent(30).then(|| dag::concurrency(&mut self.dice));
@@ -158,7 +158,7 @@ impl Nonsense {
         StartRun { concurrency_key, priority, head_start, ..StartRun::new(run, source) }
     }
 
-    /// What a run might have behind it, though hardly any has.
+    /// Returns random reused task results, which are rarely valid.
     fn head_start(&mut self) -> HeadStart {
         let ends =
             [TaskEnd::Succeeded, TaskEnd::Disabled, TaskEnd::UpstreamFailed, TaskEnd::Cancelled];
@@ -177,7 +177,7 @@ impl Nonsense {
         HeadStart { ended, first: self.dice.percent(20).then(|| self.small()) }
     }
 
-    /// One that is ready, or any at all.
+    /// Picks a ready task, or sometimes an arbitrary one.
     fn task(&mut self, state: &State) -> TaskId {
         let ready: Vec<TaskId> = state.ready().chain(state.deciding()).take(8).collect();
         if ready.is_empty() || self.dice.percent(30) {
@@ -196,13 +196,15 @@ impl Nonsense {
         PreemptTask { task, attempt }
     }
 
-    /// Of one that waits for that, or of any at all.
+    /// Decides whether a task starts. The task is usually one that awaits that decision.
     fn decide_start(&mut self, state: &State) -> Command {
         let deciding: Vec<TaskId> = state.deciding().take(8).collect();
         let any = deciding.is_empty() || self.dice.percent(10);
         let task = if any { self.task(state) } else { *self.dice.pick(&deciding) };
-        let said = state.task_definition(task);
-        if said.is_ok_and(|said| matches!(said.action, Action::Wait(_))) && self.dice.percent(80) {
+        let task_definition = state.task_definition(task);
+        if task_definition.is_ok_and(|task| matches!(task.action, Action::Wait(_)))
+            && self.dice.percent(80)
+        {
             return Command::BeginWait(self.begin_wait(state, task));
         }
         match self.dice.below(5) {
@@ -214,10 +216,10 @@ impl Nonsense {
         }
     }
 
-    /// What the leader would have a task wait for, or something else.
+    /// Starts a wait, usually with the terms that the leader would plan.
     fn begin_wait(&mut self, state: &State, task: TaskId) -> BeginWait {
-        let said = state.task_definition(task).ok().map(|said| said.action.clone());
-        let terms = match said {
+        let task_definition = state.task_definition(task).ok().map(|task| task.action.clone());
+        let terms = match task_definition {
             Some(Action::Wait(wait)) if self.dice.percent(90) => wait.terms().cloned().collect(),
             Some(_) | None => vec![Term::For(DurationMs(0)); self.dice.index(3)],
         };
@@ -236,9 +238,8 @@ impl Nonsense {
         BeginWait { task, as_of: LogIndex(as_of), terms }
     }
 
-    /// Starts a run for a task, or takes what it put out: for one that waits for that, or for any
-    /// at all.
-    fn nest(&mut self, state: &State) -> Command {
+    /// Starts a task's child run or collects its outputs. The task usually awaits that decision.
+    fn child_command(&mut self, state: &State) -> Command {
         let deciding: Vec<TaskId> = state.deciding().take(8).collect();
         let any = deciding.is_empty() || self.dice.percent(10);
         let task = if any { self.task(state) } else { *self.dice.pick(&deciding) };
@@ -273,12 +274,13 @@ impl Nonsense {
                 ChildWork::Rest { items, ended }
             }
         };
-        // Beyond those of clients: ids that never come again are what the planner is trusted with.
+        // Use a much larger id range than clients do, because apply trusts the planner's ids to be
+        // unique.
         let run = RunId(Uuid::from_u128(u128::from(self.dice.below(1 << 40))));
         Command::StartChild(StartChild { task, attempt, run, work })
     }
 
-    /// Of one that is held, or of any at all.
+    /// Builds an operator's decision, usually for a held task.
     fn decide(&mut self, state: &State) -> DecideTask {
         let held = state.runs().iter().flat_map(|(&run, found)| {
             let held = found.tasks.iter().enumerate().filter(|(_, task)| is_held(task));
@@ -307,7 +309,7 @@ impl Nonsense {
         AssignTask { task: self.task(state), worker, epoch, rendered: None }
     }
 
-    /// Of an attempt that was started, now or long ago, perhaps with a detail that is wrong.
+    /// Builds a report for a recent or old attempt, sometimes with one wrong field.
     fn report(&mut self) -> ReportTask {
         let nothing = Dispatch {
             task: TaskId { run: self.run(), index: 0 },
@@ -355,7 +357,7 @@ impl Nonsense {
         CancelRun { run: self.run(), reason: String::new(), by: String::new(), grace }
     }
 
-    /// Pauses a run or a workflow, or has it go on.
+    /// Pauses or resumes a run or a workflow, or amends or deletes a run.
     fn intervene(&mut self) -> Command {
         let (run, workflow) = (self.run(), self.workflow());
         let (by, reason) = ("ann".to_owned(), String::new());
@@ -374,7 +376,7 @@ impl Nonsense {
         }
     }
 
-    /// What becomes of a schedule: what the leader would make of it, or what it never would.
+    /// Returns a schedule or backfill command, which the leader may or may not ever propose.
     fn advance(&mut self, state: &State) -> Command {
         let mut due = plan::due_schedules(state, UnixMs(self.now));
         due.truncate(1);
@@ -421,13 +423,13 @@ impl Nonsense {
         }
     }
 
-    /// What somebody may take a version for.
+    /// Returns an expected version with the given probability.
     fn expected(&mut self, percent: u64) -> Option<VersionTag> {
         let index = self.dice.percent(10).then(|| LogIndex(self.dice.below(100)));
         self.dice.percent(percent).then(|| VersionTag { version: self.small(), index })
     }
 
-    /// Sets something by name, or deletes it.
+    /// Sets or deletes a setting, or rewraps the secrets.
     fn set(&mut self, state: &State) -> Command {
         let (name, expected) = (self.workflow(), self.expected(50));
         use SettingKind::{Calendar as Days, Environment, Secret, Variable};
@@ -461,25 +463,25 @@ impl Nonsense {
         Command::PutSetting(PutSetting { name, value, expected })
     }
 
-    /// Raises an alert, or records what became of a message: one that is on its way, or any.
-    fn tell(&mut self, state: &State) -> Command {
+    /// Raises an alert, or records the delivery of an outgoing or arbitrary message.
+    fn alert_command(&mut self, state: &State) -> Command {
         if self.dice.percent(20) {
             let (kind, detail) = (*self.dice.pick(&AlertKind::ALL), "\u{e4}".repeat(400));
             return Command::RaiseAlert(RaiseAlert { kind, node: self.dice.below(3), detail });
         }
-        let going = state.outgoing().next().map(|(name, message)| (name.clone(), message.id));
-        let (channel, message) = going.unwrap_or_else(|| (self.workflow(), MessageId(2)));
+        let in_flight = state.outgoing().next().map(|(name, message)| (name.clone(), message.id));
+        let (channel, message) = in_flight.unwrap_or_else(|| (self.workflow(), MessageId(2)));
         let failure = self.dice.percent(50).then(String::new);
         Command::RecordDelivery(RecordDelivery { channel, message, failure })
     }
 
-    /// Gives somebody a token, or takes it back.
-    fn let_in(&mut self) -> Command {
+    /// Returns a token or audit command.
+    fn token_command(&mut self) -> Command {
         let name = notation::name(["ann", "bob"][self.dice.index(2)]);
         match self.dice.below(5) {
             0 => Command::RevokeToken(RevokeToken { name }),
             1 => Command::NoteTokenUse(NoteTokenUse { name }),
-            2 => self.deed(),
+            2 => self.audit_command(),
             _ => {
                 let digest = TokenDigest([u8::from(self.dice.percent(50)); 32]);
                 let role = *self.dice.pick(&Role::ALL);
@@ -491,8 +493,8 @@ impl Nonsense {
         }
     }
 
-    /// Does what is no command, or says what came of it.
-    fn deed(&mut self) -> Command {
+    /// Appends an audit record, or begins or completes an operation outside the log.
+    fn audit_command(&mut self) -> Command {
         let (gist, claim) = (Gist::new("remove", "node", &2), self.dice.below(2));
         match self.dice.below(3) {
             0 => Command::NoteDeed(NoteDeed { gist }),
@@ -505,7 +507,7 @@ impl Nonsense {
         }
     }
 
-    /// Has a run begin with the end of another: one that is to, or any.
+    /// Fires a due or arbitrary run trigger, or records a refusal.
     fn fire(&mut self, state: &State) -> Command {
         let due = plan::due_triggers(state).into_iter().next();
         let due = due.map(|(of, (workflow, trigger), _)| (of, workflow, trigger));
@@ -523,8 +525,8 @@ impl Nonsense {
         Command::FireTrigger(FireTrigger { of, workflow, trigger, start })
     }
 
-    /// Bars a worker from work, or takes that back.
-    fn bar(&mut self, state: &State) -> Command {
+    /// Makes a worker ineligible for tasks, or eligible again.
+    fn eligibility_command(&mut self, state: &State) -> Command {
         let ((worker, epoch), yes) = (self.worker(state), self.dice.percent(30));
         match self.dice.below(6) {
             5 => Command::ForgetWorker(ForgetWorker { worker }),

@@ -1,25 +1,27 @@
-//! Workflows in a line: `a b<-a c<-a d<-b,c:all_done:retry=2:delay=100`.
+//! A one-line notation for workflows: `a b<-a c<-a d<-b,c:all_done:retry=2:delay=100`.
 //!
-//! A task is its id, then its predecessors behind `<-`, then options behind colons: a trigger
-//! rule, `retry= delay= backoff= max= jitter= timeout= lost=`, `wait=` before it starts,
-//! `late=` its deadline, `try=` the
-//! failures that are retried (`exit75,timeout`), `on=` a label that the worker must have,
-//! `in=` an environment, `value=` its own `VALUE` in it,
-//! `cpu=` thousandths of a core, `memory=` bytes, `pool=reports/2`, `priority=`, `offer=` how long
-//! it may wait for a worker,
-//! `hook=` a moment of the run, `noop`, `disabled`, `continue`, `when=` a condition, `judges=` predecessors, or
-//! `ask=QUESTION` or `ask=QUESTION/TIMEOUT/approve`, with an input `n` of 3, or
-//! `switch=x>a,b;y>c;>d`, which takes `a` and `b` if `x` holds, and `d` if nothing does.
+//! A task is its id, then its upstream tasks after `<-`, then colon-separated options. Times are in
+//! milliseconds.
 //!
-//! `call=NAME` runs a workflow, `call=NAME/2` its version 2, `call=NAME/detached` does not wait;
-//! `give=n=5` gives it a parameter. `each=3` does the task for 0, 1 and 2, `each=TEXT` for what
-//! the text comes to; `each=3/2` for two at a time, `each=3/2/fast` until the first failure.
-//!
-//! `await=50` waits that long, `await=@06;00` until then, `await=NAME/300` for a run of a workflow,
-//! for 300 at the most; `NAME.TASK` for a task of it, `NAME~yesterday` for one about that, `?NAME` for
-//! a file that a worker looks for, which takes a `poll`, too. `&` or `|` between them (`&` binds), and
-//! behind the timeout `/skip`, `/patient`, `/failed` or `/ended`.
-//! `poll=1000/3000` looks every second, for three at the most; `/skip` likewise.
+//! - A trigger rule, `noop`, `disabled` or `continue`.
+//! - `retry= delay= backoff= max= jitter=`: the retry policy. `try=exit75,timeout`: its causes.
+//! - `timeout=`, `lost=` and `masterless=`: the timeout, `on_lost` and `on_master_loss`.
+//! - `wait=`: the start delay. `late=`: the deadline. `offer=`: the dispatch timeout.
+//! - `on=`: a required worker label. `cpu=` in millicores, `memory=` in bytes, `pool=reports/2`
+//!   and `priority=`.
+//! - `in=`: an environment. `value=`: the task's own `VALUE` variable.
+//! - `hook=`: a hook kind. `when=`: a condition. `judges=`: the upstream tasks that it inspects.
+//! - `ask=QUESTION` or `ask=QUESTION/TIMEOUT/approve`: an approval with an input `n`, default 3.
+//! - `switch=x>a,b;y>c;>d`: runs `a` and `b` if `x` holds, `c` if `y` holds, and otherwise `d`.
+//! - `call=NAME`: a sub-workflow. `call=NAME/2` selects version 2, `call=NAME/detached` does not
+//!   wait, and `give=n=5` passes a parameter.
+//! - `each=3`: runs for the items 0, 1 and 2. `each=TEXT` evaluates a template for the items,
+//!   `each=3/2` runs two at a time, and `each=3/2/fast` stops at the first failure.
+//! - `await=TERMS/TIMEOUT`: a wait. A term is a duration (`50`), a time of day (`@06;00`), a run
+//!   (`NAME`), one of its tasks (`NAME.TASK`), a run in a window (`NAME~yesterday`), or a file
+//!   sensor (`?NAME`), which also needs `poll`. Join terms with `&` or `|`; `&` binds tighter. The
+//!   timeout is optional and may be followed by `/skip`, `/patient`, `/failed` or `/ended`.
+//! - `poll=1000/3000`: polls every second for up to three seconds. `/skip` may follow.
 //!
 //! `wide=300/10` is a workflow of 300 tasks, each of which needs the ten before it.
 
@@ -33,7 +35,7 @@ use quorate_model::workflow::{
 use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
 
-/// The workflow that a line describes.
+/// Parses a workflow.
 pub(crate) fn workflow(line: &str) -> Result<Definition, String> {
     if let Some((count, edges)) = line.strip_prefix("wide=").and_then(|rest| rest.split_once('/')) {
         let number = |text: &str| text.parse::<u32>().map_err(|error| format!("{line}: {error}"));
@@ -67,7 +69,7 @@ pub(crate) fn of_tasks(tasks: Vec<TaskDefinition>) -> Definition {
     Definition { tasks, ..Definition::default() }
 }
 
-/// A task with defaults for all that is not said.
+/// Creates a task with default options.
 pub(crate) fn task(id: &str, needs: Vec<u32>) -> Result<TaskDefinition, String> {
     let id = id.parse().map_err(|error| format!("{error}"))?;
     Ok(TaskDefinition { needs, ..TaskDefinition::new(id, script("true")) })
@@ -79,11 +81,11 @@ pub(crate) fn script(text: &str) -> Action {
 }
 
 pub(crate) fn name(text: &str) -> Name {
-    text.parse().expect("a name in a test is one")
+    text.parse().expect("the name is valid")
 }
 
-/// Positions of the ids in `needs`, ascending; `@7` is position 7, whether it exists or not,
-/// and with such the order is kept.
+/// Returns the sorted positions of the ids in `needs`. `@7` means position 7, whether or not it
+/// exists, and disables sorting.
 fn positions(line: &str, needs: &str) -> Result<Vec<u32>, String> {
     let ids: Vec<&str> =
         line.split_whitespace().filter_map(|item| item.split(['<', ':']).next()).collect();
@@ -205,7 +207,7 @@ fn wait(text: &str) -> Result<Wait, String> {
 }
 
 fn joined(parts: Vec<Vec<Node>>, by: fn(u32) -> Node) -> Vec<Node> {
-    let count = u32::try_from(parts.len()).expect("a handful");
+    let count = u32::try_from(parts.len()).expect("the value fits");
     parts.into_iter().flatten().chain((count > 1).then(|| by(count))).collect()
 }
 
@@ -238,7 +240,7 @@ fn overdue(words: &[&str]) -> OnOverdue {
 }
 
 fn give(task: &mut TaskDefinition, text: &str) -> Result<(), String> {
-    let Action::Workflow(call) = &mut task.action else { return Err("give what calls".into()) };
+    let Action::Workflow(call) = &mut task.action else { return Err("give needs call".into()) };
     let (name, value) = text.split_once('=').ok_or_else(|| format!("no = in {text}"))?;
     let mut params = call.params.value();
     params[name] = json!(value);

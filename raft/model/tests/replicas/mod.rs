@@ -4,48 +4,47 @@ use std::collections::BTreeSet;
 
 use quorate_model::{Applied, Entry, Event, FormatVersion, LogIndex, Request, State, UnixMs};
 
-/// A state, its log, and what is demanded of both after each entry:
-/// the invariants hold; a twin that got the entry over the wire is in the same state; and
-/// the state survives being written to a snapshot and read back.
+/// A state and its log. After each entry it checks that the invariants hold, that the entry has the
+/// same effect after serialization, and that the state survives a snapshot round trip.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
     pub(crate) state: State,
     twin: State,
     log: Vec<(LogIndex, Entry)>,
-    /// A snapshot, and how many entries are in it.
+    /// A snapshot, and the number of entries that it covers.
     snapshot: Option<(State, usize)>,
-    /// Refusals, effects and statuses that came about: what a test has reached at all.
+    /// The replies, effects and statuses that occurred, for coverage checks.
     pub(crate) seen: BTreeSet<String>,
 }
 
 impl Replicas {
-    /// Applies requests as one entry at a time.
+    /// Applies requests as the next entry.
     pub(crate) fn propose(&mut self, proposed_at: UnixMs, requests: Vec<Request>) -> Applied {
         let index = LogIndex(self.state.applied().0 + 1);
         self.apply(index, Entry { proposed_at, requests })
     }
 
-    /// Applies an entry and checks what it left.
+    /// Applies an entry and checks the result.
     pub(crate) fn apply(&mut self, index: LogIndex, entry: Entry) -> Applied {
-        let carried = carry(&entry);
-        assert_eq!(carried, entry, "an entry means the same after the wire");
-        let applied = self.state.apply(index, carried.clone());
+        let decoded = round_trip(&entry);
+        assert_eq!(decoded, entry, "an entry survives serialization");
+        let applied = self.state.apply(index, decoded.clone());
         let of_twin = self.twin.apply(index, entry);
-        assert_eq!(applied.answers, of_twin.answers, "replicas answer alike");
-        assert_eq!(applied.effects, of_twin.effects, "replicas want the same done");
+        assert_eq!(applied.answers, of_twin.answers, "replicas give the same answers");
+        assert_eq!(applied.effects, of_twin.effects, "replicas produce the same effects");
         assert_eq!(self.state, self.twin, "replicas agree");
-        let reread = carry(&self.state);
-        assert_eq!(reread, self.state, "a snapshot is the state");
+        let reread = round_trip(&self.state);
+        assert_eq!(reread, self.state, "the state survives a snapshot");
         self.twin = reread;
         if let Err(broken) = self.state.check() {
-            panic!("invariant broken by entry {index} {carried:?}: {broken}");
+            panic!("invariant broken by entry {index} {decoded:?}: {broken}");
         }
-        self.log.push((index, carried));
-        self.notice(&applied);
+        self.log.push((index, decoded));
+        self.record_coverage(&applied);
         applied
     }
 
-    fn notice(&mut self, applied: &Applied) {
+    fn record_coverage(&mut self, applied: &Applied) {
         let replies = applied.answers.iter().map(|answer| match &answer.reply {
             Ok(reply) => variant(reply),
             Err(rejection) => variant(rejection),
@@ -64,24 +63,24 @@ impl Replicas {
         }
     }
 
-    /// Keeps a snapshot of the present state, to be the base of [`agree`](Self::agree).
-    #[allow(dead_code, reason = "scripts have no use for it, the simulation has")]
+    /// Takes a snapshot for [`agree`](Self::agree) to replay from.
+    #[allow(dead_code, reason = "only the simulation uses it")]
     pub(crate) fn take_snapshot(&mut self) {
-        self.snapshot = Some((carry(&self.state), self.log.len()));
+        self.snapshot = Some((round_trip(&self.state), self.log.len()));
     }
 
-    /// Demands that a full replay, and a snapshot with the log behind it, come to the same.
+    /// Asserts that a full replay, and a replay from the snapshot, both reproduce the state.
     pub(crate) fn agree(&self) {
         let mut replayed = State::default();
         for (index, entry) in &self.log {
             replayed.apply(*index, entry.clone());
         }
-        assert_eq!(replayed.hash(), self.state.hash(), "a replay comes to the same state");
+        assert_eq!(replayed.hash(), self.state.hash(), "a replay reproduces the state");
         let Some((mut resumed, from)) = self.snapshot.clone() else { return };
         for (index, entry) in &self.log[from..] {
             resumed.apply(*index, entry.clone());
         }
-        assert_eq!(resumed, self.state, "a snapshot and its tail come to the same state");
+        assert_eq!(resumed, self.state, "a snapshot and the log after it reproduce the state");
     }
 }
 
@@ -92,8 +91,8 @@ fn variant(value: &impl std::fmt::Debug) -> String {
     text[..end].to_owned()
 }
 
-/// What arrives at the other end of a wire or a file.
-fn carry<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
+/// Encodes and decodes a value.
+fn round_trip<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
     let config = bincode::config::standard();
     FormatVersion::LATEST.scope(|| {
         let bytes = bincode::serde::encode_to_vec(value, config).expect("it encodes");

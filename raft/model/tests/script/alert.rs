@@ -1,4 +1,4 @@
-//! The verbs about alerts: who is told of what, and how that goes.
+//! The verbs for alert rules, channels and deliveries.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -22,7 +22,7 @@ fn kinds(text: &str) -> Outcome<BTreeSet<AlertKind>> {
     text.split(',').filter(|text| !text.is_empty()).map(kind).collect()
 }
 
-/// `failure,lost>ops;start>log`; empty for nobody.
+/// Parses alert rules such as `failure,lost>ops;start>log`. An empty string means no rules.
 pub(super) fn rules(text: &str) -> Outcome<Vec<AlertRule>> {
     let rule = |rule: &str| {
         let (when, to) = rule.split_once('>').ok_or("write KIND>CHANNEL")?;
@@ -32,7 +32,7 @@ pub(super) fn rules(text: &str) -> Outcome<Vec<AlertRule>> {
     text.split(';').filter(|text| !text.is_empty()).map(rule).collect()
 }
 
-/// A channel, which takes a message a minute unless the line says otherwise.
+/// Parses a channel. Its default rate limit is one message per minute.
 pub(super) fn channel(args: &mut Args<'_>) -> Outcome<Channel> {
     let when = kinds(args.take_key("when").unwrap_or_default())?;
     let pace = DurationMs(take(args, "pace")?.unwrap_or(60_000));
@@ -47,7 +47,7 @@ pub(super) fn raise(args: &mut Args<'_>) -> Outcome<RaiseAlert> {
     Ok(RaiseAlert { kind, node, detail: args.next_pos().unwrap_or_default().to_owned() })
 }
 
-/// Of the message that is on its way, unless the line names another.
+/// Records the delivery of the message in flight, unless the line names another.
 pub(super) fn deliver(state: &State, args: &mut Args<'_>) -> Outcome<RecordDelivery> {
     let channel: Name = next(args, "channel")?;
     let failure = args.next_pos().map(str::to_owned);

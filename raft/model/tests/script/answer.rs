@@ -1,4 +1,4 @@
-//! How scripts tell what a command came to.
+//! Formats command results for script output.
 
 use quorate_model::{Answer, Applied, Event, Reply};
 
@@ -6,7 +6,7 @@ use super::token::deed_line;
 
 /// The answer to one request.
 pub(super) fn answer_line(answer: &Answer) -> String {
-    let said = match &answer.reply {
+    let line = match &answer.reply {
         Ok(Reply::Done) => "done".to_owned(),
         Ok(Reply::WorkflowPut { tag, changed: true }) => format!("put as version {}", tag.version),
         Ok(Reply::WorkflowPut { tag, changed: false }) => format!("is version {}", tag.version),
@@ -20,12 +20,12 @@ pub(super) fn answer_line(answer: &Answer) -> String {
         Ok(Reply::DeedBegun { claim, until }) => format!("begun by {claim}, until {until}"),
         Err(rejection) => format!("rejected: {rejection}"),
     };
-    // A long key is quoted in full, and long.
-    let said = said.replace(&"k".repeat(quorate_model::KEY_BYTES_MAX), "kkk...");
-    if answer.replayed { format!("{said} (as before)") } else { said }
+    // Abbreviate a long key, which rejections quote in full.
+    let line = line.replace(&"k".repeat(quorate_model::KEY_BYTES_MAX), "kkk...");
+    if answer.replayed { format!("{line} (as before)") } else { line }
 }
 
-/// What an entry had for others: effects, history, deeds and, if asked for, events.
+/// Formats an entry's effects, history changes, audit records and, optionally, events.
 pub(super) fn consequences(applied: &Applied, events: bool) -> String {
     let effects = applied.effects.iter().map(|effect| format!("  → {effect}\n"));
     let retired = applied.retired.iter().map(|old| format!("  retired {}\n", old.id));

@@ -1,4 +1,4 @@
-//! What people do by hand to runs, workers and pools.
+//! The verbs for operator actions on runs, workers and pools.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use quorate_model::{FormatVersion, State};
 use super::propose::{Args, expected, next, required, take};
 use super::{Outcome, names};
 
-/// `amend r1 w NOTE NAME:VALUE... priority=3`; a label without a value is taken off.
+/// `amend r1 w NOTE NAME:VALUE... priority=3`. A label without a value is removed.
 pub(super) fn amend(args: &mut Args<'_>) -> Outcome<AmendRun> {
     let run = names::run(required(args, "run")?)?;
     let (workflow, note) = (next(args, "workflow")?, required(args, "note")?.to_owned());

@@ -1,4 +1,4 @@
-//! What every event makes of every status: each pair in a script of its own.
+//! A state transition table, built by running each pair of status and event as its own script.
 
 use std::fmt::Write as _;
 
@@ -6,21 +6,21 @@ use goldenscript::ArgumentConsumer;
 
 use super::{Outcome, Script, show};
 
-/// A name, and the lines that lead there.
+/// Parses a case: its name, and the script lines that produce it.
 pub(super) fn case(args: &mut ArgumentConsumer<'_>) -> Outcome<(String, Vec<String>)> {
     let name = args.next_pos().ok_or("which name?")?.to_owned();
     Ok((name, std::iter::from_fn(|| args.next_pos()).map(str::to_owned).collect()))
 }
 
 impl Script {
-    /// A line for every pair, with what became of the task and why if nothing did.
+    /// Prints one line per pair, with the task's new status and any rejection.
     pub(super) fn matrix(&self, task: Option<&str>) -> Outcome<String> {
         let task = task.ok_or("which task?")?;
         let mut out = String::new();
-        for (status, there) in &self.statuses {
+        for (status, setup) in &self.statuses {
             for (event, lines) in &self.events {
                 let mut script = Self::default();
-                script.play(there)?;
+                script.play(setup)?;
                 let before = script.task_line(task)?;
                 let answers = script.play(lines)?;
                 let after = script.task_line(task)?;

@@ -1,40 +1,45 @@
-//! The language of the scripts: one verb for each command, some to look with.
+//! The script language: one verb for each command, and verbs that inspect the state.
 //!
 //! ```text
-//! put NAME LINE [timeout=MS] [deadline=MS] [on_failure=stop] [vars=JSON] [environment=NAME] [env=VALUE]
-//!     [secret_param=NAME] [expect=VERSION] [TASK=SCRIPT]...   workflows, as in `notation`
-//!     [limit=N] [conflict=skip|replace|allow] [priority=N]  how many runs at once
-//!     [alerts=KIND,...>CHANNEL,...;...]    who is told of what
-//!     [schedule=LINE]                      as in `timetable`
-//!     [output=TEXT] [outputs=N]            what its runs put out, and how many times
-//!     [triggers=NAME[/failed],...]         begins with the end of a run of that workflow
+//! put NAME LINE [timeout=MS] [deadline=MS] [on_failure=stop]     LINE: see `notation`
+//!     [vars=JSON] [environment=NAME] [env=VALUE]
+//!     [secret_param=NAME] [expect=VERSION] [TASK=SCRIPT]...
+//!     [limit=N] [conflict=skip|replace|allow] [priority=N]       concurrency limit
+//!     [alerts=KIND,...>CHANNEL,...;...]    alert rules
+//!     [schedule=LINE]                      see `timetable`
+//!     [output=TEXT] [outputs=N]            a workflow output, and the number of copies
+//!     [triggers=NAME[/failed],...]         starts a run when a run of NAME ends
 //! delete NAME [expect=VERSION]
-//! start RUN NAME [LINE] [version=N] [params=JSON] [vars=JSON] [about=MS] [key=KEY] [priority=N] [LABEL=VALUE]...
-//!     [from=TASK] [until=TASK], or [behind=TASK:END,...] [first=TASK]
-//!                                          LINE: comes along inline; about: logical time
-//! again RUN EARLIER failed|all|from=TASK|only=TASK                  does a run again that is over
+//! start RUN NAME [LINE] [version=N] [params=JSON] [vars=JSON] [about=MS] [key=KEY] [priority=N]
+//!     [LABEL=VALUE]... [from=TASK] [until=TASK], or [behind=TASK:END,...] [first=TASK]
+//!                                          LINE: an inline workflow; about: the logical date
+//! again RUN EARLIER failed|all|from=TASK|only=TASK               reruns a finished run
 //! cancel RUN [REASON]
 //! pause RUN|WORKFLOW [BY] [REASON] · resume RUN|WORKFLOW [BY] [REASON]
-//! register [WORKER] [last=EPOCH] [slots=N] [cpu=MILLIS] [memory=BYTES] [lease=MS] [containment=C] [LABEL=VALUE]...
-//!                                          WORKER: it had this id
+//! register [WORKER] [last=EPOCH] [slots=N] [cpu=MILLIS] [memory=BYTES] [lease=MS]
+//!     [containment=C] [LABEL=VALUE]...     WORKER: its previous id
 //! assign TASK WORKER [epoch=N]             TASK is r1/a, or r1/7 by position
 //! fail TASK REASON · pass TASK · skip TASK REASON · branch TASK ARM · ask TASK QUESTION
-//! await TASK [UNTIL]... [as_of=N]          until then, or for what the planner says
-//! child TASK RUN [attempt=N] [version=N] [params=JSON] [items=JSON | items_count=N | items_bytes=N] · take TASK [outputs=JSON]
+//! await TASK [UNTIL]... [as_of=N]          waits until these times, or for the planned terms
+//! child TASK RUN [attempt=N] [version=N] [params=JSON]
+//!     [items=JSON | items_count=N | items_bytes=N]
+//! take TASK [outputs=JSON]
 //! report TASK OUTCOME [attempt=N] [token=N] [worker=W] [epoch=N] [code=N] [outputs=JSON]
 //! decide TASK retry|succeeded|failed|skipped|killed [BY] [COMMENT] [outputs=JSON] [only_held=true]
 //! drain WORKER [REASON] · eligible WORKER · withdraw WORKER [epoch=N] · return WORKER
 //! clock WORKER sound|unsound [ppm=N] [epoch=N]
-//! set variable NAME JSON [expect=VERSION] · set environment NAME [VARIABLE=VALUE]... [expect=VERSION]
-//! set secret NAME [key=N] [bytes=N] · set calendar NAME [include=DAYS] [exclude=DAYS] [shift=next|previous]
+//! set variable NAME JSON [expect=VERSION]
+//! set environment NAME [VARIABLE=VALUE]... [expect=VERSION]
+//! set secret NAME [key=N] [bytes=N]
+//! set calendar NAME [include=DAYS] [exclude=DAYS] [shift=next|previous]
 //! unset variable|environment|secret|calendar NAME [expect=VERSION]
-//! rewrap KEY [BUT]                         the key of all secrets, or of all but one
+//! rewrap KEY [BUT]                         rewraps all secrets, or all except BUT
 //! set channel NAME [when=KIND,...] [pace=MS] · unset channel NAME
 //! raise KIND NODE [DETAIL] · deliver CHANNEL [FAILURE] [message=N]
 //! token NAME ROLE [PATTERN]... [expires=MS] [text=TEXT] [patterns=N] · revoke NAME · use NAME
-//! note VERB KIND ID                        a deed that is no command
+//! note VERB KIND ID                        appends an audit record
 //! begin VERB KIND ID claim=N · end KEY claim=N [node=N | members=REASON | channel=REASON]
-//!                                          one that is done once for a key, and what came of it
+//!                                          claims and completes an operation outside the log
 //! lease_ends WORKER [released] [epoch=N]
 //! pool NAME SLOTS [expect=VERSION] · unpool NAME [expect=VERSION]
 //! upgrade VERSION [release_hold=true] · version      raises the cluster version; shows it
@@ -42,27 +47,31 @@
 //! tick · prune RUN... · mint
 //! advance SCHEDULE fire|pass|wait [AT] [after=MS] [version=N] [next=MS]
 //! pause_schedule SCHEDULE [BY] [REASON] · resume_schedule SCHEDULE
-//! backfill SCHEDULE COUNT [then=SCHEDULE,...] [parallel=N] [params_bytes=N] · step BACKFILL POSITION · steer BACKFILL going|paused|cancelled [REASON]
-//! steps                                    proposes what the leader makes of backfills
-//! happened · fire RUN OF WORKFLOW TRIGGER [because=REASON]   what is to begin with the end of a run; begins it
-//! arrived RUN WORKFLOW TRIGGER FILE [because=REASON]         begins the run of a file that is there
-//! turn                                     proposes what the leader makes of schedules
-//! go [WORKER]...                           proposes what the planner plans
+//! backfill SCHEDULE COUNT [then=SCHEDULE,...] [parallel=N] [params_bytes=N]
+//! step BACKFILL POSITION · steer BACKFILL going|paused|cancelled [REASON]
+//! steps                                    proposes the leader's plan for backfills
+//! happened                                 lists the run triggers that are due
+//! fire RUN OF WORKFLOW TRIGGER [because=REASON]      fires a run trigger
+//! arrived RUN WORKFLOW TRIGGER FILE        fires a file trigger
+//! turn                                     proposes the leader's plan for schedules
+//! go [WORKER]...                           proposes the leader's plan for tasks
 //! repeat N LINE                            N proposals in one entry; % in LINE counts from 1
-//! batch · commit                           the proposals between go into one entry
-//! show [RUN] · workers · workflows · schedules · backfills · ready · deciding · outstanding [WORKER] · timers · keys · plan
-//! mailboxes                                what channels have to tell
-//! tokens · pools · why TASK                         what a ready task waits for
+//! batch · commit                           puts the proposals between them into one entry
+//! show [RUN] · workers · workflows · schedules · backfills · ready · deciding
+//! outstanding [WORKER] · timers · keys · plan
+//! mailboxes                                the pending alerts of each channel
+//! tokens · pools · why TASK                why: the reason that a ready task is blocked
 //! check · hash · outputs RUN · interventions RUN
 //! status NAME LINE... · event NAME LINE... · matrix TASK
 //! ```
 //!
-//! Whatever takes `expect=VERSION` takes `of=ENTRY` with it, which made that version. Every proposal
-//! takes `at=MS`, which sets the clock for it and those after it, and `asker=WHO`,
-//! who has it in the audit trail. A prefix is an idempotency key: `k1: start r1 etl`. The run that the planner starts for the second try at
-//! the fourth task of r1 is r132. Events are shown by the tag `[events]`; of a plan and of turns
-//! `[count]` shows the size.
-//! The first worker to register in the first entry is w2, for ids begin at 2.
+//! - `expect=VERSION` can be combined with `of=ENTRY`, the entry that created that version.
+//! - Every proposal accepts `at=MS`, which sets the clock from then on, and `asker=WHO`, the actor
+//!   for the audit trail.
+//! - A prefix is an idempotency key: `k1: start r1 etl`.
+//! - A child run is named after its parent: r132 is attempt 2 of the task at position 3 of r1.
+//! - The tag `[events]` shows events. `[count]` shows only the size of a `plan` or a `turn`.
+//! - Ids start at 2, so a worker that registers in the first entry is w2.
 
 mod alert;
 mod answer;
@@ -90,22 +99,22 @@ use names::Names;
 
 pub(crate) type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// A script that runs.
+/// The state of a running script.
 #[derive(Default)]
 pub(crate) struct Script {
     replicas: Replicas,
     names: Names,
     /// The clock of the leader.
     now: UnixMs,
-    /// Who asks for what the present line proposes.
+    /// The actor of the current line's proposal.
     asker: Option<Asker>,
-    /// What happened, for the next proposal, which is known again by it.
+    /// A trigger event, which becomes the idempotency key of the next proposal.
     event: Option<String>,
-    /// What every attempt was started with, for reports of it.
+    /// The dispatch of every attempt, which provides the defaults for its reports.
     started: BTreeMap<(TaskId, Attempt), Dispatch>,
     /// Proposals that wait for the end of the batch.
     batch: Option<Vec<Request>>,
-    /// For `matrix`: names, and the lines that lead there.
+    /// The cases for `matrix`: each name, with the script lines that produce it.
     statuses: Vec<(String, Vec<String>)>,
     events: Vec<(String, Vec<String>)>,
     /// Runs that left the live state.
@@ -169,8 +178,8 @@ impl goldenscript::Runner for Script {
                 let turns =
                     plan::turns(&due, self.now, &|fire| Ok(fire.said.params.clone().into()));
                 self.name_fired(&turns);
-                let said = self.apply(turns.into_iter().map(Request::from).collect(), context);
-                if context.tags.contains("count") { tally(&said) } else { said }
+                let output = self.apply(turns.into_iter().map(Request::from).collect(), context);
+                if context.tags.contains("count") { tally(&output) } else { output }
             }
             "steps" => {
                 let due = plan::due_backfills(&self.replicas.state);
@@ -208,7 +217,7 @@ impl goldenscript::Runner for Script {
 }
 
 impl Script {
-    /// Proposes a line many times in one entry, and says how often each kind of answer came.
+    /// Proposes a line many times in one entry, and counts the answers and rejections.
     fn repeat(&mut self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Outcome<String> {
         let count: u64 = args.next_pos().ok_or("how often?")?.parse()?;
         let line = args.next_pos().ok_or("which line?")?;
@@ -219,7 +228,7 @@ impl Script {
         Ok(tally(&answers))
     }
 
-    /// Gives the runs that schedules are to start names that can be read.
+    /// Assigns readable names to the runs that schedules are about to start.
     fn name_fired(&mut self, turns: &[Command]) {
         for turn in turns {
             if let Command::AdvanceSchedule(turn) = turn
@@ -245,7 +254,7 @@ impl Script {
         Ok(shown.collect())
     }
 
-    /// The workers that a line names; all of them if it names none.
+    /// Returns the workers that a line names, or all workers if it names none.
     fn workers_named(
         &self,
         args: &mut goldenscript::ArgumentConsumer<'_>,
@@ -261,7 +270,7 @@ impl Script {
     }
 }
 
-/// How many answers there are, and how many of them are refusals.
+/// Counts the answers and the rejections.
 fn tally(answers: &str) -> String {
     let refused = answers.matches("rejected").count();
     format!("{} answers, {refused} rejected\n", answers.matches('@').count())

@@ -7,17 +7,17 @@ use uuid::Uuid;
 
 use super::Outcome;
 
-/// What every run id begins with in a script.
+/// The common prefix of the run ids in a script.
 const LONG: &str = "00000000-0000-0000-0000-";
 
-/// Hexadecimal digits behind it.
+/// The number of hexadecimal digits after the prefix.
 const DIGITS: usize = 12;
 
 /// The tasks of every run that a script has started.
 #[derive(Default)]
 pub(super) struct Names {
     tasks: BTreeMap<RunId, Vec<Name>>,
-    /// Runs that schedules started, whose ids nobody can read, by when they came.
+    /// Scheduled runs, whose ids are unreadable hashes, numbered in order of appearance.
     fired: BTreeMap<RunId, usize>,
 }
 
@@ -27,7 +27,7 @@ pub(super) fn run(text: &str) -> Outcome<RunId> {
     Ok(RunId(Uuid::from_u128(number.parse()?)))
 }
 
-/// What a script calls the run that is a try at a task: short, and easily told.
+/// Returns a short, predictable id for the child run of an attempt.
 pub(super) fn child(task: TaskId, attempt: u32) -> RunId {
     let (position, attempt) = (u128::from(task.index), u128::from(attempt));
     RunId(Uuid::from_u128(task.run.0.as_u128() * 100 + position * 10 + attempt))
@@ -38,13 +38,13 @@ impl Names {
         self.tasks.insert(run, tasks);
     }
 
-    /// Has a run that a schedule starts shown as `run-1` and so on.
+    /// Registers a scheduled run, to be shown as `run-1`, `run-2` and so on.
     pub(super) fn add_fired(&mut self, run: RunId) {
         let next = self.fired.len();
         self.fired.entry(run).or_insert(next);
     }
 
-    /// Learns the tasks of runs that nobody named.
+    /// Registers the task names of child runs.
     pub(super) fn learn(&mut self, state: &State) {
         for (&id, run) in state.runs().iter().filter(|(_, run)| run.parent.is_some()) {
             self.tasks.entry(id).or_insert_with(|| {
@@ -67,7 +67,7 @@ impl Names {
         }
     }
 
-    /// A text with short names in place of long ones.
+    /// Replaces ids in a string with their short names.
     pub(super) fn shorten(&self, text: &str) -> String {
         let fired = self.fired.iter().fold(text.to_owned(), |text, (run, number)| {
             text.replace(&run.to_string(), &format!("run-{}", number + 1))
@@ -83,7 +83,7 @@ impl Names {
         out
     }
 
-    /// Names the position that a text begins with.
+    /// Replaces a leading `/POSITION` with the task's name.
     fn shorten_position(&self, run: RunId, rest: &str) -> String {
         let Some(tail) = rest.strip_prefix('/') else { return rest.to_owned() };
         let end = tail.find(|c: char| !c.is_ascii_digit()).unwrap_or(tail.len());

@@ -37,7 +37,7 @@ impl Script {
         let event = self.event.take().map(|key| IdempotencyKey { key, request_hash: 0 });
         let asked = || {
             context.prefix.as_ref().map(|key| IdempotencyKey {
-                // A key that is not to be written out: `long` is one byte too long.
+                // Shorthands for keys at the length limits: `long` is one byte too long.
                 key: match key.as_str() {
                     "long" => "k".repeat(quorate_model::KEY_BYTES_MAX + 1),
                     "longest" => "k".repeat(quorate_model::KEY_BYTES_MAX),
@@ -69,13 +69,13 @@ impl Script {
         let mut out = String::new();
         for answer in &applied.answers {
             let answer = answer_line(answer);
-            writeln!(out, "{} {answer}", self.replicas.state.applied()).expect("it is a string");
+            writeln!(out, "{} {answer}", self.replicas.state.applied()).expect("it is infallible");
         }
         out.push_str(&consequences(&applied, context.tags.contains("events")));
         out
     }
 
-    /// A worker stops, or does not after all.
+    /// Marks a worker as shutting down, or undoes that.
     fn stops(&self, verb: &str, args: &mut Args<'_>) -> Outcome<Command> {
         let worker: WorkerId = next(args, "worker")?;
         let epoch = take(args, "epoch")?.unwrap_or_else(|| self.epoch(worker));
@@ -212,7 +212,7 @@ impl Script {
             Some(definition) => head_start(args, definition)?,
             None => HeadStart::default(),
         };
-        // Of a run that is there already the names are known, and stay.
+        // Keep the task names of a run that already exists.
         if let Some(definition) = definition.filter(|_| !state.runs().contains_key(&run)) {
             self.names.add(run, definition.tasks.into_iter().map(|task| task.id).collect());
         }
@@ -234,7 +234,7 @@ impl Script {
         })
     }
 
-    /// A run, live or in the history.
+    /// Finds a run in the live state or in the history.
     pub(super) fn ended(&self, id: RunId) -> Option<Retired> {
         let state = &self.replicas.state;
         let live = state.runs().get(&id).map(|run| Retired {
@@ -245,10 +245,10 @@ impl Script {
         live.or_else(|| self.history.get(&id).cloned())
     }
 
-    /// A run of what an earlier one executed, without what need not be done again.
+    /// Builds a rerun of an earlier run, reusing the results outside its scope.
     fn again(&mut self, args: &mut Args<'_>) -> Outcome<StartRun> {
         let (run, of) = (names::run(required(args, "run")?)?, names::run(required(args, "run")?)?);
-        let earlier = self.ended(of).ok_or("never was")?;
+        let earlier = self.ended(of).ok_or("no such run")?;
         let definition = &earlier.definition;
         let scope = match (args.take_key("from"), args.take_key("only")) {
             (Some(from), _) => Scope::From(position(definition, from)?),
@@ -292,8 +292,8 @@ impl Script {
         Ok(AssignTask { task, worker, epoch, rendered: None })
     }
 
-    /// A report of the latest attempt, or of the one that is named, as its worker would send
-    /// it: with what it was started with.
+    /// Builds a worker's report for the latest or the given attempt. Its fields default to those of
+    /// the attempt's dispatch.
     fn report(&self, args: &mut Args<'_>) -> Outcome<ReportTask> {
         let task = self.names.task(required(args, "task")?)?;
         let outcome = outcome(args)?;
@@ -324,12 +324,13 @@ impl Script {
         Ok(PreemptTask { task, attempt })
     }
 
-    /// For what the planner says, or for points in time.
+    /// Opens an approval.
     fn ask(&self, args: &mut Args<'_>) -> Outcome<AskPerson> {
         let task = self.names.task(required(args, "task")?)?;
         Ok(AskPerson { task, question: required(args, "question")?.to_owned() })
     }
 
+    /// Starts a wait until the given times, or else for the terms that the planner computes.
     fn begin_wait(&self, args: &mut Args<'_>) -> Outcome<BeginWait> {
         let task = self.names.task(required(args, "task")?)?;
         let applied = self.replicas.state.applied().0;
@@ -356,8 +357,8 @@ impl Script {
     }
 }
 
-/// What a run has behind it: what it leaves out to do a part of a workflow, or what a line says
-/// as it is.
+/// Parses the tasks that count as finished when a run starts. They are derived from `from` and
+/// `until`, or listed in `behind` and `first`.
 fn head_start(args: &mut Args<'_>, definition: &Definition) -> Outcome<HeadStart> {
     let mut named = |key| args.take_key(key).map(|id| position(definition, id)).transpose();
     let (from, until, first) = (named("from")?, named("until")?, named("first")?);
@@ -471,7 +472,7 @@ fn outputs(args: &mut Args<'_>) -> Outcome<Option<Json>> {
     Ok(outputs.as_ref().map(Json::new))
 }
 
-/// What is left of the keys of a line.
+/// Parses all remaining key-value arguments as labels.
 pub(super) fn labels(args: &mut Args<'_>) -> Outcome<BTreeMap<Name, String>> {
     let mut labels = BTreeMap::new();
     while let Some((name, value)) = args.next_key() {
@@ -498,16 +499,16 @@ pub(super) fn take<T: FromStr<Err: std::error::Error + 'static>>(
     Ok(args.take_key(key).map(str::parse).transpose()?)
 }
 
-/// The version that is taken to be there, by its number and perhaps by the entry that made it.
+/// Parses the expected version: its number, and optionally the log index that created it.
 pub(super) fn expected(args: &mut Args<'_>) -> Outcome<Option<VersionTag>> {
     let index = take(args, "of")?.map(LogIndex);
     Ok(take(args, "expect")?.map(|version| VersionTag { version, index }))
 }
 
-/// Tells two requests apart, as the edge does by their bodies.
+/// Hashes a request for the idempotency check, as the API does with the request body.
 fn hash(command: &Command) -> u64 {
     let mut hasher = std::hash::DefaultHasher::new();
-    // Who does it is no part of what is asked.
+    // The claim identifies the executor and is not part of the request.
     let gist = if let Command::BeginDeed(begin) = command { Some(&begin.gist) } else { None };
     gist.map_or_else(|| format!("{command:?}"), |gist| format!("{gist:?}")).hash(&mut hasher);
     hasher.finish()

@@ -1,4 +1,4 @@
-//! What begins runs by itself: schedules, backfills and triggers.
+//! The verbs for schedules, backfills and triggers.
 
 use quorate_model::command::{
     AdvanceSchedule, FireTrigger, Portion, RefuseEvent, StartBackfill, StartRun, SteerBackfill,
@@ -13,7 +13,7 @@ use super::propose::{Args, next, params, required, take};
 use super::{Outcome, Script, names};
 
 impl Script {
-    /// Of so many instants in a row; those that depend on it have the same.
+    /// Builds a backfill of consecutive scheduled times. Dependent schedules get the same times.
     pub(super) fn backfill(&self, args: &mut Args<'_>) -> Outcome<StartBackfill> {
         let schedule: ScheduleId = next(args, "schedule")?;
         let count: u64 = next(args, "count")?;
@@ -32,7 +32,7 @@ impl Script {
         Ok(StartBackfill { first, dependents, parallel, word: Word::default() })
     }
 
-    /// A turn that the leader might take, or should not.
+    /// Builds a decision on a scheduled time, which may be invalid.
     pub(super) fn advance(&self, args: &mut Args<'_>) -> Outcome<AdvanceSchedule> {
         let schedule: ScheduleId = next(args, "schedule")?;
         let kind = required(args, "turn")?;
@@ -53,7 +53,7 @@ impl Script {
         Ok(AdvanceSchedule { schedule, version, after, late, turn, next })
     }
 
-    /// Has a run begin with the end of another, as the leader would.
+    /// Fires a run trigger, as the leader would.
     pub(super) fn fire(&mut self, args: &mut Args<'_>) -> Outcome<FireTrigger> {
         let (run, of) = (names::run(required(args, "run")?)?, names::run(required(args, "run")?)?);
         let (workflow, trigger): (Name, Name) = (next(args, "workflow")?, next(args, "trigger")?);
@@ -71,7 +71,7 @@ impl Script {
         Ok(FireTrigger { of, workflow, trigger, start })
     }
 
-    /// Has a run begin with a file, as a node that sees it would.
+    /// Fires a file trigger, as the node that finds the file would.
     pub(super) fn arrived(&mut self, args: &mut Args<'_>) -> Outcome<Command> {
         let run = names::run(required(args, "run")?)?;
         let (workflow, trigger): (Name, Name) = (next(args, "workflow")?, next(args, "trigger")?);
@@ -86,14 +86,14 @@ impl Script {
     }
 }
 
-/// Why no run begins with a file, as a node that sees it would say.
+/// Records why a file trigger started no run.
 pub(super) fn refuse_event(args: &mut Args<'_>) -> Outcome<RefuseEvent> {
     let (workflow, trigger) = (next(args, "workflow")?, next(args, "trigger")?);
     let reason = required(args, "reason")?.to_owned();
     Ok(RefuseEvent { workflow, trigger, reason, is_meant: take(args, "meant")?.unwrap_or(false) })
 }
 
-/// What becomes of a backfill.
+/// Pauses, resumes or cancels a backfill.
 pub(super) fn steer(args: &mut Args<'_>) -> Outcome<SteerBackfill> {
     let backfill = next(args, "backfill")?;
     let to = serde_json::from_value(json!(required(args, "status")?))?;

@@ -1,4 +1,4 @@
-//! The verbs that set something by name, for all workflows.
+//! The verbs for cluster-wide settings.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde_json::json;
 use super::propose::{Args, expected, labels, next, required, take};
 use super::{Outcome, alert};
 
-/// What is set, and of which kind.
+/// Parses the kind of a setting.
 fn kind(args: &mut Args<'_>) -> Outcome<SettingKind> {
     Ok(match required(args, "kind")? {
         "variable" => SettingKind::Variable,
@@ -65,18 +65,18 @@ pub(super) fn set(args: &mut Args<'_>) -> Outcome<PutSetting> {
     Ok(PutSetting { name, value, expected })
 }
 
-/// Changes the key of all secrets, or of all that there were but for one that is named.
+/// Rewraps all secrets under a new key, optionally leaving one out.
 pub(super) fn rewrap(state: &State, args: &mut Args<'_>) -> Outcome<RewrapSecrets> {
-    let (key, but) = (KeyId(next(args, "key")?), args.next_pos());
+    let (key, except) = (KeyId(next(args, "key")?), args.next_pos());
     let settings = state.settings(SettingKind::Secret);
-    let wrapped = settings.iter().filter(|(name, _)| Some(name.as_str()) != but);
+    let wrapped = settings.iter().filter(|(name, _)| Some(name.as_str()) != except);
     let wrapped = wrapped.map(|(name, secret)| (name.clone(), (secret.changed.index, vec![1])));
     Ok(RewrapSecrets { key, wrapped: wrapped.collect() })
 }
 
 /// Variables of a workflow or a run: a JSON object.
 pub(super) fn variables(args: &mut Args<'_>) -> Outcome<BTreeMap<Name, Json>> {
-    let said = args.take_key("vars").unwrap_or("{}");
-    let said: BTreeMap<Name, serde_json::Value> = serde_json::from_str(said)?;
-    Ok(said.into_iter().map(|(name, value)| (name, Json::new(&value))).collect())
+    let vars = args.take_key("vars").unwrap_or("{}");
+    let vars: BTreeMap<Name, serde_json::Value> = serde_json::from_str(vars)?;
+    Ok(vars.into_iter().map(|(name, value)| (name, Json::new(&value))).collect())
 }

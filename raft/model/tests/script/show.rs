@@ -1,4 +1,4 @@
-//! The verbs that look.
+//! The verbs that inspect the state.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -65,8 +65,8 @@ impl Script {
         let of = of.unwrap_or_default();
         writeln!(out, "{id} {workflow}@{version}{of} {status}{stop}{pause}{away}{late}{again}")?;
         let definition = self.state().definition(run.definition);
-        for (task, said) in run.tasks.iter().zip(&definition.tasks) {
-            writeln!(out, "  {}: {}", said.id, task_line(task))?;
+        for (task, task_definition) in run.tasks.iter().zip(&definition.tasks) {
+            writeln!(out, "  {}: {}", task_definition.id, task_line(task))?;
         }
         Ok(())
     }
@@ -78,13 +78,13 @@ impl Script {
                 WorkerStatus::Live => format!("{} free", worker.slots_free()),
                 WorkerStatus::Gone { mark, cause } => format!("gone at {}: {cause:?}", mark.at),
             };
-            // The usual in scripts goes without saying.
+            // Omit the scripts' default.
             let containment = match worker.containment {
                 Containment::Pidns => "",
                 Containment::Cgroup => " cgroup",
                 Containment::Pgroup => " pgroup",
             };
-            let bars = bars(worker);
+            let bars = ineligibility(worker);
             format!("{id}/{} {status} [{}]{containment}{bars}\n", worker.epoch, running.join(" "))
         };
         self.state().workers().iter().map(line).collect()
@@ -207,22 +207,23 @@ impl Script {
         for command in &mut commands {
             if let Command::StartChild(start) = command {
                 if let Some(begun) = plan::begun_by(self.state(), start) {
-                    let earlier = self.ended(begun.run).expect("it was there");
+                    let earlier = self.ended(begun.run).expect("the earlier run exists");
                     start.work = plan::go_on(start.work.clone(), begun, &earlier);
                 }
                 start.run = names::child(start.task, start.attempt.0);
             }
             if let Command::BeginWait(begin) = command {
-                self.look_back(begin);
+                self.add_history(begin);
             }
         }
         commands
     }
 
-    /// Adds what the history knows, as the leader does.
-    fn look_back(&self, begin: &mut BeginWait) {
-        let said = self.state().task_definition(begin.task).ok().map(|said| &said.action);
-        let Some(Action::Wait(wait)) = said else { return };
+    /// Adds matching runs from the history, as the leader does.
+    fn add_history(&self, begin: &mut BeginWait) {
+        let task_definition =
+            self.state().task_definition(begin.task).ok().map(|task| &task.action);
+        let Some(Action::Wait(wait)) = task_definition else { return };
         for (term, progress) in wait.terms().zip(&mut begin.terms) {
             let Term::Runs(wanted) = term else { continue };
             for Retired { id, run, definition } in self.history.values() {
@@ -236,7 +237,7 @@ impl Script {
         if lines.is_empty() { "nothing\n".to_owned() } else { lines }
     }
 
-    /// The hash itself may change with the compiler; that replicas have the same may not.
+    /// Checks that replicas agree. The hash is not printed, since it may change with the compiler.
     pub(super) fn compare_hashes(&self) -> String {
         self.replicas.agree();
         "the same\n".to_owned()
@@ -264,8 +265,8 @@ fn tick_line(tick: &Tick) -> String {
     format!("  {span}: {end}, by {}\n", mark.index)
 }
 
-/// What speaks against giving a worker work.
-fn bars(worker: &quorate_model::Worker) -> String {
+/// Lists the reasons why a worker is ineligible for tasks.
+fn ineligibility(worker: &quorate_model::Worker) -> String {
     let drain = worker.drain.as_ref();
     let drain = drain.map(|drain| format!(", drained by {}: {:?}", drain.by, drain.reason));
     let leaving = worker.leaving.map(|_| ", leaving".to_owned());
@@ -277,14 +278,14 @@ fn plan_line(command: &Command) -> String {
     match command {
         Command::AssignTask(assign) => {
             let rendered = assign.rendered.as_ref();
-            let told = rendered.map(|told| {
-                let secrets = told
+            let details = rendered.map(|details| {
+                let secrets = details
                     .secrets
                     .iter()
                     .map(|slot| format!(" {} in {:?} at {}", slot.secret, slot.place, slot.at));
-                format!(": {} {:?}{}", told.params, told.env, secrets.collect::<String>())
+                format!(": {} {:?}{}", details.params, details.env, secrets.collect::<String>())
             });
-            format!("assign {} to {}{}\n", assign.task, assign.worker, told.unwrap_or_default())
+            format!("assign {} to {}{}\n", assign.task, assign.worker, details.unwrap_or_default())
         }
         Command::PassTask(pass) => format!("pass {}\n", pass.task),
         Command::SkipTask(skip) => format!("skip {}: {}\n", skip.task, skip.because),
@@ -345,7 +346,7 @@ fn plan_line(command: &Command) -> String {
     }
 }
 
-/// What a task begins that is other runs.
+/// Formats the start of a child run.
 fn child_line(StartChild { task, run, work, .. }: &StartChild) -> String {
     match work {
         ChildWork::Workflow { version, params, env, head_start, .. } => {
@@ -363,7 +364,7 @@ fn child_line(StartChild { task, run, work, .. }: &StartChild) -> String {
     }
 }
 
-/// How far a task has come with one of the things that it waits for.
+/// Formats the progress of one term of a wait.
 fn progress(progress: &Progress) -> String {
     let seen = |latest: Sighting| {
         let holds = match latest.holds {

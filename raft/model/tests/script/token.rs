@@ -1,4 +1,4 @@
-//! The verbs about who may do what, and who did.
+//! The verbs for tokens and the audit trail.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use quorate_model::{Asker, Deed, Gist, Name, Rejection, Reply, State, TokenDiges
 use super::Outcome;
 use super::propose::{next, required, take};
 
-/// Creates a token whose text is its name.
+/// Creates a token. Its secret defaults to its name.
 pub(super) fn create(args: &mut ArgumentConsumer<'_>) -> Outcome<CreateToken> {
     let name: Name = next(args, "name")?;
     let digest = TokenDigest::of(args.take_key("text").unwrap_or(name.as_str()));
@@ -32,7 +32,7 @@ pub(super) fn begin(args: &mut ArgumentConsumer<'_>) -> Outcome<BeginDeed> {
     Ok(BeginDeed { gist, claim: take(args, "claim")?.unwrap_or_default() })
 }
 
-/// `end KEY claim=N`, with `node=N`, `members=REASON` or `channel=REASON` if it came to something.
+/// `end KEY claim=N`, with `node=N`, `members=REASON` or `channel=REASON` as the optional result.
 pub(super) fn end(args: &mut ArgumentConsumer<'_>) -> Outcome<EndDeed> {
     let (key, claim) = (required(args, "key")?.to_owned(), take(args, "claim")?);
     let reason = |text: &str| text.to_owned();

@@ -1,4 +1,4 @@
-//! What workers say, and what is said of them.
+//! The verbs for worker registration, clock drift and leases.
 
 use quorate_model::command::{EndLease, JudgeClock, RegisterWorker};
 use quorate_model::workflow::Resources;

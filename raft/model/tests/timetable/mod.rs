@@ -1,4 +1,4 @@
-//! Schedules in a line.
+//! A one-line notation for schedules.
 
 use quorate_model::workflow::{CatchUp, ScheduleDefinition, Timing};
 use quorate_model::{DurationMs, Json, MAIN, UnixMs};
@@ -6,50 +6,52 @@ use serde_json::json;
 
 use crate::notation::name;
 
-/// The schedules that a line describes: `every=1000;evening:cron=0_18_*_*_*:zone=Europe/Paris`.
+/// Parses schedules such as `every=1000;evening:cron=0_18_*_*_*:zone=Europe/Paris`.
 ///
-/// Between semicolons stands a schedule: its name, unless it is the main one, and behind colons
-/// `cron=` with `_` for blanks, `quartz=`, `every=`, or `at=` with `,` between instants; then
+/// Semicolons separate schedules, and colons separate a schedule's parts. The first part is its
+/// name, omitted for the main schedule. The timing is `cron=` with `_` for spaces, `quartz=`,
+/// `every=`, or `at=` with comma-separated times. The options are
 /// `zone= start= end= jitter= calendar= give=NAME/VALUE catchup=none|last|all/WINDOW/LIMIT`.
 pub(crate) fn schedules(line: &str) -> Result<Vec<ScheduleDefinition>, String> {
     line.split(';').map(schedule).collect()
 }
 
 fn schedule(text: &str) -> Result<ScheduleDefinition, String> {
-    let mut said = ScheduleDefinition::new(name(MAIN), Timing::At { instants: Vec::new() });
+    let mut definition = ScheduleDefinition::new(name(MAIN), Timing::At { instants: Vec::new() });
     for option in text.split(':') {
         let Some((key, value)) = option.split_once('=') else {
-            said.name = name(option);
+            definition.name = name(option);
             continue;
         };
         let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{key}: {error}"));
         match key {
             "cron" | "quartz" => {
                 let pattern = value.replace('_', " ");
-                said.timing = Timing::Cron { pattern, is_quartz: key == "quartz" };
+                definition.timing = Timing::Cron { pattern, is_quartz: key == "quartz" };
             }
-            "every" => said.timing = Timing::Every { period: DurationMs(number(value)?) },
+            "every" => definition.timing = Timing::Every { period: DurationMs(number(value)?) },
             "at" => {
                 let instants = value.split(',').map(|at| Ok(UnixMs(number(at)?)));
-                said.timing = Timing::At { instants: instants.collect::<Result<_, String>>()? };
+                definition.timing =
+                    Timing::At { instants: instants.collect::<Result<_, String>>()? };
             }
-            "zone" => said.timezone = Some(value.to_owned()),
-            "start" => said.start = Some(UnixMs(number(value)?)),
-            "end" => said.end = Some(UnixMs(number(value)?)),
-            "catchup" => said.catch_up = catch_up(value)?,
-            "calendar" => said.calendar = Some(name(value)),
-            "jitter" => said.jitter = DurationMs(number(value)?),
+            "zone" => definition.timezone = Some(value.to_owned()),
+            "start" => definition.start = Some(UnixMs(number(value)?)),
+            "end" => definition.end = Some(UnixMs(number(value)?)),
+            "catchup" => definition.catch_up = catch_up(value)?,
+            "calendar" => definition.calendar = Some(name(value)),
+            "jitter" => definition.jitter = DurationMs(number(value)?),
             "give" => {
                 let (name, value) = value.split_once('/').unwrap_or((value, ""));
-                said.params = Json::new(&json!({name: value}));
+                definition.params = Json::new(&json!({name: value}));
             }
             _ => return Err(format!("no option {key}")),
         }
     }
-    Ok(said)
+    Ok(definition)
 }
 
-/// `last`, `all/WINDOW`, `all/WINDOW/LIMIT`; a window of 0 is none.
+/// Parses `last`, `all/WINDOW` or `all/WINDOW/LIMIT`. A window of 0 means no window.
 fn catch_up(text: &str) -> Result<CatchUp, String> {
     let mut parts = text.split('/');
     let mode = json!(parts.next().unwrap_or_default());

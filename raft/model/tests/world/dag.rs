@@ -1,4 +1,4 @@
-//! Workflows by chance.
+//! Random workflow generation.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ const RULES: [TriggerRule; 8] = [
 
 /// The pool that tasks ask for.
 pub(crate) const POOL: &str = "p";
-/// All end, so that a world comes to rest. The period of each is two seconds.
+/// Schedules with a period of two seconds. All have an end time, so that a simulation finishes.
 const SCHEDULES: [&str; 3] = [
     "every=2000:end=1015000",
     "every=2000:end=1015000:jitter=300:catchup=all;b:cron=*/2_*_*_*_*_*:end=1015000:catchup=last",
@@ -38,12 +38,12 @@ pub(crate) fn any(dice: &mut Dice) -> Definition {
     let count = 1 + dice.below(8);
     let tasks = (0..count).map(|position| {
         let needs = (0..position).filter(|_| dice.percent(40));
-        let needs = needs.map(|need| u32::try_from(need).expect("a handful")).collect();
+        let needs = needs.map(|need| u32::try_from(need).expect("the value fits")).collect();
         let mut task = notation::task(&format!("t{position}"), needs).expect("a name");
         if dice.percent(60) {
             task.trigger_rule = *dice.pick(&RULES);
         }
-        task.retry.limit = u32::try_from(dice.below(3)).expect("a handful");
+        task.retry.limit = u32::try_from(dice.below(3)).expect("the value fits");
         task.retry.delay = DurationMs(dice.below(3) * 100);
         task.timeout = dice.percent(30).then(|| DurationMs(200 + dice.below(2_000)));
         task.on_lost = *dice.pick(&[OnLost::Retry, OnLost::Retry, OnLost::Fail, OnLost::Hold]);
@@ -53,8 +53,8 @@ pub(crate) fn any(dice: &mut Dice) -> Definition {
         if dice.percent(10) {
             task.demand.labels = [(notation::name("gpu"), "yes".to_owned())].into();
         }
-        ask(dice, &mut task);
-        steer(dice, &mut task);
+        add_requirements(dice, &mut task);
+        add_control_flow(dice, &mut task);
         task
     });
     let mut tasks: Vec<TaskDefinition> = tasks.collect();
@@ -85,47 +85,47 @@ pub(crate) fn any(dice: &mut Dice) -> Definition {
     definition
 }
 
-/// One or two runs at once, and any way to keep to it.
+/// Returns a concurrency limit of one or two runs, with a random conflict policy.
 pub(crate) fn concurrency(dice: &mut Dice) -> Concurrency {
-    let limit = 1 + u32::try_from(dice.below(2)).expect("a handful");
-    let ways = [OnConflict::Queue, OnConflict::Skip, OnConflict::Replace, OnConflict::Allow];
-    Concurrency { limit, on_conflict: *dice.pick(&ways), key: None }
+    let limit = 1 + u32::try_from(dice.below(2)).expect("the value fits");
+    let policies = [OnConflict::Queue, OnConflict::Skip, OnConflict::Replace, OnConflict::Allow];
+    Concurrency { limit, on_conflict: *dice.pick(&policies), key: None }
 }
 
-/// Has some tasks ask for more than a slot.
-fn ask(dice: &mut Dice, task: &mut TaskDefinition) {
+/// Gives a task random resource requests, a pool share, a priority and a dispatch timeout.
+fn add_requirements(dice: &mut Dice, task: &mut TaskDefinition) {
     task.demand.resources.cpu_millis = *dice.pick(&[0, 0, 0, 700, 2_000]);
     if dice.percent(20) {
-        let slots = 1 + u32::try_from(dice.below(2)).expect("a handful");
+        let slots = 1 + u32::try_from(dice.below(2)).expect("the value fits");
         task.demand.pool = Some(PoolShare { name: notation::name(POOL), slots });
     }
     task.priority = *dice.pick(&[0, 0, -1, 5]);
     task.dispatch_timeout = dice.percent(5).then(|| DurationMs(200 + dice.below(2_000)));
 }
 
-/// A run of what has ended, again or in part.
+/// Builds a full or partial rerun of a finished run.
 pub(crate) fn again(dice: &mut Dice, state: &State, run: RunId) -> Option<StartRun> {
-    // What did a task for its items is done again with the run around it.
-    let is_over = |run: &Run| run.has_ended() && run.items().is_none();
-    let over = state.runs().iter().filter(|(_, found)| is_over(found));
-    let over: Vec<Retired> = over
+    // A `for_each` child run can be rerun only through its parent.
+    let is_finished = |run: &Run| run.has_ended() && run.items().is_none();
+    let finished = state.runs().iter().filter(|(_, found)| is_finished(found));
+    let finished: Vec<Retired> = finished
         .map(|(&id, run)| {
             let definition = Arc::clone(state.definition(run.definition));
             Retired { id, run: Arc::clone(run), definition }
         })
         .collect();
-    if over.is_empty() {
+    if finished.is_empty() {
         return None;
     }
-    let earlier = dice.pick(&over);
-    let dag = earlier.definition.tasks.iter().filter(|said| said.hook.is_none()).count();
-    let task = u32::try_from(dice.index(dag)).expect("a handful");
+    let earlier = dice.pick(&finished);
+    let dag = earlier.definition.tasks.iter().filter(|task| task.hook.is_none()).count();
+    let task = u32::try_from(dice.index(dag)).expect("the value fits");
     let scopes = [Scope::Failed, Scope::All, Scope::From(task), Scope::Only(task)];
     repeat(run, earlier, *dice.pick(&scopes))
 }
 
-/// What others run: it puts something out, and may fail. It may run them in turn, and only some at
-/// a time.
+/// Builds the sub-workflow that others call. It has an output and may fail. It may call the outer
+/// workflow in turn, and may have a concurrency limit.
 pub(crate) fn inner(dice: &mut Dice) -> Definition {
     let line = *dice.pick(&["a b<-a:retry=1:delay=50", "a b<-a:call=w"]);
     let mut definition = notation::workflow(line).expect("a workflow");
@@ -134,8 +134,8 @@ pub(crate) fn inner(dice: &mut Dice) -> Definition {
     definition
 }
 
-/// Makes some tasks depend on more than the rule.
-fn steer(dice: &mut Dice, task: &mut TaskDefinition) {
+/// Gives a task random control flow: conditions, approvals, sub-workflows, waits and `for_each`.
+fn add_control_flow(dice: &mut Dice, task: &mut TaskDefinition) {
     let conditions = ["true", "false", "run.id == ''", "nothing.at_all"];
     if dice.percent(15) {
         task.when = Some((*dice.pick(&conditions)).to_owned());
@@ -167,8 +167,8 @@ fn steer(dice: &mut Dice, task: &mut TaskDefinition) {
         (task.action, task.poll) = (waits.tasks[0].action.clone(), waits.tasks[0].poll);
     }
     if dice.percent(10) && matches!(task.action, Action::Work { .. }) {
-        let looks = notation::workflow("a:poll=1000/2500").expect("a workflow");
-        task.poll = looks.tasks[0].poll;
+        let polling = notation::workflow("a:poll=1000/2500").expect("a workflow");
+        task.poll = polling.tasks[0].poll;
     }
     if dice.percent(10) {
         let lines = ["a:each=0", "a:each=3", "a:each=4/2", "a:each=4/1/fast", "a:each=what?"];
@@ -187,10 +187,12 @@ fn steer(dice: &mut Dice, task: &mut TaskDefinition) {
 
 /// Makes the first task a switch over those that need it.
 fn add_switch(dice: &mut Dice, tasks: &mut [TaskDefinition]) {
-    let patient = |task: &TaskDefinition| task.trigger_rule != TriggerRule::Always;
+    let waits_for_upstream = |task: &TaskDefinition| task.trigger_rule != TriggerRule::Always;
     let targets = tasks.iter().zip(0u32..).filter(|(task, _)| task.needs.contains(&0));
-    let targets: Vec<u32> =
-        targets.filter(|(task, _)| patient(task)).map(|(_, position)| position).collect();
+    let targets: Vec<u32> = targets
+        .filter(|(task, _)| waits_for_upstream(task))
+        .map(|(_, position)| position)
+        .collect();
     let (then, otherwise) = targets.iter().partition(|_| dice.percent(50));
     let when = (*dice.pick(&["true", "false"])).to_owned();
     (tasks[0].for_each, tasks[0].poll) = (None, None);

@@ -1,4 +1,4 @@
-//! What really happened, kept apart from the state, and what must never happen.
+//! An independent record of what happened in a simulation, and the invariants checked against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
@@ -15,80 +15,81 @@ use quorate_model::{
 
 use super::POOL_SLOTS;
 
-/// How long after one another the schedules of a world come.
+/// The period of every simulated schedule.
 const PERIOD_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// Tasks with a live process, and by whose authority it runs.
+    /// Tasks with a live process, and that process's fencing token.
     alive: BTreeMap<TaskId, FencingToken>,
     tokens: BTreeMap<TaskId, FencingToken>,
-    /// Tasks whose process was cut short with its worker, and nobody decided of it since.
+    /// Tasks whose process was interrupted, with no operator decision since.
     interrupted: BTreeSet<TaskId>,
     successes: BTreeSet<TaskId>,
     ends: BTreeMap<TaskId, TaskEnd>,
     acknowledged: BTreeSet<RunId>,
     started: BTreeSet<RunId>,
     retired: BTreeSet<RunId>,
-    /// Which instants of backfills had their turn.
+    /// The backfill positions that have started.
     steps: BTreeSet<(BackfillId, u32)>,
-    /// Up to where the instants of schedules are decided.
+    /// The last decided scheduled time of each schedule.
     decided_to: BTreeMap<ScheduleId, UnixMs>,
-    /// The run that each try was that is one.
+    /// The child run of each attempt that has one.
     children: BTreeMap<(TaskId, Attempt), RunId>,
-    /// Tasks whose turn had come before the entry that is being applied.
+    /// Tasks whose trigger rule was met before the current entry.
     allowed: BTreeSet<TaskId>,
-    /// Tasks whose turn had come before a person said something else of what it came by.
+    /// Tasks whose trigger rule was met before an operator changed an upstream result.
     settled: BTreeSet<TaskId>,
 }
 
 impl Ledger {
-    /// A process of a task began: there is no other, and its turn has come.
+    /// Records a process start. The task must be unfinished and have no other process.
     pub(super) fn began(&mut self, dispatch: Dispatch, state: &State) {
         let task = dispatch.task;
         let other = self.alive.insert(task, dispatch.token);
         assert!(other.is_none(), "two processes of {task} at once");
-        let found = state.task(task).expect("what starts is live");
+        let found = state.task(task).expect("a starting task is live");
         assert!(found.end().is_none(), "{task} starts although it is {}", found.status);
         let on_lost = state.task_definition(task).map(|found| found.on_lost);
         let again = self.interrupted.remove(&task) && on_lost != Ok(OnLost::Retry);
-        assert!(!again, "{task} begins again, though nobody knows what came of it");
+        assert!(!again, "{task} starts again, although its outcome is unknown");
         self.check_limit(task.run, state);
         self.check_pool(state);
     }
 
-    /// No more processes have a share of the pool than it ever has slots.
+    /// Checks that live processes never exceed the pool's maximum size.
     fn check_pool(&self, state: &State) {
-        let said = self.alive.keys().filter_map(|&task| state.task_definition(task).ok());
-        let taken: u32 = said.filter_map(|said| Some(said.demand.pool.as_ref()?.slots)).sum();
+        let definitions = self.alive.keys().filter_map(|&task| state.task_definition(task).ok());
+        let taken: u32 =
+            definitions.filter_map(|definition| Some(definition.demand.pool.as_ref()?.slots)).sum();
         assert!(taken <= POOL_SLOTS, "{taken} slots of the pool are taken; it has {POOL_SLOTS}");
     }
 
-    /// No more runs have processes than the workflow allows at once; its versions agree on how
-    /// many, though some say nothing.
+    /// Checks that the runs with live processes do not exceed the concurrency limit. All versions
+    /// that set a limit use the same one.
     fn check_limit(&self, run: RunId, state: &State) {
         let workflow = state.runs().get(&run).map(|run| &run.workflow);
-        let said = |run: &RunId| {
+        let limit_of = |run: &RunId| {
             let run = state.runs().get(run).filter(|run| Some(&run.workflow) == workflow)?;
-            // One that is waited for within another of them would wait for itself.
-            let around = |run: &&Arc<Run>| {
+            // A run nested in another run of its workflow is exempt, because it would deadlock.
+            let parent_of = |run: &&Arc<Run>| {
                 let parent = run.parent.as_ref().filter(|parent| parent.is_awaited)?;
                 state.runs().get(&parent.task.run)
             };
-            if successors(around(&run), around).any(|outer| outer.workflow == run.workflow) {
+            if successors(parent_of(&run), parent_of).any(|outer| outer.workflow == run.workflow) {
                 return None;
             }
             let concurrency = state.definition(run.definition).concurrency.as_ref();
-            concurrency.filter(|said| said.on_conflict != OnConflict::Allow)
+            concurrency.filter(|limit| limit.on_conflict != OnConflict::Allow)
         };
-        let Some(concurrency) = said(&run) else { return };
+        let Some(concurrency) = limit_of(&run) else { return };
         let alive: BTreeSet<RunId> = self.alive.keys().map(|task| task.run).collect();
-        let alive = alive.iter().filter(|run| said(run).is_some()).count();
+        let alive = alive.iter().filter(|run| limit_of(run).is_some()).count();
         let limit = concurrency.limit as usize;
-        assert!(alive <= limit, "{alive} runs go at once, and {limit} may");
+        assert!(alive <= limit, "{alive} runs are active, but the limit is {limit}");
     }
 
-    /// The process of a task was killed with its worker: what it did is not known.
+    /// Records that a task's process was killed, so its outcome is unknown.
     pub(super) fn interrupted(&mut self, task: TaskId) {
         self.stopped(task);
         self.interrupted.insert(task);
@@ -102,7 +103,7 @@ impl Ledger {
         self.acknowledged.insert(run);
     }
 
-    /// Looks at the state that an entry is about to meet.
+    /// Inspects the state before an entry is applied.
     pub(super) fn proposed(&mut self, requests: &[Request], state: &State) {
         self.allowed.clear();
         for request in requests {
@@ -126,23 +127,24 @@ impl Ledger {
         for (request, answer) in requests.iter().zip(&applied.answers) {
             match (&request.command, &answer.reply) {
                 (Command::AssignTask(assign), Ok(Reply::Assigned { token, .. })) => {
-                    let before = self.tokens.insert(assign.task, *token);
+                    let previous = self.tokens.insert(assign.task, *token);
                     assert!(
-                        before.is_none_or(|old| old < *token),
-                        "tokens of {} rise",
+                        previous.is_none_or(|old| old < *token),
+                        "the fencing tokens of {} must increase",
                         assign.task
                     );
-                    // The turn may have come by a request before it in the same entry.
+                    // An earlier request in the same entry may have made the task ready.
                     let late = touched.contains(&assign.task.run) && may_start(state, assign.task);
                     let settled = self.settled.contains(&assign.task);
-                    let in_turn = self.allowed.contains(&assign.task) || late || settled;
-                    assert!(in_turn, "{} was assigned before its turn", assign.task);
+                    let was_ready = self.allowed.contains(&assign.task) || late || settled;
+                    assert!(was_ready, "{} was assigned before it was ready", assign.task);
                 }
                 (Command::ReportTask(report), Ok(_)) => {
                     touched.insert(report.task.run);
-                    let said = state.task_definition(report.task);
-                    // What a worker has found may be only a part of what it waits for.
-                    let waits = said.is_ok_and(|said| matches!(said.action, Action::Wait(_)));
+                    let definition = state.task_definition(report.task);
+                    // A sensor's success may satisfy only part of the task's condition.
+                    let waits = definition
+                        .is_ok_and(|definition| matches!(definition.action, Action::Wait(_)));
                     if !waits && matches!(report.outcome, Outcome::Succeeded { .. }) {
                         let first = self.successes.insert(report.task);
                         assert!(first, "{} succeeded twice", report.task);
@@ -150,7 +152,7 @@ impl Ledger {
                 }
                 (Command::DecideTask(decide), Ok(_)) => {
                     touched.insert(decide.task.run);
-                    self.judged(decide, &applied.effects, state);
+                    self.record_manual_decision(decide, &applied.effects, state);
                 }
                 (
                     Command::PassTask(PassTask { task })
@@ -179,17 +181,17 @@ impl Ledger {
         self.retired.extend(applied.retired.iter().map(|old| old.id));
     }
 
-    /// A person said what came of a task, which had ended or runs.
-    fn judged(&mut self, decide: &DecideTask, effects: &[Effect], state: &State) {
+    /// Records an operator's decision on a finished or running task.
+    fn record_manual_decision(&mut self, decide: &DecideTask, effects: &[Effect], state: &State) {
         self.interrupted.remove(&decide.task);
         if self.ends.contains_key(&decide.task) {
-            // Others had ended because of it.
+            // Downstream tasks that ended because of it may have been reopened.
             let is_still = |id: &TaskId, end: &TaskEnd| {
                 state.task(*id).is_ok_and(|task| task.end() == Some(*end))
             };
             self.ends.retain(|id, end| id.run != decide.task.run || is_still(id, end));
         }
-        // Of what runs, the worker has a word left to say.
+        // A running task ends only when its worker reports.
         let is_open = effects.iter().any(
             |effect| matches!(effect, Effect::Stop(stopped, _) if stopped.task == decide.task),
         );
@@ -199,7 +201,7 @@ impl Ledger {
         }
     }
 
-    /// Every instant is decided once, and none passed over: those of the schedules here are the
+    /// Checks that every scheduled time is decided exactly once. Scheduled times here are the
     /// multiples of two seconds.
     fn decided(&mut self, advance: &AdvanceSchedule, state: &State) {
         let AdvanceSchedule { schedule, after, turn, .. } = advance;
@@ -208,8 +210,11 @@ impl Ledger {
             Turn::Fire { at, .. } => (*at, *at, 1),
             Turn::Pass { first, last, count, .. } => (*first, *last, *count),
         };
-        let before = self.decided_to.insert(schedule.clone(), last);
-        assert!(before.is_none_or(|before| before < first), "{schedule}@{first} is decided twice");
+        let previous = self.decided_to.insert(schedule.clone(), last);
+        assert!(
+            previous.is_none_or(|previous| previous < first),
+            "{schedule}@{first} is decided twice"
+        );
         let among = last.0 / PERIOD_MS - after.0 / PERIOD_MS;
         assert_eq!((first.0 % PERIOD_MS, among), (0, count), "{advance:?}");
         let tick = state.schedule(schedule).and_then(|found| found.ticks.last());
@@ -218,7 +223,8 @@ impl Ledger {
         }
     }
 
-    /// What has ended stays as it ended; what runs is in flight; what was acknowledged is there.
+    /// Checks that task results are final, that every process belongs to a running attempt, and
+    /// that no acknowledged run is lost.
     pub(super) fn watch(&mut self, state: &State) {
         for (&run, found) in state.runs() {
             if let Some(of) = &found.parent {
@@ -228,7 +234,7 @@ impl Ledger {
             for (position, task) in found.tasks.iter().enumerate() {
                 let id = TaskId::new(run, position);
                 match (self.ends.get(&id), task.end()) {
-                    (Some(before), now) => assert_eq!(Some(*before), now, "{id} has ended"),
+                    (Some(previous), now) => assert_eq!(Some(*previous), now, "{id} has ended"),
                     (None, Some(now)) => {
                         self.ends.insert(id, now);
                     }
@@ -239,7 +245,7 @@ impl Ledger {
         for (&task, &token) in &self.alive {
             let flight = state.task(task).ok().and_then(Task::flight);
             let known = flight.is_some_and(|flight| flight.token == token);
-            assert!(known, "a process of {task} under {token} that the state knows nothing of");
+            assert!(known, "the state has no attempt for the process of {task} under {token}");
         }
         for run in &self.acknowledged {
             let known = state.runs().contains_key(run) || self.retired.contains(run);
@@ -247,7 +253,7 @@ impl Ledger {
         }
     }
 
-    /// Once all is at rest, nothing runs and every success counted.
+    /// Checks at the end that nothing is running and that every success was recorded.
     pub(super) fn close(&self, state: &State) {
         assert!(self.alive.is_empty(), "{:?} outlive their runs", self.alive);
         assert!(state.outstanding().is_empty(), "nothing is left to do");
@@ -257,9 +263,9 @@ impl Ledger {
     }
 }
 
-/// What a predecessor has come to, for one task.
+/// An upstream task's result, as seen by one downstream task.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Seen {
+enum UpstreamResult {
     Success,
     Failure,
     Skip,
@@ -267,56 +273,59 @@ enum Seen {
     Chosen,
 }
 
-/// Whether the rule of a task allows it to start, reckoned anew from its predecessors.
+/// Evaluates a task's trigger rule independently of the model.
 fn may_start(state: &State, id: TaskId) -> bool {
     let Ok(task) = state.task_definition(id) else { return false };
-    let needs: Vec<Option<Seen>> = task.needs.iter().map(|&need| see(state, id, need)).collect();
-    let has = |seen: Seen| needs.contains(&Some(seen));
-    let workers = || needs.iter().filter(|need| **need != Some(Seen::Chosen));
-    let are = |seen: Seen| workers().all(|need| *need == Some(seen));
-    let is_left_out =
-        has(Seen::LeftOut) && ![Seen::Success, Seen::Failure, Seen::Chosen].into_iter().any(has);
+    let needs: Vec<Option<UpstreamResult>> =
+        task.needs.iter().map(|&need| upstream_result(state, id, need)).collect();
+    let has = |seen: UpstreamResult| needs.contains(&Some(seen));
+    let workers = || needs.iter().filter(|need| **need != Some(UpstreamResult::Chosen));
+    let are = |seen: UpstreamResult| workers().all(|need| *need == Some(seen));
+    let is_left_out = has(UpstreamResult::LeftOut)
+        && ![UpstreamResult::Success, UpstreamResult::Failure, UpstreamResult::Chosen]
+            .into_iter()
+            .any(has);
     let have_ended = needs.iter().all(Option::is_some);
-    let none_failed = have_ended && !has(Seen::Failure);
+    let none_failed = have_ended && !has(UpstreamResult::Failure);
     let is_first = state.runs().get(&id.run).is_some_and(|run| run.first == Some(id.index));
     !task.disabled
         && (workers().next().is_none()
             || is_first
             || match task.trigger_rule {
-                TriggerRule::AllSuccess => are(Seen::Success),
+                TriggerRule::AllSuccess => are(UpstreamResult::Success),
                 TriggerRule::AllDone => have_ended && !is_left_out,
-                TriggerRule::OneSuccess => has(Seen::Success),
-                TriggerRule::OneFailed => has(Seen::Failure),
-                TriggerRule::AllFailed => are(Seen::Failure),
+                TriggerRule::OneSuccess => has(UpstreamResult::Success),
+                TriggerRule::OneFailed => has(UpstreamResult::Failure),
+                TriggerRule::AllFailed => are(UpstreamResult::Failure),
                 TriggerRule::NoneFailed => none_failed && !is_left_out,
-                TriggerRule::NoneFailedMinOneSuccess => none_failed && has(Seen::Success),
+                TriggerRule::NoneFailedMinOneSuccess => none_failed && has(UpstreamResult::Success),
                 TriggerRule::Always => true,
             })
 }
 
-fn see(state: &State, id: TaskId, need: u32) -> Option<Seen> {
-    let before = TaskId { run: id.run, index: need };
-    let (task, said) = (state.task(before).ok()?, state.task_definition(before).ok()?);
+fn upstream_result(state: &State, id: TaskId, need: u32) -> Option<UpstreamResult> {
+    let upstream = TaskId { run: id.run, index: need };
+    let (task, definition) = (state.task(upstream).ok()?, state.task_definition(upstream).ok()?);
     let end = task.end()?;
-    if let Some(switch) = said.action.switch()
+    if let Some(switch) = definition.action.switch()
         && switch.all_targets().any(|targets| targets.contains(&id.index))
         && matches!(end, TaskEnd::Succeeded | TaskEnd::Disabled)
     {
         let is_left_out = |arm| !switch.targets(arm).contains(&id.index);
         let is_left_out = end == TaskEnd::Succeeded && task.branch.is_some_and(is_left_out);
-        return Some(if is_left_out { Seen::LeftOut } else { Seen::Chosen });
+        return Some(if is_left_out { UpstreamResult::LeftOut } else { UpstreamResult::Chosen });
     }
-    let goes_on = said.continue_on_failure;
+    let continues = definition.continue_on_failure;
     Some(match end {
-        TaskEnd::Succeeded | TaskEnd::Disabled => Seen::Success,
-        TaskEnd::UpstreamFailed => Seen::Failure,
+        TaskEnd::Succeeded | TaskEnd::Disabled => UpstreamResult::Success,
+        TaskEnd::UpstreamFailed => UpstreamResult::Failure,
         TaskEnd::Failed | TaskEnd::TimedOut | TaskEnd::Lost | TaskEnd::Cancelled => {
-            if goes_on {
-                Seen::Success
+            if continues {
+                UpstreamResult::Success
             } else {
-                Seen::Failure
+                UpstreamResult::Failure
             }
         }
-        TaskEnd::Skipped => Seen::Skip,
+        TaskEnd::Skipped => UpstreamResult::Skip,
     })
 }

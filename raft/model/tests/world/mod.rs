@@ -1,5 +1,5 @@
-//! A cluster seen from far away: one log, leaders that come and go, workers that crash, and
-//! messages that are lost, late and doubled. What it must never do stands in [`ledger`].
+//! An abstract cluster simulation: one log, changing leaders, crashing workers, and messages that
+//! are lost, delayed and duplicated. The invariants are in [`ledger`].
 
 pub(crate) mod dag;
 mod ledger;
@@ -27,26 +27,26 @@ use node::Node;
 
 pub(crate) use people::{VERDICTS, is_held};
 
-/// Messages under way at most; past it the oldest are lost.
-const UNDER_WAY_MAX: usize = 200;
+/// The limit on messages in flight. Beyond it, the oldest are lost.
+const IN_FLIGHT_MAX: usize = 200;
 
-/// Steps in which a healed world must come to rest.
+/// The number of steps within which a healed cluster must finish all work.
 const HEALING_STEPS_MAX: usize = 20_000;
 
 /// Slots of the pool while it is open.
 const POOL_SLOTS: u32 = 2;
 
-/// Something that waits to be proposed, and who wants to know.
+/// A pending proposal, and who receives its response.
 #[derive(Clone, Debug)]
 enum Proposal {
     Start { client: usize },
     Cancel { run: RunId },
-    Register { node: usize, asked: u64, question: u64, register: Box<RegisterWorker> },
+    Register { node: usize, asked: u64, key_number: u64, register: Box<RegisterWorker> },
     Report { node: usize, report: Box<quorate_model::command::ReportTask> },
     Command(Box<Command>),
 }
 
-/// Somebody who wants one run, and asks with one key until there is an answer.
+/// A client that submits one run, and retries with the same idempotency key until it is answered.
 #[derive(Clone, Debug)]
 struct Client {
     run: RunId,
@@ -65,9 +65,9 @@ pub(crate) struct World {
     /// True time. The clock of a leader differs from it by its skew.
     now: u64,
     skew: u64,
-    /// Whether anything may go wrong.
+    /// Whether fault injection has stopped.
     healed: bool,
-    /// How many runs of the workflow go at once, as most of its versions say.
+    /// The concurrency limit that most versions of the workflow use.
     concurrency: Concurrency,
 }
 
@@ -95,12 +95,12 @@ impl World {
         }
     }
 
-    /// Lets something happen.
+    /// Performs one random action.
     pub(crate) fn step(&mut self) {
         self.now += self.dice.below(60);
         match self.dice.below(20) {
             0 if self.clients.len() < 12 => self.new_client(),
-            1 => self.ask_again(),
+            1 => self.retry_submissions(),
             2 => self.crash_or_restart(),
             3 => self.lose_lease(),
             4 if self.dice.percent(30) => self.begin_to_leave(),
@@ -118,19 +118,19 @@ impl World {
         self.ledger.watch(&self.replicas.state);
     }
 
-    /// What came about in it.
+    /// Returns the replies, effects and statuses that occurred.
     pub(crate) fn seen(self) -> BTreeSet<String> {
         self.replicas.seen
     }
 
-    /// Ends all trouble and demands that every run ends.
+    /// Stops injecting faults and asserts that every run finishes.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
         self.now = self.now.max(self.replicas.state.now().0);
         self.skew = 0;
         for at in 0..self.nodes.len() {
             self.nodes[at].up = true;
-            // What was leaving has left, and comes back.
+            // A draining worker exits and restarts.
             if self.nodes[at].leaving {
                 for task in self.nodes[at].crash() {
                     self.ledger.interrupted(task);
@@ -141,7 +141,7 @@ impl World {
         self.change_leader();
         for _ in 0..HEALING_STEPS_MAX {
             self.now += 50;
-            self.ask_again();
+            self.retry_submissions();
             self.decide();
             self.resume_all();
             self.set_pool();
@@ -152,17 +152,18 @@ impl World {
             self.ledger.watch(&self.replicas.state);
             let asked = self.clients.iter().all(|client| client.answered);
             let state = &self.replicas.state;
-            let is_told = state.mailboxes().values().all(|found| found.messages().next().is_none());
-            let is_over = is_told
+            let alerts_delivered =
+                state.mailboxes().values().all(|found| found.messages().next().is_none());
+            let is_idle = alerts_delivered
                 && state.next_schedule().is_none()
                 && state.backfills().values().all(|backfill| backfill.is_over());
-            if asked && is_over && state.runs().values().all(|run| run.has_ended()) {
+            if asked && is_idle && state.runs().values().all(|run| run.has_ended()) {
                 self.replicas.agree();
                 return self.ledger.close(&self.replicas.state);
             }
         }
         let state = &self.replicas.state;
-        panic!("no rest: {:?} {:#?} {:#?}", self.nodes, state.workers(), state.runs());
+        panic!("work remains: {:?} {:#?} {:#?}", self.nodes, state.workers(), state.runs());
     }
 
     fn new_client(&mut self) {
@@ -178,7 +179,7 @@ impl World {
         self.send(&Proposal::Start { client: self.clients.len() - 1 });
     }
 
-    /// Something new, or a run that is over once more.
+    /// Builds a new run, or a rerun of a finished one.
     fn start(&mut self, run: RunId) -> StartRun {
         let again = if self.dice.percent(50) {
             dag::again(&mut self.dice, &self.replicas.state, run)
@@ -194,7 +195,7 @@ impl World {
         })
     }
 
-    fn ask_again(&mut self) {
+    fn retry_submissions(&mut self) {
         let unanswered = (0..self.clients.len()).filter(|&at| !self.clients[at].answered);
         for client in unanswered.collect::<Vec<_>>() {
             self.send(&Proposal::Start { client });
@@ -213,7 +214,7 @@ impl World {
         }
     }
 
-    /// A worker takes nothing more, and says so; what crosses its word it hands back.
+    /// Starts draining a worker. It returns any assignment that is already in flight.
     fn begin_to_leave(&mut self) {
         let at = self.dice.index(self.nodes.len());
         let Some((worker, epoch)) = self.nodes[at].registration() else { return };
@@ -222,7 +223,7 @@ impl World {
         self.send(&Proposal::Command(Box::new(withdraw)));
     }
 
-    /// A worker that was not heard has killed its tasks by the time its lease ends.
+    /// Expires a lease. The worker has killed its tasks by the time the lease ends.
     fn lose_lease(&mut self) {
         let at = self.dice.index(self.nodes.len());
         let Some((worker, epoch)) = self.nodes[at].registration() else { return };
@@ -232,8 +233,8 @@ impl World {
         self.send(&Proposal::Command(Box::new(end_lease(worker, epoch))));
     }
 
-    /// The new leader knows nothing but the state. What the old one proposed is in the log
-    /// already, or gone with its term; what others have sent is lost, or is not.
+    /// Elects a new leader, which knows only the state. The old leader's proposals are either
+    /// committed now or lost. Messages from others may be lost.
     fn change_leader(&mut self) {
         let keep = |dice: &mut Dice| dice.percent(50);
         self.to_leader.retain(|_| keep(&mut self.dice));
@@ -248,7 +249,7 @@ impl World {
         self.to_workers.extend(self.replicas.state.outstanding());
     }
 
-    /// The leader's clock, its planner, and its eye on workers that nobody is any more.
+    /// Runs the leader's duties: timers, planning, schedules, alerts and lease expiry.
     fn lead(&mut self) {
         let state = &self.replicas.state;
         let mut commands = plan::decisions(state, &self.connected());
@@ -262,8 +263,8 @@ impl World {
         let params = |step: &plan::Step<'_>| Ok(step.due.backfill.params.clone().into());
         commands.extend(plan::steps(&backfills, &params));
         for (channel, message) in state.outgoing() {
-            let is_taken = self.healed || self.dice.percent(50);
-            let failure = (!is_taken).then(|| "no answer".to_owned());
+            let is_delivered = self.healed || self.dice.percent(50);
+            let failure = (!is_delivered).then(|| "no answer".to_owned());
             let (channel, message) = (channel.clone(), message.id);
             commands.push(Command::RecordDelivery(RecordDelivery { channel, message, failure }));
         }
@@ -280,7 +281,7 @@ impl World {
         }
     }
 
-    /// Live registrations that no worker is under: its answer was lost, or it crashed.
+    /// Returns live registrations that no worker holds, after a crash or a lost response.
     fn orphans(&self) -> Vec<(WorkerId, Epoch)> {
         let workers = self.replicas.state.workers().iter();
         let live = workers.filter(|(_, found)| found.is_live());
@@ -299,7 +300,7 @@ impl World {
         UnixMs(self.now - self.skew)
     }
 
-    /// Every worker does a bit of work, and sends what it has to say.
+    /// Lets every worker make progress and send its messages.
     fn work(&mut self) {
         for at in 0..self.nodes.len() {
             if !self.nodes[at].up {
@@ -309,11 +310,11 @@ impl World {
                 self.ledger.stopped(task);
             }
             self.renew(at);
-            // Before it registers or after: a report may well be the last of an old epoch.
+            // Reports are sent regardless of registration, so they may be from an old epoch.
             if self.nodes[at].registration().is_none() && (self.healed || self.dice.percent(50)) {
-                let (asked, question, register) = self.nodes[at].register();
+                let (asked, key_number, register) = self.nodes[at].register();
                 let register = Box::new(register);
-                self.send(&Proposal::Register { node: at, asked, question, register });
+                self.send(&Proposal::Register { node: at, asked, key_number, register });
             }
             for report in self.nodes[at].outbox.clone() {
                 if !self.healed && self.dice.percent(60) {
@@ -324,7 +325,7 @@ impl World {
         }
     }
 
-    /// A worker that asks to renew a lease which is over learns so, and begins anew.
+    /// Renews a lease. A worker whose lease has ended finds out and fences itself.
     fn renew(&mut self, at: usize) {
         let Some((worker, epoch)) = self.nodes[at].registration() else { return };
         let found = self.replicas.state.workers().get(&worker);
@@ -347,12 +348,12 @@ impl World {
             let at = self.dice.index(self.to_leader.len() + 1);
             self.to_leader.insert(at, proposal.clone());
         }
-        if self.to_leader.len() > UNDER_WAY_MAX && !self.healed {
+        if self.to_leader.len() > IN_FLIGHT_MAX && !self.healed {
             self.to_leader.remove(0);
         }
     }
 
-    /// Some messages reach their workers.
+    /// Delivers some orders to the workers.
     fn deliver(&mut self) {
         let count = if self.healed { self.to_workers.len() } else { 1 + self.dice.index(4) };
         for _ in 0..count {
@@ -366,10 +367,11 @@ impl World {
                 self.to_workers.swap_remove(at);
             }
             let (Effect::Start(dispatch) | Effect::Stop(dispatch, _)) = effect;
-            let said = self.replicas.state.task_definition(dispatch.task);
-            let lasts = said.is_ok_and(|said| said.on_master_loss == OnMasterLoss::Continue);
+            let definition = self.replicas.state.task_definition(dispatch.task);
+            let outlives_lease = definition
+                .is_ok_and(|definition| definition.on_master_loss == OnMasterLoss::Continue);
             for node in &mut self.nodes {
-                if let Some(dispatch) = node.receive(&effect, lasts) {
+                if let Some(dispatch) = node.receive(&effect, outlives_lease) {
                     self.ledger.began(dispatch, &self.replicas.state);
                 }
                 if let Some(task) = node.just_stopped.take() {
@@ -383,7 +385,7 @@ impl World {
         }
     }
 
-    /// One entry with what has arrived; some of its answers are lost on their way.
+    /// Commits some pending proposals as one entry. Some of the responses are lost.
     fn commit(&mut self) {
         if self.to_leader.is_empty() {
             return;
@@ -405,7 +407,7 @@ impl World {
             }
         }
         self.to_workers.extend(applied.effects);
-        while self.to_workers.len() > UNDER_WAY_MAX {
+        while self.to_workers.len() > IN_FLIGHT_MAX {
             self.to_workers.remove(0);
         }
     }
@@ -420,8 +422,8 @@ impl World {
                 grace: None,
             })
             .into(),
-            Proposal::Register { node, question, register, .. } => {
-                let key = IdempotencyKey { key: format!("n{node}-{question}"), request_hash: 0 };
+            Proposal::Register { node, key_number, register, .. } => {
+                let key = IdempotencyKey { key: format!("n{node}-{key_number}"), request_hash: 0 };
                 let command = Command::RegisterWorker(RegisterWorker::clone(register));
                 Request { key: Some(key), ..command.into() }
             }
@@ -432,7 +434,7 @@ impl World {
         }
     }
 
-    /// An answer reaches who asked.
+    /// Delivers a response to the proposer.
     fn answer(&mut self, proposal: &Proposal, answer: &Answer) {
         match (proposal, answer.reply.as_ref()) {
             (Proposal::Start { client }, reply) => {
@@ -440,9 +442,9 @@ impl World {
                 client.answered = true;
                 match reply {
                     Ok(_) => self.ledger.acknowledged(client.run),
-                    // Which workflow it is of, and so whether others are in its way, is by chance.
+                    // The concurrency policy is random, so the run may be skipped.
                     Err(Rejection::RunSkipped { .. }) => {}
-                    Err(why) => panic!("a run with a key of its own is refused: {why}"),
+                    Err(why) => panic!("a run with a unique key was rejected: {why}"),
                 }
             }
             (Proposal::Register { node, asked, .. }, reply) => {
@@ -468,7 +470,7 @@ fn end_lease(worker: WorkerId, epoch: Epoch) -> Command {
     Command::EndLease(EndLease { worker, epoch, cause: LeaseEnd::Expired })
 }
 
-/// A channel that is told of everything.
+/// Creates a channel that subscribes to every alert kind.
 fn channel() -> Command {
     let (kind, pace) = (notation::name("webhook"), DurationMs(500));
     let channel =

@@ -1,5 +1,5 @@
-//! A worker: it starts an attempt once, keeps a result until it is answered, and kills what it
-//! runs before its lease ends, but for what goes on without a leader.
+//! A simulated worker. It starts each attempt once and keeps each result until it is acknowledged.
+//! It kills its tasks before its lease ends, except for those that continue without a leader.
 
 use std::collections::BTreeMap;
 
@@ -16,37 +16,37 @@ use crate::notation;
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) up: bool,
-    /// Results that were not answered. Durable.
+    /// Unacknowledged results. These survive a crash.
     pub(super) outbox: Vec<ReportTask>,
-    /// What the last message made it stop.
+    /// The task that the last message stopped.
     pub(super) just_stopped: Option<TaskId>,
-    /// Only the first node can do everything.
+    /// Only the first worker has a GPU, so only it can run every task.
     has_gpu: bool,
     slots: u64,
-    /// The registration it was given last. Durable.
+    /// Its latest registration. This survives a crash.
     last: Option<Registration>,
-    /// Whether it takes work under it.
+    /// Whether it accepts work under that registration.
     holds: bool,
-    /// It finishes what it has, and hands back what it is still given.
+    /// Whether it is draining: it finishes its attempts and returns new ones.
     pub(super) leaving: bool,
-    /// How often it asked to be registered: only the answer to the last time counts, for it
-    /// comes on the last connection.
-    asked: u64,
-    /// How many registrations it has heard of: until then it asks for the same one.
-    heard: u64,
-    /// What it runs.
+    /// The number of registration requests sent. Only the response to the last one counts, because
+    /// only that connection is still open.
+    requests_sent: u64,
+    /// The number of registration responses received. Retries use it as their idempotency key.
+    responses_received: u64,
+    /// Its running processes.
     running: BTreeMap<TaskId, Process>,
-    /// The last token it saw for a task, so that it starts an attempt once.
+    /// The last fencing token seen for each task, which prevents duplicate starts.
     seen: BTreeMap<TaskId, FencingToken>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Process {
     dispatch: Dispatch,
-    /// For how long still.
+    /// The remaining work.
     left: u64,
-    /// Whether it goes on without a leader.
-    lasts: bool,
+    /// Whether it continues without a leader.
+    outlives_lease: bool,
 }
 
 impl Node {
@@ -60,75 +60,75 @@ impl Node {
             last: None,
             holds: false,
             leaving: false,
-            asked: 0,
-            heard: 0,
+            requests_sent: 0,
+            responses_received: 0,
             running: BTreeMap::new(),
             seen: BTreeMap::new(),
         }
     }
 
-    /// Under which id and epoch it takes work, if it is up and registered.
+    /// Returns its id and epoch, if it is up and registered.
     pub(super) fn registration(&self) -> Option<(WorkerId, Epoch)> {
         let last = self.last.filter(|_| self.up && self.holds);
         last.map(|last| (last.worker, last.epoch))
     }
 
-    /// Asks to be registered: nothing runs here that may not. How often it did, and what tells the
-    /// question from others.
+    /// Builds a registration request. The worker must be fenced first. Also returns the request's
+    /// number and its idempotency key.
     pub(super) fn register(&mut self) -> (u64, u64, RegisterWorker) {
-        self.asked += 1;
+        self.requests_sent += 1;
         let gpu = [(notation::name("gpu"), "yes".to_owned())];
         let register = RegisterWorker {
             last: self.last,
             name: notation::name("node"),
             labels: if self.has_gpu { gpu.into() } else { [].into() },
-            slots: u32::try_from(self.slots).expect("a handful"),
+            slots: u32::try_from(self.slots).expect("the value fits"),
             resources: Resources { cpu_millis: 2_000, memory_bytes: 0 },
             containment: Containment::Pidns,
             lease: DurationMs(10_000),
         };
-        (self.asked, self.heard, register)
+        (self.requests_sent, self.responses_received, register)
     }
 
-    /// It is answered; `None` if what it held last is not what it was given last: then what it ran
-    /// under that is killed. What it was given before it heard of it may be over, and only says who it
-    /// is.
+    /// Handles a registration response and returns the killed tasks. `None` means that its previous
+    /// registration was stale, so it kills everything. A replayed registration may have ended, so
+    /// it only provides the worker's identity.
     pub(super) fn registered(
         &mut self,
-        asked: u64,
+        requests_sent: u64,
         given: Option<(WorkerId, Epoch)>,
         is_replayed: bool,
     ) -> Vec<TaskId> {
-        if !self.up || asked != self.asked {
+        if !self.up || requests_sent != self.requests_sent {
             return Vec::new();
         }
-        self.heard += 1;
+        self.responses_received += 1;
         self.last = given.map(|(worker, epoch)| Registration { worker, epoch });
         self.holds = given.is_some() && !is_replayed;
         if given.is_none() { self.kill(|_| true) } else { Vec::new() }
     }
 
-    /// Everything that ran is dead; what was reported is on disk.
+    /// Kills all processes. The outbox survives on disk.
     pub(super) fn crash(&mut self) -> Vec<TaskId> {
         self.up = false;
         let fenced = self.fence();
         fenced.into_iter().chain(self.kill(|_| true)).collect()
     }
 
-    /// Kills what must not outlive the lease, and takes no more under this registration.
+    /// Kills the processes that must not outlive the lease, and stops using this registration.
     pub(super) fn fence(&mut self) -> Vec<TaskId> {
         self.holds = false;
         self.leaving = false;
-        self.asked += 1;
-        self.kill(|process| !process.lasts)
+        self.requests_sent += 1;
+        self.kill(|process| !process.outlives_lease)
     }
 
-    fn kill(&mut self, is_meant: impl Fn(&Process) -> bool) -> Vec<TaskId> {
-        self.running.extract_if(.., |_, process| is_meant(process)).map(|(task, _)| task).collect()
+    fn kill(&mut self, matches: impl Fn(&Process) -> bool) -> Vec<TaskId> {
+        self.running.extract_if(.., |_, process| matches(process)).map(|(task, _)| task).collect()
     }
 
-    /// Does as told, if it may; returns the attempt that it starts.
-    pub(super) fn receive(&mut self, effect: &Effect, lasts: bool) -> Option<Dispatch> {
+    /// Executes an order if it is valid. Returns the attempt that it started, if any.
+    pub(super) fn receive(&mut self, effect: &Effect, outlives_lease: bool) -> Option<Dispatch> {
         let &(Effect::Start(dispatch) | Effect::Stop(dispatch, _)) = effect;
         let task = dispatch.task;
         let (worker, epoch) = self.registration()?;
@@ -136,9 +136,9 @@ impl Node {
             return None;
         }
         let runs = self.running.get(&task).is_some_and(|of| of.dispatch.token == dispatch.token);
-        let is_told = self.outbox.iter().any(|kept| kept.token == dispatch.token);
+        let is_reported = self.outbox.iter().any(|kept| kept.token == dispatch.token);
         if epoch > dispatch.epoch && !runs {
-            if !is_told {
+            if !is_reported {
                 self.report(dispatch, Outcome::Lost);
             }
             return None;
@@ -155,7 +155,7 @@ impl Node {
             }
             Effect::Start(_) if is_new => {
                 let left = 1 + dispatch.token.0 % 7;
-                self.running.insert(task, Process { dispatch, left, lasts });
+                self.running.insert(task, Process { dispatch, left, outlives_lease });
                 Some(dispatch)
             }
             Effect::Stop(..) if is_new || runs => {
@@ -167,7 +167,7 @@ impl Node {
         }
     }
 
-    /// Works on what it runs; returns the tasks whose process has ended.
+    /// Advances its processes. Returns the tasks whose process has ended.
     pub(super) fn work(&mut self, dice: &mut Dice) -> Vec<TaskId> {
         let mut ended = Vec::new();
         for Process { dispatch, left, .. } in self.running.values_mut() {

@@ -1,4 +1,4 @@
-//! What people do in a world: they change their minds, and decide what nobody else can.
+//! Simulated operator actions: cancelling, pausing, backfilling and deciding tasks.
 
 use quorate_model::command::{
     DecideTask, DeletePool, PauseRun, PauseSchedule, PauseWorkflow, Portion, ResumeRun,
@@ -11,7 +11,7 @@ use quorate_model::{
 use super::{POOL_SLOTS, Proposal, World, dag};
 use crate::notation;
 
-/// All that a person may say of a task.
+/// All manual actions on a task.
 pub(crate) const VERDICTS: [Verdict; 5] =
     [Verdict::Retry, Verdict::Succeeded, Verdict::Failed, Verdict::Skipped, Verdict::Killed];
 
@@ -23,7 +23,7 @@ impl World {
         }
     }
 
-    /// Somebody has a run or all of them start nothing more, or go on.
+    /// Pauses or resumes a run, a workflow or a schedule, or starts a backfill.
     pub(super) fn pause_or_resume(&mut self) {
         if self.clients.is_empty() {
             return;
@@ -52,7 +52,7 @@ impl World {
         self.send(&Proposal::Command(Box::new(command)));
     }
 
-    /// Somebody opens the pool that tasks ask for, closes it or deletes it.
+    /// Opens, closes or deletes the pool.
     pub(super) fn set_pool(&mut self) {
         let name = notation::name(dag::POOL);
         let command = match self.dice.below(4) {
@@ -63,7 +63,7 @@ impl World {
         self.send(&Proposal::Command(Box::new(command)));
     }
 
-    /// Has all go on that is paused.
+    /// Resumes everything that is paused.
     pub(super) fn resume_all(&mut self) {
         let state = &self.replicas.state;
         let paused = state.workflows().iter().filter(|(_, found)| found.pause.is_some());
@@ -86,37 +86,36 @@ impl World {
         }
     }
 
-    /// A person looks at what is held, or does not like how a task is doing, and says what is to
-    /// become of it.
+    /// Decides a held task, or sometimes overrides an unfinished or failed one.
     pub(super) fn decide(&mut self) {
-        let is_picky = !self.healed && self.dice.percent(30);
-        let is_meant = |task: &Task| match task.end() {
-            None => is_picky || is_held(task),
-            Some(end) => is_picky && end.is_failure(),
+        let overrides = !self.healed && self.dice.percent(30);
+        let is_candidate = |task: &Task| match task.end() {
+            None => overrides || is_held(task),
+            Some(end) => overrides && end.is_failure(),
         };
-        let tasks: Vec<TaskId> = self.tasks(is_meant).collect();
+        let tasks: Vec<TaskId> = self.tasks(is_candidate).collect();
         if tasks.is_empty() {
             return;
         }
         let task = *self.dice.pick(&tasks);
         let verdict = *self.dice.pick(&VERDICTS);
         let (by, comment, outputs) = ("ann".to_owned(), String::new(), None);
-        let decide = DecideTask { task, verdict, only_held: !is_picky, outputs, by, comment };
+        let decide = DecideTask { task, verdict, only_held: !overrides, outputs, by, comment };
         self.send(&Proposal::Command(Box::new(Command::DecideTask(decide))));
     }
 
-    fn tasks(&self, is_meant: impl Fn(&Task) -> bool) -> impl Iterator<Item = TaskId> {
+    fn tasks(&self, is_candidate: impl Fn(&Task) -> bool) -> impl Iterator<Item = TaskId> {
         let runs = self.replicas.state.runs().iter();
         runs.flat_map(move |(&run, found)| {
             let tasks = found.tasks.iter().enumerate();
-            let meant = tasks.filter(|(_, task)| is_meant(task));
-            let meant: Vec<TaskId> = meant.map(|(at, _)| TaskId::new(run, at)).collect();
-            meant
+            let candidates = tasks.filter(|(_, task)| is_candidate(task));
+            let candidates: Vec<TaskId> = candidates.map(|(at, _)| TaskId::new(run, at)).collect();
+            candidates
         })
     }
 }
 
-/// Whether a task waits for a person.
+/// Returns whether a task is waiting for an operator.
 pub(crate) fn is_held(task: &Task) -> bool {
     matches!(task.status, TaskStatus::Held | TaskStatus::Asking { .. })
 }
