@@ -1,22 +1,22 @@
-//! What others have acknowledged to this node while it leads, to tell when one has forgotten it.
+//! Tracks what followers have acknowledged to this leader, to detect a follower that lost entries.
 //!
-//! A data directory put back whole from an old copy fits together, so its node cannot know
-//! that it has forgotten something. The leader that has its acknowledgement can.
+//! A data directory restored from an old copy is self-consistent, so its node cannot detect the
+//! loss. The leader that received the acknowledgements can.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use crate::types::Vote;
 
-/// The last entry that each node has acknowledged to a leader, by the leader's vote.
+/// The last index that each node has acknowledged, with the vote of the leader at that time.
 ///
-/// Under one vote nobody takes an entry back: whoever says that an acknowledged one is not in
-/// its log has lost it.
+/// Entries are never truncated under the same vote, so a node that reports an acknowledged entry
+/// as missing has lost it.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledged(Mutex<BTreeMap<u64, (Vote, u64)>>);
 
 impl Acknowledged {
-    /// Takes note that a node has everything up to `index`.
+    /// Records that `node` has all entries up to `index`.
     pub(crate) fn note(&self, node: u64, leader: Vote, index: u64) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = known.entry(node).or_insert((leader, index));
@@ -27,7 +27,7 @@ impl Acknowledged {
         }
     }
 
-    /// The last entry that a node has acknowledged, if the one at `missing` is among them.
+    /// Returns the last index that `node` acknowledged, if that covers the entry `missing`.
     pub(crate) fn includes(&self, node: u64, leader: Vote, missing: u64) -> Option<u64> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let &(vote, index) = known.get(&node)?;
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_misses_what_it_acknowledged_is_found_out() {
+    fn detects_a_node_that_lacks_an_acknowledged_entry() {
         let (acknowledged, leader) = (Acknowledged::default(), Vote::new(1, 1));
         acknowledged.note(2, leader, 79);
         acknowledged.note(2, leader, 70);
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn another_leader_may_take_entries_back() {
+    fn a_new_leader_may_truncate_acknowledged_entries() {
         let (acknowledged, leader) = (Acknowledged::default(), Vote::new(1, 1));
         acknowledged.note(2, leader, 79);
         assert_eq!(acknowledged.includes(2, Vote::new(2, 3), 79), None);

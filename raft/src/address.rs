@@ -1,7 +1,7 @@
-//! Where a node listens, as the others know it: it may have moved since it was last up.
+//! Announces this node's address when it has changed since the last start.
 //!
-//! A node that has moved cannot be reached, but it can reach the others, as long as they have not
-//! moved with it. So it is the one to speak.
+//! Peers cannot reach a node that has moved. The node can still reach them, unless they have moved
+//! too, so it must announce the change itself.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -13,13 +13,12 @@ use crate::forward::{Forwarder, What};
 use crate::node::Inner;
 use crate::types::MemberNode;
 
-/// Between two tries to have the cluster know.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// How long a change may take, and how long one node may take to answer.
+/// Timeout for the membership change, and for each peer's response.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// Has the cluster know that this node listens at `address`; ends once it does.
+/// Retries until the membership lists this node at `address`.
 pub(crate) async fn tell_address(node: Weak<Inner>, address: String) {
     loop {
         let Some(inner) = node.upgrade() else { return };
@@ -27,10 +26,13 @@ pub(crate) async fn tell_address(node: Weak<Inner>, address: String) {
             Some(known) if known == address => return,
             Some(known) => {
                 if let Err(error) = inner.have_moved(&address).await {
-                    tracing::debug!(known, address, %error, "could not announce this node's new address");
+                    tracing::debug!(
+                        known, address, %error,
+                        "could not announce this node's new address"
+                    );
                 }
             }
-            // It has yet to hear that it is a member.
+            // This node has not yet applied the entry that added it.
             None => {}
         }
         drop(inner);
@@ -39,7 +41,7 @@ pub(crate) async fn tell_address(node: Weak<Inner>, address: String) {
 }
 
 impl Inner {
-    /// Tells the leader where this node is, whoever that is.
+    /// Sends the address to each peer in turn, because the leader is not known.
     async fn have_moved(&self, address: &str) -> Result<(), ProposeError> {
         let until = Instant::now() + DEADLINE;
         if self.raft.is_leader() {
@@ -57,7 +59,7 @@ impl Inner {
         told
     }
 
-    /// Notes as leader where a node is.
+    /// Records a member's new address. Runs on the leader.
     pub(crate) async fn move_here(
         &self,
         node: u64,

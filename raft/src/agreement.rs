@@ -1,13 +1,13 @@
-//! Agreement: whether the nodes have made one state of one log.
+//! Divergence detection: checks that all nodes derived the same state from the same log.
 //!
-//! Raft keeps the logs equal; that equal logs make equal states is for us to see to, and for
-//! memory that does not err. A node whose state differs answers what is not so, and if it comes
-//! to lead, decides by what nobody else has. So each node digests its state after every so many
-//! entries, and asks the other voters for theirs after the same entry. Each judges itself alone:
+//! Raft keeps the logs equal, but a determinism bug or faulty memory can still make the states
+//! differ. A diverged node serves wrong answers and, as leader, makes decisions from a state that
+//! no other node has. So each node hashes its state at fixed log intervals, and asks the other
+//! voters for their digest at the same index. Each node judges only itself:
 //!
-//! - Where a quorum of the voters has one digest and this node another, it is wrong, and stops.
-//! - Where others differ and no quorum is against it, nobody can tell who is right. It says so,
-//!   in its log, its status and the metrics, and goes on.
+//! - If a quorum of voters shares a digest that differs from its own, the node stops.
+//! - If digests differ but no quorum contradicts it, nobody can tell who is right. The node
+//!   reports the difference in its log, status and metrics, and keeps running.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,69 +23,69 @@ use crate::identity::WAY_OUT;
 use crate::machine;
 use crate::node::Inner;
 
-/// Digests that are kept to be asked for: nodes are not at the same entry at the same time.
+/// Several digests are kept, because nodes reach the same index at different times.
 const DIGESTS_KEPT: usize = 8;
 
-/// Between two looks whether there is a new digest to compare.
+/// How often to check for a new digest to compare.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a voter may take to say its digest.
+/// Timeout for a voter's response.
 const ASK_DEADLINE: Duration = Duration::from_millis(500);
 
-/// What came of comparing states.
+/// The result of comparing this node's state with that of the other voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Agreement {
-    /// The last entry after which a quorum of the voters had the state of this node; 0 if none.
+    /// The last index at which a quorum of voters had this node's state, or 0.
     pub index: u64,
-    /// Where voters had another, if the last comparison found that.
+    /// The mismatch that the last comparison found, if any.
     pub difference: Option<Difference>,
 }
 
-/// States that differ after one and the same entry.
+/// Voters whose state differs from this node's at the same log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The entry.
+    /// The index at which the states were compared.
     pub index: u64,
-    /// The voters whose state is not that of this node.
+    /// The ids of the voters with a different state.
     pub nodes: Vec<u64>,
 }
 
-/// Which digests can be compared: those of one version on one kind of processor, for both say
-/// what a state looks like in memory. While nodes are upgraded, one after the other, those that
-/// differ do not count as having answered.
+/// Identifies comparable digests. Both the release and the CPU architecture affect the state's
+/// memory layout, so both must match. During a rolling upgrade, a node of another kind counts as
+/// not having responded.
 pub(crate) fn kind_of_digests() -> String {
     let (version, arch) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
     format!("{version}, format {}, {arch}", FormatVersion::LATEST)
 }
 
-/// Digests of the state of this node.
+/// Recent digests of this node's state.
 #[derive(Debug)]
 pub(crate) struct Digests {
-    /// In entries.
+    /// The interval between digests, in entries.
     every: u64,
-    /// Up to which entry the log is gone through again, as after every start.
+    /// The last index of the log replay at startup.
     again_to: u64,
-    /// By entry, the oldest first.
+    /// Ordered by index, oldest first.
     kept: Mutex<VecDeque<(LogIndex, u64)>>,
-    /// One is being made.
+    /// Whether a digest is being computed.
     is_busy: AtomicBool,
 }
 
 impl Digests {
-    /// Of a node that goes through its log again up to an entry.
+    /// Creates an empty set for a node that replays its log up to `replay_end`.
     pub(crate) fn new(every: u64, again_to: u64) -> Self {
         let (kept, is_busy) = (Mutex::default(), AtomicBool::new(false));
         Self { every: every.max(1), again_to, kept, is_busy }
     }
 
-    /// Whether the state after `index` is to be digested. While a node goes through its log again,
-    /// only the last is: what is wrong with one before it is wrong with that.
+    /// Whether to hash the state at `index`. During replay only the last interval is hashed,
+    /// because an earlier divergence also shows there.
     pub(crate) fn is_due(&self, index: LogIndex) -> bool {
         index.0.is_multiple_of(self.every) && index.0.saturating_add(self.every) > self.again_to
     }
 
-    /// Digests a copy of the state after `index`, while apply goes on; not if the last is still
-    /// being digested.
+    /// Hashes a copy of the state at `index` in the background. Does nothing if the previous
+    /// digest is still being computed.
     pub(crate) fn make(self: &Arc<Self>, index: LogIndex, copy: impl FnOnce() -> State) {
         if self.is_busy.swap(true, Ordering::AcqRel) {
             return;
@@ -99,7 +99,7 @@ impl Digests {
         });
     }
 
-    /// The first for an entry stands.
+    /// Stores a digest, unless `index` already has one.
     fn note(&self, index: LogIndex, digest: u64) {
         let mut kept = self.kept();
         if kept.iter().all(|&(known, _)| known != index) {
@@ -110,7 +110,7 @@ impl Digests {
         }
     }
 
-    /// The digest after `index`, if it was made here and is kept still.
+    /// The digest at `index`, if this node computed it and still has it.
     pub(crate) fn of(&self, index: LogIndex) -> Option<u64> {
         self.kept().iter().find(|&&(known, _)| known == index).map(|&(_, digest)| digest)
     }
@@ -124,21 +124,21 @@ impl Digests {
     }
 }
 
-/// What the digests of the voters after one entry say of this node.
+/// What the voters' digests at one index imply for this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Too few have said theirs.
+    /// Too few voters responded.
     Open,
-    /// A quorum has the same, and nobody another.
+    /// A quorum matches this node, and no voter differs.
     Agreed,
-    /// These have another, and are no quorum that has one and the same.
+    /// These voters differ, but no quorum shares a different digest.
     Differ(Vec<u64>),
-    /// A quorum has one and the same, and this node another.
+    /// A quorum shares a digest that differs from this node's.
     Outvoted,
 }
 
-/// Judges the node with the digest `own`, which `votes` or does not, by what the other voters
-/// say of theirs, if they do.
+/// Compares the digest `own` with the responses of the other voters. `votes` is whether this node
+/// is a voter itself.
 fn judge(own: u64, votes: bool, told: &[(u64, Option<u64>)]) -> Verdict {
     let quorum = (told.len() + usize::from(votes)) / 2 + 1;
     let have = |digest: u64| told.iter().filter(|(_, said)| *said == Some(digest)).count();
@@ -155,8 +155,7 @@ fn judge(own: u64, votes: bool, told: &[(u64, Option<u64>)]) -> Verdict {
     }
 }
 
-/// Compares the newest digest of this node with those of the other voters, as long as the node
-/// is there.
+/// Compares each new digest with those of the other voters, until the node is dropped.
 pub(crate) async fn watch_agreement(node: Weak<Inner>) {
     let mut compared = LogIndex(0);
     loop {
@@ -172,8 +171,8 @@ pub(crate) async fn watch_agreement(node: Weak<Inner>) {
 }
 
 impl Inner {
-    /// Compares states after one entry. `false` if that has to be done again, for not all of
-    /// the voters said theirs.
+    /// Compares the digests at `index`. Returns `false` if some voters did not respond, so that
+    /// the comparison must be repeated.
     async fn compare(self: &Arc<Self>, index: LogIndex, own: u64) -> bool {
         let votes = {
             let metrics = self.raft.metrics();
@@ -236,19 +235,19 @@ mod tests {
             let told: Vec<_> = (2..).zip(others.iter().copied()).collect();
             judge(7, true, &told)
         };
-        assert_eq!(judge(&[]), Verdict::Agreed, "alone it is the quorum");
+        assert_eq!(judge(&[]), Verdict::Agreed, "a single voter is a quorum");
         assert_eq!(judge(&[Some(7), Some(7)]), Verdict::Agreed);
         assert_eq!(judge(&[Some(7), None]), Verdict::Agreed);
         assert_eq!(judge(&[None, None]), Verdict::Open);
         assert_eq!(judge(&[Some(8), None]), Verdict::Differ(vec![2]));
         assert_eq!(judge(&[Some(7), Some(8)]), Verdict::Differ(vec![3]));
-        assert_eq!(judge(&[Some(8), Some(9)]), Verdict::Differ(vec![2, 3]), "no quorum has one");
+        assert_eq!(judge(&[Some(8), Some(9)]), Verdict::Differ(vec![2, 3]), "no quorum agrees");
         assert_eq!(judge(&[Some(8), Some(8)]), Verdict::Outvoted);
         assert_eq!(judge(&[Some(8)]), Verdict::Differ(vec![2]), "one of two is no quorum");
     }
 
     #[test]
-    fn a_node_without_a_vote_does_not_count_itself() {
+    fn a_learner_does_not_count_itself() {
         assert_eq!(judge(7, false, &[(1, Some(7)), (2, None), (3, None)]), Verdict::Open);
         assert_eq!(judge(7, false, &[(1, Some(7)), (2, Some(7)), (3, None)]), Verdict::Agreed);
         assert_eq!(judge(7, false, &[(1, Some(8))]), Verdict::Outvoted);
@@ -263,10 +262,10 @@ mod tests {
         assert_eq!(digests.of(LogIndex(EVERY)), None);
         assert_eq!(digests.of(LogIndex(2 * EVERY)), Some(2));
         let due: Vec<u64> = (0..=5 * EVERY).filter(|&at| digests.is_due(LogIndex(at))).collect();
-        assert_eq!(due, [3 * EVERY, 4 * EVERY, 5 * EVERY], "what came before was compared then");
+        assert_eq!(due, [3 * EVERY, 4 * EVERY, 5 * EVERY], "replay skips earlier digests");
     }
 
-    /// A node that founds a cluster, or joins one.
+    /// Starts a node that joins through `seed`, or bootstraps a cluster.
     async fn node(dir: &std::path::Path, seed: Option<&str>) -> (Node, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -302,7 +301,6 @@ mod tests {
         }
     }
 
-    /// A cluster of so many voters.
     async fn cluster(dir: &std::path::Path, voters: usize) -> Vec<Node> {
         let (first, seed) = node(&dir.join("0"), None).await;
         first.leadership().wait_for(|known| known.leads).await.unwrap();
@@ -311,11 +309,11 @@ mod tests {
             nodes.push(node(&dir.join(nodes.len().to_string()), Some(&seed)).await.0);
         }
         let count = || nodes[0].status().members.iter().filter(|member| member.voter).count();
-        wait_until("all have a vote", || count() == voters).await;
+        wait_until("all nodes are voters", || count() == voters).await;
         nodes
     }
 
-    /// The next entry after which states are compared.
+    /// The next index at which states are compared.
     fn next(node: &Node) -> u64 {
         (node.applied().borrow().0 / EVERY + 1) * EVERY
     }
@@ -326,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_node_whose_state_is_not_that_of_a_quorum_stops() {
+    async fn a_node_that_diverges_from_the_quorum_stops() {
         let dir = tempfile::tempdir().unwrap();
         let nodes = cluster(dir.path(), 3).await;
         let index = next(&nodes[0]);
@@ -346,7 +344,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn where_nobody_can_tell_who_is_right_all_say_so_and_go_on() {
+    async fn without_a_quorum_divergence_is_reported_and_nodes_keep_running() {
         let dir = tempfile::tempdir().unwrap();
         let nodes = cluster(dir.path(), 2).await;
         let index = next(&nodes[0]);
@@ -354,7 +352,7 @@ mod tests {
         go_to(&nodes[0], index).await;
         for (node, other) in [(&nodes[0], &nodes[1]), (&nodes[1], &nodes[0])] {
             let expected = Some(Difference { index, nodes: vec![other.id()] });
-            wait_until("it is said", || node.status().agreement.difference == expected).await;
+            wait_until("it is reported", || node.status().agreement.difference == expected).await;
         }
         go_to(&nodes[1], index + 1).await;
         for node in nodes {

@@ -1,9 +1,9 @@
-//! Replaying what a node that is stopped has on its disk, to prove it or to refute it.
+//! Offline verification: replays a stopped node's log and checks invariants along the way.
 //!
-//! What is looked at is what the log did to the state, not how: after each entry the runs that
-//! it touched are compared with what they were before. So a fault in a command is found by
-//! rules that do not share its code. Works on a copy of the data directory, for opening a log
-//! repairs what a crash left half written.
+//! The checks look at the results of each entry, not at the commands: every run that an entry
+//! touched is compared with its previous value. A bug in a command is therefore caught by rules
+//! that share no code with it. Verification needs a copy of the data directory, because opening a
+//! log repairs writes that a crash left incomplete.
 
 mod instant;
 mod replay;
@@ -23,45 +23,45 @@ use crate::snapshot::{SnapshotReader, SnapshotStore};
 use crate::wal::WalOptions;
 use replay::{Base, Replay};
 
-/// Faults that are told. Beyond it one more says nothing new.
+/// The most violations to report. Further ones add no information.
 const FAULTS_MAX: usize = 100;
 
-/// What was looked at, and what speaks against it.
+/// Counts of what was checked, and the violations found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Audit {
-    /// The node whose directory it is.
+    /// The id of the node that owns the directory.
     pub node: u64,
-    /// Its cluster.
+    /// The id of its cluster.
     pub cluster: String,
-    /// The entry behind which the replay began: that of a snapshot, or 0.
+    /// The index after which the replay started: that of a snapshot, or 0.
     pub base: u64,
-    /// The last entry that was replayed, and known to be committed.
+    /// The last replayed entry. It is known to be committed.
     pub last: u64,
-    /// Entries behind `--from`, each of which follows the one before in index and term.
+    /// Entries after `--from`, each checked to follow its predecessor in index and term.
     pub entries: u64,
-    /// Requests in them.
+    /// Requests in those entries.
     pub requests: u64,
-    /// Of them, those refused or answered from memory.
+    /// Requests that were rejected or answered from the idempotency cache.
     pub without_effect: u64,
-    /// Of those again, the ones for an attempt or a registration that another had followed.
+    /// Requests without effect that referred to a superseded attempt or registration.
     pub superseded: u64,
-    /// Assignments, each under a token of its own while nothing else was in flight.
+    /// Assignments, each checked to have a unique fencing token and no concurrent attempt.
     pub assignments: u64,
-    /// Ends of attempts, each recorded once.
+    /// Attempt results, each checked to be recorded once.
     pub ends: u64,
-    /// Changes of tasks, each of which follows the life cycle.
+    /// Task transitions, each checked against the life cycle.
     pub changes: u64,
-    /// Instants of schedules, each decided once.
+    /// Scheduled times, each checked to be decided once.
     pub instants: u64,
-    /// Runs that ended meanwhile.
+    /// Runs that finished during the replay.
     pub runs_ended: u64,
-    /// Snapshots that say the same as the replay at their entry.
+    /// Snapshots that match the replayed state at their index.
     pub snapshots: u64,
-    /// Finished runs in the history whose records are sound.
+    /// Finished runs in the history whose records were checked.
     pub history_runs: u64,
-    /// The digest of the state after `last`, as `GET /v1/cluster?hash=true` has it.
+    /// The digest of the state at `last`, as in `GET /v1/cluster?hash=true`.
     pub hash: String,
-    /// What was found wrong. Empty for a proof.
+    /// The violations found. Empty if verification passed.
     pub faults: Vec<String>,
 }
 
@@ -73,13 +73,13 @@ impl Audit {
     }
 }
 
-/// Audits a copy of a data directory: entries behind `from`, or as many as can be replayed.
+/// Verifies a copy of a data directory: the entries after `from`, or all that can be replayed.
 /// Blocks.
 ///
 /// # Errors
 ///
-/// If there is no node in it, its files are refused as they would be at a start, or the log
-/// does not reach back to `from`.
+/// Fails if the directory has no node, if its files fail the startup checks, or if the log does
+/// not reach back to `from`.
 pub fn audit(copy: &Path, from: Option<u64>) -> Result<Audit, OpenError> {
     let refused = |error: &dyn std::error::Error| OpenError::Refused(error.to_string());
     let identity = Identity::open(copy).map_err(|error| refused(&error))?;
@@ -104,8 +104,8 @@ pub fn audit(copy: &Path, from: Option<u64>) -> Result<Audit, OpenError> {
     Ok(audit)
 }
 
-/// What a replay can begin with or be compared to: the snapshots that can be read, newest
-/// first, and nothing at all.
+/// The states that a replay can start from or compare with: all snapshots, newest first, and then
+/// the empty state.
 fn bases(dir: &Path) -> io::Result<Vec<Base>> {
     let mut bases = Vec::new();
     for (index, file) in SnapshotStore::open(&dir.join("snapshots"))?.list()? {
@@ -118,7 +118,7 @@ fn bases(dir: &Path) -> io::Result<Vec<Base>> {
     Ok(bases)
 }
 
-/// The oldest base that the log reaches back to; the newest before `from`, if that is asked for.
+/// Picks the oldest base that the log reaches or, given `from`, the newest one at or before it.
 fn choose(bases: &[Base], purged: Option<u64>, from: Option<u64>) -> Result<&Base, OpenError> {
     let reached = |base: &&Base| base.index >= purged.unwrap_or(0);
     let oldest = bases.iter().rfind(reached).ok_or_else(|| {
@@ -133,8 +133,7 @@ fn choose(bases: &[Base], purged: Option<u64>, from: Option<u64>) -> Result<&Bas
     })
 }
 
-/// Every run in the history has a record that could have come about, and those that the replay
-/// saw leave are there.
+/// Checks that every run in the history has a valid record, and that no pruned run is still there.
 fn check_history(
     history: &History,
     pruned: &BTreeSet<quorate_model::RunId>,
@@ -159,7 +158,7 @@ fn check_history(
     }
 }
 
-/// What is wrong with the record of a run by itself.
+/// Checks the record of a run in isolation.
 fn run_faults(run: &Run, over: bool) -> impl Iterator<Item = String> + '_ {
     let open = over && run.end().is_none();
     let tasks = run.tasks.iter().enumerate();
@@ -170,15 +169,15 @@ fn run_faults(run: &Run, over: bool) -> impl Iterator<Item = String> + '_ {
     open.then(|| "left the live state without finishing".to_owned()).into_iter().chain(faults)
 }
 
-/// What is wrong with the record of a task by itself: attempts do not overlap, each has one
-/// outcome, and one at most succeeded.
+/// Checks the record of a task in isolation: attempts do not overlap, each has one outcome, and at
+/// most one succeeded.
 fn task_faults(task: &Task, over: bool) -> Vec<String> {
     let mut faults = Vec::new();
     if over && task.end().is_none() {
         faults.push("unfinished although its run has finished".to_owned());
     }
     for record in &task.attempts {
-        // The same entry may end the lease of the worker that it gave the attempt to.
+        // One entry can both assign an attempt and end the lease of its worker.
         if record.ended.index.0 < record.token.0 {
             faults.push(format!(
                 "{} ended at entry {} but was assigned at entry {}",
@@ -214,7 +213,7 @@ fn task_faults(task: &Task, over: bool) -> Vec<String> {
     faults
 }
 
-/// The entry, for messages.
+/// Prefixes a message with the log index.
 fn at(index: LogIndex, what: &str) -> String {
     format!("entry {index}: {what}")
 }

@@ -1,8 +1,8 @@
-//! The time of the log, as a leader stamps it on entries.
+//! The log clock: the timestamps that a leader puts on entries.
 //!
-//! It follows the wall clock, but not its leaps. A new leader's may be behind what the last one has
-//! stamped: time then goes on from there by the monotonic clock. Were it to stand still until the
-//! wall clock has caught up, every timer would be late by the difference.
+//! It follows the wall clock, except for jumps. A new leader's wall clock can be behind the
+//! previous leader's last timestamp. Log time then advances from that timestamp by the monotonic
+//! clock. If it waited for the wall clock instead, every timer would be late by the difference.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use crate::machine;
 use crate::wall::{Leap, Reading, Wall};
 
-/// Never goes back, and never stands still.
+/// A clock that never goes backwards and never stalls.
 #[derive(Debug)]
 pub(crate) struct LogClock {
-    /// A time, and when it was that.
+    /// A log time, and the monotonic time at which it was read.
     anchor: Mutex<(UnixMs, Instant)>,
     wall: Mutex<Wall>,
 }
@@ -29,30 +29,30 @@ impl Default for LogClock {
 }
 
 impl LogClock {
-    /// The time, given the greatest that was ever stamped.
+    /// The current log time. `stamped` is the highest timestamp in the log so far.
     pub(crate) fn now(&self, stamped: UnixMs) -> UnixMs {
         self.read(stamped, self.wall_time(), Instant::now())
     }
 
-    /// What the wall clock shows, but for leaps.
+    /// The wall-clock time, with jumps filtered out.
     pub(crate) fn wall_time(&self) -> UnixMs {
         self.wall().read(shown(), machine::boottime)
     }
 
-    /// The leap of the wall clock that is not followed, if there is one.
+    /// The wall-clock jump that is currently being ignored, if any.
     pub(crate) fn leap(&self) -> Option<Leap> {
         self.wall().leap()
     }
 
-    /// What this node says of its clock.
+    /// This node's clock, as reported to peers.
     pub(crate) fn reading(&self) -> Reading {
         Reading { shown: shown(), followed: self.wall_time() }
     }
 
-    /// Takes in what the clocks of others say, of so many `voters` with this one.
+    /// Checks this clock against the readings of peers. `voters` includes this node.
     pub(crate) fn compare(&self, others: &[Reading], voters: usize) {
         if self.wall().compare(shown(), machine::boottime(), others, voters) {
-            // What it has read by a clock that was wrong is not for the log.
+            // Times read from a wrong clock must not reach the log.
             let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
             *anchor = (UnixMs(0), Instant::now());
         }
@@ -74,7 +74,7 @@ impl LogClock {
     }
 }
 
-/// What the wall clock shows, right or wrong.
+/// The unfiltered wall-clock time.
 fn shown() -> UnixMs {
     UnixMs(millis(machine::wall_clock()))
 }
@@ -105,14 +105,14 @@ mod tests {
     }
 
     #[test]
-    fn goes_on_at_its_own_pace_when_the_wall_clock_is_set_back() {
+    fn keeps_advancing_when_the_wall_clock_is_set_back() {
         let (clock, then) = (LogClock::default(), Instant::now());
         assert_eq!(clock.read(UnixMs(0), UnixMs(9_000), then), UnixMs(9_000));
         assert_eq!(clock.read(UnixMs(0), UnixMs(1_000), then + 70 * MS), UnixMs(9_070));
     }
 
     #[test]
-    fn goes_on_from_what_another_leader_stamped() {
+    fn continues_from_the_previous_leaders_timestamp() {
         let (clock, then) = (LogClock::default(), Instant::now());
         assert_eq!(clock.read(UnixMs(60_000), UnixMs(1_000), then), UnixMs(60_000));
         assert_eq!(clock.read(UnixMs(60_000), UnixMs(1_250), then + 250 * MS), UnixMs(60_250));
@@ -122,7 +122,7 @@ mod tests {
         UnixMs(millis(count * MINUTE))
     }
 
-    /// Comes every ten minutes, and makes up for the last two.
+    /// A workflow that runs every ten minutes and catches up on the last two scheduled times.
     fn scheduled() -> Definition {
         let timing = Timing::Every { period: DurationMs(minutes(10).0) };
         let schedule = ScheduleDefinition {
@@ -133,10 +133,10 @@ mod tests {
         Definition { schedules: vec![schedule], tasks: vec![task], ..Definition::default() }
     }
 
-    /// A clock is put on by an hour in the 12th minute, and back in the 26th. Each time it is
-    /// believed five minutes later.
+    /// The clock is set forward an hour at minute 12, and back at minute 26. Each jump is accepted
+    /// five minutes later.
     #[test]
-    fn what_a_leap_that_is_believed_passes_over_is_caught_up_with_once() {
+    fn scheduled_times_skipped_by_an_accepted_jump_are_caught_up_once() {
         let mut wall = Wall::new(UnixMs(0), Duration::ZERO);
         let (clock, then) = (LogClock::default(), Instant::now());
         let (name, definition) = ("w".parse().unwrap(), scheduled());
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn does_not_stand_still_however_often_it_is_read() {
+    fn frequent_reads_do_not_stall_the_clock() {
         let (clock, then) = (LogClock::default(), Instant::now());
         let read = |at: u32| clock.read(UnixMs(60_000), UnixMs(0), then + at * MS / 4);
         let times: Vec<UnixMs> = (0..=40).map(read).collect();

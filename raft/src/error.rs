@@ -1,57 +1,56 @@
-//! What can go wrong, for callers to branch on. Nothing here names the library beneath.
+//! The errors that callers branch on. None exposes an openraft or sled type.
 
 use std::io;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Why there is no answer to a proposal, a read or a change of the membership.
+/// Why a proposal, a read or a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ProposeError {
-    /// No leader took it. Nothing happened, nor will it; try again.
+    /// No leader accepted the request. It has no effect and is safe to retry.
     #[error("no leader: the cluster has no quorum or is electing a leader")]
     NoLeader {
-        /// Where the leader is thought to be, if anywhere.
+        /// The address of the presumed leader, if known.
         leader: Option<String>,
     },
-    /// It was proposed, and whether it is committed is not known.
+    /// The request was proposed, and may or may not be committed.
     #[error("the outcome is unknown: retry the request with the same idempotency key")]
     Unknown,
-    /// Too many requests wait. Nothing happened; try again later.
+    /// Too many requests are queued. The request has no effect; retry later.
     #[error("too many pending requests; try again in a moment")]
     Overloaded,
-    /// The request is larger than an entry may be.
+    /// The request does not fit into an entry.
     #[error("request of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
-        /// Its size.
+        /// The encoded size of the request.
         bytes: u64,
         /// [`REQUEST_BYTES_MAX`](crate::REQUEST_BYTES_MAX).
         bytes_max: u64,
     },
-    /// A change of the membership that cannot be made as things stand.
+    /// The membership change is not possible in the cluster's current state.
     #[error("{0}")]
     Membership(String),
-    /// This node is going down, or has stopped for good.
+    /// This node is shutting down or has stopped.
     #[error("this node is stopping")]
     Stopping,
-    /// The disk of a node has no room for it. Nothing happened; try again once there is.
+    /// A node lacks disk space. The request has no effect; retry once space is freed.
     #[error(
         "the disk of node {node} is almost full, so requests that start work are refused; free \
          disk space on that node, or transfer leadership to a node with more space"
     )]
     DiskFull {
-        /// The leader of those who write, and whoever was asked of those who read.
+        /// The leader for a write, or the serving node for a read.
         node: u64,
     },
-    /// The request needs a newer cluster version. Nothing happened; the message names the nodes.
+    /// The request needs a newer cluster version, and has no effect. The message names the nodes.
     #[error("{0}")]
     #[serde(serialize_with = "quorate_model::format::since::<2, _, _>")]
     UpgradeRequired(String),
 }
 
 impl ProposeError {
-    /// Whether the same may be tried again without a word to the caller: nothing happened, and
-    /// a leader may turn up.
+    /// Whether to retry transparently: the request had no effect, and a leader may yet be elected.
     pub(crate) fn is_no_leader(&self) -> bool {
         matches!(self, Self::NoLeader { .. })
     }
@@ -63,23 +62,22 @@ pub enum OpenError {
     /// The directory cannot be used.
     #[error("cannot use the data directory {dir}")]
     Directory {
-        /// Which.
+        /// The path of the directory.
         dir: String,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// What the directory holds cannot be trusted, or is not what was asked for. The message
-    /// says what to do.
+    /// The data cannot be trusted, or does not match the request. The message gives the fix.
     #[error("{0}")]
     Refused(String),
-    /// The directory is in use, or holds no node: nothing is wrong with what it holds.
+    /// The directory is in use or has no node. Its data is not at fault.
     #[error("{0}")]
     NotHere(String),
-    /// The storage is damaged or does not work.
+    /// The storage is damaged or failing.
     #[error("cannot open storage: {0}")]
     Storage(String),
-    /// The Raft group could not be entered.
+    /// The Raft core could not be started.
     #[error("cannot start the node: {0}")]
     Raft(String),
 }
@@ -91,7 +89,7 @@ impl From<io::Error> for OpenError {
 }
 
 impl OpenError {
-    /// Whether what lies on the disk is the reason: to start again is no way out.
+    /// Whether the data on disk is the cause, so that a restart will not help.
     #[must_use]
     pub fn is_of_storage(&self) -> bool {
         match self {
@@ -101,26 +99,26 @@ impl OpenError {
     }
 }
 
-/// Why a node got no id.
+/// Why a node could not join a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The node that was asked cannot be reached, or refuses us.
+    /// The seed node is unreachable or refused the connection.
     #[error("cannot join through {seed}: {reason}")]
     Unreachable {
-        /// Whom we asked.
+        /// The address of the seed node.
         seed: String,
-        /// What happened.
+        /// The underlying error.
         reason: String,
     },
-    /// The cluster cannot take us now.
+    /// The cluster cannot accept the node right now.
     #[error("the cluster cannot accept this node now: {0}")]
     Failed(ProposeError),
-    /// No answer. An id may have been minted in vain, which does no harm.
+    /// The request timed out. A node id may have been allocated and left unused, which is harmless.
     #[error("{seed} did not respond within {deadline:?}")]
     Late {
-        /// Whom we asked.
+        /// The address of the seed node.
         seed: String,
-        /// How long we waited.
+        /// The timeout that expired.
         deadline: Duration,
     },
 }

@@ -1,5 +1,7 @@
-//! What a follower asks of the leader on behalf of its callers. One hop: who is asked answers
-//! as leader, or that it is none. A question is `(how long to wait in ms, What)`.
+//! Requests that a node forwards to the leader, or sends to one specific peer.
+//!
+//! Forwarding takes one hop: the receiver responds as leader, or reports that it is not the leader.
+//! On the wire, a request is `(timeout in ms, ForwardRequest)`.
 
 use std::time::Duration;
 
@@ -18,13 +20,12 @@ use crate::proposals::Committed;
 use crate::upgrade::Release;
 use crate::wall::Reading;
 
-/// How long the leader may take to accept a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
 
-/// What the way back of an answer may take.
+/// Time reserved for the response to travel back.
 const ANSWER_MARGIN: Duration = Duration::from_millis(50);
 
-/// What is asked of the leader.
+/// A request to the leader, unless the variant says that any node responds.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum What {
     Propose(Box<Request>),
@@ -39,61 +40,60 @@ pub(crate) enum What {
     Transfer {
         to: Option<u64>,
     },
-    /// Some of the history, in its own order. Whoever is asked answers, leader or not, once it
-    /// has applied as much as the asker.
+    /// One page of the history, in key order. Any node responds, once it has applied as much as
+    /// the requester.
     History {
         after: Option<RecordId>,
         applied: LogIndex,
     },
-    /// Whether whoever is asked, leader or not, has room to lead.
+    /// Whether the node has enough disk space to lead. Any node responds.
     Room,
-    /// The digest of the state after an entry, as `kind` of program makes it. Whoever is asked
-    /// answers, leader or not.
+    /// The state digest at `index`, if the node computes digests of this `kind`. Any node responds.
     Digest {
         index: LogIndex,
         kind: String,
     },
-    /// A node listens elsewhere now.
+    /// Records a member's new address.
     Move {
         node: u64,
         address: String,
     },
-    /// A learner is to become a voter.
+    /// Marks a learner for promotion to voter.
     Promote {
         node: u64,
     },
-    /// The clock of whoever is asked, leader or not.
+    /// The node's clock reading. Any node responds.
     Clock,
-    /// A node is to come to an address, and will ask to join.
+    /// Adds a node in advance. The node will start at `address` and request to join.
     Announce {
         address: String,
         voter: bool,
     },
-    /// The release of the node that is asked, leader or not.
+    /// The release that the node runs. Any node responds.
     #[serde(serialize_with = "since::<2, _, _>")]
     Release(()),
 }
 
-/// What the leader answers.
+/// The response to a [`ForwardRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Told {
     Committed(Committed),
     Index(LogIndex),
     Joined(Joined),
     Done,
-    /// Some of the history; none if there is no more.
+    /// One page of the history. Empty at the end.
     Records(Vec<Record>),
-    /// The digest, if it is kept there.
+    /// The digest, if the node still has it.
     Digest(Option<u64>),
     Clock(Reading),
-    /// As [`Records`](Self::Records), of a node that has lost runs.
+    /// Like [`Records`](Self::Records), but from a node that has lost runs.
     Remains(Vec<Record>),
     /// The id and the release of the responding node.
     #[serde(serialize_with = "since::<2, _, _>")]
     Release((u64, Release)),
 }
 
-/// The connection to whoever is asked; opened when needed, kept while the same is asked.
+/// Sends requests over a lazily opened connection, which is reused while the address is the same.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarder {
     kept: Mutex<Kept>,
@@ -106,7 +106,7 @@ struct Kept {
 }
 
 impl Forwarder {
-    /// Asks the node at `address`, and waits for the answer until `until`.
+    /// Sends a request to the node at `address`, and waits for the response until `until`.
     pub(crate) async fn ask(
         &self,
         own: Credentials,
@@ -117,7 +117,7 @@ impl Forwarder {
         let no_leader = || ProposeError::NoLeader { leader: Some(address.to_owned()) };
         let link = self.link_to(own, address, until).await.ok_or_else(no_leader)?;
         let wait = until.saturating_duration_since(Instant::now());
-        // A little less over there: a late "nothing happened" is better than none.
+        // The peer times out first, so that a definite "no effect" arrives instead of no response.
         let wait_there = wait.saturating_sub(ANSWER_MARGIN.min(wait / 10));
         let wait_ms = u64::try_from(wait_there.as_millis()).unwrap_or(u64::MAX);
         let told = link.call::<_, Result<Told, ProposeError>>(&(wait_ms, what), wait).await;
@@ -144,7 +144,7 @@ impl Forwarder {
         {
             return Some(link.clone());
         }
-        // Who waited while another tried in vain has had its answer.
+        // A connection attempt failed while this caller waited for the lock: share its result.
         if kept.failed_at.is_some_and(|failed_at| failed_at > asked) {
             return None;
         }
@@ -163,7 +163,7 @@ impl Forwarder {
         }
     }
 
-    /// Gives up a connection that brought no answer: the node may have vanished without a word.
+    /// Drops a connection that gave no response. The peer may have died without closing it.
     async fn give_up(&self, silent: &Link) {
         let mut kept = self.kept.lock().await;
         if kept.link.as_ref().is_some_and(|(_, link)| link.is_same(silent)) {

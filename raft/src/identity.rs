@@ -1,18 +1,18 @@
-//! Who this node is, in a file of its own, and whether its log is the one it had.
+//! The node's identity file, and the checks that its log has not been rolled back.
 //!
-//! A Raft node that forgets a vote or an entry it has acknowledged can split the cluster. So
-//! a data directory that was emptied, swapped or put back from an old copy must not start
-//! under its old id. Two facts show it without a sync per write:
+//! A Raft node that forgets a vote or an acknowledged entry can cause split brain. So a data
+//! directory that was emptied, swapped or restored from an old copy must not start under its old
+//! id. Two values detect this without an extra fsync per write:
 //!
-//! - Each start is an *incarnation*, noted in the log first and then here. A log that is older
-//!   than the last start, or an identity that is older than the log, is refused.
-//! - The *floor* is an index that was committed and durable here, raised at the end of each
-//!   segment, when segments are deleted, and when the node stops. A log that ends below it is
-//!   refused.
+//! - The *incarnation* counts starts. It is written to the log first and then to this file. A log
+//!   older than the last start is rejected, and so is an identity older than the log.
+//! - The *floor* is an index that was committed and durable on this node. It rises at the end of
+//!   each segment, when segments are deleted, and at shutdown. A log that ends below it is
+//!   rejected.
 //!
-//! What this cannot show is a whole directory put back from an old copy, identity and all:
-//! its parts agree. The other nodes find it out (`peers.rs`). Never copy a data directory for a
-//! backup.
+//! These checks cannot detect a whole directory restored together with its identity, because its
+//! parts are consistent. The other nodes detect that (`peers.rs`). Never back up a node by copying
+//! its data directory.
 
 use std::fmt::{self, Write as _};
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -31,23 +31,23 @@ use crate::wal::disk::{Directory, Disk};
 
 const FILE: &str = "identity";
 const LOCK_FILE: &str = "lock";
-/// The directories of a node's state. With any of them filled, a missing identity is a loss.
+/// If any of these directories has content, a missing identity file means data loss.
 const STATE_DIRECTORIES: [&str; 3] = ["wal", "snapshots", "history"];
 
-/// What to do when a node can no longer prove what it has acknowledged.
-pub(crate) const WAY_OUT: &str = "move this data directory aside and join the cluster as a new node, or restore a backup if this \
- was the only node";
+/// The advice in errors for a node that can no longer prove it has what it acknowledged.
+pub(crate) const WAY_OUT: &str = "move this data directory aside and join the cluster as a new \
+    node, or restore a backup if this was the only node";
 
-/// Names a cluster. Random, so that no two are alike.
+/// The random, unique id of a cluster.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
 impl ClusterId {
-    /// A new one, from the operating system's randomness.
+    /// Generates an id from the operating system's random source.
     ///
     /// # Errors
     ///
-    /// If that cannot be read.
+    /// Fails if the random source cannot be read.
     pub fn random() -> io::Result<Self> {
         machine::secret().map(|bytes| Self(u128::from_le_bytes(bytes)))
     }
@@ -75,14 +75,14 @@ impl FromStr for ClusterId {
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The disk did not do as asked.
+    /// A file operation failed.
     #[error("{action} {} failed", path.display())]
     Io {
-        /// What was tried.
+        /// The operation, such as `reading`.
         action: &'static str,
-        /// With which file.
+        /// The affected file.
         path: PathBuf,
-        /// As the operating system says.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -94,34 +94,34 @@ pub enum IdentityError {
     Locked {
         /// The data directory.
         path: PathBuf,
-        /// Which, if it said so: ` (process 4711)`.
+        /// The lock holder, if known, formatted as ` (process 4711)`.
         holder: String,
     },
-    /// There is an identity already.
+    /// The directory already has an identity file.
     #[error("{} exists: the directory already contains a node; start that node, or choose an empty \
      directory", path.display())]
     Exists {
-        /// The identity.
+        /// The identity file.
         path: PathBuf,
     },
-    /// The node's state is there, but not who it is.
+    /// The directory has node data but no identity file.
     #[error(
         "{} is missing, but {} is not empty; if the file was moved, put it back; otherwise \
          {WAY_OUT}",
         path.display(), beside.display()
     )]
     Missing {
-        /// The identity.
+        /// The missing identity file.
         path: PathBuf,
-        /// What is there.
+        /// The directory that has data.
         beside: PathBuf,
     },
-    /// The identity cannot be read.
+    /// The identity file is corrupt.
     #[error("{} is corrupt: {what}; {WAY_OUT}", path.display())]
     Broken {
-        /// The identity.
+        /// The identity file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the defect.
         what: &'static str,
     },
     /// A newer release has written to the data directory.
@@ -136,7 +136,7 @@ pub enum IdentityError {
         /// Its format.
         format: FormatVersion,
     },
-    /// The log is gone.
+    /// The log is missing or empty.
     #[error(
         "this node had a log, but {} is missing or empty; if it was moved, put it back; \
          otherwise {WAY_OUT}",
@@ -146,28 +146,28 @@ pub enum IdentityError {
         /// The directory of the log.
         path: PathBuf,
     },
-    /// The log is not the newest that the node had.
+    /// The log is older than the node's last start.
     #[error(
         "the log is from start number {log} of this node, but the last start was number \
          {identity}: the log was emptied or replaced with an old copy, so acknowledged entries \
          are lost; if you have the latest log, put it back; otherwise {WAY_OUT}"
     )]
     LogOlder {
-        /// The incarnation that the log knows.
+        /// The incarnation recorded in the log.
         log: u64,
-        /// The incarnation that the identity knows.
+        /// The incarnation recorded in the identity file.
         identity: u64,
     },
-    /// The identity is not the newest that the node had.
+    /// The identity file is older than the log.
     #[error(
         "the identity file is from start number {identity} of this node, but the log is from \
          start number {log}: the identity file was replaced with an old copy, so the log cannot \
          be verified; if you have the latest identity file, put it back; otherwise {WAY_OUT}"
     )]
     IdentityOlder {
-        /// The incarnation that the identity knows.
+        /// The incarnation recorded in the identity file.
         identity: u64,
-        /// The incarnation that the log knows.
+        /// The incarnation recorded in the log.
         log: u64,
     },
     /// The log has lost committed entries.
@@ -177,14 +177,14 @@ pub enum IdentityError {
         last.map_or_else(|| "before its first entry".to_owned(), |last| format!("at entry {last}"))
     )]
     BelowFloor {
-        /// Its last entry.
+        /// The last index in the log.
         last: Option<u64>,
-        /// The entry that must be there.
+        /// The index that the log must reach.
         floor: u64,
     },
 }
 
-/// Who the node is. Clones share it, and hold the lock of the data directory.
+/// A node's identity. Clones share it, and each keeps the data directory locked.
 #[derive(Clone, Debug)]
 pub struct Identity {
     shared: Arc<Shared>,
@@ -193,15 +193,15 @@ pub struct Identity {
 #[derive(Debug)]
 struct Shared {
     dir: PathBuf,
-    /// The same, for the file.
+    /// A handle to `dir`, for writing the identity file.
     disk: Directory,
     storage: Storage,
-    /// Locked as long as it is open.
+    /// Holds the lock while it is open.
     _lock: File,
     record: Mutex<Record>,
 }
 
-/// What the file holds.
+/// The contents of the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Record {
     /// The newest format in the data directory. An older release refuses to open it.
@@ -214,7 +214,7 @@ struct Record {
 }
 
 impl Identity {
-    /// Opens the identity in the data directory `dir`; `None` if no node has lived there.
+    /// Opens the identity in the data directory `dir`. Returns `None` if `dir` never held a node.
     ///
     /// # Errors
     ///
@@ -240,7 +240,7 @@ impl Identity {
     ///
     /// # Errors
     ///
-    /// See [`IdentityError`]; above all if a node lives or has lived there.
+    /// See [`IdentityError`]. In particular, fails if `dir` holds or has held a node.
     pub fn create(dir: &Path, cluster: ClusterId, node: u64) -> Result<Self, IdentityError> {
         let disk = directory(dir)?;
         let lock = lock(dir)?;
@@ -263,7 +263,7 @@ impl Identity {
         Self { shared: Arc::new(Shared { dir, disk, storage, _lock: lock, record }) }
     }
 
-    /// How the disk of the data directory is doing.
+    /// The health of the disk under the data directory.
     pub(crate) fn storage(&self) -> &Storage {
         &self.shared.storage
     }
@@ -274,19 +274,19 @@ impl Identity {
         &self.shared.dir
     }
 
-    /// The cluster that the node belongs to, for good.
+    /// The id of the node's cluster, which never changes.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.record().cluster
     }
 
-    /// The node's id, for good.
+    /// The id of the node, which never changes.
     #[must_use]
     pub fn node(&self) -> u64 {
         self.record().node
     }
 
-    /// How often the node has started, with this time if its log is open.
+    /// How many times the node has started. Includes this start once the log is open.
     #[must_use]
     pub fn incarnation(&self) -> u64 {
         self.record().incarnation
@@ -298,14 +298,15 @@ impl Identity {
         self.record().floor
     }
 
-    /// Demands from now on that the log reach `index`, which must be committed and durable
-    /// here: an entry that is only durable may rightly be cut off again. Lower ones change
-    /// nothing. Syncs two times, so not for every entry; the log calls it where it matters,
-    /// and whoever makes a snapshot durable may.
+    /// Requires the log to reach `index` from now on. A lower index has no effect.
+    ///
+    /// The entry must be committed and durable on this node, because an uncommitted entry can
+    /// legitimately be truncated. This takes two fsyncs, so it is not called for every entry: the
+    /// log calls it at segment boundaries, and a snapshot writer may too.
     ///
     /// # Errors
     ///
-    /// If the disk fails. The node must stop then.
+    /// Fails on an I/O error. The node must then stop.
     pub fn raise_floor(&self, index: u64) -> Result<(), IdentityError> {
         self.change(|record| record.floor = record.floor.max(Some(index)))
     }
@@ -315,7 +316,7 @@ impl Identity {
         FormatMarker(Arc::downgrade(&self.shared))
     }
 
-    /// Notes that the log has been opened once more.
+    /// Records that the log has been opened again.
     pub(crate) fn begin_incarnation(&self) -> Result<(), IdentityError> {
         self.change(|record| record.incarnation += 1)
     }
@@ -329,8 +330,7 @@ impl Identity {
         Owner { cluster: self.cluster(), node: self.node() }
     }
 
-    /// Checks that a log which was last opened at start `log` and ends at `last` is the newest
-    /// of this node.
+    /// Checks that the log is this node's newest. `log` is its incarnation, `last` its last index.
     pub(crate) fn check_log(&self, log: u64, last: Option<u64>) -> Result<(), IdentityError> {
         let Record { incarnation: identity, floor, .. } = *self.record();
         if mutant::is("M19") {
@@ -339,7 +339,7 @@ impl Identity {
         if log < identity {
             return Err(IdentityError::LogOlder { log, identity });
         }
-        // One ahead is a crash between the two notes of a start.
+        // The log is one ahead after a crash between the two writes of a start.
         if log > identity + 1 {
             return Err(IdentityError::IdentityOlder { identity, log });
         }
@@ -349,7 +349,7 @@ impl Identity {
         }
     }
 
-    /// Changes the record, durably; what is in memory only after what is on disk.
+    /// Updates the record durably: on disk first, then in memory.
     fn change(&self, change: impl FnOnce(&mut Record)) -> Result<(), IdentityError> {
         let mut record = self.record();
         let mut changed = *record;
@@ -378,7 +378,7 @@ impl FormatMarker {
     }
 }
 
-/// Locks the data directory until the file is closed, be it by the death of the process.
+/// Locks the data directory until the file is closed or the process dies.
 fn lock(dir: &Path) -> Result<File, IdentityError> {
     let path = dir.join(LOCK_FILE);
     let mut options = OpenOptions::new();
@@ -402,7 +402,7 @@ fn lock(dir: &Path) -> Result<File, IdentityError> {
     }
 }
 
-/// A directory of a node's state that has anything in it.
+/// The first state directory that is not empty.
 fn filled_directory(dir: &Path) -> Result<Option<PathBuf>, IdentityError> {
     for name in STATE_DIRECTORIES {
         let path = dir.join(name);
@@ -424,7 +424,7 @@ fn directory(dir: &Path) -> Result<Directory, IdentityError> {
     Directory::open(dir).map_err(failed)
 }
 
-/// What the file says, if there is one.
+/// Reads the identity file, if it exists.
 fn read(disk: &dyn Disk) -> Result<Option<Record>, IdentityError> {
     let path = disk.path(FILE);
     let bytes = match disk.open(FILE).and_then(|file| file.read_all()) {
@@ -457,7 +457,7 @@ fn write(disk: &dyn Disk, record: &Record) -> Result<(), IdentityError> {
     })
 }
 
-/// Replaces a small file, so that a crash leaves the old one or the new one.
+/// Replaces a small file atomically: a crash leaves the old or the new content.
 pub(crate) fn replace_file(disk: &dyn Disk, name: &str, text: &str) -> io::Result<()> {
     let temporary = format!("{name}.new");
     match disk.delete(&temporary) {
@@ -471,14 +471,14 @@ pub(crate) fn replace_file(disk: &dyn Disk, name: &str, text: &str) -> io::Resul
     never_again(disk.sync_directory())
 }
 
-/// Ends a text with a line that has its checksum.
+/// Appends a line with the checksum of `text`.
 pub(crate) fn seal(mut text: String) -> String {
     let crc = crc32c::crc32c(text.as_bytes());
-    writeln!(text, "crc32c {crc:08x}").expect("a String takes all that is written");
+    writeln!(text, "crc32c {crc:08x}").expect("writing to a String cannot fail");
     text
 }
 
-/// Keeps what the operating system said: a disk that is full is not a broken one.
+/// Preserves the error kind, so that a full disk is not mistaken for a failed one.
 impl From<IdentityError> for io::Error {
     fn from(error: IdentityError) -> Self {
         let IdentityError::Io { source, .. } = &error else { return Self::other(error) };
@@ -487,7 +487,7 @@ impl From<IdentityError> for io::Error {
 }
 
 impl Record {
-    /// The file's text: for people to read, not to edit.
+    /// The content of the file. It is human-readable, but must not be edited.
     fn render(&self) -> String {
         let Self { format, cluster, node, incarnation, floor } = self;
         let floor = floor.map_or_else(|| "none".to_owned(), |floor| floor.to_string());
@@ -499,7 +499,7 @@ impl Record {
 
     fn parse(text: &str) -> Result<Self, &'static str> {
         let record = Self::fields(text).ok_or("missing or malformed lines")?;
-        // Comparing the whole text checks the CRC, and leaves no second way to write a thing.
+        // Comparing the whole string checks the CRC, and accepts only the canonical form.
         if record.render() != text {
             return Err("checksum mismatch");
         }

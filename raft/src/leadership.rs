@@ -1,4 +1,4 @@
-//! Who leads, and whether this node does so with everything applied.
+//! Tracks the current leader, and whether this node is a leader that has caught up.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::node::Raft;
 use crate::state_machine::Replica;
 use crate::types::{LeaderId, TypeConfig, Vote};
 
-/// Who leads, as far as this node knows.
+/// This node's view of who the leader is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The term of this node.
@@ -18,8 +18,8 @@ pub struct Leadership {
     /// The leader of that term and its address, if this node knows it.
     pub leader: Option<(u64, String)>,
     /// Whether this node is the leader and has applied everything that was committed before
-    /// its term. It may have been deposed without knowing: what must not happen then needs
-    /// [`Node::confirm_leadership`](crate::Node::confirm_leadership) or a proposal in the term.
+    /// its term. It may have been deposed without knowing. If that matters, use
+    /// [`Node::confirm_leadership`](crate::Node::confirm_leadership) or propose in the term.
     pub leads: bool,
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn watch_leadership(
         });
         tokio::select! {
             changed = server.changed() => if changed.is_err() { break },
-            // Its sender lives as long as the replica, which is held here.
+            // Never fails: the sender lives as long as `replica`.
             _ = applied_leader.changed() => {}
         }
     }
@@ -69,10 +69,9 @@ fn observe(
     Leadership { term, leader, leads }
 }
 
-/// Whether a node with this vote was elected and has applied an entry of its own, and so all
-/// before it.
+/// Whether the node was elected and has applied an entry of its own, and so all earlier entries.
 fn has_caught_up(node_id: u64, vote: &Vote, applied: Option<LeaderId>) -> bool {
-    // Not by the term alone: one before this in the same term may have written entries.
+    // The term alone is not enough: another leader may have written entries in the same term.
     let own = LeaderId { term: vote.leader_id().term, node_id };
     vote.is_committed() && applied == Some(own)
 }
@@ -91,14 +90,14 @@ fn log_change(before: &Leadership, now: &Leadership) {
 mod tests {
     use super::*;
 
-    /// Seed 179 of an early simulation met two leaders in one term.
+    /// openraft allows two leaders in one term.
     #[test]
-    fn a_leader_has_caught_up_by_an_entry_of_its_own_only() {
+    fn a_leader_catches_up_only_by_applying_its_own_entry() {
         let by = |term, node_id| Some(LeaderId { term, node_id });
         let elected = Vote::new_committed(4, 3);
         assert!(has_caught_up(3, &elected, by(4, 3)));
-        assert!(!has_caught_up(3, &elected, by(4, 2)), "another one led in this term");
-        assert!(!has_caught_up(3, &elected, by(3, 3)), "an entry of its last time");
+        assert!(!has_caught_up(3, &elected, by(4, 2)), "another leader in this term");
+        assert!(!has_caught_up(3, &elected, by(3, 3)), "an entry from its previous term");
         assert!(!has_caught_up(3, &elected, None));
         assert!(!has_caught_up(3, &Vote::new(4, 3), by(4, 3)), "not elected yet");
     }

@@ -1,6 +1,6 @@
-//! The client half of a connection on which many requests are under way at once.
+//! A multiplexed RPC client: many concurrent requests on one connection.
 //!
-//! Each frame is `(number, message)`; an answer bears the number of its question.
+//! Each frame is `(number, message)`. A response carries the number of its request.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,22 +19,22 @@ use tokio::time::Instant;
 use crate::codec::{self, Credentials, FrameError, FrameReader, FrameWriter, Service};
 use crate::machine;
 
-/// How often a peer that is watched is asked, in the time that it may be silent.
+/// How many pings are sent per timeout period while a peer is monitored.
 const PINGS_PER_PATIENCE: u32 = 10;
 
-/// Frames that wait to be written, on either half.
+/// The capacity of the write queue, on both the client and the server.
 pub(crate) const FRAMES_QUEUED_MAX: usize = 256;
 
-/// Bytes that are gathered before they are written.
+/// Queued frames are coalesced into writes of about this size.
 const WRITE_BYTES: usize = 1024 * 1024;
 
-/// Why a call has no answer.
+/// Why a call got no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    /// The question was never sent.
+    /// The request was never sent.
     #[error("not sent: {0}")]
     NotSent(FrameError),
-    /// It was sent, perhaps, and no answer came.
+    /// The request may have been sent, but no response arrived.
     #[error("no response: {0}")]
     Lost(FrameError),
 }
@@ -55,7 +55,7 @@ struct Inner {
     tasks: [JoinHandle<()>; 2],
 }
 
-/// Who waits for which answer.
+/// The requests that await a response, by number.
 #[derive(Debug)]
 struct Waiting(Mutex<Questions>);
 
@@ -63,7 +63,7 @@ struct Waiting(Mutex<Questions>);
 struct Questions {
     /// `None` once the connection is broken.
     open: Option<BTreeMap<u64, oneshot::Sender<Bytes>>>,
-    /// When the first was asked since an answer came, whether anyone still waits for it or not.
+    /// When the first request since the last response was sent, even if its caller gave up.
     unanswered_since: Option<Instant>,
 }
 
@@ -102,29 +102,29 @@ impl Link {
         self.inner.format
     }
 
-    /// How long ago it was opened.
+    /// The time since the connection was opened.
     pub(crate) fn age(&self) -> Duration {
         self.inner.opened.elapsed()
     }
 
-    /// Whether it is of no further use.
+    /// Whether the connection has closed or failed.
     pub(crate) fn is_broken(&self) -> bool {
         self.inner.frames.is_closed() || self.inner.waiting.lock().open.is_none()
     }
 
-    /// Whether what was asked has brought no answer for longer than `patience`. A peer that
-    /// vanished without a word leaves a connection that looks sound.
+    /// Whether requests have gone unanswered for longer than `timeout`. A peer that dies without
+    /// closing its socket leaves a connection that looks healthy.
     pub(crate) fn is_silent(&self, patience: Duration) -> bool {
         let since = self.inner.waiting.lock().unanswered_since;
         since.is_some_and(|since| since.elapsed() > patience)
     }
 
-    /// Whether it is the same connection.
+    /// Whether both clients share one connection.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.inner, &other.inner)
     }
 
-    /// Sends a question. The answer is awaited with [`Pending::answer`].
+    /// Sends a request. Await the response with [`Pending::answer`].
     pub(crate) async fn ask<Q: Serialize>(&self, question: &Q) -> Result<Pending, CallError> {
         let number = self.inner.last.fetch_add(1, Ordering::Relaxed);
         let mut frame = Vec::new();
@@ -147,7 +147,7 @@ impl Link {
         }
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for the response.
     pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         question: &Q,
@@ -159,8 +159,8 @@ impl Link {
         pending.answer(deadline.saturating_sub(asked.elapsed())).await
     }
 
-    /// Asks `ping` again and again, and ends when no answer has come within `patience`. For beside a
-    /// question that may take long: that looks just like one whose peer has lost its power.
+    /// Sends `ping` repeatedly, and returns when one gets no response within `timeout`. Run it
+    /// beside a slow request, which is otherwise indistinguishable from a dead peer.
     pub(crate) async fn watch<Q: Serialize, A: DeserializeOwned>(
         &self,
         ping: &Q,
@@ -175,7 +175,7 @@ impl Link {
     }
 }
 
-/// A question whose answer is on its way.
+/// A request that awaits its response.
 #[derive(Debug)]
 pub(crate) struct Pending {
     number: u64,
@@ -185,7 +185,7 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    /// Waits for the answer.
+    /// Waits for the response.
     pub(crate) async fn answer<A: DeserializeOwned>(
         mut self,
         deadline: Duration,
@@ -211,7 +211,7 @@ impl Waiting {
     }
 }
 
-/// Gives each answer to whoever asked, until the connection ends.
+/// Routes each response to its caller, until the connection ends.
 async fn hand_out(mut reader: FrameReader<impl AsyncRead + Unpin>, waiting: Arc<Waiting>) {
     while let Ok(Some(payload)) = reader.next_payload().await {
         let Ok((number, rest)) = codec::decode_prefix::<u64>(&payload) else { break };
@@ -221,14 +221,14 @@ async fn hand_out(mut reader: FrameReader<impl AsyncRead + Unpin>, waiting: Arc<
             waiting.open.as_mut().and_then(|open| open.remove(&number))
         };
         if let Some(tell) = tell {
-            // Whoever asked may be gone.
+            // The caller may have given up.
             let _ = tell.send(payload.slice_ref(rest));
         }
     }
     waiting.lock().open = None;
 }
 
-/// Writes frames as they come, those that wait together at once.
+/// Writes queued frames, coalescing those that are ready.
 pub(crate) async fn write_frames(
     mut writer: FrameWriter<impl AsyncWrite + Unpin>,
     mut queued: mpsc::Receiver<Vec<u8>>,
@@ -254,7 +254,7 @@ mod tests {
 
     const SOON: Duration = Duration::from_secs(10);
 
-    /// A link, and its other end.
+    /// A client and the server end of its connection.
     async fn opened() -> (Link, Connection<tokio::net::TcpStream>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn is_watched_for_as_long_as_it_answers_and_no_longer() {
+    async fn monitoring_ends_only_when_the_peer_stops_responding() {
         let (link, mut far) = opened().await;
         let mut watch = std::pin::pin!(link.watch::<(), ()>(&(), Duration::from_secs(1)));
         let answers = async {
@@ -279,7 +279,7 @@ mod tests {
             }
         };
         tokio::select! {
-            error = &mut watch => panic!("it has answered: {error}"),
+            error = &mut watch => panic!("the peer was responding: {error}"),
             () = answers => {}
         }
         let error = tokio::time::timeout(SOON, watch).await.unwrap();
@@ -287,14 +287,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn is_silent_once_questions_bring_no_answer_even_if_nobody_waits_for_one() {
+    async fn abandoned_requests_count_towards_silence() {
         let (link, mut far) = opened().await;
-        assert!(!link.is_silent(Duration::ZERO), "nothing was asked");
+        assert!(!link.is_silent(Duration::ZERO), "no request was sent");
         drop(link.ask(&"a heartbeat").await.unwrap());
         let (number, _) = far.reader.next::<(u64, String)>().await.unwrap().unwrap();
         tokio::time::sleep(Duration::from_millis(2)).await;
         assert!(link.is_silent(Duration::from_millis(1)));
-        assert!(!link.is_silent(SOON), "there is patience left");
+        assert!(!link.is_silent(SOON), "the timeout has not expired");
         assert!(!link.is_broken());
 
         far.writer.send(&(number, "an answer")).await.unwrap();
@@ -303,6 +303,6 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(SOON, answered).await.expect("a late answer is one");
+        tokio::time::timeout(SOON, answered).await.expect("a late response ends the silence");
     }
 }

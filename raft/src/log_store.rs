@@ -1,4 +1,4 @@
-//! Vote and log for openraft, on the write-ahead log.
+//! Implements openraft's log and vote storage on the write-ahead log.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -25,8 +25,8 @@ use crate::wal::disk::Disk;
 use crate::wal::record::{Ballot, Entry, EntryKind, Position};
 use crate::wal::{OpenError, Opened, Wal, WalError, WalOptions};
 
-/// How much one read for replication or apply brings into memory, in bytes, before the last entry.
-/// openraft sends what it read as one message, and that has to fit into a frame.
+/// A read for replication or apply stops at the first entry that passes this size. openraft sends
+/// each read as one message, which must fit into a frame.
 const READ_BYTES_MAX: usize = 2 << 20;
 
 /// The log of a node. Clones share it.
@@ -36,8 +36,8 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Opens the log in `dir`, which is made if it is not there. Nothing ties it to a node:
-    /// for tests and tools. A node uses [`open_as`](Self::open_as).
+    /// Opens or creates a log in `dir` that belongs to no node, for tests and tools. A node uses
+    /// [`open_as`](Self::open_as).
     ///
     /// # Errors
     ///
@@ -46,16 +46,14 @@ impl LogStore {
         Ok(Self { wal: Wal::open(directory(dir)?, options)? })
     }
 
-    /// Opens the log of a node, in `wal` of its data directory, and begins its next
-    /// incarnation.
+    /// Opens the log in the node's `wal` directory, and starts the next incarnation.
     ///
-    /// The log holds the identity, and with it the lock of the data directory, until its last
-    /// clone is dropped; and it raises the identity's floor at the end of each segment and
-    /// when it is closed.
+    /// The log holds the identity, and so the lock on the data directory, until its last clone is
+    /// dropped. It raises the identity's floor at the end of each segment and when it closes.
     ///
     /// # Errors
     ///
-    /// See [`OpenError`]; above all if log and identity are not of the same age.
+    /// See [`OpenError`]. In particular, fails if the log and the identity differ in incarnation.
     pub fn open_as(identity: &Identity, options: WalOptions) -> Result<Self, OpenError> {
         let storage = identity.storage().clone();
         let dir = identity.dir().join("wal");
@@ -66,7 +64,7 @@ impl LogStore {
         let opened = Opened::read(disk, storage, identity.owner(), options)?;
         identity.check_log(opened.incarnation(), opened.last())?;
 
-        // The log first: the identity may be one behind the log, never before it.
+        // Write the log first: the identity may be one behind the log, but never ahead.
         let incarnation = identity.incarnation() + 1;
         let floor = identity.clone();
         let on_floor = Box::new(move |index| floor.raise_floor(index).map_err(io::Error::from));
@@ -75,15 +73,14 @@ impl LogStore {
         Ok(Self { wal })
     }
 
-    /// Turns to the cause when the log fails. The node must stop then: nothing more will be
-    /// durable.
+    /// Receives the cause when the log fails. The node must then stop, because no further write
+    /// will be durable.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.wal.fatal()
     }
 
-    /// Some entries from `start` on and before `end`, where they stand, and what requests they
-    /// carry if they do.
+    /// Reads a bounded prefix of `start..end`: each entry's position and its requests, if any.
     pub(crate) fn page(
         &self,
         start: u64,
@@ -97,7 +94,7 @@ impl LogStore {
         Ok(entries.into_iter().map(requests).collect())
     }
 
-    /// The entry up to which the log is cut off.
+    /// The last index that was purged.
     pub(crate) fn purged(&self) -> Option<u64> {
         self.wal.purged().map(|purged| purged.index)
     }
@@ -107,7 +104,7 @@ impl LogStore {
         self.wal.last().map(|last| (last.term, last.index))
     }
 
-    /// The last entry that is known to be committed, and here.
+    /// The last index that is both known to be committed and present in this log.
     pub(crate) fn committed(&self) -> Option<u64> {
         let here = self.wal.last().map(|last| last.index);
         self.wal.committed().map(|committed| committed.index).min(here)
@@ -157,8 +154,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// The entries of a range, a chunk in memory at a time: after a restart it can be all of the
-/// log.
+/// Streams a range one chunk at a time. After a restart, the range can be the whole log.
 fn chunks(
     store: LogStore,
     start: u64,
@@ -201,7 +197,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        // What was committed stays so: there is nothing to note for `None`.
+        // A commit is never undone, so there is nothing to record for `None`.
         let Some(upto) = committed else { return Ok(()) };
         self.wal.save_committed(to_position(upto)).await.map_err(io::Error::other)
     }
@@ -232,7 +228,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// The range as from a first index to one past the last.
+/// Converts a range to half-open bounds.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -282,7 +278,7 @@ fn to_raft(Entry { position, kind, payload }: Entry) -> io::Result<RaftEntry> {
     Ok(RaftEntry { log_id: to_log_id(position), payload })
 }
 
-/// The voters of each configuration, then all nodes: counts and ids, and addresses by length.
+/// Encodes the voters of each configuration, then all nodes. Lists and strings are length-prefixed.
 fn membership_bytes(membership: &Membership) -> io::Result<Bytes> {
     let mut bytes = Vec::new();
     let configurations = membership.get_joint_config();

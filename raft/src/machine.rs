@@ -1,8 +1,7 @@
-//! The machine under a node: clocks, randomness, threads, the network and the disks.
+//! Access to the operating system: clocks, randomness, threads, the network and disks.
 //!
-//! All that no seed can decide comes through here. A [simulation](simulate) keeps a whole
-//! cluster in one thread and gives it machines of its own making, so that the same seed is the
-//! same run, byte for byte; everywhere else this is the operating system.
+//! All nondeterminism passes through this module. A [simulation](simulate) runs a whole cluster on
+//! one thread and substitutes its own [`Machine`], so that a seed reproduces a run byte for byte.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -26,42 +25,42 @@ use crate::history::{SledStore, Store};
 use crate::storage::Usage;
 use crate::wal::disk::{Directory, Disk};
 
-/// Items that simulated work may give at once: there is no other thread to take them meanwhile.
+/// The channel capacity in a simulation, where no other thread drains it while the producer runs.
 const SIMULATED_ITEMS_MAX: usize = 1024;
 
-/// A connection, before anything is said on it.
+/// A raw byte stream, before any handshake.
 pub trait Stream: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin> Stream for S {}
 
-/// A connection that is being made.
+/// A connection attempt in progress.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;
 
-/// Asked before each step of a task: pending for as long as its process is stopped.
+/// Polled before each poll of a task. Pending while the task's simulated process is paused.
 pub type Turns = Box<dyn Fn(&Context<'_>) -> Poll<()> + Send>;
 
-/// What a simulation puts in the place of the operating system. It must know itself which of
-/// its nodes is asking.
+/// A simulation's replacement for the operating system. The implementation must track which of its
+/// nodes is calling.
 pub trait Machine {
-    /// Time since some instant; nobody can set it back.
+    /// Monotonic time since an arbitrary origin.
     fn boottime(&self) -> Duration;
-    /// Time since the Unix epoch, as people have set it.
+    /// Wall-clock time since the Unix epoch.
     fn wall_clock(&self) -> Duration;
     /// The next random number.
     fn random(&self) -> u64;
-    /// When a new task may run.
+    /// The gate that decides when a newly spawned task may run.
     fn turns(&self) -> Turns;
     /// Connects to `host:port`.
     fn connect(&self, address: &str) -> Connecting;
-    /// The disk on which the log in `dir` lies.
+    /// The disk that holds the log in `dir`.
     ///
     /// # Errors
     ///
-    /// As the operating system would say.
+    /// Fails with a simulated I/O error.
     fn disk(&self, dir: &Path) -> io::Result<Arc<dyn Disk>>;
-    /// How much of its disks is left.
+    /// The free space on the node's disks.
     fn usage(&self) -> Usage;
-    /// Where the history of finished runs in `dir` lies.
+    /// The store that holds the history in `dir`.
     fn store(&self, dir: &Path) -> Arc<dyn Store>;
 }
 
@@ -69,19 +68,18 @@ thread_local! {
     static SIMULATED: RefCell<Option<Rc<dyn Machine>>> = const { RefCell::new(None) };
 }
 
-/// From now on everything in this thread runs on `machine`.
+/// Makes all further calls on this thread use `machine`.
 pub fn simulate(machine: Rc<dyn Machine>) {
     SIMULATED.set(Some(machine));
 }
 
-/// The machine of the simulation, in one.
+/// The simulated machine of this thread, if any.
 #[must_use]
 pub fn simulated() -> Option<Rc<dyn Machine>> {
     SIMULATED.with_borrow(Clone::clone)
 }
 
-/// Time since the machine was started, asleep or not; nobody can set it. To a hundredth of a
-/// second.
+/// Monotonic time since boot, including suspend, with a resolution of 10 ms.
 #[must_use]
 pub fn boottime() -> Duration {
     simulated().map_or_else(
@@ -96,7 +94,7 @@ pub fn boottime() -> Duration {
     )
 }
 
-/// Time since the Unix epoch, as people have set it. May jump.
+/// Wall-clock time since the Unix epoch. It can jump.
 #[must_use]
 pub fn wall_clock() -> Duration {
     simulated().map_or_else(
@@ -105,17 +103,17 @@ pub fn wall_clock() -> Duration {
     )
 }
 
-/// A random number, for jitter: not fit for secrets.
+/// A random number for jitter. Not suitable for secrets.
 #[must_use]
 pub fn random() -> u64 {
     simulated().map_or_else(|| RandomState::new().hash_one(()), |machine| machine.random())
 }
 
-/// Bytes that nobody can guess.
+/// Cryptographically secure random bytes.
 ///
 /// # Errors
 ///
-/// If the operating system has none.
+/// Fails if the random source cannot be read.
 pub(crate) fn secret() -> io::Result<[u8; 16]> {
     let mut bytes = [0; 16];
     match simulated() {
@@ -125,7 +123,7 @@ pub(crate) fn secret() -> io::Result<[u8; 16]> {
     Ok(bytes)
 }
 
-/// Connects to `host:port`, without delay for small messages.
+/// Connects to `host:port` with `TCP_NODELAY`.
 pub(crate) async fn connect(address: &str) -> io::Result<Box<dyn Stream>> {
     let simulated = simulated().map(|machine| machine.connect(address));
     if let Some(connecting) = simulated {
@@ -136,7 +134,7 @@ pub(crate) async fn connect(address: &str) -> io::Result<Box<dyn Stream>> {
     Ok(Box::new(stream))
 }
 
-/// The directory at `path`, which is made, durably, if it is not there.
+/// Opens the directory at `path`, creating it durably if needed.
 pub(crate) fn disk(path: &Path) -> io::Result<Arc<dyn Disk>> {
     match simulated() {
         Some(machine) => machine.disk(path),
@@ -144,7 +142,7 @@ pub(crate) fn disk(path: &Path) -> io::Result<Arc<dyn Disk>> {
     }
 }
 
-/// The store in the directory at `path`, which is made if it is not there.
+/// Opens the store in the directory at `path`, creating it if needed.
 pub(crate) fn store(path: &Path) -> Result<Arc<dyn Store>, crate::HistoryError> {
     match simulated() {
         Some(machine) => Ok(machine.store(path)),
@@ -152,12 +150,12 @@ pub(crate) fn store(path: &Path) -> Result<Arc<dyn Store>, crate::HistoryError> 
     }
 }
 
-/// Starts `work` as a [`task`].
+/// Spawns `work` as a [`task`].
 pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(task(work))
 }
 
-/// `work`, fit to be spawned: it stands still while a simulation has stopped its process.
+/// Wraps `work` so that it makes no progress while a simulation has paused its process.
 pub fn task<F: Future>(work: F) -> impl Future<Output = F::Output> {
     let Some(machine) = simulated() else { return Either::Left(work) };
     let (turn, mut work) = (machine.turns(), Box::pin(work));
@@ -167,12 +165,12 @@ pub fn task<F: Future>(work: F) -> impl Future<Output = F::Output> {
     }))
 }
 
-/// Does work that waits for a disk or takes long, where it holds up nobody. A simulation does
-/// it on the spot: it takes no time there.
+/// Runs blocking or slow work on the blocking thread pool. A simulation runs it inline, where it
+/// takes no simulated time.
 ///
 /// # Errors
 ///
-/// If it panicked, or the runtime ends.
+/// Fails if the work panics or the runtime shuts down.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
@@ -182,8 +180,8 @@ pub async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await
 }
 
-/// Does work as [`blocking`] does, and receives what it gives meanwhile, with `ahead` items
-/// given before they are asked for. It ends when the receiver is gone.
+/// Runs a producer like [`blocking`] and streams its items, buffering up to `ahead` of them. The
+/// producer stops when the receiver is dropped.
 pub(crate) fn blocking_series<T: Send + 'static>(
     ahead: usize,
     work: impl FnOnce(&mut dyn FnMut(T) -> io::Result<()>) -> io::Result<()> + Send + 'static,
@@ -200,7 +198,7 @@ pub(crate) fn blocking_series<T: Send + 'static>(
             if put { Ok(()) } else { Err(io::Error::other("the receiver has closed")) }
         };
         if let Err(error) = work(&mut |item| put(Ok(item))) {
-            // If the receiver is gone, this is why.
+            // Sending fails only if the receiver is gone, which is then the cause of the error.
             let _ = put(Err(error));
         }
     };
@@ -212,11 +210,11 @@ pub(crate) fn blocking_series<T: Send + 'static>(
     items
 }
 
-/// A thread that waits for a disk, or what stands for it in a simulation.
+/// A thread for disk I/O, or the task that replaces it in a simulation.
 pub(crate) struct Thread(Option<std::thread::JoinHandle<()>>);
 
 impl Thread {
-    /// Starts one that does `work`, which may use no timer and no network.
+    /// Starts a thread that runs `work`, which must not use timers or the network.
     pub(crate) fn start(
         name: &str,
         work: impl Future<Output = ()> + Send + 'static,
@@ -230,11 +228,11 @@ impl Thread {
         Ok(Self(Some(thread.spawn(move || runtime.block_on(work))?)))
     }
 
-    /// Waits until its work is done. A simulated one is not waited for: there, only a crash
-    /// ends what holds it.
+    /// Waits for the thread to finish. Returns at once in a simulation, where only a crash drops
+    /// the owner.
     pub(crate) fn join(self) {
         if let Some(thread) = self.0 {
-            // It can only have panicked, and has said so.
+            // An error means a panic, which has already been printed.
             let _ = thread.join();
         }
     }

@@ -1,7 +1,7 @@
-//! Changes of the membership, made by the leader.
+//! Membership changes. These functions run on the leader.
 //!
-//! A node joins as a learner, which its wish to vote outlives in [`MemberNode`]; whoever leads
-//! promotes it once it has caught up.
+//! A node joins as a learner. [`MemberNode`] records whether it should become a voter, so any
+//! later leader can promote it once it has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -21,33 +21,32 @@ use crate::node::{Inner, Raft};
 use crate::status::Member;
 use crate::types::{LogId, MemberNode, TypeConfig};
 
-/// How far behind a learner may be when it becomes a voter: what it misses then delays no
-/// commit for long.
+/// How far a learner may lag when it is promoted, so that it cannot delay commits for long.
 const LAG_ENTRIES_MAX: u64 = 100;
 
-/// How long to wait before a change is tried again while another is under way.
+/// The delay between retries while another change is in progress.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long a change may stand halfway before another than who began it ends it: either step
-/// takes a commit.
+/// How long a joint configuration may last before the leader completes the change itself. Each of
+/// the two steps normally takes one commit.
 const HALFWAY_MAX: Duration = Duration::from_secs(1);
 
-/// How long the leader's chores wait for a change.
+/// Timeout for the changes that periodic maintenance makes.
 const IN_PASSING_DEADLINE: Duration = Duration::from_secs(5);
 
-/// What a node needs to know to join.
+/// The ids that a node needs to join a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
-    /// Its id, never used before and never again.
+    /// The id of the new node. Ids are never reused.
     pub node: u64,
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster: ClusterId,
 }
 
 pub(crate) type Change = ChangeMembers<u64, MemberNode>;
 
 impl Inner {
-    /// Lets in a node that is yet to start at `address`.
+    /// Adds a learner for a node that will start at `address`.
     pub(crate) async fn announce_here(
         &self,
         address: &str,
@@ -60,7 +59,7 @@ impl Inner {
         Ok(joined)
     }
 
-    /// Lets in the node at `address`: as the learner that was added for it, or as a new one.
+    /// Admits the node at `address`, as the learner that was added in advance or as a new one.
     pub(crate) async fn join_here(
         &self,
         address: &str,
@@ -73,22 +72,22 @@ impl Inner {
         let known = self.member(node)?;
         let wants_vote = known.wants_vote && voter;
         let member = MemberNode { wants_vote, ..known };
-        // Even if nothing changes by it: who can commit this leads, and knows who is a member.
+        // Commit even a no-op change: it proves that this node leads and has the current members.
         self.change_member(node, member, until).await?;
         tracing::info!(node, address, "previously added node joined");
         Ok(Joined { node, cluster: self.credentials.cluster })
     }
 
-    /// The id of the learner that was added for the node at `address`, which nobody else is given
-    /// from now on: not even if the answer is lost, for it may have arrived.
+    /// Takes the id of the learner added in advance for `address`. The id is handed out only once,
+    /// even if the response seems lost, because it may have arrived.
     fn take_announced(&self, address: &str) -> Option<u64> {
         let mut announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner);
         let node = announced.remove(address)?;
-        // Another leader may have put a new one in its place.
+        // Another leader may have replaced that learner.
         self.learners_at(address).contains(&node).then_some(node)
     }
 
-    /// Mints an id for the node at `address` and makes it a learner.
+    /// Allocates an id for the node at `address`, and adds it as a learner.
     async fn add_learner(
         &self,
         address: &str,
@@ -102,8 +101,8 @@ impl Inner {
         else {
             return Err(ProposeError::Membership("no node id was allocated".into()));
         };
-        // One address is one process: a learner that was there before has never got anywhere,
-        // or lost its disk. A voter is removed by people only.
+        // An address belongs to one process, so an earlier learner there never started or lost
+        // its disk. Only an operator removes a voter.
         let stale = self.learners_at(address);
         if !stale.is_empty() {
             self.change(&Change::RemoveNodes(stale), until).await?;
@@ -114,7 +113,7 @@ impl Inner {
         Ok(Joined { node, cluster: self.credentials.cluster })
     }
 
-    /// Notes that a node is to vote. It does once it has caught up.
+    /// Marks a node for promotion to voter, which happens once it has caught up.
     pub(crate) async fn promote_here(&self, node: u64, until: Instant) -> Result<(), ProposeError> {
         let known = self.member(node)?;
         if known.wants_vote {
@@ -125,7 +124,7 @@ impl Inner {
         Ok(())
     }
 
-    /// What is known of a member.
+    /// Looks up a member.
     pub(crate) fn member(&self, node: u64) -> Result<MemberNode, ProposeError> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -134,7 +133,7 @@ impl Inner {
             .ok_or_else(|| ProposeError::Membership(format!("node {node} is not a cluster member")))
     }
 
-    /// Removes a node for good, dead or alive.
+    /// Permanently removes a node, whether or not it is running.
     pub(crate) async fn remove_here(&self, node: u64, until: Instant) -> Result<(), ProposeError> {
         let refused = |reason: String| Err(ProposeError::Membership(reason));
         let (voters, is_member) = {
@@ -151,8 +150,8 @@ impl Inner {
             return refused(format!("cannot remove node {node}: it is the only voter"));
         }
         if node == self.id {
-            // The next leader does it. One that has its own removal in its log could not be told
-            // from one that has yet to learn that it is a member.
+            // Leave this to the next leader. A node with its own removal in its log looks the same
+            // as one that has not yet learned that it is a member.
             self.transfer_here(None, until).await?;
             return Err(ProposeError::NoLeader { leader: None });
         }
@@ -168,8 +167,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Waits until enough of the voters that a removal leaves answer. Without them it would never
-    /// end, and nothing else would be committed any more.
+    /// Waits until a quorum of the remaining voters responds. Without one, the removal would never
+    /// finish and would block all further commits.
     async fn await_quorum_without(
         &self,
         node: u64,
@@ -190,7 +189,7 @@ impl Inner {
             if answering > left / 2 {
                 return Ok(());
             }
-            // Of what they said before, nothing follows: they are asked many times within this.
+            // Only responses since the start count. This period spans many heartbeats.
             if asked.elapsed() >= 2 * self.election_max {
                 return Err(ProposeError::Membership(format!(
                     "removing node {node} would leave {left} voters with only {answering} \
@@ -202,7 +201,7 @@ impl Inner {
         }
     }
 
-    /// Hands leadership to another voter: to the one that has most of the log, if `None`.
+    /// Transfers leadership to `to` or, by default, to the voter with the longest log.
     pub(crate) async fn transfer_here(
         &self,
         to: Option<u64>,
@@ -234,7 +233,7 @@ impl Inner {
         }
     }
 
-    /// The other voters and their addresses, those with most of the log first.
+    /// The ids and addresses of the other voters, longest log first.
     pub(crate) fn voters_to_follow(&self) -> Vec<(u64, String)> {
         let mut voters: Vec<_> = self.other_voters().collect();
         voters.sort_by_key(|&(_, matched)| std::cmp::Reverse(matched));
@@ -245,7 +244,7 @@ impl Inner {
         voters.into_iter().filter_map(address).collect()
     }
 
-    /// The other voters, each with the last entry that it is known to have.
+    /// The other voters, each with its matched index.
     fn other_voters(&self) -> impl Iterator<Item = (u64, Option<u64>)> + use<> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let matched = metrics.replication.unwrap_or_default();
@@ -267,7 +266,7 @@ impl Inner {
         nodes.map(|(&id, _)| id).filter(|id| learners.contains(id)).collect()
     }
 
-    /// Changes what is known of a member.
+    /// Updates the record of an existing member.
     pub(crate) async fn change_member(
         &self,
         node: u64,
@@ -275,11 +274,11 @@ impl Inner {
         until: Instant,
     ) -> Result<(), ProposeError> {
         let change = Change::SetNodes(BTreeMap::from([(node, member)]));
-        // Of one that was removed while this waited, it would make a member again.
+        // If the node was removed in the meantime, `SetNodes` would add it back.
         self.change_if(&change, until, || self.member(node).map(drop)).await
     }
 
-    /// Changes the membership; waits while another change is under way.
+    /// Changes the membership, waiting for any change in progress.
     pub(crate) async fn change(&self, change: &Change, until: Instant) -> Result<(), ProposeError> {
         self.change_if(change, until, || Ok(())).await
     }
@@ -304,13 +303,13 @@ impl Inner {
                 None if Instant::now() + RETRY_PAUSE < until => {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                // Another one is under way still.
+                // Another change is still in progress.
                 None => return Err(ProposeError::Overloaded),
             }
         }
     }
 
-    /// Makes voters of the learners that wish it and have caught up.
+    /// Promotes the learners that are marked for it and have caught up.
     pub(crate) async fn promote_learners(&self) {
         let ready = ready_learners(&self.raft);
         if ready.is_empty() {
@@ -320,8 +319,8 @@ impl Inner {
         self.change_in_passing(Change::AddVoterIds(ready), true).await;
     }
 
-    /// Ends a change that a leader began and did not live to end. Until then both the voters
-    /// before and those after must have their quorum.
+    /// Completes a change that a previous leader left in joint consensus. Until then, commits need
+    /// a quorum of both the old and the new voters.
     pub(crate) async fn finish_change(&self, halfway: &mut Option<(LogId, Instant)>) {
         let now = change_halfway(&self.raft);
         let since = match (*halfway, now) {
@@ -335,7 +334,7 @@ impl Inner {
         }
     }
 
-    /// Changes the membership if that can be done now.
+    /// Tries a membership change once, and only logs a failure.
     async fn change_in_passing(&self, change: Change, retain: bool) {
         let changed = self.raft.change_membership(change, retain);
         match tokio::time::timeout(IN_PASSING_DEADLINE, changed).await {
@@ -346,8 +345,7 @@ impl Inner {
     }
 }
 
-/// The committed entry that has both the voters before and those after a change, if that is
-/// how things stand.
+/// The entry of the current joint configuration, if there is one and it is committed.
 fn change_halfway(raft: &Raft) -> Option<LogId> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -371,7 +369,7 @@ fn ready_learners(raft: &Raft) -> BTreeSet<u64> {
     membership.learner_ids().filter(wishes).filter(has_caught_up).collect()
 }
 
-/// What a refused change means; `None` if it is to be tried again.
+/// Maps the error of a membership change. Returns `None` if the change should be retried.
 fn judge(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Option<ProposeError> {
     let error = match error {
         RaftError::APIError(error) => error,
@@ -382,7 +380,7 @@ fn judge(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Option<P
             let leader = to.leader_node.map(|node| node.address);
             Some(ProposeError::NoLeader { leader })
         }
-        // Another change is under way, or came between the two steps of this one.
+        // Another change is in progress, or ran between the two steps of this one.
         ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
         )

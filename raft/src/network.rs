@@ -1,8 +1,8 @@
-//! What this node asks of its peers for openraft: the client half.
+//! Implements openraft's network traits: the client side of the Raft RPCs.
 //!
-//! openraft makes one client for each purpose (replication, heartbeats, snapshots), and each has a
-//! connection of its own: bulk never stands in the way of a heartbeat. For votes it makes new ones
-//! each time, which share one. Every call has a deadline, which the library leaves to us.
+//! openraft creates one client per purpose (replication, heartbeats, snapshots). Each has its own
+//! connection, so bulk data never delays a heartbeat. For votes, openraft creates new clients each
+//! time, and these share one connection. openraft leaves timeouts to us, and every call has one.
 
 mod line;
 mod message;
@@ -39,34 +39,34 @@ use line::Line;
 pub(crate) use line::remind_others;
 pub(crate) use message::{PeerAsk, PeerTold};
 
-/// How long a peer may take to make entries durable before replication to it starts over: far
-/// above a slow disk, as heartbeats do not depend on it.
+/// How long a peer may take to make entries durable before replication to it restarts. This is far
+/// longer than a slow disk needs, because heartbeats do not depend on it.
 const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 
-/// How long ago a peer may have said who it is that is asked for a vote: some elections in a row. One
-/// that has forgotten since then what it had must not vote.
+/// The maximum age of the handshake on a connection used for votes: a few elections long. A peer
+/// that has lost data since its handshake must not vote.
 const ACQUAINTED_MAX: Duration = Duration::from_secs(2);
 
-/// How long a peer may take over one section of a snapshot, and over installing the whole. Without
-/// that peer there may be no quorum, so a connection that says nothing any more must not last: a
-/// section is small enough for a slow line.
+/// Timeouts for one snapshot section, and for installing the snapshot. The quorum may depend on
+/// this peer, so a silent connection must be dropped soon. A section is small enough for a slow
+/// network.
 const SECTION_DEADLINE: Duration = Duration::from_secs(10);
 const INSTALL_DEADLINE: Duration = Duration::from_secs(600);
 
-/// Requests under way in replication to one peer.
+/// Pipelined append requests per peer.
 const APPENDS_IN_FLIGHT_MAX: usize = 16;
 
 /// Sections read ahead while a snapshot is sent.
 const SECTIONS_AHEAD: usize = 4;
 
-/// Makes clients for openraft.
+/// The client factory for openraft.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     pub(crate) credentials: Credentials,
     pub(crate) replica: Arc<Replica>,
     peers: Arc<Peers>,
     acknowledged: Arc<Acknowledged>,
-    /// For votes, by peer.
+    /// The shared connections for votes, by peer.
     polls: Arc<Mutex<BTreeMap<u64, Arc<AsyncMutex<Line>>>>>,
 }
 
@@ -83,7 +83,7 @@ impl Network {
     }
 }
 
-/// A peer, for one purpose.
+/// A client for one peer and one purpose.
 #[derive(Debug)]
 pub(crate) struct Peer {
     id: u64,
@@ -116,7 +116,7 @@ impl Peer {
         told.map_err(|error| unreachable(&error))
     }
 
-    /// Asks for a vote.
+    /// Requests a vote or a pre-vote.
     async fn poll(
         &mut self,
         ask: &PeerAsk,
@@ -134,7 +134,7 @@ impl Peer {
         Witness { network: self.network.clone(), peer: self.id, leader, link: link.clone() }
     }
 
-    /// Sends the last section of a snapshot, and waits for as long as the peer is there.
+    /// Sends the last section of a snapshot, and waits while the peer still responds to pings.
     async fn install(&mut self, end: &PeerAsk) -> Result<PeerTold, RPCError<TypeConfig>> {
         let link = self.link().await?;
         let told = tokio::select! {
@@ -169,14 +169,14 @@ impl Peer {
     }
 }
 
-/// Reads the sections of a snapshot on a thread of its own.
+/// Reads the sections of a snapshot on the blocking thread pool.
 fn read_ahead(
     file: SnapshotFile,
     replica: Arc<Replica>,
 ) -> mpsc::Receiver<std::io::Result<Section>> {
     machine::blocking_series(SECTIONS_AHEAD, move |give| {
         sections_for_peer(&file, &replica.history, give).inspect_err(|error| {
-            // It would be sent again for ever.
+            // Record the damage, or the same snapshot would be resent forever.
             let is_wrong =
                 matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof);
             if is_wrong || error.raw_os_error().is_some() {
@@ -214,14 +214,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let asked = stream::unfold((self, input, None), |(peer, mut input, link)| async move {
-            // First a request, then a connection: the library waits in here before it tries
-            // again to reach a peer that is gone.
+            // Wait for a request before connecting: openraft applies its backoff for an unreachable
+            // peer inside this call.
             let request = input.next().await?;
             let link = match link {
                 Some(link) => Ok(link),
                 None => peer.link().await,
             };
-            // The whole series goes through one connection, or ends.
+            // The whole stream uses one connection, and ends if that fails.
             match link {
                 Ok(link) => {
                     let leader = request.vote;
@@ -261,7 +261,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tracing::info!(peer = self.address, meta = %snapshot.meta, "sending a snapshot");
-        // Each attempt on a new connection: a half-sent one ends with the old.
+        // Use a new connection for each attempt, so that the peer discards a partial snapshot.
         self.line = Line::new(Duration::MAX);
         let last = snapshot.meta.last_log_id.map(|last| last.index);
         let sent = tokio::select! {
@@ -295,7 +295,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     }
 }
 
-/// The answer to one request of a series.
+/// Awaits the response to one pipelined append.
 async fn appended(
     asked: Result<(Pending, Witness), RPCError<TypeConfig>>,
 ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
@@ -306,7 +306,7 @@ async fn appended(
     witness.hear(result).await
 }
 
-/// Compares what a peer says that it lacks with what it said before that it has.
+/// Checks a peer's append response against what the peer acknowledged earlier.
 struct Witness {
     network: Network,
     peer: u64,
@@ -315,8 +315,8 @@ struct Witness {
 }
 
 impl Witness {
-    /// Passes an answer on, unless it is one that the library takes for impossible: it would
-    /// give up this node for what another has lost.
+    /// Passes the response on, unless it shows that the peer lost entries. openraft considers that
+    /// impossible, and would stop this node instead of the faulty one.
     async fn hear(
         self,
         result: StreamAppendResult<TypeConfig>,
@@ -334,7 +334,7 @@ impl Witness {
         };
         let Some(had) = lost else { return Ok(result) };
         tracing::error!(node = self.peer, had, "peer lost entries that it had acknowledged");
-        // It stops when it hears this; if it does not hear it, it is told again.
+        // The peer stops when it receives this. A lost message is resent on the next attempt.
         if let Some(past) = peers.past_of(self.peer, had) {
             drop(self.link.ask(&PeerAsk::Forgot(past)).await);
         }
@@ -343,7 +343,7 @@ impl Witness {
     }
 }
 
-/// Ends a series after its first failure: what follows was refused for the same reason.
+/// Ends a stream after its first failure, because later requests fail for the same reason.
 fn until_first_error<'s, T: Send + 's, E: Send + 's, F: Send + 's>(
     results: impl Stream<Item = Result<Result<T, E>, F>> + Send + 's,
 ) -> impl Stream<Item = Result<Result<T, E>, F>> + Send + 's {

@@ -1,4 +1,4 @@
-//! Opening a node: its directory, its log, its state, and the tasks that make it live.
+//! Node startup: opens the directory, the log and the state, and spawns the background tasks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,22 +33,22 @@ use crate::types::{LogId, MemberNode, TypeConfig};
 use crate::wal::WalOptions;
 use crate::wall::watch_clock;
 
-/// The id of the node that founds a cluster; all others are minted by the log, from 2.
+/// The id of the node that creates a cluster. Log entries allocate all other ids, from 2 up.
 pub(crate) const FOUNDER: u64 = 1;
 
-/// How often the node looks whether learners have caught up and the log can be shortened.
+/// How often to check for learners to promote, snapshots to take and log entries to purge.
 const CHORES_INTERVAL: Duration = Duration::from_millis(100);
 
-/// In a quiet moment a snapshot is taken after this part of the entries that it is taken after in
-/// any case, or of their bytes: what is since then is gone through again at the next start.
+/// An idle node takes a snapshot at this fraction of the usual entry or byte threshold, to shorten
+/// the replay at its next start.
 const QUIET_PART: u64 = 4;
 const QUIET_PART_OF_BYTES: u64 = 16;
 
-/// How long a moment must have been quiet.
+/// How long a node must see little traffic to count as idle.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// Entries within [`CHORES_INTERVAL`] that make it a busy one, or their bytes: many requests come in
-/// one.
+/// This many entries or bytes within one [`CHORES_INTERVAL`] count as busy. Bytes matter because
+/// one entry can hold many requests.
 const BUSY_ENTRIES: u64 = 10;
 const BUSY_BYTES: u64 = 16 * 1024;
 
@@ -111,16 +111,16 @@ fn open_identity(dir: &Path, start: Start) -> Result<Identity, OpenError> {
     }
 }
 
-/// The node that lives in a directory, if one does. Nobody can open it as long as this is held.
+/// Opens the identity of the node in `dir`, if any. The directory stays locked while it is held.
 ///
 /// # Errors
 ///
-/// If another process has it open, or what is there cannot be trusted.
+/// Fails if another process has the directory open, or if its contents cannot be trusted.
 pub fn resident(dir: &Path) -> Result<Option<Identity>, OpenError> {
     Identity::open(dir).map_err(|error| no_identity(&error))
 }
 
-/// Whether a node lives in a directory, so that it is to be opened with [`Start::Resume`].
+/// Whether `dir` holds a node, which must then be opened with [`Start::Resume`].
 #[must_use]
 pub fn holds_node(dir: &Path) -> bool {
     dir.join("identity").exists()
@@ -142,7 +142,7 @@ async fn start_raft(
 
 fn config(options: &Options, cluster: ClusterId) -> Config {
     let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-    // The library adds this, and a random time from the range, to the last sign of life.
+    // After the last heartbeat, openraft waits for this lease plus a random election timeout.
     let lease = millis(options.timing.lease());
     Config {
         cluster_name: cluster.to_string(),
@@ -150,28 +150,26 @@ fn config(options: &Options, cluster: ClusterId) -> Config {
         election_timeout_min: millis(options.timing.election_min / 2),
         election_timeout_max: lease,
         max_payload_entries: 1_000,
-        // A follower gets a snapshot only if the log no longer has what it lacks: never because
-        // it is a little behind.
+        // Send a snapshot only if the entries that a follower needs are purged, never for lag.
         replication_lag_threshold: u64::MAX / 2,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_after_entries),
-        // The log is shortened by `shorten_log` alone, which knows what the snapshots need.
+        // Only `shorten_log` purges the log, because it knows what the snapshots need.
         max_in_snapshot_log_to_keep: u64::MAX,
-        // Progress of a transfer has deadlines of its own, in `network`.
+        // `network` has its own timeouts for each step of a transfer.
         install_snapshot_timeout: 3_600_000,
-        // A node that was away must not depose the leader by coming back.
+        // A node that reconnects must not depose the leader.
         enable_pre_vote: Some(true),
-        // A restarted leader has lost its state, so it stands for election like all others.
+        // A restarted leader has lost its in-memory state, so it must win a new election.
         enable_leader_restore: Some(false),
         quorum_loss_probe_interval: Some(2 * lease),
-        // While entries go to this node's disk they are on their way to the others.
+        // Replicate entries in parallel with the local disk write.
         broadcast_submitted_on_append: Some(true),
         backoff: "20ms 40ms ...400ms".to_owned(),
         ..Config::default()
     }
 }
 
-/// Makes this node the only voter of a new cluster, unless it has done so already: a founder
-/// may have gone down before.
+/// Makes this node the only voter of a new cluster. Does nothing if an earlier start did that.
 async fn found_cluster(raft: &Raft, address: &str) -> Result<(), OpenError> {
     let founded = raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
     if founded {
@@ -205,7 +203,7 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     });
     let node = Arc::downgrade(inner);
     let failure = failure(inner.raft.metrics(), inner.storage.failed());
-    // Not one of the node's own tasks: it stops them. It holds nothing that keeps the node up.
+    // Not one of the node's own tasks, because it stops them. It does not keep the node alive.
     machine::spawn(async move {
         let reason = failure.await;
         let Some(inner) = node.upgrade() else { return };
@@ -216,13 +214,13 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     });
 }
 
-/// Why the node can no longer go on; waits until it cannot.
+/// Waits for a fatal failure of the storage or the Raft core, and returns its cause.
 async fn failure(
     mut metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     mut storage: watch::Receiver<Option<String>>,
 ) -> String {
     loop {
-        // The storage knows best why it failed.
+        // Prefer the storage's error, which is more specific.
         let failed = storage.borrow_and_update().clone();
         if let Some(failed) = failed {
             return failed;
@@ -231,7 +229,7 @@ async fn failure(
         if let Some(failed) = failed {
             return failed.to_string();
         }
-        // A core that ends lets go of the log first and then says why.
+        // A stopping core releases the log first and reports its error afterwards.
         let changed = tokio::select! {
             changed = metrics.changed() => changed.is_ok(),
             Ok(()) = storage.changed() => true,
@@ -243,21 +241,21 @@ async fn failure(
     }
 }
 
-/// What the chores remember from one time to the next.
+/// The state that maintenance keeps between rounds.
 #[derive(Debug, Default)]
 struct Seen {
-    /// The newest snapshot.
+    /// The index of the newest snapshot.
     snapshot: u64,
-    /// The last entry applied, the bytes since a snapshot, and when they last came thick and fast.
+    /// The applied index, the bytes since the last snapshot, and when the node was last busy.
     applied: u64,
     bytes: u64,
     busy_at: Option<Instant>,
-    /// A change of the membership that stands halfway, and since when.
+    /// The current joint configuration, and when it was first seen.
     halfway: Option<(LogId, Instant)>,
 }
 
 impl Seen {
-    /// Whether little has happened for a while.
+    /// Records the current progress, and returns whether the node is idle.
     fn is_quiet(&mut self, applied: u64, bytes: u64, now: Instant) -> bool {
         if applied >= self.applied.saturating_add(BUSY_ENTRIES)
             || bytes >= self.bytes.saturating_add(BUSY_BYTES)
@@ -269,7 +267,7 @@ impl Seen {
     }
 }
 
-/// What has to be done from time to time.
+/// Runs one round of maintenance.
 async fn do_chores(inner: &Inner, snapshot_after_bytes: u64, look_back: u64, seen: &mut Seen) {
     if inner.leadership.borrow().leads {
         inner.promote_learners().await;
@@ -292,8 +290,8 @@ async fn do_chores(inner: &Inner, snapshot_after_bytes: u64, look_back: u64, see
     }
 }
 
-/// Purges the log up to the oldest of the snapshots that are kept: with it and what is left of
-/// the log, the state can be had even if a newer one is damaged. History is durable up to each.
+/// Purges the log up to the oldest retained snapshot. That snapshot and the remaining log rebuild
+/// the state if a newer snapshot is damaged. The history is durable up to every snapshot.
 async fn shorten_log(inner: &Inner, look_back: u64) {
     let snapshots = inner.replica.snapshots.clone();
     match machine::blocking(move || snapshots.retain(look_back)).await {

@@ -1,4 +1,4 @@
-//! What a node is told when it is opened.
+//! The settings for opening a node.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,36 +6,36 @@ use std::time::Duration;
 use crate::ClusterId;
 use crate::codec::ClusterKey;
 
-/// [`Options::snapshot_after_entries`] unless said otherwise.
+/// The default of [`Options::snapshot_after_entries`].
 pub const SNAPSHOT_AFTER_DEFAULT: u64 = 200_000;
 
 /// How to open a node.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The data directory. One node's, and no one else's; created if absent.
+    /// The data directory, used by this node only. Created if missing.
     pub dir: PathBuf,
     /// Where the other nodes reach this one: `host:port`.
     pub advertise_address: String,
-    /// Where the node comes from.
+    /// Whether to create, join or resume a cluster.
     pub start: Start,
-    /// What all nodes and workers of the cluster have to prove; nothing if `None`.
+    /// The shared key that all nodes and workers authenticate with. `None` disables the check.
     pub cluster_key: Option<ClusterKey>,
-    /// How soon a silent leader is replaced.
+    /// The heartbeat interval and election timeouts.
     pub timing: Timing,
-    /// A snapshot is taken after so many entries, and so many can be looked back over.
+    /// The number of entries between snapshots. At least this many entries stay readable.
     pub snapshot_after_entries: u64,
-    /// A snapshot is taken after so many bytes of entries, if that is earlier: entries can be
-    /// of 12 MiB each, and all since the ninth snapshot from the end may be kept.
+    /// The bytes of entries that trigger an earlier snapshot. This bounds the log's size: an entry
+    /// can be 12 MiB, and the log can reach back over nine snapshots.
     pub snapshot_after_bytes: u64,
-    /// The size of a file of the write-ahead log, in bytes.
+    /// The size of a write-ahead log segment, in bytes.
     pub wal_segment_bytes: u64,
-    /// States are compared with those of the other voters after every so many entries. It takes
-    /// a copy of the state, and some milliseconds of a core for ten thousand live tasks.
+    /// The number of entries between state comparisons with the other voters. Each takes a copy of
+    /// the state, and a few milliseconds of CPU per ten thousand live tasks.
     pub digest_every: u64,
 }
 
 impl Options {
-    /// The defaults.
+    /// Creates options with default values.
     #[must_use]
     pub fn new(
         dir: impl Into<PathBuf>,
@@ -56,41 +56,41 @@ impl Options {
     }
 }
 
-/// Where a node comes from.
+/// How a node enters its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// It founds a cluster, as its node 1 and only voter. The directory must hold no node.
+    /// Create a cluster with this node as node 1 and only voter. The directory must have no node.
     Bootstrap,
-    /// It was given an id by [`ask_to_join`](crate::ask_to_join). The directory must hold no
-    /// node.
+    /// Join with an id from [`ask_to_join`](crate::ask_to_join). The directory must have no node.
     Join {
-        /// Never used before.
+        /// The newly allocated node id.
         node_id: u64,
-        /// The cluster that minted it.
+        /// The cluster that allocated the id.
         cluster_id: ClusterId,
     },
-    /// It was here before. The directory must hold a node.
+    /// Restart an existing node. The directory must hold one.
     Resume,
 }
 
-/// How soon a silent leader is replaced. The same on all nodes.
+/// The heartbeat interval and election timeouts. Use the same values on all nodes.
 ///
-/// A leader has a lease of two thirds of `election_max`: so long after it was last heard
-/// nobody else is elected, and so long after it last heard its quorum it goes on. After the
-/// lease each follower waits for a random time more, of half of `election_min` up to another
-/// lease, and stands for election. With the defaults that is 275 to 400 ms of silence.
+/// The leader's lease is two thirds of `election_max`. Followers elect nobody else for that long
+/// after they last heard from the leader, and the leader stays in office for that long after it
+/// last heard from a quorum. After the lease, each follower waits a random time between half of
+/// `election_min` and another lease, and then starts an election. With the defaults, that is after
+/// 275 to 400 ms of silence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How often a leader lets itself be heard: at most a third of `election_min`.
+    /// The interval between heartbeats: at most a third of `election_min`.
     pub heartbeat: Duration,
-    /// The lower end.
+    /// The lower bound of the election timeout.
     pub election_min: Duration,
-    /// The upper end.
+    /// The upper bound of the election timeout.
     pub election_max: Duration,
 }
 
 impl Timing {
-    /// How long a leader is safe after it was last heard.
+    /// How long after a heartbeat no other leader can be elected.
     pub(crate) fn lease(&self) -> Duration {
         self.election_max * 2 / 3
     }

@@ -1,7 +1,7 @@
-//! The past, as far as the node keeps it: entries of the log, and states as they were.
+//! Reads committed entries, and rebuilds the state as of an earlier index for backups.
 //!
-//! The log is kept from the oldest snapshot on, so a state after any entry since then can
-//! be made anew. That takes as long as the replay of what lies between, on a thread of its own.
+//! The log is kept from the oldest snapshot on, so the state at any later index can be rebuilt by
+//! replaying entries over a snapshot. The replay runs on the blocking thread pool.
 
 use std::io;
 use std::sync::{Arc, PoisonError};
@@ -21,13 +21,13 @@ use crate::types::{LeaderId, LogId, SnapshotMeta};
 use crate::wal::record::Position;
 use crate::{codec, machine};
 
-/// The most entries in one answer.
+/// The most entries that one call returns.
 pub const ENTRIES_MAX: usize = 1_000;
 
-/// Pieces of a backup, of a mebibyte at most, that are made before they are asked for.
+/// Backup chunks, of at most 1 MiB each, that are produced ahead of the reader.
 const PIECES_AHEAD: usize = 4;
 
-/// Why the past cannot be shown.
+/// Why log entries or a backup are not available.
 #[derive(Debug, thiserror::Error)]
 pub enum PastError {
     /// This node does not have the entry.
@@ -36,48 +36,48 @@ pub enum PastError {
          for earlier entries"
     )]
     NotKept {
-        /// The one that was asked for.
+        /// The requested index.
         asked: LogIndex,
-        /// The first that it has.
+        /// The first index in the node's log.
         first: LogIndex,
-        /// The last that it has applied.
+        /// The last index that the node has applied.
         last: LogIndex,
     },
-    /// Nobody could say what is committed.
+    /// The commit index could not be confirmed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// A backup of this node would lack what others have.
+    /// This node is repairing its history, so its backup would be incomplete.
     #[error(
         "this node lost finished runs and has not yet recovered them from the other nodes: take \
          the backup from another node, or try again later; if a member is permanently down, \
          remove it, because recovery waits for it"
     )]
     Refilling,
-    /// The disk did not give it.
+    /// Reading from disk failed.
     #[error("could not read the log: {0}")]
     Storage(#[from] io::Error),
 }
 
-/// An entry that was committed.
+/// A committed log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logged {
-    /// Where it stands.
+    /// The index of the entry.
     pub index: LogIndex,
     /// The term of the leader that wrote it.
     pub term: u64,
-    /// The node that led.
+    /// The id of that leader.
     pub leader: u64,
-    /// What it says; `None` of those by which a leader begins, or the members change.
+    /// The requests. `None` for a new leader's blank entry and for membership changes.
     pub entry: Option<Entry>,
 }
 
 impl Node {
-    /// Entries that this node has applied, at most `limit` and [`ENTRIES_MAX`]: from `from` on, or
-    /// the last. None yet of the one to come.
+    /// Returns applied entries, at most `limit` and [`ENTRIES_MAX`]: those starting at `from`, or
+    /// the latest. The result is empty if `from` is the next index to be applied.
     ///
     /// # Errors
     ///
-    /// [`PastError::NotKept`] if the log begins later, or has not got there.
+    /// [`PastError::NotKept`] if `from` is purged or beyond the next index.
     pub async fn entries(
         &self,
         from: Option<LogIndex>,
@@ -94,9 +94,8 @@ impl Node {
         machine::blocking(move || read(&log, from.0, to)).await.map_err(io::Error::other)?
     }
 
-    /// A backup of all that was committed when this was called, or of what there was after the
-    /// entry `at`, as the pieces of a file. It is taken from this node, which goes on meanwhile.
-    /// An error among them is the last of them.
+    /// Streams a backup from this node, which keeps running. It has everything committed before
+    /// this call, or the state at index `at`. An error item ends the stream.
     ///
     /// # Errors
     ///
@@ -111,14 +110,14 @@ impl Node {
         let (replica, log) = (Arc::clone(&self.inner.replica), self.inner.log()?);
         let (meta, state) = replica.copy();
         let last = meta.last_log_id.map_or(LogIndex(0), |last| LogIndex(last.index));
-        // What has left the state is in the history once its entry counts as applied.
+        // Runs that left the state are in the history only once their entry counts as applied.
         if !replica.wait_applied(last, until).await {
             return Err(ProposeError::NoLeader { leader: None }.into());
         }
         if let Some(at) = at {
             check(at, first(&log), last)?;
         }
-        // What a single node has left is all there is.
+        // A single node has no peer to repair from, so its history is as complete as it gets.
         let has_gaps = replica.history.is_missing_runs().map_err(io::Error::other)?;
         if has_gaps && !self.inner.peers().is_empty() {
             return Err(PastError::Refilling);
@@ -140,7 +139,7 @@ impl Inner {
     }
 }
 
-/// The first entry that is kept.
+/// The first index that is not purged.
 fn first(log: &LogStore) -> LogIndex {
     LogIndex(log.purged().map_or(0, |purged| purged + 1))
 }
@@ -152,7 +151,7 @@ fn check(asked: LogIndex, first: LogIndex, last: LogIndex) -> Result<(), PastErr
     Err(PastError::NotKept { asked, first, last })
 }
 
-/// Entries from one to before another. Blocks.
+/// Reads the entries in `from..to`. Blocks.
 fn read(log: &LogStore, from: u64, to: u64) -> Result<Vec<Logged>, PastError> {
     let mut entries = Vec::new();
     let mut next = from;
@@ -170,8 +169,8 @@ fn read(log: &LogStore, from: u64, to: u64) -> Result<Vec<Logged>, PastError> {
     Ok(entries)
 }
 
-/// The state after an entry, made from the newest snapshot before it. Of the members it knows
-/// those of the snapshot. Blocks.
+/// Rebuilds the state at `at` from the newest snapshot before it. The membership stays that of the
+/// snapshot. Blocks.
 fn state_at(replica: &Replica, log: &LogStore, at: LogIndex) -> io::Result<(SnapshotMeta, State)> {
     let snapshots = replica.snapshots.list()?;
     let (mut meta, mut state) = match snapshots.iter().find(|(index, _)| *index <= at) {

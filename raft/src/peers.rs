@@ -1,19 +1,19 @@
-//! What this node remembers of the others, to tell when one of them has forgotten something.
+//! Rollback detection: each node remembers how far its peers had got.
 //!
-//! A data directory put back whole from an old copy fits together: its node cannot know that
-//! votes and entries are missing which others have its word for. So the members tell each other
-//! who they are, on every connection and then once a minute, and each keeps what it heard last,
-//! durably. Two things give an old copy away:
+//! A data directory restored from an old copy is self-consistent, so its node cannot know that it
+//! has lost votes and acknowledged entries. Members therefore exchange their start count and log
+//! position on every connection and then once a minute, and each stores the latest values durably.
+//! Two things reveal an old copy:
 //!
-//! - Each start of a node has a number and a mark, which is drawn. A copy that is started again
-//!   comes under a number that others know with another mark, or that is past.
-//! - A node that was never started since the copy was taken, as with the snapshot of a virtual
-//!   machine, has a log that ends before what it said it has.
+//! - Each start has a number and a random mark. A restarted copy uses a number that peers have
+//!   already seen pass, or that they know with a different mark.
+//! - A node that resumes without a restart, as from a virtual machine snapshot, has a log that ends
+//!   before an index that it reported earlier.
 //!
-//! The node is told what is remembered of it, finds that it is not so, and stops. Until then
-//! nobody asks it for a vote, or for anything else.
+//! The peer sends back what it remembers, and the node verifies the conflict and stops. Until
+//! then, no peer sends it a vote request or any other request.
 //!
-//! In the same way a node hears that it was removed: the entry that did it is not sent to it.
+//! A node learns of its removal in the same way, because it never receives the removing entry.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -30,28 +30,28 @@ use crate::wal::disk::{Directory, Disk};
 const FILE: &str = "peers";
 const HEAD: &str = "quorate peers 1";
 
-/// What others know of a node.
+/// The progress that a node is known to have reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Past {
-    /// How often it had started.
+    /// How many times the node had started.
     pub(crate) incarnation: u64,
-    /// Of that start.
+    /// The random value that identifies that start.
     pub(crate) mark: u64,
-    /// An entry that was committed, and durable there; 0 if none.
+    /// An index that was committed and durable on the node, or 0.
     pub(crate) floor: u64,
 }
 
-/// What a node says of itself.
+/// What a node reports about itself in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Standing {
     pub(crate) node: u64,
     pub(crate) past: Past,
-    /// The last entry that is durable there; 0 if none.
+    /// The last durable index on the node, or 0.
     pub(crate) last: u64,
 }
 
 impl Past {
-    /// Why a node with this past cannot be the one that says `now` of itself.
+    /// Describes how the claim `now` contradicts this watermark, if it does.
     fn belies(&self, now: &Standing) -> Option<String> {
         let Self { incarnation, mark, floor } = *self;
         let start = now.past.incarnation;
@@ -69,7 +69,7 @@ impl Past {
     }
 }
 
-/// The other nodes, as this one knows them, and itself, as they should.
+/// The watermarks of the other nodes, and the values for this node's own claim.
 #[derive(Debug)]
 pub(crate) struct Peers {
     node: u64,
@@ -81,7 +81,7 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Reads what a node, whose log is open, knows of the others.
+    /// Reads the peers file. The node's log must already be open.
     pub(crate) fn open(identity: &Identity) -> Result<Self, IdentityError> {
         let path = identity.dir().join(FILE);
         let failed = |source| IdentityError::Io { action: "reading", path, source };
@@ -97,23 +97,23 @@ impl Peers {
         })
     }
 
-    /// This node.
+    /// The id of this node.
     pub(crate) fn node(&self) -> u64 {
         self.node
     }
 
-    /// What this node says of itself.
+    /// This node's current claim.
     pub(crate) fn standing(&self) -> Standing {
         let Self { node, incarnation, mark, .. } = *self;
         let LogBounds { floor, last } = self.storage.log_bounds();
         Standing { node, past: Past { incarnation, mark, floor }, last }
     }
 
-    /// Takes note, durably, of what another node says of itself. Answers what was known of it
-    /// before, if that speaks against it; then nothing is noted.
+    /// Durably records a peer's claim. If the claim contradicts the stored watermark, records
+    /// nothing and returns that watermark.
     pub(crate) async fn hear(self: &Arc<Self>, said: Standing) -> Result<(), Past> {
         let peers = Arc::clone(self);
-        // It can only have panicked, or the runtime ends.
+        // `blocking` fails only on a panic or at runtime shutdown.
         machine::blocking(move || peers.note(&said)).await.unwrap_or(Err(said.past))
     }
 
@@ -139,27 +139,27 @@ impl Peers {
             Err(error) if is_full(&error) => {
                 tracing::warn!(%error, "could not save the peers file");
             }
-            // If it failed, the node stops.
+            // Any other failure stops the node.
             written => drop(self.storage.judge("writing the peers file", written)),
         }
     }
 
-    /// The past of a node that has acknowledged an entry to this one.
+    /// The watermark of a node, with its floor set to an index that it acknowledged to this one.
     pub(crate) fn past_of(&self, node: u64, acknowledged: u64) -> Option<Past> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(&node).map(|past| Past { floor: acknowledged, ..*past })
     }
 
-    /// Hears what another node remembers of this one. If this one does not, it has forgotten
-    /// what others have its word for, and must not vote or count any more: it stops.
+    /// Checks a watermark that a peer has for this node. On a conflict this node stops: it has lost
+    /// acknowledged data, and must no longer vote or count towards a quorum.
     pub(crate) fn recall(&self, past: &Past) {
-        // As it is now: what it said may have been overtaken on its way.
+        // Use the current claim. The one that the peer saw may have been reordered in transit.
         if let Some(lapse) = past.belies(&self.standing()) {
             self.storage.fail(|| format!("this data directory is an old copy: {lapse}; {WAY_OUT}"));
         }
     }
 
-    /// Stops this node, which is no member any more.
+    /// Stops this node because it was removed from the cluster.
     pub(crate) fn leave(&self) {
         self.storage.fail(|| {
             format!(
@@ -178,18 +178,21 @@ fn read(disk: &Directory) -> io::Result<BTreeMap<u64, Past>> {
     };
     let known = std::str::from_utf8(&bytes).ok().and_then(parse);
     Ok(known.unwrap_or_else(|| {
-        // The others remember each other as well.
-        tracing::error!(file = %disk.path(FILE).display(), "corrupt peers file; rebuilding it as peers connect");
+        // This is safe to lose, because the other nodes also track each other.
+        tracing::error!(
+            file = %disk.path(FILE).display(),
+            "corrupt peers file; rebuilding it as peers connect"
+        );
         BTreeMap::new()
     }))
 }
 
-/// The file's text: a line for each node.
+/// The content of the file: one line per node.
 fn render(known: &BTreeMap<u64, Past>) -> String {
     let mut text = format!("{HEAD}\n");
     for (node, Past { incarnation, mark, floor }) in known {
         writeln!(text, "{node} {incarnation} {mark:016x} {floor}")
-            .expect("a String takes all that is written");
+            .expect("writing to a String cannot fail");
     }
     seal(text)
 }
@@ -205,7 +208,7 @@ fn parse(text: &str) -> Option<BTreeMap<u64, Past>> {
         Some((node, Past { incarnation, mark, floor }))
     });
     let known = known.collect::<Option<BTreeMap<_, _>>>()?;
-    // Comparing the whole text checks the CRC.
+    // Comparing the whole string checks the CRC.
     (render(&known) == text).then_some(known)
 }
 
@@ -221,17 +224,17 @@ mod tests {
     }
 
     #[test]
-    fn an_old_copy_is_told_by_its_start_or_its_log() {
+    fn an_old_copy_is_detected_by_its_incarnation_or_its_log() {
         assert_eq!(PAST.belies(&NOW), None);
-        assert_eq!(PAST.belies(&now(4, 1, 100)), None, "it was started again");
-        assert!(PAST.belies(&now(2, 1, 500)).is_some(), "a start that is past");
-        assert!(PAST.belies(&now(3, 1, 500)).is_some(), "the copy and its original");
-        assert!(PAST.belies(&now(3, 0xfeed, 99)).is_some(), "never started in between");
+        assert_eq!(PAST.belies(&now(4, 1, 100)), None, "a normal restart");
+        assert!(PAST.belies(&now(2, 1, 500)).is_some(), "an earlier incarnation");
+        assert!(PAST.belies(&now(3, 1, 500)).is_some(), "a copy of the same incarnation");
+        assert!(PAST.belies(&now(3, 0xfeed, 99)).is_some(), "rolled back without a restart");
         assert!(PAST.belies(&now(4, 1, 99)).is_some());
     }
 
     #[test]
-    fn what_is_known_is_written_and_outlives_a_lie() {
+    fn watermarks_are_durable_and_survive_a_conflicting_claim() {
         let dir = tempfile::tempdir().unwrap();
         let identity = Identity::create(dir.path(), crate::ClusterId(1), 1).unwrap();
         let peers = Peers::open(&identity).unwrap();
@@ -245,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_hears_of_a_past_it_does_not_have_stops() {
+    fn a_node_stops_when_a_peer_shows_that_it_was_rolled_back() {
         let dir = tempfile::tempdir().unwrap();
         let identity = Identity::create(dir.path(), crate::ClusterId(1), 1).unwrap();
         let peers = Peers::open(&identity).unwrap();

@@ -1,12 +1,12 @@
-//! Group commit: requests that arrive while entries are in flight leave together in the next.
+//! Group commit: requests that arrive while entries are in flight share the next entry.
 //!
 //! ```text
-//! submit ─► urgent lane ──┐
-//!       └─► ordinary lane ┴─► batcher ─► one entry, at most two in flight ─► openraft
+//! submit ─► urgent queue ──┐
+//!       └─► ordinary queue ┴─► batcher ─► one entry, at most two in flight ─► openraft
 //! ```
 //!
-//! A request is either in a lane, and can be withdrawn, or in an entry, and can not: so what
-//! is not known is never more than what was truly proposed.
+//! A queued request can be withdrawn, and a request in an entry cannot. So only requests that were
+//! really proposed can end with an unknown outcome.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,44 +27,44 @@ use crate::node::Raft;
 use crate::state_machine::Replica;
 use crate::types::{LogEntry, TypeConfig};
 
-/// The largest request, encoded: a definition of 10,000 tasks fits.
+/// The maximum encoded size of a request. A definition with 10,000 tasks fits.
 pub const REQUEST_BYTES_MAX: usize = 12 * 1024 * 1024;
 
-/// Requests that may wait for an entry: two hundred milliseconds of work for a fast disk.
+/// The capacity of the ordinary queue: about 200 ms of work on a fast disk.
 pub const PROPOSALS_QUEUED_MAX: usize = 10_000;
 
-/// The same for requests that end something (reports, cancellations) or come from the
-/// leader's own loops. They free more than they take, so they pass long after others do not.
+/// The capacity of the urgent queue, for reports, cancellations and the leader's own requests.
+/// These free more resources than they use, so they are accepted long after others are rejected.
 const URGENT_QUEUED_MAX: usize = 50_000;
 
-/// Bytes that may wait, in each lane.
+/// The capacity of each queue in bytes.
 const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Requests in one entry: apply holds the state for the time that they take.
+/// Requests per entry. Apply holds the state lock for the whole entry.
 const ENTRY_REQUESTS_MAX: usize = 1_000;
 
-/// Of these, those that the urgent lane takes first, so that the other is never starved.
+/// The urgent queue's first share of an entry. The rest keeps the ordinary queue from starving.
 const ENTRY_URGENT_MAX: usize = 750;
 
 /// Bytes in one entry, unless a single request is larger.
 const ENTRY_BYTES_MAX: usize = 512 * 1024;
 
-/// Entries in flight: one on the way to disk while the next is gathered.
+/// One entry is written to disk while the next is collected.
 const ENTRIES_IN_FLIGHT_MAX: usize = 2;
 
-/// The answer to a request, and the entry it stands in.
+/// The result of a committed request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
-    /// The entry.
+    /// The index of the entry that holds the request.
     pub index: LogIndex,
     /// The state machine's answer.
     pub answer: Answer,
 }
 
-/// What became of proposals on this node since it started.
+/// Counters of the proposals on this node since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProposalCounts {
-    /// Requests taken into the queue.
+    /// Requests accepted into the queue.
     pub accepted: u64,
     /// Requests refused because the queue was full.
     pub overloaded: u64,
@@ -72,9 +72,9 @@ pub struct ProposalCounts {
     pub committed: u64,
     /// Requests that were proposed and whose outcome is not known.
     pub unknown: u64,
-    /// Entries proposed; `committed` over this is how well requests are grouped.
+    /// Entries proposed. `committed / entries` is the average batch size.
     pub entries: u64,
-    /// Requests that wait now.
+    /// Requests currently queued.
     pub queued: u64,
 }
 
@@ -89,12 +89,12 @@ struct Group {
     bytes: usize,
     /// The term in which this node must lead.
     term: Option<u64>,
-    /// Whoever sets it first decides: the proposer by withdrawing, the batcher by taking.
+    /// Set by the proposer to withdraw the group, or by the batcher to take it. The first wins.
     taken: Arc<AtomicBool>,
     answer: oneshot::Sender<Outcome>,
 }
 
-/// Where requests wait for an entry.
+/// The requests that wait for an entry.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     lanes: Mutex<Lanes>,
@@ -126,8 +126,8 @@ struct Counters {
 }
 
 impl Proposals {
-    /// Has requests proposed in one entry by this node, and waits for the answers until
-    /// `until`. In `term` only, if given.
+    /// Queues requests to be proposed in one entry, and waits for their results until `until`. If
+    /// `term` is given, they are proposed only in that term.
     pub(crate) async fn submit(
         &self,
         requests: &[Request],
@@ -202,20 +202,19 @@ impl Proposals {
         batch.groups
     }
 
-    /// Refuses everything that waits, and all that comes.
+    /// Rejects all queued and future requests.
     pub(crate) fn close(&self) {
         let mut lanes = self.lanes();
         lanes.closed = true;
         let Lanes { urgent, ordinary, closed: _ } = &mut *lanes;
         for group in urgent.groups.drain(..).chain(ordinary.groups.drain(..)) {
             if !group.taken.swap(true, Ordering::AcqRel) {
-                // Whoever waited may be gone.
+                // The proposer may have given up.
                 let _ = group.answer.send(Err(ProposeError::Stopping));
             }
         }
     }
 
-    /// What became of proposals so far.
     pub(crate) fn counts(&self) -> ProposalCounts {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let Counters { accepted, overloaded, committed, unknown, entries } = &self.counters;
@@ -251,7 +250,7 @@ impl Lane {
             && self.bytes + group.bytes <= QUEUED_BYTES_MAX
     }
 
-    /// While no entry gets through, only this makes room again.
+    /// While no entry commits, this is the only way to free capacity.
     fn drop_withdrawn(&mut self) {
         self.groups.retain(|group| !group.taken.load(Ordering::Acquire));
         self.requests = self.groups.iter().map(|group| group.requests.len()).sum();
@@ -294,12 +293,12 @@ impl Batch {
     }
 }
 
-/// Whether a request passes when the queue is full: it ends something.
+/// Whether a request ends work, and so goes to the urgent queue.
 fn is_urgent(request: &Request) -> bool {
     matches!(request.command, Command::ReportTask(_) | Command::CancelRun(_) | Command::EndLease(_))
 }
 
-/// Proposes what is submitted, until dropped.
+/// Proposes queued requests until the future is dropped.
 pub(crate) async fn run_batcher(proposals: Arc<Proposals>, raft: Raft, replica: Arc<Replica>) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
     loop {
@@ -310,7 +309,7 @@ pub(crate) async fn run_batcher(proposals: Arc<Proposals>, raft: Raft, replica: 
     }
 }
 
-/// Proposes one entry. Its answers are waited for in the background, the slot with them.
+/// Proposes one entry. A background task holds `slot` until the result arrives.
 async fn propose(
     proposals: &Arc<Proposals>,
     raft: &Raft,
@@ -337,14 +336,14 @@ async fn propose(
     let groups = answer_early(replica, &entry, groups);
     let (responder, answered) = ProgressResponder::complete_only();
     proposals.counters.entries.fetch_add(1, Ordering::Relaxed);
-    // In this very term only: what was checked above must hold when the entry is appended.
+    // Pin the write to this leader, so that the term check above still holds at the append.
     let write = raft.write(entry).with_leader(leader.to_committed_leader_id()).responder(responder);
     if write.await.is_err() {
         return fail(groups, &ProposeError::Stopping);
     }
     let (proposals, storage) = (Arc::clone(proposals), replica.storage.clone());
     machine::spawn(async move {
-        // A node whose storage has failed acknowledges nothing, whoever else has stored it.
+        // A node with failed storage acknowledges nothing, even if other nodes stored the entry.
         let written = answered.await.ok().filter(|_| !storage.has_failed());
         drop(slot);
         answer(&proposals, groups, written);
@@ -364,7 +363,7 @@ fn entry_of(replica: &Replica, groups: &[Group]) -> LogEntry {
     codec::encode_entry(format, replica.log_time(), requests.into_iter())
 }
 
-/// Hands out what an entry came to.
+/// Sends the result of an entry to its proposers.
 fn answer(
     proposals: &Proposals,
     groups: Vec<Group>,
@@ -388,13 +387,13 @@ fn answer(
     hand_out(groups, index, written.data);
 }
 
-/// Gives each group its part of the answers to an entry.
+/// Sends each group its share of an entry's answers.
 fn hand_out(groups: Vec<Group>, index: LogIndex, answers: Vec<Answer>) {
     let mut answers = answers.into_iter();
     for group in groups {
         let own = answers.by_ref().take(group.requests.len());
         let committed = own.map(|answer| Committed { index, answer }).collect();
-        // Whoever waited may be gone.
+        // The proposer may have given up.
         let _ = group.answer.send(Ok(committed));
     }
 }
@@ -448,12 +447,12 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_of_moderate_size_unless_one_request_is_not() {
+    fn batches_respect_size_limits_except_for_one_large_request() {
         let proposals = Proposals::default();
         for (requests, bytes) in [(1, REQUEST_BYTES_MAX), (600, 10), (300, 10), (200, 10), (1, 1)] {
             proposals.enqueue(group(requests, bytes).0, false).unwrap();
         }
-        assert_eq!(sizes(&proposals.take_batch()), [1], "too large for any company");
+        assert_eq!(sizes(&proposals.take_batch()), [1], "too large to share an entry");
         assert_eq!(sizes(&proposals.take_batch()), [600, 300]);
         assert_eq!(sizes(&proposals.take_batch()), [200, 1]);
         assert!(proposals.take_batch().is_empty());
@@ -471,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_lane_starves_the_other() {
+    fn neither_queue_starves_the_other() {
         let proposals = Proposals::default();
         for _ in 0..1_500 {
             proposals.enqueue(group(1, 1).0, true).unwrap();
@@ -483,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_made_by_those_who_no_longer_wait() {
+    fn withdrawn_requests_free_capacity() {
         let proposals = Proposals::default();
         let mut taken = Vec::new();
         for _ in 0..PROPOSALS_QUEUED_MAX {
@@ -503,7 +502,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_never_proposed_is_not_unknown() {
+    async fn a_request_that_times_out_in_the_queue_has_no_effect() {
         let proposals = Proposals::default();
         let outcome =
             proposals.submit(&[request()], FormatVersion::V1, None, Instant::now() + HERE).await;
@@ -512,7 +511,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_taken_and_not_answered_is_unknown() {
+    async fn a_batched_request_without_a_result_is_unknown() {
         let proposals = Arc::new(Proposals::default());
         let batch = tokio::spawn({
             let proposals = Arc::clone(&proposals);
@@ -527,7 +526,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_a_node_that_stops() {
+    async fn closing_rejects_queued_and_later_requests() {
         let proposals = Arc::new(Proposals::default());
         let waiting = tokio::spawn({
             let proposals = Arc::clone(&proposals);

@@ -1,8 +1,8 @@
-//! Read points: what a quorum confirms that this node may answer from.
+//! Linearizable reads with Raft's `ReadIndex` protocol.
 //!
-//! All who ask while a round is under way share the next one, so a thousand readers cost as
-//! many messages as one. A round that began earlier is no use to them: it may have been
-//! confirmed before what they must see was committed.
+//! Readers that arrive during a confirmation round share the next round, so a thousand readers
+//! cost as many messages as one. They cannot use the round in progress, because it may have been
+//! confirmed before a write that they must see.
 
 use std::time::Duration;
 
@@ -15,31 +15,31 @@ use crate::error::ProposeError;
 use crate::machine;
 use crate::node::Raft;
 
-/// Readers that may wait for a round.
+/// The most readers that can wait for a round.
 const READERS_MAX: usize = 10_000;
 
-/// How long a round may take. A quorum that is there answers in a millisecond.
+/// Timeout for a round. A healthy quorum responds in about a millisecond.
 const ROUND_DEADLINE: Duration = Duration::from_secs(1);
 
 /// What a round confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReadPoint {
-    /// Everything committed before the round is at or below this.
+    /// Everything committed before the round is at or below this index.
     pub(crate) index: LogIndex,
-    /// The term in which this node led throughout.
+    /// The term in which this node led throughout the round.
     pub(crate) term: u64,
 }
 
 type Outcome = Result<ReadPoint, ProposeError>;
 
-/// Where readers wait.
+/// The queue of waiting readers.
 #[derive(Debug)]
 pub(crate) struct Reads {
     readers: mpsc::Sender<oneshot::Sender<Outcome>>,
 }
 
 impl Reads {
-    /// Starts the rounds, which end when this is dropped.
+    /// Starts the task that runs the rounds. It ends when the queue is dropped.
     pub(crate) fn start(raft: Raft) -> Self {
         let (readers, waiting) = mpsc::channel(READERS_MAX);
         machine::spawn(run_rounds(raft, waiting));
@@ -66,13 +66,13 @@ async fn run_rounds(raft: Raft, mut waiting: mpsc::Receiver<oneshot::Sender<Outc
     while waiting.recv_many(&mut readers, READERS_MAX).await > 0 {
         let outcome = round(&raft).await;
         for reader in readers.drain(..) {
-            // Whoever waited may be gone.
+            // The reader may have given up.
             let _ = reader.send(outcome.clone());
         }
     }
 }
 
-/// Asks a quorum whether this node leads.
+/// Confirms with a quorum that this node is the leader.
 async fn round(raft: &Raft) -> Outcome {
     let no_leader = |leader| ProposeError::NoLeader { leader };
     let asked = raft.get_read_linearizer(ReadPolicy::ReadIndex);

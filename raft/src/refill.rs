@@ -1,4 +1,4 @@
-//! Getting back the finished runs that this node has lost, from another that has them.
+//! History repair: fetches the finished runs that this node has lost from a peer.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -13,13 +13,13 @@ use crate::machine;
 use crate::node::Inner;
 use crate::state_machine::Replica;
 
-/// How long to wait before the next node is asked, and between two looks at whether one must be.
+/// The delay between checks for missing runs, and before the next peer is tried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a node may take over one answer.
+/// Timeout for one page of history.
 const PAGE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Why a node did not fill the gaps.
+/// Why the repair from one peer failed.
 #[derive(Debug, thiserror::Error)]
 enum RefillError {
     #[error(transparent)]
@@ -34,8 +34,8 @@ enum RefillError {
     Unexpected,
 }
 
-/// Asks the other nodes in turn whenever anything is missing: at a start, or after the snapshot of a
-/// leader that has lost runs.
+/// Tries the peers in turn while runs are missing. That can happen at startup, or after installing
+/// a snapshot from a leader that has lost runs.
 pub(crate) async fn refill_history(node: Weak<Inner>) {
     let mut with_gaps = BTreeSet::new();
     for turn in 0_usize.. {
@@ -50,7 +50,7 @@ pub(crate) async fn refill_history(node: Weak<Inner>) {
     }
 }
 
-/// Asks a node that may have everything. Those `with_gaps` have given what they had left.
+/// Tries the next peer whose history may be complete. The peers in `with_gaps` already sent theirs.
 async fn ask_next(inner: &Inner, turn: usize, with_gaps: &mut BTreeSet<String>) {
     let mut peers = inner.peers();
     peers.retain(|peer| !with_gaps.contains(peer));
@@ -71,7 +71,7 @@ async fn ask_next(inner: &Inner, turn: usize, with_gaps: &mut BTreeSet<String>) 
 
 async fn refill_from(inner: &Inner, peer: &str) -> Result<(), RefillError> {
     step(inner, |replica| replica.history.begin_refill()).await?;
-    // A snapshot is in the history a moment before it counts as applied.
+    // An installed snapshot reaches the history slightly before it counts as applied.
     let applied = inner.replica.history.durable()?.max(*inner.replica.applied.borrow());
     let forwarder = Forwarder::default();
     let (mut after, mut has_gaps) = (None, false);
@@ -93,7 +93,8 @@ async fn refill_from(inner: &Inner, peer: &str) -> Result<(), RefillError> {
     step(inner, |replica| replica.history.end_refill()).await
 }
 
-/// Each step waits for a snapshot that is being installed: where that holds up no heartbeat.
+/// Runs a step on the blocking pool: it may wait for a snapshot install, and must not delay
+/// heartbeats.
 async fn step(
     inner: &Inner,
     take: impl FnOnce(&Replica) -> Result<bool, HistoryError> + Send + 'static,

@@ -1,4 +1,4 @@
-//! What peers and followers ask of this node: the server half.
+//! The server side of the Raft RPCs and of forwarded requests.
 
 use std::io;
 use std::sync::Arc;
@@ -28,16 +28,16 @@ use crate::storage::{Room, is_full};
 use crate::types::TypeConfig;
 use crate::upgrade::Release;
 
-/// Requests of a series that wait for openraft.
+/// Pipelined appends that can wait for openraft.
 const APPENDS_QUEUED_MAX: usize = 64;
 
-/// Questions of one follower that are worked on at once. More are not read.
+/// Concurrent forwarded requests per connection. At the limit, reading pauses.
 const FORWARDS_MAX: usize = 4096;
 
-/// The longest that a question is worked on, whatever it says.
+/// The cap on the timeout that a forwarded request asks for.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Bytes in one answer about the history.
+/// The size of one page of history.
 const HISTORY_PAGE_BYTES: usize = 256 * 1024;
 
 /// The outgoing frames of a connection.
@@ -48,8 +48,8 @@ struct Frames {
 }
 
 impl Node {
-    /// Serves a connection whose [`Hello`] was welcome, until it ends or the node stops. For
-    /// [`Service::Raft`] and [`Service::Forward`]; others are closed at once.
+    /// Serves a connection whose [`Hello`] was accepted, until it ends or the node stops. Handles
+    /// [`Service::Raft`] and [`Service::Forward`], and closes any other connection at once.
     pub async fn serve<S>(&self, connection: Connection<S>, hello: Hello)
     where
         S: AsyncRead + AsyncWrite + Send + 'static,
@@ -71,7 +71,7 @@ impl Node {
     }
 }
 
-/// Queues an answer. If it cannot be sent, the connection is over and its reader will see.
+/// Queues a response. If the connection has closed, its reader will notice.
 async fn tell<T: Serialize>(frames: &Frames, number: u64, told: &T) {
     let mut frame = Vec::new();
     match frames.format.scope(|| codec::append_frame(&mut frame, &(number, told))) {
@@ -104,15 +104,15 @@ where
     Ok(())
 }
 
-/// One connection of a peer.
+/// The state of one incoming peer connection.
 struct PeerSession {
     inner: Arc<Inner>,
     frames: Frames,
-    /// Whether it has said who it is.
+    /// Whether the peer has completed the handshake.
     is_known: bool,
-    /// Where requests of a series go, once there is one.
+    /// The queue of pipelined appends, started by the first one.
     series: Option<Series>,
-    /// The snapshot that is being received, and the vote of its leader.
+    /// The snapshot that is being received.
     incoming: Option<Incoming>,
 }
 
@@ -122,14 +122,14 @@ struct Series {
 }
 
 impl PeerSession {
-    /// Answers a question, now or later. False if the connection is to be closed.
+    /// Responds to a request, now or in the background. Returns `false` to close the connection.
     async fn handle(&mut self, number: u64, ask: PeerAsk) -> bool {
         let inner = Arc::clone(&self.inner);
         if inner.storage.has_failed() {
             return false;
         }
         if inner.storage.room() == Room::Full && ask.takes_room(inner.id) {
-            // It is asked again, on a new connection, after a pause. Heartbeats go on.
+            // The leader retries on a new connection after a backoff. Heartbeats continue.
             tell(&self.frames, number, &PeerTold::Failed("the disk is full".into())).await;
             return false;
         }
@@ -141,7 +141,7 @@ impl PeerSession {
                 (greeted, _) => PeerTold::Greeted(greeted),
             };
             tell(&self.frames, number, &told).await;
-            // Closing the connection here would tear the answer.
+            // Closing the connection here would cut off the response.
             return true;
         }
         if !self.is_known {
@@ -187,7 +187,7 @@ impl PeerSession {
         true
     }
 
-    /// Works out an answer in the background, so that none waits for another.
+    /// Computes a response in the background, so that requests do not block each other.
     fn answer<E: std::fmt::Display>(
         &self,
         number: u64,
@@ -196,7 +196,7 @@ impl PeerSession {
         let (frames, storage) = (self.frames.clone(), self.inner.storage.clone());
         machine::spawn(async move {
             let told = work.await.unwrap_or_else(|error| PeerTold::Failed(error.to_string()));
-            // No vote and no acknowledgement leaves a node whose storage has failed.
+            // A node with failed storage must not send a vote or an acknowledgement.
             if !storage.has_failed() {
                 tell(&frames, number, &told).await;
             }
@@ -226,7 +226,7 @@ impl PeerSession {
     }
 }
 
-/// Ends a snapshot that has come, and has it take the place of the state.
+/// Finishes a received snapshot and installs it.
 async fn install(
     inner: Arc<Inner>,
     vote: VoteOf<TypeConfig>,
@@ -234,7 +234,7 @@ async fn install(
     end: Section,
 ) -> io::Result<PeerTold> {
     let mut incoming = incoming.ok_or_else(headless)?;
-    // Before it has its name, which may be that of one that is being installed.
+    // Check before the rename: the final name may be that of a snapshot being installed.
     if !inner.has_room_for(&incoming) {
         return Err(io::Error::other("not enough disk space for the snapshot's history"));
     }
@@ -245,7 +245,8 @@ async fn install(
     installed.map(PeerTold::Installed).map_err(io::Error::other)
 }
 
-/// A failure stops the node, but where there was no room, or what came made no sense: it is sent again.
+/// Runs a write of a received snapshot. A failure stops the node, except for a full disk or invalid
+/// data, after which the leader resends the snapshot.
 async fn write_snapshot<T: Send + 'static>(
     inner: &Inner,
     write: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -262,8 +263,7 @@ fn headless() -> io::Error {
     io::Error::other("the snapshot has no header")
 }
 
-/// Feeds the requests of a series to openraft, and answers them in order. After the first that
-/// fails, the series is over.
+/// Feeds pipelined appends to openraft, and responds in order. The first failure ends the stream.
 fn start_series(inner: &Arc<Inner>, frames: &Frames) -> Series {
     let (numbers, mut asked) = mpsc::channel(APPENDS_QUEUED_MAX);
     let (requests, queued) = mpsc::channel(APPENDS_QUEUED_MAX);
@@ -316,7 +316,7 @@ where
         let (node, frames) = (node.clone(), frames.clone());
         let until = Instant::now() + Duration::from_millis(wait_ms).min(WAIT_MAX);
         machine::spawn(async move {
-            // A newcomer cannot know who leads; a member asks the leader itself.
+            // A joining node does not know the leader, so forward for it. Members do know it.
             let told = if is_newcomer {
                 node.ask_leader(&what, until).await
             } else {
@@ -330,7 +330,8 @@ where
 }
 
 impl Inner {
-    /// Answers as leader, or that this node is none.
+    /// Handles a forwarded request locally. Fails with `NoLeader` if it needs the leader and this
+    /// node is not the leader.
     pub(crate) async fn answer(&self, what: &What, until: Instant) -> Result<Told, ProposeError> {
         match what {
             What::Propose(request) => {

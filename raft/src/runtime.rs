@@ -1,4 +1,4 @@
-//! The runtime as openraft sees it: tokio's, with tasks and random numbers of the [machine](crate::machine).
+//! openraft's async runtime: tokio, but with tasks and random numbers from [`machine`].
 
 use std::fmt;
 use std::future::Future;
@@ -13,7 +13,7 @@ use rand::rngs::SmallRng;
 
 use crate::machine;
 
-/// See the [module](self).
+/// A tokio runtime that a simulation can control.
 pub struct Runtime(TokioRuntime);
 
 impl fmt::Debug for Runtime {

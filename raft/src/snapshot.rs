@@ -1,14 +1,14 @@
-//! Snapshots: files that hold the state, and on their way to another node the history too.
+//! Snapshot files. They hold the state and, when sent to a peer or used as a backup, the history.
 //!
 //! ```text
 //! file    = "QRTSNAP1" | format: u32 LE | frame(section)…        (frames: see codec)
 //! section = Head | State… | History… | End
 //! ```
 //!
-//! A file is written under another name, synced and then renamed, so one that has its name is
-//! whole or was damaged later; every frame has its checksum, and the last tells how many there
-//! were. At least the last two are kept, and the log behind the oldest: if a newer one is damaged,
-//! an older one and the log make the same state.
+//! A file is written under a temporary name, fsynced and renamed. A file with its final name is
+//! therefore complete unless it was damaged later. Every frame has a checksum, and the last frame
+//! has the section count. At least two snapshots are kept, with the log from the oldest one, so an
+//! older snapshot and the log can replace a damaged one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -36,32 +36,32 @@ pub(crate) use reader::SnapshotReader;
 
 const MAGIC: [u8; 8] = *b"QRTSNAP1";
 
-/// Bytes in one section: small against memory, large against the cost of a frame.
+/// The size of a section: small enough for memory, large enough to amortize the frame overhead.
 const SECTION_BYTES: usize = 256 * 1024;
 
-/// Files kept: the newest, and one in case it is damaged.
+/// The fewest files to keep: the newest, and a fallback in case it is damaged.
 const FILES_KEPT: usize = 2;
 
-/// Files kept at the most, where it takes more than that to look back as far as wanted.
+/// The most files to keep, when more are needed to reach back far enough.
 const FILES_MAX: usize = 9;
 
 const SUFFIX: &str = "snapshot";
 const PARTIAL: &str = "partial";
 
-/// A piece of a snapshot, on disk and on the wire.
+/// One part of a snapshot, on disk and on the wire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Section {
-    /// First: what the snapshot covers.
+    /// The first section: the snapshot's metadata.
     Head(Head),
-    /// A piece of the encoded state.
+    /// A chunk of the encoded state.
     State(Bytes),
-    /// A piece of the encoded records of the history.
+    /// A chunk of the encoded history records.
     History(Bytes),
-    /// Last: how many sections came before.
+    /// The last section: the number of sections before it.
     End(u64),
 }
 
-/// What a snapshot covers, in a form of our own: the library's may change.
+/// The metadata of a snapshot. It avoids openraft's types, whose encoding may change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     applied: Option<Place>,
@@ -74,17 +74,17 @@ pub(crate) struct Head {
     format: Since<2, FormatVersion>,
 }
 
-/// What a snapshot holds of the history.
+/// How much of the history a snapshot includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Carried {
     Nothing,
     Whole,
-    /// What a node has left that has lost runs.
+    /// A partial history, from a node that has lost runs.
     Remains,
 }
 
 impl Carried {
-    /// What a history has to give.
+    /// The coverage that `history` can provide.
     fn of(history: &History) -> io::Result<Self> {
         let has_gaps = history.is_missing_runs().map_err(io::Error::other)?;
         Ok(if has_gaps { Self::Remains } else { Self::Whole })
@@ -144,7 +144,7 @@ impl From<Place> for LogId {
     }
 }
 
-/// Whether a file of this name is a snapshot, and all of it.
+/// Whether the file name is that of a finished snapshot.
 pub(crate) fn is_whole(name: &OsStr) -> bool {
     Path::new(name).extension().is_some_and(|suffix| suffix == SUFFIX)
 }
@@ -155,7 +155,7 @@ pub(crate) struct SnapshotStore {
     disk: Arc<dyn Disk>,
 }
 
-/// A whole snapshot in a file.
+/// A finished snapshot file.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotFile {
     name: String,
@@ -164,7 +164,7 @@ pub(crate) struct SnapshotFile {
 }
 
 impl SnapshotStore {
-    /// Opens the directory, and clears away what was not finished.
+    /// Opens the directory and deletes unfinished snapshots.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         Self::open_on(Arc::new(Directory::open(dir)?))
     }
@@ -175,7 +175,7 @@ impl SnapshotStore {
                 disk.delete(&name)?;
             }
         }
-        // A name that could not be made durable before looks as if it were.
+        // An earlier rename can be visible without being durable.
         disk.sync_directory()?;
         Ok(Self { disk })
     }
@@ -188,8 +188,7 @@ impl SnapshotStore {
         incoming.end()
     }
 
-    /// Begins to write a snapshot, here or as it comes from another node. `name` tells apart
-    /// those that are being written at the same time.
+    /// Starts writing a local or received snapshot. `name` distinguishes concurrent writers.
     pub(crate) fn begin(&self, name: &str) -> io::Result<Incoming> {
         let name = format!("{name}.{PARTIAL}");
         match self.disk.delete(&name) {
@@ -203,7 +202,7 @@ impl SnapshotStore {
         Ok(Incoming { disk, name, file, writer, head: None, sections: 0, ended: false })
     }
 
-    /// Every snapshot, newest first, by its index.
+    /// All snapshots with their indexes, newest first.
     pub(crate) fn list(&self) -> io::Result<Vec<(LogIndex, SnapshotFile)>> {
         let mut found = Vec::new();
         for name in self.disk.list()? {
@@ -216,8 +215,8 @@ impl SnapshotStore {
         Ok(found)
     }
 
-    /// Removes all that are not needed to look back over so many entries. Answers the index of the
-    /// oldest that is left, once it is as old as that: the log before it is not needed either.
+    /// Deletes the snapshots that are not needed to reach back `look_back` entries. Returns the
+    /// index of the oldest remaining one if the log can be purged up to it.
     pub(crate) fn retain(&self, look_back: u64) -> io::Result<Option<LogIndex>> {
         let mut files = self.list()?;
         let newest = files.first().map_or(0, |(index, _)| index.0);
@@ -231,14 +230,14 @@ impl SnapshotStore {
         Ok(oldest.filter(|&index| is_far(index) || files.len() == FILES_MAX))
     }
 
-    /// Removes those that are older than `kept`. A newer one may be on its way in.
+    /// Deletes the snapshots older than `kept`. Newer ones stay, as one may await installation.
     pub(crate) fn retain_from(&self, kept: &SnapshotFile) -> io::Result<()> {
         let older = self.list()?.into_iter().skip_while(|(_, file)| file.name != kept.name).skip(1);
         older.map(|(_, file)| file.name).try_for_each(|name| self.disk.delete(&name))
     }
 }
 
-/// A snapshot that is being written. Removed unless it is finished.
+/// A snapshot that is being written. Dropping it before it is finished deletes the file.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     disk: Arc<dyn Disk>,
@@ -273,7 +272,7 @@ impl Incoming {
         self.writer.write_all(&frame)
     }
 
-    /// How many bytes it has so far.
+    /// The number of bytes written so far.
     pub(crate) fn bytes(&self) -> u64 {
         self.writer.get_ref().offset + self.writer.buffer().len() as u64
     }
@@ -290,7 +289,7 @@ impl Incoming {
         Ok(file)
     }
 
-    /// Makes it durable under its name.
+    /// Makes the snapshot durable under its final name.
     pub(crate) fn finish(mut self) -> io::Result<(SnapshotMeta, SnapshotFile)> {
         let head = self.head.take().filter(|_| self.ended);
         let head = head.ok_or_else(|| broken("the snapshot is truncated"))?;
@@ -309,24 +308,24 @@ impl Incoming {
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        // Finished ones have been renamed; of others, the next start removes what this cannot.
+        // A finished file was renamed. If the delete fails, the next start cleans up.
         let _ = self.disk.delete(&self.name);
     }
 }
 
 impl SnapshotFile {
-    /// How many bytes it has.
+    /// The size of the file in bytes.
     pub(crate) fn bytes(&self) -> io::Result<u64> {
         self.file.length()
     }
 
-    /// Where it lies, for messages.
+    /// The path, for messages.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// A file, read or written from its beginning to its end.
+/// Sequential reads or writes on a file.
 #[derive(Debug)]
 struct Sequence {
     file: Arc<dyn DiskFile>,
@@ -356,7 +355,7 @@ impl Write for Sequence {
     }
 }
 
-/// Cuts bytes into sections.
+/// Splits a byte stream into sections.
 struct Pieces<F> {
     wrap: fn(Bytes) -> Section,
     give: F,
@@ -389,8 +388,8 @@ impl<F: FnMut(Section) -> io::Result<()>> Write for Pieces<F> {
     }
 }
 
-/// Gives every section of a snapshot for another node: the state from the file, the history
-/// as it is now, which is at least as far. Blocks.
+/// Emits the sections of a snapshot for a peer: the state from the file, and the current history,
+/// which is at least as recent. Blocks.
 pub(crate) fn sections_for_peer(
     snapshot: &SnapshotFile,
     history: &History,
@@ -413,7 +412,8 @@ pub(crate) fn sections_for_peer(
     give(Section::End(given))
 }
 
-/// Gives the sections of what is wanted of the history, which is as much as was `promised`. Blocks.
+/// Emits the wanted history records as sections. Fails if the history is no longer as complete as
+/// `promised`. Blocks.
 fn give_history(
     history: &History,
     promised: Carried,

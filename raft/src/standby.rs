@@ -1,18 +1,18 @@
-//! What a node does while its disk is full: it steps aside, and comes back by itself.
+//! Disk-full mode: a node without space steps aside, and recovers by itself when space returns.
 //!
-//! openraft takes a failed write for the end of the node, and rightly so. So no write may fail
-//! for want of room, and what needs room is held back before it gets that far:
+//! openraft rightly treats a failed write as fatal. So no write may fail for lack of space, and
+//! work that needs space is held back before it reaches the disk:
 //!
-//! - A leader refuses proposals, and hands over to a voter that says it has room. If none has,
-//!   it goes on leading: reads are worth something.
-//! - A follower refuses entries and snapshots, which the leader sends again after a pause, and
-//!   does not stand for election. It heeds heartbeats, and votes.
-//! - What is under way already fits into what [`Room::Full`] leaves, and into the reserve. If
-//!   something else takes even that, the writer of the log waits until there is room again
-//!   ([`Storage::with_room`](crate::storage::Storage::with_room)), and the node with it. Apply
-//!   waits as well: sled cannot.
+//! - A leader rejects proposals, and transfers leadership to a voter that has space. If there is
+//!   none, it stays leader so that reads still work.
+//! - A follower rejects entries and snapshots, which the leader resends after a backoff, and does
+//!   not stand for election. It still handles heartbeats and votes.
+//! - Writes in progress fit into the margin that [`Room::Full`] leaves, plus the ballast file. If
+//!   another process takes that too, the log writer, and so the node, waits for space
+//!   ([`Storage::with_room`](crate::storage::Storage::with_room)). Apply also waits, because sled
+//!   cannot.
 //!
-//! Before that, while there is [`Room::Low`], a leader refuses only what begins work.
+//! Before that, at [`Room::Low`], a leader rejects only requests that start work.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -27,17 +27,17 @@ use crate::node::Inner;
 use crate::snapshot::Incoming;
 use crate::storage::{LOOK_EVERY, Room, StorageState};
 
-/// How long another voter may take to say whether it has room.
+/// Timeout for asking a voter whether it has space.
 const ASK_DEADLINE: Duration = Duration::from_millis(500);
 
-/// How long a handing over may take.
+/// Timeout for the leadership transfer.
 const HAND_OVER_DEADLINE: Duration = Duration::from_secs(2);
 
-/// How long whoever reads waits for a node without room to catch up: what it lacks will not
-/// come, but what it has may just be on its way to be applied.
+/// How long a read waits for a full node to catch up. Missing entries will not arrive, but those
+/// that the node has may be about to be applied.
 const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
-/// Looks after the room on the node's disk, as long as the node is there.
+/// Monitors free disk space until the node is dropped.
 pub(crate) async fn watch_room(node: Weak<Inner>) {
     let mut seen = StorageState::Ok;
     loop {
@@ -65,7 +65,7 @@ impl Inner {
         ProposeError::DiskFull { node: self.id }
     }
 
-    /// Whether the disk of this node, if it leads, has room for some requests.
+    /// Rejects `requests` if this node lacks the disk space to propose them.
     pub(crate) fn admit(&self, requests: &[Request]) -> Result<(), ProposeError> {
         let is_admitted = match self.storage.room() {
             Room::Ample => true,
@@ -75,7 +75,7 @@ impl Inner {
         if is_admitted {
             return Ok(());
         }
-        // Not yet, or not much longer: it is for the leader to be to say whether it has room.
+        // This node is not the leader, or is stepping down. The next leader may have space.
         let leads = self.leadership.borrow().leads;
         if !leads || self.is_handing_over.load(Ordering::Acquire) {
             return Err(ProposeError::NoLeader { leader: None });
@@ -83,22 +83,22 @@ impl Inner {
         Err(self.disk_full())
     }
 
-    /// Waits until `index` is applied here, or until that is not to be expected any more.
+    /// Waits until `index` is applied on this node. Gives up early if the disk is full.
     pub(crate) async fn wait_applied(&self, index: LogIndex, until: Instant) -> bool {
         let until = if self.has_room() { until } else { until.min(Instant::now() + CATCH_UP_MAX) };
         self.replica.wait_applied(index, until).await
     }
 
-    /// Whether a snapshot that has come can be installed: the history in it is written again.
+    /// Whether there is space to install a received snapshot, which writes its history again.
     pub(crate) fn has_room_for(&self, snapshot: &Incoming) -> bool {
         let free = self.storage.status().usage.bytes_free;
         self.has_room() && 2 * snapshot.bytes() <= free
     }
 
-    /// Does not stand for election without room, and does not lead if another can.
+    /// On a full disk, disables elections and transfers leadership to a voter with space.
     async fn stand_aside_if_full(&self) {
         let others = self.voters_to_follow();
-        // The only voter has nobody to leave it to, and can be read from if it leads.
+        // A single voter must still elect itself, so that it can serve reads.
         self.raft.runtime_config().elect(self.has_room() || others.is_empty());
         if self.has_room() || !self.raft.is_leader() {
             self.is_handing_over.store(false, Ordering::Release);
@@ -123,7 +123,7 @@ impl Inner {
     }
 }
 
-/// Whether a request adds to what there is to do, and so to what must be stored for it later.
+/// Whether a request creates work, and so further writes later.
 fn begins_work(request: &Request) -> bool {
     matches!(
         request.command,
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_that_nobody_submits_by_hand_begin_work_as_well() {
+    fn advancing_a_backfill_counts_as_starting_work() {
         let (backfill, given) = (BackfillId(1), Err(String::new()));
         let step = AdvanceBackfill { backfill, position: 0, given };
         assert!(begins_work(&Command::AdvanceBackfill(step).into()));

@@ -1,7 +1,7 @@
-//! The replica: what the log has made of the state here, and everyone who waits for it.
+//! Applies committed entries to the state, and implements openraft's state machine traits.
 //!
-//! Apply decodes an entry, changes the state, gives finished runs to the history, tells those
-//! who watch and answers whoever proposed, in this order. What fails here stops the node.
+//! Apply decodes an entry, updates the state, moves finished runs to the history, notifies
+//! subscribers and responds to the proposer, in this order. Any failure here stops the node.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -35,27 +35,27 @@ use crate::types::{
     LeaderId, LogEntry, LogId, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig,
 };
 
-/// Entries with effects that a slow receiver may be behind before it must resynchronise.
+/// How many entries a subscriber to effects can lag before it must resynchronize.
 const EFFECTS_BUFFERED: usize = 1024;
 
-/// Events that a slow receiver may be behind before it is told that it missed some.
+/// How many events a subscriber can lag before it misses some, and is notified of that.
 const EVENTS_BUFFERED: usize = 8192;
 
-/// Entries with runs that leave the live state, that a slow receiver may be behind.
+/// How many entries a subscriber to archived runs can lag.
 const RETIRED_BUFFERED: usize = 1024;
 
-/// What the leader is to carry out because of one entry.
+/// The side effects that the leader must carry out for one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effects {
-    /// The entry.
+    /// The index of the entry.
     pub index: LogIndex,
-    /// In order. Never empty.
+    /// The effects, in order. Never empty.
     pub effects: Vec<Effect>,
 }
 
 type Snapshot = SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// The state of this node and all that is told when it changes.
+/// This node's copy of the state, and the channels that publish its changes.
 #[derive(Debug)]
 pub(crate) struct Replica {
     live: RwLock<Live>,
@@ -69,15 +69,15 @@ pub(crate) struct Replica {
     pub(crate) applied: watch::Sender<LogIndex>,
     /// The leader that wrote the last entry applied.
     pub(crate) applied_leader: watch::Sender<Option<LeaderId>>,
-    /// Bytes of entries applied since a snapshot was begun.
+    /// Bytes of entries applied since the last snapshot started.
     bytes_since_snapshot: AtomicU64,
     pub(crate) effects: broadcast::Sender<Arc<Effects>>,
     pub(crate) events: broadcast::Sender<(LogIndex, Event)>,
     pub(crate) retired: broadcast::Sender<Arc<Vec<Retired>>>,
-    /// To compare with those of others.
+    /// State digests for divergence detection.
     pub(crate) digests: Arc<Digests>,
-    /// What is wrong with the current snapshot. The node takes a new one to start from, as there may
-    /// be no other, and then stops.
+    /// Set when the current snapshot is found to be damaged. The node then writes a new one,
+    /// because there may be no other to restart from, and stops.
     pub(crate) damage: OnceLock<String>,
     /// The cluster version of the state, readable without its lock.
     cluster_version: AtomicU8,
@@ -94,7 +94,7 @@ struct Live {
 }
 
 impl Replica {
-    /// Loads the newest snapshot that can be read; it must reach `purged`, where the log begins.
+    /// Loads the newest readable snapshot, which must reach `purged`, the start of the log.
     /// Blocks.
     pub(crate) fn open(
         dir: &Path,
@@ -182,62 +182,62 @@ impl Replica {
         Ok(())
     }
 
-    /// Shows the state. Holds up apply.
+    /// Runs a closure on the state under the read lock, which blocks apply.
     pub(crate) fn with_state<T>(&self, look: impl FnOnce(&State) -> T) -> T {
         look(&self.read().state)
     }
 
-    /// A copy of the state, and what it covers.
+    /// A copy of the state, with its snapshot metadata.
     pub(crate) fn copy(&self) -> (SnapshotMeta, State) {
         let live = self.read().clone();
         (live.meta(), live.state)
     }
 
-    /// The entry that the state is as of.
+    /// The last applied entry.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.read().last
     }
 
-    /// Where a node listens, if it is a member.
+    /// The address of a node, if it is a member.
     pub(crate) fn address_of(&self, node: u64) -> Option<String> {
         let live = self.read();
         live.membership.membership().get_node(&node).map(|node| node.address.clone())
     }
 
-    /// The committed entry that made the members who they are, if a node is none of them: it was
-    /// removed, or is newer than what is applied here.
+    /// The index of the applied membership, if `node` is not in it. The node was then removed, or
+    /// was added by an entry that is not applied here yet.
     pub(crate) fn absent_as_of(&self, node: u64) -> Option<u64> {
         let live = self.read();
         let entry = live.membership.log_id().as_ref()?.index;
         live.membership.membership().get_node(&node).is_none().then_some(entry)
     }
 
-    /// Whether a node was a member before a committed entry. If it is none after that, it was
-    /// removed: ids do not come back.
+    /// Whether `node` was a member before the committed index `entry`. If it is not a member at
+    /// `entry`, it was removed, because ids are never reused.
     pub(crate) fn was_member_before(&self, node: u64, entry: u64) -> bool {
         let live = self.read();
         let is_member = live.membership.membership().get_node(&node).is_some();
         is_member && live.membership.log_id().as_ref().is_some_and(|known| known.index < entry)
     }
 
-    /// Waits until `index` is applied here; false if that takes longer than `until`.
+    /// Waits until `index` is applied on this node. Returns `false` if `until` passes first.
     pub(crate) async fn wait_applied(&self, index: LogIndex, until: Instant) -> bool {
         let mut applied = self.applied.subscribe();
         let reached = applied.wait_for(|&applied| applied >= index);
         matches!(tokio::time::timeout_at(until, reached).await, Ok(Ok(_)))
     }
 
-    /// What a leader stamps on an entry now.
+    /// The timestamp for a new entry.
     pub(crate) fn log_time(&self) -> UnixMs {
         self.clock.now(self.with_state(State::now))
     }
 
-    /// Bytes of entries applied since a snapshot was begun.
+    /// Bytes of entries applied since the last snapshot started.
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         self.bytes_since_snapshot.load(Ordering::Relaxed)
     }
 
-    /// The ids of all runs that are live.
+    /// The ids of all runs in the live state.
     pub(crate) fn live_runs(&self) -> std::collections::BTreeSet<RunId> {
         self.with_state(|state| state.runs().keys().copied().collect())
     }
@@ -268,7 +268,7 @@ impl Replica {
             self.digests.make(index, || self.with_state(State::clone));
         }
         if !retired.is_empty() && self.retired.receiver_count() > 0 {
-            // Without a receiver there is nobody to tell.
+            // Sending fails only if there is no subscriber.
             let _ = self.retired.send(Arc::new(retired));
         }
         self.publish(entry.log_id, effects, events);
@@ -291,7 +291,7 @@ impl Replica {
         let entry = Entry { proposed_at, ..entry };
         let mut live = self.write();
         live.advance(id);
-        // An invariant that does not hold stops the node in an orderly way.
+        // Catch a violated invariant, so that the node stops in an orderly way.
         let apply = AssertUnwindSafe(|| live.state.apply(index, entry));
         let applied = std::panic::catch_unwind(apply);
         let applied = applied.map_err(|_| {
@@ -309,7 +309,7 @@ impl Replica {
     fn publish(&self, id: LogId, effects: Vec<Effect>, events: Vec<Event>) {
         let index = LogIndex(id.index);
         if !effects.is_empty() && self.effects.receiver_count() > 0 {
-            // Without a receiver there is nobody to tell.
+            // Sending fails only if there is no subscriber.
             let _ = self.effects.send(Arc::new(Effects { index, effects }));
         }
         if self.events.receiver_count() > 0 {
@@ -326,7 +326,7 @@ impl Replica {
         self.applied_leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
     }
 
-    /// Replaces everything by a snapshot. Blocks.
+    /// Replaces the state and the history with a snapshot. Blocks.
     fn install(&self, meta: &SnapshotMeta, file: &SnapshotFile) -> io::Result<()> {
         let mut reader = SnapshotReader::open(file)?;
         let state = reader.state()?;
@@ -373,7 +373,7 @@ impl Live {
     }
 }
 
-/// The newest snapshot that can be read; nothing if there is none.
+/// Loads the newest readable snapshot, if any.
 fn load_newest(snapshots: &SnapshotStore) -> io::Result<Option<(Live, SnapshotFile)>> {
     for (_, file) in snapshots.list()? {
         match load(&file) {
@@ -397,8 +397,8 @@ fn load(file: &SnapshotFile) -> io::Result<Live> {
     Ok(Live { state, last: meta.last_log_id, membership: meta.last_membership })
 }
 
-/// Opens the history, which must reach the snapshot that the state comes from; where it does
-/// not but the snapshot holds one, takes that.
+/// Opens the history, which must reach the index of the loaded snapshot. If it does not, and the
+/// snapshot includes a history, imports that one.
 fn open_history(
     dir: &Path,
     live: &Live,
@@ -433,15 +433,15 @@ fn take_history(history: &History, live: &Live, reader: &mut SnapshotReader) -> 
     taken.map_err(io::Error::other)
 }
 
-/// The replica as openraft drives it.
+/// Adapts [`Replica`] to openraft.
 #[derive(Clone, Debug)]
 pub(crate) struct StateMachine(pub(crate) Arc<Replica>);
 
-/// A copy of the state, to be written as a snapshot while apply goes on.
+/// A copy of the state, to be written as a snapshot while apply continues.
 #[derive(Debug)]
 pub(crate) struct SnapshotBuilder {
     replica: Arc<Replica>,
-    /// Taken when it is built.
+    /// Moved out when the snapshot is built.
     live: Live,
 }
 
@@ -502,7 +502,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let (replica, live) = (Arc::clone(&self.replica), std::mem::take(&mut self.live));
         blocking(move || {
             let meta = live.meta();
-            // First: a snapshot lets the log be purged, from which history is repaired.
+            // Flush the history first: the snapshot allows purging the log that could repair it.
             let storage = &replica.storage;
             let durable = replica.history.checkpoint(live.index()).map_err(io::Error::other);
             storage.judge("flushing the history", durable)?;

@@ -1,4 +1,4 @@
-//! The node and its cluster, as this node sees them.
+//! Builds the status report of a node from openraft's metrics.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -17,11 +17,11 @@ use crate::storage::StorageStatus;
 /// The node and its cluster, as this node sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// This node.
+    /// The id of this node.
     pub node: u64,
-    /// Its cluster.
+    /// The id of its cluster.
     pub cluster: ClusterId,
-    /// Its term.
+    /// Its current term.
     pub term: u64,
     /// The leader, if this node knows one.
     pub leader: Option<u64>,
@@ -37,18 +37,18 @@ pub struct Status {
     pub snapshot_index: u64,
     /// The last entry that is purged from its log.
     pub purged_index: u64,
-    /// How long ago it heard the leader, or as leader its quorum.
+    /// The time since it last heard from the leader or, as leader, from a quorum.
     pub last_contact: Option<Duration>,
-    /// Whether a quorum answers, as far as it can tell.
+    /// Whether the cluster has a quorum, as far as this node can tell.
     pub quorate: bool,
     /// Every node of the cluster, by id.
     pub members: Vec<Member>,
-    /// Whether a change of the membership is under way: then both the voters before and those
-    /// after must have their quorum.
+    /// Whether a membership change is in progress. Commits then need a quorum of both the old and
+    /// the new voters.
     pub members_changing: bool,
-    /// What became of the proposals made through this node as leader.
+    /// Counters of the proposals made through this node as leader.
     pub proposals: ProposalCounts,
-    /// How the disk of this node is doing.
+    /// The health of this node's disk.
     pub storage: StorageStatus,
     /// Whether the other voters have the same state.
     pub agreement: Agreement,
@@ -57,30 +57,29 @@ pub struct Status {
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Never used again once it is removed.
+    /// The node id, which is never reused.
     pub id: u64,
-    /// Where it listens.
+    /// The address at which peers reach the node.
     pub address: String,
-    /// Whether it has a vote, for certain: in a committed membership, and not only in one of
-    /// the two that count while it changes.
+    /// Whether the node is a voter in the committed membership and, during a change, in both the
+    /// old and the new configuration.
     pub voter: bool,
-    /// Whether it is to get a vote once it has caught up, or has one by that.
+    /// Whether the node is marked for promotion to voter, or was already promoted.
     pub wants_vote: bool,
-    /// The last entry that it is known to have; known to the leader only.
+    /// The last index replicated to the node. Known only to the leader.
     pub matched_index: Option<u64>,
-    /// How long ago it answered; known to the leader only, and nothing if it never did to that.
+    /// The time since the node last responded to the current leader. Known only to that leader.
     pub last_contact: Option<Duration>,
 }
 
 impl Inner {
-    /// What this node knows.
     pub(crate) fn status(&self) -> Status {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let index = |id: &Option<crate::types::LogId>| id.as_ref().map_or(0, |id| id.index);
         let leads = self.leadership.borrow().leads;
-        // While the membership changes, a vote counts only where both the old and the new
-        // voters have it. Who waits for all to vote must not be told so too early: as long as
-        // the old voters are needed, fewer can be spared than it seems.
+        // During a change, a node counts as a voter only if it is in both configurations. A caller
+        // that waits for promotions must not see them early: while the old voters are still
+        // needed, the cluster tolerates fewer failures than the new configuration suggests.
         let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
         let configs = memberships.map(|stored| stored.membership().get_joint_config());
         let votes = |id: &u64| configs.iter().all(|all| all.iter().all(|one| one.contains(id)));
@@ -103,7 +102,7 @@ impl Inner {
                 voter: votes(&id),
                 wants_vote: node.wants_vote,
                 matched_index: matched.and_then(|matched| matched.as_ref().map(|id| id.index)),
-                // What is noted of a leader itself is from the beginning of its term.
+                // openraft's value for the leader itself dates from the start of its term.
                 last_contact: match is_leading {
                     true => Some(Duration::ZERO),
                     false => heard.map(|heard| heard.elapsed()),
@@ -135,11 +134,11 @@ impl Inner {
     }
 }
 
-/// When the leader was last heard.
+/// When this node last heard from the leader.
 #[derive(Debug)]
 pub(crate) struct Contact {
     start: Instant,
-    /// Milliseconds after the start, plus one; 0 for never.
+    /// Milliseconds since `start`, plus one. 0 means never.
     last: std::sync::atomic::AtomicU64,
 }
 
@@ -148,7 +147,7 @@ impl Contact {
         Self { start: Instant::now(), last: std::sync::atomic::AtomicU64::new(0) }
     }
 
-    /// Notes that the leader is heard now.
+    /// Records a message from the leader.
     pub(crate) fn note(&self) {
         let now = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
         self.last.store(now + 1, std::sync::atomic::Ordering::Relaxed);

@@ -1,10 +1,10 @@
-//! New clusters that go on from where another stood: from a backup, or from what is left of one
-//! that has lost its quorum for good.
+//! Creates a new cluster from an old one: restore from a backup, or forced recovery from one
+//! surviving node after a permanent loss of quorum.
 //!
-//! The new cluster has an id of its own. Nodes of the old one that come back are refused by it,
-//! and refuse it: with one id, each could have a quorum. And its entries are numbered far behind
-//! those of the old, since fencing tokens and the ids of nodes and workers are numbers of
-//! entries, and what the old cluster did that this one knows nothing of, others may remember.
+//! The new cluster has a new id, so it and any returning old nodes reject each other. With the same
+//! id, both could form a quorum. Its log indexes start far above those of the old cluster. Fencing
+//! tokens, node ids and worker ids are log indexes, and external systems may remember values that
+//! the old cluster issued after the restored state.
 
 use std::fs;
 use std::io;
@@ -28,38 +28,38 @@ use crate::types::{LeaderId, LogId, MemberNode, Membership, SnapshotMeta, Stored
 use crate::wal::WalOptions;
 use crate::wal::disk::{create_directory, sync_directory};
 
-/// What a cluster can commit in a second, at the very most: each entry waits for a disk.
+/// An upper bound on a cluster's commit rate, given that each entry waits for an fsync.
 const ENTRIES_PER_SECOND_MAX: u64 = 10_000;
 
-/// The entries of a new cluster begin at a multiple of this, one free multiple further on.
+/// A new cluster starts at a multiple of this index, after skipping one whole unused interval.
 const ENTRIES_APART: u64 = 1_000_000;
 
-/// Where a node is put together before it is moved to its place.
+/// The folder in which a node is staged before it is moved into place.
 const SITE: &str = "founding";
 
-/// What makes a node, in the order in which it is moved: without an identity, nothing starts.
+/// The parts of a node, in the order they are moved. It cannot start until its identity is there.
 const PARTS: [&str; 3] = ["wal", "snapshots", "identity"];
 
-/// How a cluster begins that goes on from another.
+/// The cluster that a restore or recovery created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Successor {
-    /// Its id.
+    /// The id of the new cluster.
     pub cluster: ClusterId,
-    /// The last entry of the old cluster that it knows of.
+    /// The last entry of the old cluster that it includes.
     pub knows: LogIndex,
-    /// Its own entries come after this one.
+    /// The index after which its own entries start.
     pub begins: LogIndex,
 }
 
-/// What a node that is stopped has of its cluster.
+/// A summary of a stopped node's log, for choosing the node to recover from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Remains {
-    /// The node.
+    /// The id of the node.
     pub node: u64,
-    /// Its cluster.
+    /// The id of its cluster.
     pub cluster: ClusterId,
-    /// The term of its last entry. Of several nodes, the one with the greatest term knows most;
-    /// of those, the one with the last entry.
+    /// The term of its last entry. The node with the highest term, and then the highest last
+    /// index, has the most complete log.
     pub term: u64,
     /// Its last entry.
     pub last: LogIndex,
@@ -67,12 +67,12 @@ pub struct Remains {
     pub committed: LogIndex,
 }
 
-/// Makes `dir` the only node of a new cluster with what is in a backup. With `paused_by`, all its
-/// workflows are paused, in that name.
+/// Restores a backup into `dir`, as the only node of a new cluster. With `paused_by`, all workflows
+/// are paused in that name.
 ///
 /// # Errors
 ///
-/// If a node lives there already, the backup is not whole, or the disk fails.
+/// Fails if `dir` already holds a node, if the backup is incomplete, or on an I/O error.
 pub async fn restore(
     backup: &Path,
     dir: &Path,
@@ -104,31 +104,31 @@ pub async fn restore(
     Ok(estate.successor(cluster))
 }
 
-/// Tells what the node in `dir`, which must be stopped, has of its cluster.
+/// Summarizes the log of the stopped node in `dir`.
 ///
 /// # Errors
 ///
-/// If no node lives there, it runs, or its files are refused as they would be at a start.
+/// Fails if `dir` has no node, if the node is running, or if its files fail the startup checks.
 pub async fn remains(dir: &Path) -> Result<Remains, OpenError> {
     let dir = dir.to_owned();
     blocking(move || open_log(&dir).map(|(identity, log)| Remains::of(&identity, &log))).await
 }
 
-/// Makes the node in `dir`, which must be stopped, the only node of a new cluster, with all that
-/// it has: also with entries of which it does not know whether they were committed, since the
-/// others, which could tell, may have told somebody that they were. What it was before is set
-/// aside, in the folder that is answered.
+/// Makes the stopped node in `dir` the only node of a new cluster.
+///
+/// The whole log is applied, including entries not known to be committed, because another node may
+/// have acknowledged them to a client. The old files move to the folder that is returned.
 ///
 /// # Errors
 ///
-/// If no node lives there, it runs, its files are refused as they would be at a start, or the
-/// disk fails.
+/// Fails if `dir` has no node, if the node is running, if its files fail the startup checks, or on
+/// an I/O error.
 pub async fn recover(dir: &Path) -> Result<(Successor, PathBuf), OpenError> {
     let folder = dir.to_owned();
     let (identity, mut log) = blocking(move || open_log(&folder)).await?;
     let purged = log.get_log_state().await?.last_purged_log_id;
     let (folder, storage) = (dir.to_owned(), identity.storage().clone());
-    // Nobody is there to compare states with.
+    // There are no peers to compare digests with.
     let digests = Digests::new(u64::MAX, 0);
     let replica = blocking(move || Replica::open(&folder, storage, purged, digests)).await?;
     replay(&mut log, &replica).await?;
@@ -139,8 +139,8 @@ pub async fn recover(dir: &Path) -> Result<(Successor, PathBuf), OpenError> {
     let estate = Estate::new(&meta, &mut state, Vec::new(), address);
     let (meta, begins) = (estate.meta(), LogIndex(estate.last.index));
     let cluster = estate.found(dir, move |store| store.write(&meta, &state).map(drop)).await?;
-    // Only now, when nothing can want for room any more: the old node, should it have to go on,
-    // would take its history for whole that far.
+    // Checkpoint only now, when no step can run out of space. If the old node had to resume after
+    // a failure, it would wrongly trust its history up to the new index.
     blocking(move || {
         let durable = replica.history.checkpoint(begins);
         replica.history.close();
@@ -150,7 +150,7 @@ pub async fn recover(dir: &Path) -> Result<(Successor, PathBuf), OpenError> {
     .await?;
     let aside = set_aside(dir)?;
     move_in(dir)?;
-    // Held until here: the node cannot start meanwhile.
+    // The lock is held until here, so that the node cannot start during the move.
     drop(identity);
     Ok((estate.successor(cluster), aside))
 }
@@ -176,7 +176,7 @@ impl Remains {
     }
 }
 
-/// Applies what the log has behind the state.
+/// Applies the log entries that the state does not have yet.
 async fn replay(log: &mut LogStore, replica: &Replica) -> io::Result<()> {
     loop {
         let next = replica.last().map_or(0, |last| last.index + 1);
@@ -198,17 +198,17 @@ fn pauses(state: &State, by: &str) -> Vec<Request> {
     state.workflows().keys().cloned().map(pause).collect()
 }
 
-/// What a new cluster begins with.
+/// The log position and membership that a new cluster starts with.
 #[derive(Clone, Debug)]
 struct Estate {
     knows: LogIndex,
-    /// The entry that the state is as of, in a place behind all that the old cluster had.
+    /// The log id of the initial state, above any index that the old cluster can have used.
     last: LogId,
     address: String,
 }
 
 impl Estate {
-    /// Takes over a state, once `requests` are applied to it.
+    /// Advances `state` to the new starting index by applying `requests` there.
     fn new(
         meta: &SnapshotMeta,
         state: &mut State,
@@ -227,14 +227,14 @@ impl Estate {
         let founder = MemberNode { address: self.address.clone(), wants_vote: true };
         let voters = vec![[FOUNDER].into()];
         let nodes = std::collections::BTreeMap::from([(FOUNDER, founder)]);
-        let membership = Membership::new(voters, nodes).expect("its voter is one of its nodes");
+        let membership = Membership::new(voters, nodes).expect("the only voter is a member");
         SnapshotMeta {
             last_log_id: Some(self.last),
             last_membership: StoredMembership::new(Some(self.last), membership),
         }
     }
 
-    /// Puts a node together in a folder of its own within `dir`.
+    /// Builds a node in the staging folder inside `dir`.
     async fn found(
         &self,
         dir: &Path,
@@ -243,7 +243,7 @@ impl Estate {
         let site = dir.join(SITE);
         let begun = blocking(move || {
             if site.exists() {
-                // An earlier try did not come to its end.
+                // Left over from an interrupted attempt.
                 fs::remove_dir_all(&site)?;
             }
             let cluster = ClusterId::random()?;
@@ -255,13 +255,13 @@ impl Estate {
             Ok((identity, log.map_err(|error| refused(&error))?))
         });
         let (identity, mut log) = begun.await?;
-        // As if it had stood for election since: the next is in a later term than any entry.
+        // Act as if the node had stood for election, so that its next term is above every entry's.
         let LeaderId { term, node_id } = self.last.leader_id;
         let vote = Vote { leader_id: LeaderId { term: term + 1, node_id }, committed: false };
         log.save_vote(&vote).await?;
         log.purge(self.last).await?;
         let cluster = identity.cluster();
-        // Its last clone waits for the disk.
+        // Dropping the last clone of the log waits for the disk.
         blocking(move || {
             drop((log, identity));
             Ok(cluster)
@@ -274,19 +274,19 @@ impl Estate {
     }
 }
 
-/// A number that no entry of the old cluster had, though it may have gone on since `at`.
+/// An index that the old cluster cannot have reached, even if it kept running after `at`.
 fn first_free(last: u64, at: UnixMs, now: UnixMs) -> u64 {
-    // A state without an entry knows no time.
+    // A state without entries has no timestamp.
     let since = if at == UnixMs(0) { 0 } else { now.since(at).0 / 1_000 };
     let last = last.saturating_add(since.saturating_mul(ENTRIES_PER_SECOND_MAX));
     (last / ENTRIES_APART).saturating_add(2).saturating_mul(ENTRIES_APART)
 }
 
-/// Moves what made a node of the folder into one beside it.
+/// Moves the node's files into a new subfolder of `dir`.
 fn set_aside(dir: &Path) -> io::Result<PathBuf> {
     let aside = dir.join(format!("before-recovery-{}", machine::wall_clock().as_millis()));
     create_directory(&aside)?;
-    // The identity first: what is left of the node then cannot start.
+    // Move the identity first, so that a partly moved node cannot start.
     let parts = PARTS.iter().rev().chain(&["peers"]);
     for part in parts.filter(|part| dir.join(part).exists()) {
         fs::rename(dir.join(part), aside.join(part))?;
@@ -296,7 +296,7 @@ fn set_aside(dir: &Path) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// Moves the node that was put together to its place.
+/// Moves the staged node into place.
 fn move_in(dir: &Path) -> io::Result<()> {
     let site = dir.join(SITE);
     for part in PARTS {
@@ -311,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_go_on_behind_all_that_may_have_been_given() {
+    fn new_indexes_start_above_any_that_the_old_cluster_can_have_used() {
         let at = UnixMs(1_000_000);
         assert_eq!(first_free(5, at, at), 2_000_000);
         assert_eq!(first_free(999_999, at, UnixMs(0)), 2_000_000, "a clock that is behind");

@@ -1,4 +1,4 @@
-//! What openraft is told about Quorate: the only file that names its generics.
+//! openraft's type configuration, and aliases for its generic types.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
-    /// The types that openraft is built over.
+    /// The types that openraft is instantiated with.
     pub TypeConfig:
         D = LogEntry,
         R = Vec<quorate_model::Answer>,
@@ -21,27 +21,27 @@ pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 /// The leader that a committed vote or an entry names.
 pub type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
-/// One entry as openraft hands it about.
+/// A log entry as openraft passes it around.
 pub type RaftEntry = openraft::alias::EntryOf<TypeConfig>;
 /// What an entry carries: nothing, requests, or a new membership.
 pub type Payload = openraft::EntryPayload<LogEntry, u64, MemberNode>;
 /// The voters and learners of the cluster.
 pub type Membership = openraft::Membership<u64, MemberNode>;
-/// A membership and the entry that made it so.
+/// A membership and the id of the entry that set it.
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
-/// What a snapshot covers.
+/// The last log id and the membership of a snapshot.
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-/// To be told when entries are durable.
+/// The callback to invoke when entries are durable.
 pub type Flushed = openraft::storage::IOFlushed<TypeConfig>;
 /// A handle to the running Raft node; `SM` is the state machine.
 pub type Raft<SM> = openraft::Raft<TypeConfig, SM>;
 
 /// A [`quorate_model::Entry`], encoded.
 ///
-/// The proposer encodes an entry once (`codec` owns the format); from then on these same bytes
-/// go to the write-ahead log, to every follower and into each retry, and cloning them counts a
-/// reference. Apply decodes them, once per node. Were this the entry itself, each follower and
-/// the log would serialise it anew, and memory would hold it in its larger form.
+/// The proposer encodes an entry once (`codec` owns the format). The same reference-counted bytes
+/// then go to the write-ahead log, to every follower and into each retry, and apply decodes them
+/// once per node. A decoded entry would be serialized again for the log and for each follower, and
+/// would use more memory.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEntry(pub Bytes);
 
@@ -57,13 +57,13 @@ impl fmt::Display for LogEntry {
     }
 }
 
-/// What the membership says about a node besides its id.
+/// The membership's record of a node, apart from its id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberNode {
     /// Where its peers reach it: `host:port`.
     pub address: String,
-    /// Whether a learner is to become a voter once it has caught up. Here, so that the wish
-    /// outlives the leader to which it was told.
+    /// Whether to promote the learner once it has caught up. Stored in the membership so that it
+    /// survives a leader change.
     pub wants_vote: bool,
 }
 

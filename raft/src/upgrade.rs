@@ -126,7 +126,7 @@ impl Inner {
             let current = self.replica.write_format();
             return Err(ProposeError::UpgradeRequired(refusal(current, needed, &members)));
         }
-        // A node that joined during the probe has not been asked.
+        // A node that joined during the probe has not been checked.
         let is_asked = |(id, _): &(u64, String)| members.iter().any(|member| member.id == *id);
         if self.member_addresses().iter().all(is_asked) {
             Ok(needed)

@@ -1,8 +1,8 @@
-//! What the wall clock of a node shows, but for leaps.
+//! Filters jumps out of the wall clock.
 //!
-//! Runs that are an hour early cannot be taken back, nor can timeouts; and were time to stand still
-//! until a clock that was put back shows again what it did, nothing would come. So a leap is not
-//! followed before it has stayed for a while, and never as long as most voters say otherwise.
+//! Runs and timeouts that fire an hour early cannot be undone. And if time stood still after the
+//! clock was set back, no timer would fire until it caught up. So a jump is accepted only after it
+//! has persisted for a while, and never while a majority of the voters contradicts it.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -15,38 +15,38 @@ use tokio::time::Instant;
 use crate::forward::{Forwarder, Told, What};
 use crate::node::Inner;
 
-/// A clock that is put on or back by more than this was wrong before, or is now. Corrections by a
-/// time server that runs all the time are below a second.
+/// A change this large means that the clock was or is wrong. Continuous NTP corrections are below
+/// a second.
 const LEAP_MIN: DurationMs = DurationMs(60_000);
 
-/// How long a look at the clock that nobody sets is good for: it costs more than the other.
+/// How long one reading of the boot clock is reused. It costs more to read than the wall clock.
 const LOOK_EVERY: DurationMs = DurationMs(10_000);
 
-/// How long such a clock has to stay as it is until it is believed: time to put it right again.
+/// How long a clock jump must persist before it is accepted. This leaves time to fix the clock.
 pub const BELIEVED_AFTER: Duration = Duration::from_secs(300);
 
-/// Voters with which two can contradict the third.
+/// The fewest voters among which a majority can contradict one node.
 const VOTERS_MIN: usize = 3;
 
-/// Between two comparisons with the clocks of the others; and after the first, then twice as long
-/// each time until enough of them have answered.
+/// The interval between comparisons with peers, and the initial interval, which doubles until
+/// enough peers have responded.
 const COMPARE_EVERY: Duration = Duration::from_secs(60);
 const COMPARE_FIRST: Duration = Duration::from_secs(1);
 
-/// How long another node may take to say what its clock shows.
+/// Timeout for a peer's clock reading.
 const ASK_DEADLINE: Duration = Duration::from_millis(500);
 
-/// How far a clock is from what it should show.
+/// How far a wall clock has jumped from the expected time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leap {
-    /// So far ahead.
+    /// The clock is ahead by this much.
     On(DurationMs),
-    /// So far behind.
+    /// The clock is behind by this much.
     Back(DurationMs),
 }
 
 impl Leap {
-    /// What there is between what a clock should show and what it does, if that is a leap.
+    /// The difference between the expected and the shown time, if it is large enough to be a jump.
     fn between(expected: UnixMs, shown: UnixMs) -> Option<Self> {
         let (on, back) = (shown.since(expected), expected.since(shown));
         match on.max(back) {
@@ -56,7 +56,7 @@ impl Leap {
         }
     }
 
-    /// Whether a clock that is off by this and one that is off by another show about the same.
+    /// Whether two jumps have the same direction and about the same size.
     fn is_about(self, other: Self) -> bool {
         match (self, other) {
             (Self::On(one), Self::On(other)) | (Self::Back(one), Self::Back(other)) => {
@@ -67,41 +67,41 @@ impl Leap {
     }
 }
 
-/// The clock on the wall, but for leaps.
+/// A wall clock with jumps filtered out.
 #[derive(Debug)]
 pub(crate) struct Wall {
-    /// What it showed, and what the clock that nobody sets showed then.
+    /// The last trusted wall-clock time, and the boot clock at that moment.
     anchor: (UnixMs, Duration),
-    /// How it is off that, if it is.
+    /// The jump from that anchor, if there is one.
     leapt: Option<Leapt>,
 }
 
-/// A clock that is not believed.
+/// A jump that is not accepted yet.
 #[derive(Clone, Copy, Debug)]
 struct Leapt {
     since: Duration,
     by: Leap,
-    /// Most others show another time. Then it is not believed until they show the same, or there
-    /// are too few to ask.
+    /// A majority of the voters shows another time. The jump is then not accepted until they
+    /// agree, or until there are too few voters for a majority.
     is_contradicted: bool,
 }
 
-/// What a node says of its clock.
+/// A node's report of its clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reading {
-    /// What it shows, right or wrong.
+    /// The unfiltered wall-clock time.
     pub(crate) shown: UnixMs,
-    /// What the node goes by.
+    /// The filtered time, which the node uses.
     pub(crate) followed: UnixMs,
 }
 
 impl Wall {
-    /// One that is believed as it is.
+    /// Creates a filter that trusts the given time.
     pub(crate) fn new(wall: UnixMs, boottime: Duration) -> Self {
         Self { anchor: (wall, boottime), leapt: None }
     }
 
-    /// The time: that of the wall, or for a while as if it had not leapt.
+    /// Returns `wall` or, while a jump is not accepted, the time expected without the jump.
     pub(crate) fn read(&mut self, wall: UnixMs, boottime: impl FnOnce() -> Duration) -> UnixMs {
         let (base, since) = self.anchor;
         if self.leapt.is_none() && base <= wall && wall.since(base) < LOOK_EVERY {
@@ -113,7 +113,7 @@ impl Wall {
         if let Some(by) = Leap::between(expected, wall) {
             let leapt = match self.leapt {
                 Some(leapt) if leapt.by.is_about(by) => leapt,
-                // Somebody has set it once more: it has to stay as it is from here on.
+                // The clock was set again, so the waiting period restarts.
                 Some(leapt) => Leapt { since: boottime, by, ..leapt },
                 None => Leapt { since: boottime, by, is_contradicted: false },
             };
@@ -126,13 +126,13 @@ impl Wall {
         wall
     }
 
-    /// The leap that is not followed, if there is one.
+    /// The jump that is currently being ignored, if any.
     pub(crate) fn leap(&self) -> Option<Leap> {
         self.leapt.map(|leapt| leapt.by)
     }
 
-    /// Takes in what the clocks of others say, of so many `voters` with this one. Answers whether
-    /// this one turned out to be wrong, which was not known before.
+    /// Checks this clock against the readings of peers. `voters` includes this node. Returns
+    /// whether the clock was newly found to be wrong.
     pub(crate) fn compare(
         &mut self,
         wall: UnixMs,
@@ -145,7 +145,7 @@ impl Wall {
         let show = |time: UnixMs| others.iter().filter(|other| alike(time, other.shown)).count();
         let follow = others.iter().filter(|other| alike(wall, other.followed)).count();
         if are_most(follow + 1) && follow > 0 {
-            // It was put right, or never was wrong.
+            // The clock was corrected, or was never wrong.
             if self.leapt.is_some() {
                 *self = Self::new(wall, boottime);
             }
@@ -158,7 +158,7 @@ impl Wall {
             *self = Self { anchor: (most, boottime), leapt: Some(leapt) };
             return !was_known;
         }
-        // With most others, or with too few to be contradicted, time will tell.
+        // If a majority agrees, or none is possible, only the waiting period remains.
         if let Some(leapt) = &mut self.leapt
             && (are_most(show(wall) + 1) || voters < VOTERS_MIN)
         {
@@ -168,8 +168,8 @@ impl Wall {
     }
 }
 
-/// Compares the clock of a node with those of the other voters now and then: one that was wrong
-/// before the node began is not found otherwise.
+/// Periodically compares this node's clock with those of the other voters. Nothing else detects a
+/// clock that was already wrong at startup.
 pub(crate) async fn watch_clock(node: Weak<Inner>) {
     let mut wait = COMPARE_FIRST;
     loop {
@@ -182,8 +182,8 @@ pub(crate) async fn watch_clock(node: Weak<Inner>) {
 }
 
 impl Inner {
-    /// Compares the clock of this node with those of the others, for half a second at the most.
-    /// Answers whether enough of them have told theirs.
+    /// Compares this node's clock with those of the other voters, taking at most half a second.
+    /// Returns whether enough of them responded.
     pub(crate) async fn compare_clocks(&self) -> bool {
         let voters = self.voters_to_follow();
         let asked = voters.iter().map(|(_, address)| self.ask_clock(address));
@@ -207,7 +207,7 @@ mod tests {
     const MINUTE_MS: u64 = 60_000;
 
     #[test]
-    fn a_clock_that_is_an_hour_ahead_for_a_minute_makes_nothing_early() {
+    fn a_brief_forward_jump_is_ignored() {
         let mut wall = Wall::new(UnixMs(0), MINUTE);
         assert_eq!(wall.read(UnixMs(MINUTE_MS), || 2 * MINUTE), UnixMs(MINUTE_MS));
         assert_eq!(wall.leap(), None);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_put_right_is_believed_after_a_while() {
+    fn a_lasting_forward_jump_is_accepted_after_the_waiting_period() {
         let mut wall = Wall::new(UnixMs(0), MINUTE);
         let read =
             |minutes| wall.read(UnixMs((60 + u64::from(minutes)) * MINUTE_MS), || minutes * MINUTE);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_wrong_twice_has_to_stay_as_it_was_set_last() {
+    fn a_second_jump_restarts_the_waiting_period() {
         let mut wall = Wall::new(UnixMs(0), MINUTE);
         let mut read = |shown: u64, minutes: u32| {
             wall.read(UnixMs(shown * MINUTE_MS), || minutes * MINUTE).0 / MINUTE_MS
@@ -239,20 +239,20 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_put_back_for_a_while_has_nothing_wait() {
+    fn a_brief_backward_jump_does_not_stall_time() {
         let mut wall = Wall::new(UnixMs(60 * MINUTE_MS), MINUTE);
         let mut read = |shown: u64, minutes: u32| {
             let time = wall.read(UnixMs(shown * MINUTE_MS), || minutes * MINUTE);
             (time.0 / MINUTE_MS, wall.leap())
         };
         assert_eq!(read(59, 3), (62, Some(Leap::Back(DurationMs(3 * MINUTE_MS)))));
-        // It shows what it did once before, which does not make it right.
+        // The clock is back at the anchor's time, but it is still wrong.
         assert_eq!(read(60, 4), (63, Some(Leap::Back(DurationMs(3 * MINUTE_MS)))));
-        assert_eq!(read(64, 5), (64, None), "it was put right");
+        assert_eq!(read(64, 5), (64, None), "the clock was corrected");
     }
 
     #[test]
-    fn a_clock_that_stays_put_back_is_believed_after_a_while() {
+    fn a_lasting_backward_jump_is_accepted_after_the_waiting_period() {
         let mut wall = Wall::new(UnixMs(60 * MINUTE_MS), MINUTE);
         let read = |minutes| wall.read(UnixMs(u64::from(minutes) * MINUTE_MS), || minutes * MINUTE);
         let read: Vec<u64> = (2..=8_u32).map(read).map(|time| time.0 / MINUTE_MS).collect();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_a_time_server_corrects_is_followed() {
+    fn small_corrections_are_followed() {
         let mut wall = Wall::new(UnixMs(60 * MINUTE_MS), MINUTE);
         let shown = UnixMs(61 * MINUTE_MS - 500);
         assert_eq!((wall.read(shown, || 2 * MINUTE), wall.leap()), (shown, None));
@@ -273,16 +273,16 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_most_others_contradict_is_not_believed_however_long_it_stays() {
+    fn a_clock_that_the_majority_contradicts_is_never_accepted() {
         let mut wall = Wall::new(UnixMs(5 * HOUR), MINUTE);
         let (right, wrong) = (both(2 * HOUR), both(5 * HOUR));
         assert!(!wall.compare(UnixMs(5 * HOUR), MINUTE, &[right], 3), "one against one");
-        assert!(!wall.compare(UnixMs(5 * HOUR), MINUTE, &[right, wrong], 3), "they are two");
+        assert!(!wall.compare(UnixMs(5 * HOUR), MINUTE, &[right, wrong], 3), "two against one");
         assert_eq!(wall.leap(), None);
         assert!(wall.compare(UnixMs(5 * HOUR), MINUTE, &[right, right], 3));
-        assert!(!wall.compare(UnixMs(5 * HOUR), MINUTE, &[right, right], 3), "that is known");
+        assert!(!wall.compare(UnixMs(5 * HOUR), MINUTE, &[right, right], 3), "already known");
         for minutes in 1..60 {
-            // One of the others is away, so that nobody has a majority any more.
+            // One peer is unreachable, so there is no majority.
             let passed = u64::from(minutes) * MINUTE_MS;
             let shown = UnixMs(5 * HOUR + passed);
             let boottime = (minutes + 1) * MINUTE;
@@ -291,20 +291,20 @@ mod tests {
             assert_eq!(wall.leap(), Some(Leap::On(DurationMs(3 * HOUR))));
         }
         let right = UnixMs(3 * HOUR);
-        assert_eq!(wall.read(right, || 61 * MINUTE), right, "it was put right");
+        assert_eq!(wall.read(right, || 61 * MINUTE), right, "the clock was corrected");
     }
 
     #[test]
-    fn a_clock_that_shows_what_most_others_go_by_is_followed_at_once() {
+    fn a_jump_to_the_majoritys_time_is_accepted_at_once() {
         let mut wall = Wall::new(UnixMs(5 * HOUR), MINUTE);
         let shown = UnixMs(2 * HOUR);
-        assert_eq!(wall.read(shown, || MINUTE), UnixMs(5 * HOUR), "it leapt back");
+        assert_eq!(wall.read(shown, || MINUTE), UnixMs(5 * HOUR), "the clock jumped back");
         wall.compare(shown, MINUTE, &[both(2 * HOUR), both(2 * HOUR)], 3);
         assert_eq!((wall.read(shown, || MINUTE), wall.leap()), (shown, None));
     }
 
     #[test]
-    fn a_time_server_that_moves_all_clocks_is_believed_after_a_while_and_not_before() {
+    fn a_jump_of_all_clocks_is_accepted_only_after_the_waiting_period() {
         let mut wall = Wall::new(UnixMs(2 * HOUR), Duration::ZERO);
         for minutes in 0..5 {
             let passed = u64::from(minutes) * MINUTE_MS;
