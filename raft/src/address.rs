@@ -25,7 +25,7 @@ pub(crate) async fn tell_address(node: Weak<Inner>, address: String) {
         match inner.replica.address_of(inner.id) {
             Some(known) if known == address => return,
             Some(known) => {
-                if let Err(error) = inner.have_moved(&address).await {
+                if let Err(error) = inner.announce_move(&address).await {
                     tracing::debug!(
                         known, address, %error,
                         "could not announce this node's new address"
@@ -42,21 +42,21 @@ pub(crate) async fn tell_address(node: Weak<Inner>, address: String) {
 
 impl Inner {
     /// Sends the address to each peer in turn, because the leader is not known.
-    async fn have_moved(&self, address: &str) -> Result<(), ProposeError> {
+    async fn announce_move(&self, address: &str) -> Result<(), ProposeError> {
         let until = Instant::now() + DEADLINE;
         if self.raft.is_leader() {
             return self.move_here(self.id, address, until).await;
         }
-        let what = What::Move { node: self.id, address: address.to_owned() };
-        let mut told = Err(ProposeError::NoLeader { leader: None });
+        let request = What::Move { node: self.id, address: address.to_owned() };
+        let mut result = Err(ProposeError::NoLeader { leader: None });
         for peer in self.peers() {
             let until = Instant::now() + DEADLINE;
-            told = Forwarder::default().ask(self.credentials, &peer, &what, until).await.map(drop);
-            if told.is_ok() {
+            result = Forwarder::default().ask(self.credentials, &peer, &request, until).await.map(drop);
+            if result.is_ok() {
                 break;
             }
         }
-        told
+        result
     }
 
     /// Records a member's new address. Runs on the leader.

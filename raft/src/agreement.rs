@@ -27,10 +27,10 @@ use crate::node::Inner;
 const DIGESTS_KEPT: usize = 8;
 
 /// How often to check for a new digest to compare.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout for a voter's response.
-const ASK_DEADLINE: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of comparing this node's state with that of the other voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub(crate) struct Digests {
     /// The interval between digests, in entries.
     every: u64,
     /// The last index of the log replay at startup.
-    again_to: u64,
+    replay_end: u64,
     /// Ordered by index, oldest first.
     kept: Mutex<VecDeque<(LogIndex, u64)>>,
     /// Whether a digest is being computed.
@@ -73,15 +73,15 @@ pub(crate) struct Digests {
 
 impl Digests {
     /// Creates an empty set for a node that replays its log up to `replay_end`.
-    pub(crate) fn new(every: u64, again_to: u64) -> Self {
+    pub(crate) fn new(every: u64, replay_end: u64) -> Self {
         let (kept, is_busy) = (Mutex::default(), AtomicBool::new(false));
-        Self { every: every.max(1), again_to, kept, is_busy }
+        Self { every: every.max(1), replay_end, kept, is_busy }
     }
 
     /// Whether to hash the state at `index`. During replay only the last interval is hashed,
     /// because an earlier divergence also shows there.
     pub(crate) fn is_due(&self, index: LogIndex) -> bool {
-        index.0.is_multiple_of(self.every) && index.0.saturating_add(self.every) > self.again_to
+        index.0.is_multiple_of(self.every) && index.0.saturating_add(self.every) > self.replay_end
     }
 
     /// Hashes a copy of the state at `index` in the background. Does nothing if the previous
@@ -139,16 +139,16 @@ enum Verdict {
 
 /// Compares the digest `own` with the responses of the other voters. `votes` is whether this node
 /// is a voter itself.
-fn judge(own: u64, votes: bool, told: &[(u64, Option<u64>)]) -> Verdict {
-    let quorum = (told.len() + usize::from(votes)) / 2 + 1;
-    let have = |digest: u64| told.iter().filter(|(_, said)| *said == Some(digest)).count();
-    let others = told.iter().filter_map(|&(voter, said)| Some((voter, said?)));
+fn evaluate(own: u64, is_voter: bool, responses: &[(u64, Option<u64>)]) -> Verdict {
+    let quorum = (responses.len() + usize::from(is_voter)) / 2 + 1;
+    let count = |digest: u64| responses.iter().filter(|(_, reported)| *reported == Some(digest)).count();
+    let others = responses.iter().filter_map(|&(voter, reported)| Some((voter, reported?)));
     let others: Vec<(u64, u64)> = others.filter(|&(_, digest)| digest != own).collect();
-    if others.iter().any(|&(_, digest)| have(digest) >= quorum) {
+    if others.iter().any(|&(_, digest)| count(digest) >= quorum) {
         Verdict::Outvoted
     } else if !others.is_empty() {
         Verdict::Differ(others.into_iter().map(|(voter, _)| voter).collect())
-    } else if have(own) + usize::from(votes) >= quorum {
+    } else if count(own) + usize::from(is_voter) >= quorum {
         Verdict::Agreed
     } else {
         Verdict::Open
@@ -159,7 +159,7 @@ fn judge(own: u64, votes: bool, told: &[(u64, Option<u64>)]) -> Verdict {
 pub(crate) async fn watch_agreement(node: Weak<Inner>) {
     let mut compared = LogIndex(0);
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Some(inner) = node.upgrade() else { return };
         let newest = inner.replica.digests.newest();
         if let Some((index, own)) = newest.filter(|&(index, _)| index > compared)
@@ -174,16 +174,16 @@ impl Inner {
     /// Compares the digests at `index`. Returns `false` if some voters did not respond, so that
     /// the comparison must be repeated.
     async fn compare(self: &Arc<Self>, index: LogIndex, own: u64) -> bool {
-        let votes = {
+        let is_voter = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             metrics.membership_config.voter_ids().any(|voter| voter == self.id)
         };
-        let mut told = Vec::new();
+        let mut responses = Vec::new();
         for (voter, address) in self.voters_to_follow() {
-            told.push((voter, self.ask_digest(&address, index).await));
+            responses.push((voter, self.ask_digest(&address, index).await));
         }
-        let difference = match judge(own, votes, &told) {
+        let difference = match evaluate(own, is_voter, &responses) {
             Verdict::Open => return false,
             Verdict::Agreed => None,
             Verdict::Differ(nodes) => Some(Difference { index: index.0, nodes }),
@@ -206,14 +206,14 @@ impl Inner {
             None => agreement.index = index.0,
         }
         agreement.difference = difference;
-        told.iter().all(|(_, said)| said.is_some())
+        responses.iter().all(|(_, reported)| reported.is_some())
     }
 
     async fn ask_digest(&self, address: &str, index: LogIndex) -> Option<u64> {
-        let until = Instant::now() + ASK_DEADLINE;
-        let what = What::Digest { index, kind: kind_of_digests() };
-        let told = Forwarder::default().ask(self.credentials, address, &what, until).await;
-        if let Ok(Told::Digest(digest)) = told { digest } else { None }
+        let until = Instant::now() + REQUEST_TIMEOUT;
+        let request = What::Digest { index, kind: kind_of_digests() };
+        let response = Forwarder::default().ask(self.credentials, address, &request, until).await;
+        if let Ok(Told::Digest(digest)) = response { digest } else { None }
     }
 }
 
@@ -226,31 +226,31 @@ mod tests {
     use super::*;
     use crate::{Node, Options, Start, ask_to_join, codec};
 
-    const SOON: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
     const EVERY: u64 = 16;
 
     #[test]
     fn a_node_is_judged_by_a_quorum_of_the_voters() {
-        let judge = |others: &[Option<u64>]| {
-            let told: Vec<_> = (2..).zip(others.iter().copied()).collect();
-            judge(7, true, &told)
+        let evaluate = |others: &[Option<u64>]| {
+            let responses: Vec<_> = (2..).zip(others.iter().copied()).collect();
+            evaluate(7, true, &responses)
         };
-        assert_eq!(judge(&[]), Verdict::Agreed, "a single voter is a quorum");
-        assert_eq!(judge(&[Some(7), Some(7)]), Verdict::Agreed);
-        assert_eq!(judge(&[Some(7), None]), Verdict::Agreed);
-        assert_eq!(judge(&[None, None]), Verdict::Open);
-        assert_eq!(judge(&[Some(8), None]), Verdict::Differ(vec![2]));
-        assert_eq!(judge(&[Some(7), Some(8)]), Verdict::Differ(vec![3]));
-        assert_eq!(judge(&[Some(8), Some(9)]), Verdict::Differ(vec![2, 3]), "no quorum agrees");
-        assert_eq!(judge(&[Some(8), Some(8)]), Verdict::Outvoted);
-        assert_eq!(judge(&[Some(8)]), Verdict::Differ(vec![2]), "one of two is no quorum");
+        assert_eq!(evaluate(&[]), Verdict::Agreed, "a single voter is a quorum");
+        assert_eq!(evaluate(&[Some(7), Some(7)]), Verdict::Agreed);
+        assert_eq!(evaluate(&[Some(7), None]), Verdict::Agreed);
+        assert_eq!(evaluate(&[None, None]), Verdict::Open);
+        assert_eq!(evaluate(&[Some(8), None]), Verdict::Differ(vec![2]));
+        assert_eq!(evaluate(&[Some(7), Some(8)]), Verdict::Differ(vec![3]));
+        assert_eq!(evaluate(&[Some(8), Some(9)]), Verdict::Differ(vec![2, 3]), "no quorum agrees");
+        assert_eq!(evaluate(&[Some(8), Some(8)]), Verdict::Outvoted);
+        assert_eq!(evaluate(&[Some(8)]), Verdict::Differ(vec![2]), "one of two is no quorum");
     }
 
     #[test]
     fn a_learner_does_not_count_itself() {
-        assert_eq!(judge(7, false, &[(1, Some(7)), (2, None), (3, None)]), Verdict::Open);
-        assert_eq!(judge(7, false, &[(1, Some(7)), (2, Some(7)), (3, None)]), Verdict::Agreed);
-        assert_eq!(judge(7, false, &[(1, Some(8))]), Verdict::Outvoted);
+        assert_eq!(evaluate(7, false, &[(1, Some(7)), (2, None), (3, None)]), Verdict::Open);
+        assert_eq!(evaluate(7, false, &[(1, Some(7)), (2, Some(7)), (3, None)]), Verdict::Agreed);
+        assert_eq!(evaluate(7, false, &[(1, Some(8))]), Verdict::Outvoted);
     }
 
     #[test]
@@ -272,7 +272,7 @@ mod tests {
         let start = match seed {
             None => Start::Bootstrap,
             Some(seed) => {
-                let joined = ask_to_join(seed, None, &address, true, SOON).await.unwrap();
+                let joined = ask_to_join(seed, None, &address, true, TIMEOUT).await.unwrap();
                 Start::Join { node_id: joined.node, cluster_id: joined.cluster }
             }
         };
@@ -288,13 +288,13 @@ mod tests {
     }
 
     async fn serve(node: Node, stream: TcpStream) {
-        if let Ok((connection, hello)) = codec::accept(stream, node.cluster(), SOON).await {
+        if let Ok((connection, hello)) = codec::accept(stream, node.cluster(), TIMEOUT).await {
             node.serve(connection, hello).await;
         }
     }
 
     async fn wait_until(what: &str, holds: impl Fn() -> bool) {
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + TIMEOUT;
         while !holds() {
             assert!(Instant::now() < deadline, "{what}");
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -318,9 +318,9 @@ mod tests {
         (node.applied().borrow().0 / EVERY + 1) * EVERY
     }
 
-    async fn go_to(node: &Node, index: u64) {
+    async fn advance_to(node: &Node, index: u64) {
         let advance = || Command::AdvanceClock(AdvanceClock {}).into();
-        while node.propose(advance(), SOON).await.unwrap().index.0 < index {}
+        while node.propose(advance(), TIMEOUT).await.unwrap().index.0 < index {}
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -328,16 +328,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let nodes = cluster(dir.path(), 3).await;
         let index = next(&nodes[0]);
-        go_to(&nodes[0], index).await;
+        advance_to(&nodes[0], index).await;
         let agrees = |node: &Node| node.status().agreement.index >= index;
         wait_until("all agree", || nodes.iter().all(agrees)).await;
 
         let index = next(&nodes[0]);
         nodes[2].inner.replica.digests.note(LogIndex(index), 4711);
-        go_to(&nodes[0], index).await;
-        let reason = tokio::time::timeout(SOON, nodes[2].stopped()).await.unwrap();
+        advance_to(&nodes[0], index).await;
+        let reason = tokio::time::timeout(TIMEOUT, nodes[2].stopped()).await.unwrap();
         assert!(reason.contains("diverged from the quorum"), "{reason}");
-        go_to(&nodes[0], index + 1).await;
+        advance_to(&nodes[0], index + 1).await;
         for node in nodes {
             node.shutdown().await;
         }
@@ -349,12 +349,12 @@ mod tests {
         let nodes = cluster(dir.path(), 2).await;
         let index = next(&nodes[0]);
         nodes[1].inner.replica.digests.note(LogIndex(index), 4711);
-        go_to(&nodes[0], index).await;
+        advance_to(&nodes[0], index).await;
         for (node, other) in [(&nodes[0], &nodes[1]), (&nodes[1], &nodes[0])] {
             let expected = Some(Difference { index, nodes: vec![other.id()] });
             wait_until("it is reported", || node.status().agreement.difference == expected).await;
         }
-        go_to(&nodes[1], index + 1).await;
+        advance_to(&nodes[1], index + 1).await;
         for node in nodes {
             node.shutdown().await;
         }

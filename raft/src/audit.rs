@@ -24,7 +24,7 @@ use crate::wal::WalOptions;
 use replay::{Base, Replay};
 
 /// The most violations to report. Further ones add no information.
-const FAULTS_MAX: usize = 100;
+const VIOLATIONS_MAX: usize = 100;
 
 /// Counts of what was checked, and the violations found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -66,9 +66,9 @@ pub struct Audit {
 }
 
 impl Audit {
-    fn fault(&mut self, what: String) {
-        if self.faults.len() < FAULTS_MAX {
-            self.faults.push(what);
+    fn fault(&mut self, message: String) {
+        if self.faults.len() < VIOLATIONS_MAX {
+            self.faults.push(message);
         }
     }
 }
@@ -88,8 +88,8 @@ pub fn audit(copy: &Path, from: Option<u64>) -> Result<Audit, OpenError> {
     let log = LogStore::open_as(&identity, WalOptions::default());
     let log = log.map_err(|error| refused(&error))?;
     let storage = |error: io::Error| OpenError::Storage(error.to_string());
-    let bases = bases(copy).map_err(storage)?;
-    let chosen = choose(&bases, log.purged(), from)?;
+    let bases = load_bases(copy).map_err(storage)?;
+    let chosen = choose_base(&bases, log.purged(), from)?;
     let mut replay = Replay::new(chosen, from.unwrap_or(0));
     replay.audit.node = identity.node();
     replay.audit.cluster = identity.cluster().to_string();
@@ -106,7 +106,7 @@ pub fn audit(copy: &Path, from: Option<u64>) -> Result<Audit, OpenError> {
 
 /// The states that a replay can start from or compare with: all snapshots, newest first, and then
 /// the empty state.
-fn bases(dir: &Path) -> io::Result<Vec<Base>> {
+fn load_bases(dir: &Path) -> io::Result<Vec<Base>> {
     let mut bases = Vec::new();
     for (index, file) in SnapshotStore::open(&dir.join("snapshots"))?.list()? {
         let mut reader = SnapshotReader::open(&file)?;
@@ -119,7 +119,7 @@ fn bases(dir: &Path) -> io::Result<Vec<Base>> {
 }
 
 /// Picks the oldest base that the log reaches or, given `from`, the newest one at or before it.
-fn choose(bases: &[Base], purged: Option<u64>, from: Option<u64>) -> Result<&Base, OpenError> {
+fn choose_base(bases: &[Base], purged: Option<u64>, from: Option<u64>) -> Result<&Base, OpenError> {
     let reached = |base: &&Base| base.index >= purged.unwrap_or(0);
     let oldest = bases.iter().rfind(reached).ok_or_else(|| {
         OpenError::Refused("no readable snapshot reaches the start of the log".into())
@@ -153,27 +153,27 @@ fn check_history(
                 audit.fault(format!("run {} was pruned but is still in the history", retired.id));
             }
             let faults = run_faults(&retired.run, true);
-            faults.for_each(|what| audit.fault(format!("run {}: {what}", retired.id)));
+            faults.for_each(|message| audit.fault(format!("run {}: {message}", retired.id)));
         }
     }
 }
 
 /// Checks the record of a run in isolation.
-fn run_faults(run: &Run, over: bool) -> impl Iterator<Item = String> + '_ {
-    let open = over && run.end().is_none();
+fn run_faults(run: &Run, is_finished: bool) -> impl Iterator<Item = String> + '_ {
+    let is_unfinished = is_finished && run.end().is_none();
     let tasks = run.tasks.iter().enumerate();
     let faults = tasks.flat_map(move |(position, task)| {
-        let faults = task_faults(task, over).into_iter();
-        faults.map(move |what| format!("task {position}: {what}"))
+        let faults = task_faults(task, is_finished).into_iter();
+        faults.map(move |message| format!("task {position}: {message}"))
     });
-    open.then(|| "left the live state without finishing".to_owned()).into_iter().chain(faults)
+    is_unfinished.then(|| "left the live state without finishing".to_owned()).into_iter().chain(faults)
 }
 
 /// Checks the record of a task in isolation: attempts do not overlap, each has one outcome, and at
 /// most one succeeded.
-fn task_faults(task: &Task, over: bool) -> Vec<String> {
+fn task_faults(task: &Task, is_finished: bool) -> Vec<String> {
     let mut faults = Vec::new();
-    if over && task.end().is_none() {
+    if is_finished && task.end().is_none() {
         faults.push("unfinished although its run has finished".to_owned());
     }
     for record in &task.attempts {
@@ -206,14 +206,14 @@ fn task_faults(task: &Task, over: bool) -> Vec<String> {
         .iter()
         .filter(|record| matches!(record.outcome, quorate_model::Outcome::Succeeded { .. }))
         .count();
-    let said = task.end() == Some(quorate_model::TaskEnd::Succeeded);
-    if succeeded > usize::from(said) {
+    let task_succeeded = task.end() == Some(quorate_model::TaskEnd::Succeeded);
+    if succeeded > usize::from(task_succeeded) {
         faults.push(format!("{succeeded} attempts succeeded but the task is {}", task.status));
     }
     faults
 }
 
 /// Prefixes a message with the log index.
-fn at(index: LogIndex, what: &str) -> String {
-    format!("entry {index}: {what}")
+fn at(index: LogIndex, message: &str) -> String {
+    format!("entry {index}: {message}")
 }

@@ -23,7 +23,7 @@ pub(crate) struct LogClock {
 
 impl Default for LogClock {
     fn default() -> Self {
-        let wall = Wall::new(shown(), machine::boottime());
+        let wall = Wall::new(raw_wall_time(), machine::boottime());
         Self { anchor: Mutex::new((UnixMs(0), Instant::now())), wall: Mutex::new(wall) }
     }
 }
@@ -36,7 +36,7 @@ impl LogClock {
 
     /// The wall-clock time, with jumps filtered out.
     pub(crate) fn wall_time(&self) -> UnixMs {
-        self.wall().read(shown(), machine::boottime)
+        self.wall().read(raw_wall_time(), machine::boottime)
     }
 
     /// The wall-clock jump that is currently being ignored, if any.
@@ -46,12 +46,12 @@ impl LogClock {
 
     /// This node's clock, as reported to peers.
     pub(crate) fn reading(&self) -> Reading {
-        Reading { shown: shown(), followed: self.wall_time() }
+        Reading { shown: raw_wall_time(), followed: self.wall_time() }
     }
 
     /// Checks this clock against the readings of peers. `voters` includes this node.
     pub(crate) fn compare(&self, others: &[Reading], voters: usize) {
-        if self.wall().compare(shown(), machine::boottime(), others, voters) {
+        if self.wall().compare(raw_wall_time(), machine::boottime(), others, voters) {
             // Times read from a wrong clock must not reach the log.
             let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
             *anchor = (UnixMs(0), Instant::now());
@@ -75,7 +75,7 @@ impl LogClock {
 }
 
 /// The unfiltered wall-clock time.
-fn shown() -> UnixMs {
+fn raw_wall_time() -> UnixMs {
     UnixMs(millis(machine::wall_clock()))
 }
 
@@ -99,23 +99,23 @@ mod tests {
 
     #[test]
     fn follows_the_wall_clock_forward() {
-        let (clock, then) = (LogClock::default(), Instant::now());
-        assert_eq!(clock.read(UnixMs(0), UnixMs(1_000), then), UnixMs(1_000));
-        assert_eq!(clock.read(UnixMs(0), UnixMs(9_000), then), UnixMs(9_000));
+        let (clock, start) = (LogClock::default(), Instant::now());
+        assert_eq!(clock.read(UnixMs(0), UnixMs(1_000), start), UnixMs(1_000));
+        assert_eq!(clock.read(UnixMs(0), UnixMs(9_000), start), UnixMs(9_000));
     }
 
     #[test]
     fn keeps_advancing_when_the_wall_clock_is_set_back() {
-        let (clock, then) = (LogClock::default(), Instant::now());
-        assert_eq!(clock.read(UnixMs(0), UnixMs(9_000), then), UnixMs(9_000));
-        assert_eq!(clock.read(UnixMs(0), UnixMs(1_000), then + 70 * MS), UnixMs(9_070));
+        let (clock, start) = (LogClock::default(), Instant::now());
+        assert_eq!(clock.read(UnixMs(0), UnixMs(9_000), start), UnixMs(9_000));
+        assert_eq!(clock.read(UnixMs(0), UnixMs(1_000), start + 70 * MS), UnixMs(9_070));
     }
 
     #[test]
     fn continues_from_the_previous_leaders_timestamp() {
-        let (clock, then) = (LogClock::default(), Instant::now());
-        assert_eq!(clock.read(UnixMs(60_000), UnixMs(1_000), then), UnixMs(60_000));
-        assert_eq!(clock.read(UnixMs(60_000), UnixMs(1_250), then + 250 * MS), UnixMs(60_250));
+        let (clock, start) = (LogClock::default(), Instant::now());
+        assert_eq!(clock.read(UnixMs(60_000), UnixMs(1_000), start), UnixMs(60_000));
+        assert_eq!(clock.read(UnixMs(60_000), UnixMs(1_250), start + 250 * MS), UnixMs(60_250));
     }
 
     fn minutes(count: u32) -> UnixMs {
@@ -138,34 +138,34 @@ mod tests {
     #[test]
     fn scheduled_times_skipped_by_an_accepted_jump_are_caught_up_once() {
         let mut wall = Wall::new(UnixMs(0), Duration::ZERO);
-        let (clock, then) = (LogClock::default(), Instant::now());
+        let (clock, start) = (LogClock::default(), Instant::now());
         let (name, definition) = ("w".parse().unwrap(), scheduled());
         let put = PutWorkflow { name, definition, expected: None };
         let (mut state, mut commands) = (State::default(), vec![Command::PutWorkflow(put)]);
         for minute in 0..=40 {
             let shown = if (12..26).contains(&minute) { minute + 60 } else { minute };
             let followed = wall.read(minutes(shown), || minute * MINUTE);
-            let now = clock.read(state.now(), followed, then + minute * MINUTE);
-            let nothing = Json::new(&serde_json::json!({}));
+            let now = clock.read(state.now(), followed, start + minute * MINUTE);
+            let no_params = Json::new(&serde_json::json!({}));
             let due = due_schedules(&state, now);
-            commands.extend(turns(&due, now, &|_| Ok(nothing.clone().into())));
+            commands.extend(turns(&due, now, &|_| Ok(no_params.clone().into())));
             let requests = commands.drain(..).map(Request::from).collect();
             state.apply(LogIndex(u64::from(minute) + 1), Entry { proposed_at: now, requests });
         }
         let schedule = state.schedule(&"w".parse().unwrap()).unwrap();
         let ticks = schedule.ticks.iter().map(|tick| (tick.first, tick.last, tick.count));
-        let alone = |minute| (minutes(minute), minutes(minute), 1);
-        let left_out = (minutes(20), minutes(50), 4);
+        let single = |minute| (minutes(minute), minutes(minute), 1);
+        let skipped = (minutes(20), minutes(50), 4);
         let expected =
-            [alone(10), left_out, alone(60), alone(70), alone(80), alone(90), alone(100)];
+            [single(10), skipped, single(60), single(70), single(80), single(90), single(100)];
         assert_eq!(ticks.collect::<Vec<_>>(), expected);
         assert_eq!(schedule.counts, TickCounts { fired: 6, skipped: 4, missed: 0 });
     }
 
     #[test]
     fn frequent_reads_do_not_stall_the_clock() {
-        let (clock, then) = (LogClock::default(), Instant::now());
-        let read = |at: u32| clock.read(UnixMs(60_000), UnixMs(0), then + at * MS / 4);
+        let (clock, start) = (LogClock::default(), Instant::now());
+        let read = |at: u32| clock.read(UnixMs(60_000), UnixMs(0), start + at * MS / 4);
         let times: Vec<UnixMs> = (0..=40).map(read).collect();
         assert_eq!(times.last(), Some(&UnixMs(60_010)));
     }

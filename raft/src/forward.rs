@@ -23,7 +23,7 @@ use crate::wall::Reading;
 const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
 
 /// Time reserved for the response to travel back.
-const ANSWER_MARGIN: Duration = Duration::from_millis(50);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(50);
 
 /// A request to the leader, unless the variant says that any node responds.
 #[derive(Debug, Serialize, Deserialize)]
@@ -96,11 +96,11 @@ pub(crate) enum Told {
 /// Sends requests over a lazily opened connection, which is reused while the address is the same.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarder {
-    kept: Mutex<Kept>,
+    cached: Mutex<CachedClient>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct CachedClient {
     link: Option<(String, Link)>,
     failed_at: Option<Instant>,
 }
@@ -109,54 +109,54 @@ impl Forwarder {
     /// Sends a request to the node at `address`, and waits for the response until `until`.
     pub(crate) async fn ask(
         &self,
-        own: Credentials,
+        credentials: Credentials,
         address: &str,
-        what: &What,
+        request: &What,
         until: Instant,
     ) -> Result<Told, ProposeError> {
         let no_leader = || ProposeError::NoLeader { leader: Some(address.to_owned()) };
-        let link = self.link_to(own, address, until).await.ok_or_else(no_leader)?;
+        let link = self.client_for(credentials, address, until).await.ok_or_else(no_leader)?;
         let wait = until.saturating_duration_since(Instant::now());
         // The peer times out first, so that a definite "no effect" arrives instead of no response.
-        let wait_there = wait.saturating_sub(ANSWER_MARGIN.min(wait / 10));
-        let wait_ms = u64::try_from(wait_there.as_millis()).unwrap_or(u64::MAX);
-        let told = link.call::<_, Result<Told, ProposeError>>(&(wait_ms, what), wait).await;
-        match told {
-            Ok(told) => told,
+        let remote_wait = wait.saturating_sub(RESPONSE_MARGIN.min(wait / 10));
+        let wait_ms = u64::try_from(remote_wait.as_millis()).unwrap_or(u64::MAX);
+        let response = link.call::<_, Result<Told, ProposeError>>(&(wait_ms, request), wait).await;
+        match response {
+            Ok(response) => response,
             Err(CallError::NotSent(error)) => {
                 tracing::debug!(address, %error, "could not send the request to the leader");
                 Err(no_leader())
             }
             Err(CallError::Lost(error)) => {
                 tracing::debug!(address, %error, "the leader did not respond");
-                self.give_up(&link).await;
+                self.discard(&link).await;
                 Err(ProposeError::Unknown)
             }
         }
     }
 
-    async fn link_to(&self, own: Credentials, address: &str, until: Instant) -> Option<Link> {
-        let asked = Instant::now();
-        let mut kept = tokio::time::timeout_at(until, self.kept.lock()).await.ok()?;
-        if let Some((to, link)) = &kept.link
+    async fn client_for(&self, credentials: Credentials, address: &str, until: Instant) -> Option<Link> {
+        let started = Instant::now();
+        let mut cached = tokio::time::timeout_at(until, self.cached.lock()).await.ok()?;
+        if let Some((to, link)) = &cached.link
             && to == address
             && !link.is_broken()
         {
             return Some(link.clone());
         }
         // A connection attempt failed while this caller waited for the lock: share its result.
-        if kept.failed_at.is_some_and(|failed_at| failed_at > asked) {
+        if cached.failed_at.is_some_and(|failed_at| failed_at > started) {
             return None;
         }
-        let left = until.saturating_duration_since(Instant::now());
-        let deadline = left.min(CONNECT_DEADLINE);
-        match Link::open(address, own, Service::Forward, deadline).await {
+        let remaining = until.saturating_duration_since(Instant::now());
+        let deadline = remaining.min(CONNECT_DEADLINE);
+        match Link::open(address, credentials, Service::Forward, deadline).await {
             Ok(link) => {
-                kept.link = Some((address.to_owned(), link.clone()));
+                cached.link = Some((address.to_owned(), link.clone()));
                 Some(link)
             }
             Err(error) => {
-                kept.failed_at = Some(Instant::now());
+                cached.failed_at = Some(Instant::now());
                 tracing::debug!(address, %error, "could not connect to the leader");
                 None
             }
@@ -164,10 +164,10 @@ impl Forwarder {
     }
 
     /// Drops a connection that gave no response. The peer may have died without closing it.
-    async fn give_up(&self, silent: &Link) {
-        let mut kept = self.kept.lock().await;
-        if kept.link.as_ref().is_some_and(|(_, link)| link.is_same(silent)) {
-            kept.link = None;
+    async fn discard(&self, failed: &Link) {
+        let mut cached = self.cached.lock().await;
+        if cached.link.as_ref().is_some_and(|(_, link)| link.is_same(failed)) {
+            cached.link = None;
         }
     }
 }

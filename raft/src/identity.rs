@@ -228,7 +228,7 @@ impl Identity {
         let disk = directory(dir)?;
         match read(&disk)? {
             Some(record) => Ok(Some(Self::new(dir, disk, lock, record))),
-            None => match filled_directory(dir)? {
+            None => match nonempty_state_directory(dir)? {
                 Some(beside) => Err(IdentityError::Missing { path, beside }),
                 None => Ok(None),
             },
@@ -248,7 +248,7 @@ impl Identity {
         if path.exists() {
             return Err(IdentityError::Exists { path });
         }
-        if let Some(beside) = filled_directory(dir)? {
+        if let Some(beside) = nonempty_state_directory(dir)? {
             return Err(IdentityError::Missing { path, beside });
         }
         let record =
@@ -393,9 +393,9 @@ fn lock(dir: &Path) -> Result<File, IdentityError> {
         }
         Err(TryLockError::WouldBlock) => {
             let mut process = String::new();
-            let named = file.read_to_string(&mut process).is_ok() && !process.trim().is_empty();
+            let has_pid = file.read_to_string(&mut process).is_ok() && !process.trim().is_empty();
             let holder =
-                if named { format!(" (process {})", process.trim()) } else { String::new() };
+                if has_pid { format!(" (process {})", process.trim()) } else { String::new() };
             Err(IdentityError::Locked { path: dir.to_owned(), holder })
         }
         Err(TryLockError::Error(source)) => Err(failed(source)),
@@ -403,7 +403,7 @@ fn lock(dir: &Path) -> Result<File, IdentityError> {
 }
 
 /// The first state directory that is not empty.
-fn filled_directory(dir: &Path) -> Result<Option<PathBuf>, IdentityError> {
+fn nonempty_state_directory(dir: &Path) -> Result<Option<PathBuf>, IdentityError> {
     for name in STATE_DIRECTORIES {
         let path = dir.join(name);
         match fs::read_dir(&path) {
@@ -552,12 +552,12 @@ mod tests {
 
     #[test]
     fn refuses_every_flipped_bit_and_every_shorter_file() {
-        let sound = RECORD.render();
-        for length in 0..sound.len() {
-            assert!(Record::parse(&sound[..length]).is_err(), "{length} bytes");
+        let valid = RECORD.render();
+        for length in 0..valid.len() {
+            assert!(Record::parse(&valid[..length]).is_err(), "{length} bytes");
         }
-        for bit in 0..sound.len() * 8 {
-            let mut bytes = sound.clone().into_bytes();
+        for bit in 0..valid.len() * 8 {
+            let mut bytes = valid.clone().into_bytes();
             bytes[bit / 8] ^= 1 << (bit % 8);
             let parsed = std::str::from_utf8(&bytes).map(Record::parse);
             assert!(!matches!(parsed, Ok(Ok(_))), "bit {bit}");

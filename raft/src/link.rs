@@ -20,7 +20,7 @@ use crate::codec::{self, Credentials, FrameError, FrameReader, FrameWriter, Serv
 use crate::machine;
 
 /// How many pings are sent per timeout period while a peer is monitored.
-const PINGS_PER_PATIENCE: u32 = 10;
+const PINGS_PER_TIMEOUT: u32 = 10;
 
 /// The capacity of the write queue, on both the client and the server.
 pub(crate) const FRAMES_QUEUED_MAX: usize = 256;
@@ -57,10 +57,10 @@ struct Inner {
 
 /// The requests that await a response, by number.
 #[derive(Debug)]
-struct Waiting(Mutex<Questions>);
+struct Waiting(Mutex<Requests>);
 
 #[derive(Debug)]
-struct Questions {
+struct Requests {
     /// `None` once the connection is broken.
     open: Option<BTreeMap<u64, oneshot::Sender<Bytes>>>,
     /// When the first request since the last response was sent, even if its caller gave up.
@@ -77,20 +77,20 @@ impl Link {
     /// Connects to a node.
     pub(crate) async fn open(
         address: &str,
-        own: Credentials,
+        credentials: Credentials,
         service: Service,
         deadline: Duration,
     ) -> Result<Self, FrameError> {
-        let connection = codec::connect(address, own, service, deadline).await?;
+        let connection = codec::connect(address, credentials, service, deadline).await?;
         let format = connection.format();
         let (reader, writer) = connection.split();
         let (frames, queued) = mpsc::channel(FRAMES_QUEUED_MAX);
-        let waiting = Arc::new(Waiting(Mutex::new(Questions {
+        let waiting = Arc::new(Waiting(Mutex::new(Requests {
             open: Some(BTreeMap::new()),
             unanswered_since: None,
         })));
         let tasks = [
-            machine::spawn(hand_out(reader, Arc::clone(&waiting))),
+            machine::spawn(dispatch_responses(reader, Arc::clone(&waiting))),
             machine::spawn(write_frames(writer, queued)),
         ];
         let (last, opened) = (AtomicU64::new(0), Instant::now());
@@ -114,9 +114,9 @@ impl Link {
 
     /// Whether requests have gone unanswered for longer than `timeout`. A peer that dies without
     /// closing its socket leaves a connection that looks healthy.
-    pub(crate) fn is_silent(&self, patience: Duration) -> bool {
+    pub(crate) fn is_silent(&self, timeout: Duration) -> bool {
         let since = self.inner.waiting.lock().unanswered_since;
-        since.is_some_and(|since| since.elapsed() > patience)
+        since.is_some_and(|since| since.elapsed() > timeout)
     }
 
     /// Whether both clients share one connection.
@@ -125,22 +125,22 @@ impl Link {
     }
 
     /// Sends a request. Await the response with [`Pending::answer`].
-    pub(crate) async fn ask<Q: Serialize>(&self, question: &Q) -> Result<Pending, CallError> {
+    pub(crate) async fn ask<Q: Serialize>(&self, request: &Q) -> Result<Pending, CallError> {
         let number = self.inner.last.fetch_add(1, Ordering::Relaxed);
         let mut frame = Vec::new();
         let format = self.inner.format;
-        let encoded = format.scope(|| codec::append_frame(&mut frame, &(number, question)));
+        let encoded = format.scope(|| codec::append_frame(&mut frame, &(number, request)));
         encoded.map_err(CallError::NotSent)?;
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         {
             let mut waiting = self.inner.waiting.lock();
             let Some(open) = &mut waiting.open else {
                 return Err(CallError::NotSent(FrameError::Torn));
             };
-            open.insert(number, tell);
+            open.insert(number, sender);
             waiting.unanswered_since.get_or_insert_with(Instant::now);
         }
-        let pending = Pending { number, format, told, waiting: Arc::clone(&self.inner.waiting) };
+        let pending = Pending { number, format, receiver: receiver, waiting: Arc::clone(&self.inner.waiting) };
         match self.inner.frames.send(frame).await {
             Ok(()) => Ok(pending),
             Err(_) => Err(CallError::NotSent(FrameError::Torn)),
@@ -150,13 +150,13 @@ impl Link {
     /// Sends a request and waits for the response.
     pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
-        question: &Q,
+        request: &Q,
         deadline: Duration,
     ) -> Result<A, CallError> {
-        let asked = Instant::now();
-        let ask = tokio::time::timeout(deadline, self.ask(question));
+        let started = Instant::now();
+        let ask = tokio::time::timeout(deadline, self.ask(request));
         let pending = ask.await.map_err(|_| CallError::NotSent(FrameError::Late(deadline)))??;
-        pending.answer(deadline.saturating_sub(asked.elapsed())).await
+        pending.answer(deadline.saturating_sub(started.elapsed())).await
     }
 
     /// Sends `ping` repeatedly, and returns when one gets no response within `timeout`. Run it
@@ -164,11 +164,11 @@ impl Link {
     pub(crate) async fn watch<Q: Serialize, A: DeserializeOwned>(
         &self,
         ping: &Q,
-        patience: Duration,
+        timeout: Duration,
     ) -> CallError {
         loop {
-            tokio::time::sleep(patience / PINGS_PER_PATIENCE).await;
-            if let Err(error) = self.call::<Q, A>(ping, patience).await {
+            tokio::time::sleep(timeout / PINGS_PER_TIMEOUT).await;
+            if let Err(error) = self.call::<Q, A>(ping, timeout).await {
                 return error;
             }
         }
@@ -180,7 +180,7 @@ impl Link {
 pub(crate) struct Pending {
     number: u64,
     format: FormatVersion,
-    told: oneshot::Receiver<Bytes>,
+    receiver: oneshot::Receiver<Bytes>,
     waiting: Arc<Waiting>,
 }
 
@@ -190,9 +190,9 @@ impl Pending {
         mut self,
         deadline: Duration,
     ) -> Result<A, CallError> {
-        let told = tokio::time::timeout(deadline, &mut self.told).await;
-        let told = told.map_err(|_| CallError::Lost(FrameError::Late(deadline)))?;
-        let payload = told.map_err(|_| CallError::Lost(FrameError::Torn))?;
+        let response = tokio::time::timeout(deadline, &mut self.receiver).await;
+        let response = response.map_err(|_| CallError::Lost(FrameError::Late(deadline)))?;
+        let payload = response.map_err(|_| CallError::Lost(FrameError::Torn))?;
         self.format.scope(|| codec::decode(&payload)).map_err(CallError::Lost)
     }
 }
@@ -206,23 +206,23 @@ impl Drop for Pending {
 }
 
 impl Waiting {
-    fn lock(&self) -> MutexGuard<'_, Questions> {
+    fn lock(&self) -> MutexGuard<'_, Requests> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Routes each response to its caller, until the connection ends.
-async fn hand_out(mut reader: FrameReader<impl AsyncRead + Unpin>, waiting: Arc<Waiting>) {
+async fn dispatch_responses(mut reader: FrameReader<impl AsyncRead + Unpin>, waiting: Arc<Waiting>) {
     while let Ok(Some(payload)) = reader.next_payload().await {
         let Ok((number, rest)) = codec::decode_prefix::<u64>(&payload) else { break };
-        let tell = {
+        let sender = {
             let mut waiting = waiting.lock();
             waiting.unanswered_since = None;
             waiting.open.as_mut().and_then(|open| open.remove(&number))
         };
-        if let Some(tell) = tell {
+        if let Some(sender) = sender {
             // The caller may have given up.
-            let _ = tell.send(payload.slice_ref(rest));
+            let _ = sender.send(payload.slice_ref(rest));
         }
     }
     waiting.lock().open = None;
@@ -252,57 +252,57 @@ mod tests {
     use crate::ClusterId;
     use crate::codec::Connection;
 
-    const SOON: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// A client and the server end of its connection.
     async fn opened() -> (Link, Connection<tokio::net::TcpStream>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let cluster = ClusterId(1);
-        let open = Link::open(&address, cluster.into(), Service::Raft, SOON);
+        let open = Link::open(&address, cluster.into(), Service::Raft, TIMEOUT);
         let accept = async {
             let (stream, _) = listener.accept().await.unwrap();
-            codec::accept(stream, cluster, SOON).await.unwrap().0
+            codec::accept(stream, cluster, TIMEOUT).await.unwrap().0
         };
-        let (link, far) = tokio::join!(open, accept);
-        (link.unwrap(), far)
+        let (link, server) = tokio::join!(open, accept);
+        (link.unwrap(), server)
     }
 
     #[tokio::test]
     async fn monitoring_ends_only_when_the_peer_stops_responding() {
-        let (link, mut far) = opened().await;
+        let (link, mut server) = opened().await;
         let mut watch = std::pin::pin!(link.watch::<(), ()>(&(), Duration::from_secs(1)));
         let answers = async {
-            for _ in 0..=PINGS_PER_PATIENCE {
-                let (number, ()) = far.reader.next::<(u64, ())>().await.unwrap().unwrap();
-                far.writer.send(&(number, ())).await.unwrap();
+            for _ in 0..=PINGS_PER_TIMEOUT {
+                let (number, ()) = server.reader.next::<(u64, ())>().await.unwrap().unwrap();
+                server.writer.send(&(number, ())).await.unwrap();
             }
         };
         tokio::select! {
             error = &mut watch => panic!("the peer was responding: {error}"),
             () = answers => {}
         }
-        let error = tokio::time::timeout(SOON, watch).await.unwrap();
+        let error = tokio::time::timeout(TIMEOUT, watch).await.unwrap();
         assert!(matches!(error, CallError::Lost(FrameError::Late(_))), "{error}");
     }
 
     #[tokio::test]
     async fn abandoned_requests_count_towards_silence() {
-        let (link, mut far) = opened().await;
+        let (link, mut server) = opened().await;
         assert!(!link.is_silent(Duration::ZERO), "no request was sent");
         drop(link.ask(&"a heartbeat").await.unwrap());
-        let (number, _) = far.reader.next::<(u64, String)>().await.unwrap().unwrap();
+        let (number, _) = server.reader.next::<(u64, String)>().await.unwrap().unwrap();
         tokio::time::sleep(Duration::from_millis(2)).await;
         assert!(link.is_silent(Duration::from_millis(1)));
-        assert!(!link.is_silent(SOON), "the timeout has not expired");
+        assert!(!link.is_silent(TIMEOUT), "the timeout has not expired");
         assert!(!link.is_broken());
 
-        far.writer.send(&(number, "an answer")).await.unwrap();
+        server.writer.send(&(number, "an answer")).await.unwrap();
         let answered = async {
             while link.is_silent(Duration::ZERO) {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(SOON, answered).await.expect("a late response ends the silence");
+        tokio::time::timeout(TIMEOUT, answered).await.expect("a late response ends the silence");
     }
 }

@@ -88,8 +88,8 @@ impl LogStore {
     ) -> io::Result<Vec<(Position, Option<LogEntry>)>> {
         let entries = self.wal.read(start..end, READ_BYTES_MAX).map_err(io::Error::other)?;
         let requests = |entry: Entry| {
-            let carries = entry.kind == EntryKind::Normal;
-            (entry.position, carries.then(|| LogEntry(entry.payload)))
+            let has_requests = entry.kind == EntryKind::Normal;
+            (entry.position, has_requests.then(|| LogEntry(entry.payload)))
         };
         Ok(entries.into_iter().map(requests).collect())
     }

@@ -158,9 +158,9 @@ pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) 
 /// Wraps `work` so that it makes no progress while a simulation has paused its process.
 pub fn task<F: Future>(work: F) -> impl Future<Output = F::Output> {
     let Some(machine) = simulated() else { return Either::Left(work) };
-    let (turn, mut work) = (machine.turns(), Box::pin(work));
+    let (gate, mut work) = (machine.turns(), Box::pin(work));
     Either::Right(std::future::poll_fn(move |context| {
-        ready!(turn(context));
+        ready!(gate(context));
         work.as_mut().poll(context)
     }))
 }
@@ -187,19 +187,19 @@ pub(crate) fn blocking_series<T: Send + 'static>(
     work: impl FnOnce(&mut dyn FnMut(T) -> io::Result<()>) -> io::Result<()> + Send + 'static,
 ) -> mpsc::Receiver<io::Result<T>> {
     let is_simulated = simulated().is_some();
-    let (give, items) = mpsc::channel(if is_simulated { SIMULATED_ITEMS_MAX } else { ahead });
+    let (sender, items) = mpsc::channel(if is_simulated { SIMULATED_ITEMS_MAX } else { ahead });
     let run = move || {
-        let put = |item| {
-            let put = if is_simulated {
-                give.try_send(item).is_ok()
+        let send = |item| {
+            let send = if is_simulated {
+                sender.try_send(item).is_ok()
             } else {
-                give.blocking_send(item).is_ok()
+                sender.blocking_send(item).is_ok()
             };
-            if put { Ok(()) } else { Err(io::Error::other("the receiver has closed")) }
+            if send { Ok(()) } else { Err(io::Error::other("the receiver has closed")) }
         };
-        if let Err(error) = work(&mut |item| put(Ok(item))) {
+        if let Err(error) = work(&mut |item| send(Ok(item))) {
             // Sending fails only if the receiver is gone, which is then the cause of the error.
-            let _ = put(Err(error));
+            let _ = send(Err(error));
         }
     };
     if is_simulated {

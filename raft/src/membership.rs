@@ -29,10 +29,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long a joint configuration may last before the leader completes the change itself. Each of
 /// the two steps normally takes one commit.
-const HALFWAY_MAX: Duration = Duration::from_secs(1);
+const JOINT_CONFIG_MAX: Duration = Duration::from_secs(1);
 
 /// Timeout for the changes that periodic maintenance makes.
-const IN_PASSING_DEADLINE: Duration = Duration::from_secs(5);
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The ids that a node needs to join a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,25 +174,25 @@ impl Inner {
         node: u64,
         voters: &BTreeSet<u64>,
     ) -> Result<(), ProposeError> {
-        let asked = Instant::now();
-        let left = voters.len() - 1;
+        let started = Instant::now();
+        let remaining = voters.len() - 1;
         loop {
             if !self.raft.is_leader() {
                 return Err(ProposeError::NoLeader { leader: None });
             }
-            let answers = |member: &&Member| {
+            let responded = |member: &&Member| {
                 voters.contains(&member.id)
                     && member.id != node
-                    && member.last_contact.is_some_and(|ago| ago <= asked.elapsed())
+                    && member.last_contact.is_some_and(|ago| ago <= started.elapsed())
             };
-            let answering = self.status().members.iter().filter(answers).count();
-            if answering > left / 2 {
+            let reachable = self.status().members.iter().filter(responded).count();
+            if reachable > remaining / 2 {
                 return Ok(());
             }
             // Only responses since the start count. This period spans many heartbeats.
-            if asked.elapsed() >= 2 * self.election_max {
+            if started.elapsed() >= 2 * self.election_max {
                 return Err(ProposeError::Membership(format!(
-                    "removing node {node} would leave {left} voters with only {answering} \
+                    "removing node {node} would leave {remaining} voters with only {reachable} \
                      reachable, which is not a quorum; start the unreachable voters or remove \
                      them first"
                 )));
@@ -287,15 +287,15 @@ impl Inner {
         &self,
         change: &Change,
         until: Instant,
-        still_fits: impl Fn() -> Result<(), ProposeError>,
+        precondition: impl Fn() -> Result<(), ProposeError>,
     ) -> Result<(), ProposeError> {
         loop {
-            still_fits()?;
+            precondition()?;
             let changed = self.raft.change_membership(change.clone(), false);
             let changed = tokio::time::timeout_at(until, changed).await;
             let error = match changed {
                 Ok(Ok(_)) => return Ok(()),
-                Ok(Err(error)) => judge(error),
+                Ok(Err(error)) => map_change_error(error),
                 Err(_) => return Err(ProposeError::Unknown),
             };
             match error {
@@ -316,28 +316,28 @@ impl Inner {
             return;
         }
         tracing::info!(nodes = ?ready, "promoting caught-up learners to voters");
-        self.change_in_passing(Change::AddVoterIds(ready), true).await;
+        self.try_change(Change::AddVoterIds(ready), true).await;
     }
 
     /// Completes a change that a previous leader left in joint consensus. Until then, commits need
     /// a quorum of both the old and the new voters.
-    pub(crate) async fn finish_change(&self, halfway: &mut Option<(LogId, Instant)>) {
-        let now = change_halfway(&self.raft);
-        let since = match (*halfway, now) {
+    pub(crate) async fn finish_change(&self, joint: &mut Option<(LogId, Instant)>) {
+        let now = joint_config_entry(&self.raft);
+        let since = match (*joint, now) {
             (Some((known, since)), Some(now)) if known == now => since,
             _ => Instant::now(),
         };
-        *halfway = now.map(|now| (now, since));
-        if now.is_some() && since.elapsed() > HALFWAY_MAX {
+        *joint = now.map(|now| (now, since));
+        if now.is_some() && since.elapsed() > JOINT_CONFIG_MAX {
             tracing::info!("completing an interrupted membership change");
-            self.change_in_passing(Change::AddVoterIds(BTreeSet::new()), false).await;
+            self.try_change(Change::AddVoterIds(BTreeSet::new()), false).await;
         }
     }
 
     /// Tries a membership change once, and only logs a failure.
-    async fn change_in_passing(&self, change: Change, retain: bool) {
+    async fn try_change(&self, change: Change, retain: bool) {
         let changed = self.raft.change_membership(change, retain);
-        match tokio::time::timeout(IN_PASSING_DEADLINE, changed).await {
+        match tokio::time::timeout(MAINTENANCE_TIMEOUT, changed).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::debug!(%error, "membership change postponed"),
             Err(_) => tracing::debug!("no quorum for a membership change"),
@@ -346,13 +346,13 @@ impl Inner {
 }
 
 /// The entry of the current joint configuration, if there is one and it is committed.
-fn change_halfway(raft: &Raft) -> Option<LogId> {
+fn joint_config_entry(raft: &Raft) -> Option<LogId> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let committed = &metrics.committed_membership_config;
-    let is_halfway = committed.membership().get_joint_config().len() > 1
+    let is_joint = committed.membership().get_joint_config().len() > 1
         && committed.log_id() == metrics.membership_config.log_id();
-    committed.log_id().filter(|_| is_halfway)
+    committed.log_id().filter(|_| is_joint)
 }
 
 fn ready_learners(raft: &Raft) -> BTreeSet<u64> {
@@ -361,16 +361,16 @@ fn ready_learners(raft: &Raft) -> BTreeSet<u64> {
     let Some(replication) = &metrics.replication else { return BTreeSet::new() };
     let last = metrics.last_log_index.unwrap_or(0);
     let membership = metrics.membership_config.membership();
-    let wishes = |id: &u64| membership.get_node(id).is_some_and(|node| node.wants_vote);
+    let wants_vote = |id: &u64| membership.get_node(id).is_some_and(|node| node.wants_vote);
     let has_caught_up = |id: &u64| {
         let matched = replication.get(id).and_then(|matched| matched.as_ref());
         matched.is_some_and(|matched| matched.index + LAG_ENTRIES_MAX >= last)
     };
-    membership.learner_ids().filter(wishes).filter(has_caught_up).collect()
+    membership.learner_ids().filter(wants_vote).filter(has_caught_up).collect()
 }
 
 /// Maps the error of a membership change. Returns `None` if the change should be retried.
-fn judge(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Option<ProposeError> {
+fn map_change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Option<ProposeError> {
     let error = match error {
         RaftError::APIError(error) => error,
         RaftError::Fatal(_) => return Some(ProposeError::Stopping),

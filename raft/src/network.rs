@@ -45,7 +45,7 @@ const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The maximum age of the handshake on a connection used for votes: a few elections long. A peer
 /// that has lost data since its handshake must not vote.
-const ACQUAINTED_MAX: Duration = Duration::from_secs(2);
+const HANDSHAKE_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Timeouts for one snapshot section, and for installing the snapshot. The quorum may depend on
 /// this peer, so a silent connection must be dropped soon. A section is small enough for a slow
@@ -67,19 +67,19 @@ pub(crate) struct Network {
     peers: Arc<Peers>,
     acknowledged: Arc<Acknowledged>,
     /// The shared connections for votes, by peer.
-    polls: Arc<Mutex<BTreeMap<u64, Arc<AsyncMutex<Line>>>>>,
+    vote_connections: Arc<Mutex<BTreeMap<u64, Arc<AsyncMutex<Line>>>>>,
 }
 
 impl Network {
     pub(crate) fn new(credentials: Credentials, replica: Arc<Replica>, peers: Arc<Peers>) -> Self {
-        Self { credentials, replica, peers, acknowledged: Arc::default(), polls: Arc::default() }
+        Self { credentials, replica, peers, acknowledged: Arc::default(), vote_connections: Arc::default() }
     }
 
     fn poll(&self, peer: u64) -> Arc<AsyncMutex<Line>> {
-        let mut polls = self.polls.lock().unwrap_or_else(PoisonError::into_inner);
-        polls.retain(|&id, _| id == peer || self.replica.address_of(id).is_some());
-        let new = || Arc::new(AsyncMutex::new(Line::new(ACQUAINTED_MAX)));
-        Arc::clone(polls.entry(peer).or_insert_with(new))
+        let mut vote_connections = self.vote_connections.lock().unwrap_or_else(PoisonError::into_inner);
+        vote_connections.retain(|&id, _| id == peer || self.replica.address_of(id).is_some());
+        let new = || Arc::new(AsyncMutex::new(Line::new(HANDSHAKE_AGE_MAX)));
+        Arc::clone(vote_connections.entry(peer).or_insert_with(new))
     }
 }
 
@@ -104,44 +104,44 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 impl Peer {
     async fn link(&mut self) -> Result<Link, RPCError<TypeConfig>> {
         let link = self.line.link((self.id, &self.address), &self.network).await;
-        link.map_err(no_link)
+        link.map_err(connect_error)
     }
 
     async fn call(
         &mut self,
-        ask: &PeerAsk,
+        request: &PeerAsk,
         deadline: Duration,
     ) -> Result<PeerTold, RPCError<TypeConfig>> {
-        let told = self.link().await?.call::<_, PeerTold>(ask, deadline).await;
-        told.map_err(|error| unreachable(&error))
+        let reply = self.link().await?.call::<_, PeerTold>(request, deadline).await;
+        reply.map_err(|error| unreachable(&error))
     }
 
     /// Requests a vote or a pre-vote.
     async fn poll(
         &mut self,
-        ask: &PeerAsk,
+        request: &PeerAsk,
         deadline: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let line = self.network.poll(self.id);
         let link = line.lock().await.link((self.id, &self.address), &self.network).await;
-        let told = link.map_err(no_link)?.call(ask, deadline).await;
-        let told = told.map_err(|error| unreachable(&error))?;
-        let PeerTold::Vote(response) = told else { return Err(unexpected(&told)) };
+        let reply = link.map_err(connect_error)?.call(request, deadline).await;
+        let reply = reply.map_err(|error| unreachable(&error))?;
+        let PeerTold::Vote(response) = reply else { return Err(unexpected(&reply)) };
         Ok(response)
     }
 
-    fn witness(&self, leader: VoteOf<TypeConfig>, link: &Link) -> Witness {
-        Witness { network: self.network.clone(), peer: self.id, leader, link: link.clone() }
+    fn ack_check(&self, leader: VoteOf<TypeConfig>, link: &Link) -> AckCheck {
+        AckCheck { network: self.network.clone(), peer: self.id, leader, link: link.clone() }
     }
 
     /// Sends the last section of a snapshot, and waits while the peer still responds to pings.
     async fn install(&mut self, end: &PeerAsk) -> Result<PeerTold, RPCError<TypeConfig>> {
         let link = self.link().await?;
-        let told = tokio::select! {
-            told = link.call(end, INSTALL_DEADLINE) => told,
+        let reply = tokio::select! {
+            reply = link.call(end, INSTALL_DEADLINE) => reply,
             error = link.watch::<_, PeerTold>(&PeerAsk::Ping, SECTION_DEADLINE) => Err(error),
         };
-        told.map_err(|error| unreachable(&error))
+        reply.map_err(|error| unreachable(&error))
     }
 
     async fn send_snapshot(
@@ -150,21 +150,21 @@ impl Peer {
         file: SnapshotFile,
     ) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut sections = read_ahead(file, Arc::clone(&self.network.replica));
-        let mut told = PeerTold::More;
+        let mut reply = PeerTold::More;
         while let Some(section) = sections.recv().await {
             let section = section.map_err(|error| unreachable(&error))?;
             let last = matches!(section, Section::End(_));
-            let ask = PeerAsk::Snapshot(vote, section);
-            told = if last {
-                self.install(&ask).await?
+            let request = PeerAsk::Snapshot(vote, section);
+            reply = if last {
+                self.install(&request).await?
             } else {
-                self.call(&ask, SECTION_DEADLINE).await?
+                self.call(&request, SECTION_DEADLINE).await?
             };
-            if !matches!(told, PeerTold::More) {
+            if !matches!(reply, PeerTold::More) {
                 break;
             }
         }
-        let PeerTold::Installed(response) = told else { return Err(unexpected(&told)) };
+        let PeerTold::Installed(response) = reply else { return Err(unexpected(&reply)) };
         Ok(response)
     }
 }
@@ -174,12 +174,12 @@ fn read_ahead(
     file: SnapshotFile,
     replica: Arc<Replica>,
 ) -> mpsc::Receiver<std::io::Result<Section>> {
-    machine::blocking_series(SECTIONS_AHEAD, move |give| {
-        sections_for_peer(&file, &replica.history, give).inspect_err(|error| {
+    machine::blocking_series(SECTIONS_AHEAD, move |emit| {
+        sections_for_peer(&file, &replica.history, emit).inspect_err(|error| {
             // Record the damage, or the same snapshot would be resent forever.
-            let is_wrong =
+            let is_corrupt =
                 matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof);
-            if is_wrong || error.raw_os_error().is_some() {
+            if is_corrupt || error.raw_os_error().is_some() {
                 replica.damage.get_or_init(|| format!("{}: {error}", file.path().display()));
             }
         })
@@ -194,8 +194,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let told = self.call(&PeerAsk::Append(rpc), option.soft_ttl()).await?;
-        let PeerTold::Append(response) = told else { return Err(unexpected(&told)) };
+        let reply = self.call(&PeerAsk::Append(rpc), option.soft_ttl()).await?;
+        let PeerTold::Append(response) = reply else { return Err(unexpected(&reply)) };
         Ok(response)
     }
 
@@ -213,7 +213,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let asked = stream::unfold((self, input, None), |(peer, mut input, link)| async move {
+        let sent = stream::unfold((self, input, None), |(peer, mut input, link)| async move {
             // Wait for a request before connecting: openraft applies its backoff for an unreachable
             // peer inside this call.
             let request = input.next().await?;
@@ -225,16 +225,16 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             match link {
                 Ok(link) => {
                     let leader = request.vote;
-                    let asked = link.ask(&PeerAsk::Stream(request)).await;
-                    let asked = asked.map_err(|error| unreachable(&error));
-                    let asked = asked.map(|pending| (pending, peer.witness(leader, &link)));
-                    Some((asked, (peer, input, Some(link))))
+                    let sent = link.ask(&PeerAsk::Stream(request)).await;
+                    let sent = sent.map_err(|error| unreachable(&error));
+                    let sent = sent.map(|pending| (pending, peer.ack_check(leader, &link)));
+                    Some((sent, (peer, input, Some(link))))
                 }
                 Err(error) => Some((Err(error), (peer, input, None))),
             }
         });
-        let told = asked.map(appended).buffered(APPENDS_IN_FLIGHT_MAX);
-        Box::pin(async move { Ok(until_first_error(told).boxed()) })
+        let reply = sent.map(appended).buffered(APPENDS_IN_FLIGHT_MAX);
+        Box::pin(async move { Ok(until_first_error(reply).boxed()) })
     }
 
     async fn vote(
@@ -289,35 +289,35 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let told = self.call(&PeerAsk::TransferLeader(req), option.soft_ttl()).await?;
-        let PeerTold::TransferLeader(response) = told else { return Err(unexpected(&told)) };
+        let reply = self.call(&PeerAsk::TransferLeader(req), option.soft_ttl()).await?;
+        let PeerTold::TransferLeader(response) = reply else { return Err(unexpected(&reply)) };
         Ok(response)
     }
 }
 
 /// Awaits the response to one pipelined append.
 async fn appended(
-    asked: Result<(Pending, Witness), RPCError<TypeConfig>>,
+    sent: Result<(Pending, AckCheck), RPCError<TypeConfig>>,
 ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
-    let (pending, witness) = asked?;
-    let told = pending.answer::<PeerTold>(APPEND_DEADLINE).await;
-    let told = told.map_err(|error| unreachable(&error))?;
-    let PeerTold::Stream(result) = told else { return Err(unexpected(&told)) };
-    witness.hear(result).await
+    let (pending, ack_check) = sent?;
+    let reply = pending.answer::<PeerTold>(APPEND_DEADLINE).await;
+    let reply = reply.map_err(|error| unreachable(&error))?;
+    let PeerTold::Stream(result) = reply else { return Err(unexpected(&reply)) };
+    ack_check.check(result).await
 }
 
 /// Checks a peer's append response against what the peer acknowledged earlier.
-struct Witness {
+struct AckCheck {
     network: Network,
     peer: u64,
     leader: VoteOf<TypeConfig>,
     link: Link,
 }
 
-impl Witness {
+impl AckCheck {
     /// Passes the response on, unless it shows that the peer lost entries. openraft considers that
     /// impossible, and would stop this node instead of the faulty one.
-    async fn hear(
+    async fn check(
         self,
         result: StreamAppendResult<TypeConfig>,
     ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
@@ -335,8 +335,8 @@ impl Witness {
         let Some(had) = lost else { return Ok(result) };
         tracing::error!(node = self.peer, had, "peer lost entries that it had acknowledged");
         // The peer stops when it receives this. A lost message is resent on the next attempt.
-        if let Some(past) = peers.past_of(self.peer, had) {
-            drop(self.link.ask(&PeerAsk::Forgot(past)).await);
+        if let Some(watermark) = peers.past_of(self.peer, had) {
+            drop(self.link.ask(&PeerAsk::Forgot(watermark)).await);
         }
         let reason = "the peer lost entries that it had acknowledged";
         Err(RPCError::Unreachable(Unreachable::from_string(reason)))
@@ -351,12 +351,12 @@ fn until_first_error<'s, T: Send + 's, E: Send + 's, F: Send + 's>(
     stream::unfold(Some(results), |results| async move {
         let mut results = results?;
         let next = results.next().await?;
-        let goes_on = matches!(next, Ok(Ok(_)));
-        Some((next, goes_on.then_some(results)))
+        let succeeded = matches!(next, Ok(Ok(_)));
+        Some((next, succeeded.then_some(results)))
     })
 }
 
-fn no_link(reason: String) -> RPCError<TypeConfig> {
+fn connect_error(reason: String) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(reason))
 }
 
@@ -364,8 +364,8 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<TypeConfi
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-fn unexpected(told: &PeerTold) -> RPCError<TypeConfig> {
-    let reason = match told {
+fn unexpected(reply: &PeerTold) -> RPCError<TypeConfig> {
+    let reason = match reply {
         PeerTold::Failed(reason) => reason.as_str(),
         PeerTold::Greeted(_)
         | PeerTold::GreetedAbsent(..)

@@ -37,17 +37,17 @@ use crate::wall::watch_clock;
 pub(crate) const FOUNDER: u64 = 1;
 
 /// How often to check for learners to promote, snapshots to take and log entries to purge.
-const CHORES_INTERVAL: Duration = Duration::from_millis(100);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An idle node takes a snapshot at this fraction of the usual entry or byte threshold, to shorten
 /// the replay at its next start.
-const QUIET_PART: u64 = 4;
-const QUIET_PART_OF_BYTES: u64 = 16;
+const IDLE_ENTRIES_DIVISOR: u64 = 4;
+const IDLE_BYTES_DIVISOR: u64 = 16;
 
 /// How long a node must see little traffic to count as idle.
-const QUIET: Duration = Duration::from_secs(5);
+const IDLE_AFTER: Duration = Duration::from_secs(5);
 
-/// This many entries or bytes within one [`CHORES_INTERVAL`] count as busy. Bytes matter because
+/// This many entries or bytes within one [`MAINTENANCE_INTERVAL`] count as busy. Bytes matter because
 /// one entry can hold many requests.
 const BUSY_ENTRIES: u64 = 10;
 const BUSY_BYTES: u64 = 16 * 1024;
@@ -80,7 +80,7 @@ pub(crate) async fn open(options: Options) -> Result<Node, OpenError> {
     let network = Network::new(credentials, Arc::clone(&replica), Arc::clone(&peers));
     let raft = start_raft(&options, id, log.clone(), network).await?;
     if id == FOUNDER {
-        found_cluster(&raft, &options.advertise_address).await?;
+        bootstrap_cluster(&raft, &options.advertise_address).await?;
     }
     let election_max = options.timing.election_max;
     let inner = Inner::new((id, credentials), election_max, raft, replica, peers, log);
@@ -170,7 +170,7 @@ fn config(options: &Options, cluster: ClusterId) -> Config {
 }
 
 /// Makes this node the only voter of a new cluster. Does nothing if an earlier start did that.
-async fn found_cluster(raft: &Raft, address: &str) -> Result<(), OpenError> {
+async fn bootstrap_cluster(raft: &Raft, address: &str) -> Result<(), OpenError> {
     let founded = raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
     if founded {
         return Ok(());
@@ -194,15 +194,15 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     let (after_bytes, look_back) = (options.snapshot_after_bytes, options.snapshot_after_entries);
     let node = Arc::downgrade(inner);
     inner.spawn(async move {
-        let mut seen = Seen::default();
+        let mut progress = Progress::default();
         loop {
-            tokio::time::sleep(CHORES_INTERVAL).await;
+            tokio::time::sleep(MAINTENANCE_INTERVAL).await;
             let Some(inner) = node.upgrade() else { return };
-            do_chores(&inner, after_bytes, look_back, &mut seen).await;
+            run_maintenance(&inner, after_bytes, look_back, &mut progress).await;
         }
     });
     let node = Arc::downgrade(inner);
-    let failure = failure(inner.raft.metrics(), inner.storage.failed());
+    let failure = wait_for_failure(inner.raft.metrics(), inner.storage.failed());
     // Not one of the node's own tasks, because it stops them. It does not keep the node alive.
     machine::spawn(async move {
         let reason = failure.await;
@@ -215,7 +215,7 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
 }
 
 /// Waits for a fatal failure of the storage or the Raft core, and returns its cause.
-async fn failure(
+async fn wait_for_failure(
     mut metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     mut storage: watch::Receiver<Option<String>>,
 ) -> String {
@@ -243,7 +243,7 @@ async fn failure(
 
 /// The state that maintenance keeps between rounds.
 #[derive(Debug, Default)]
-struct Seen {
+struct Progress {
     /// The index of the newest snapshot.
     snapshot: u64,
     /// The applied index, the bytes since the last snapshot, and when the node was last busy.
@@ -251,39 +251,39 @@ struct Seen {
     bytes: u64,
     busy_at: Option<Instant>,
     /// The current joint configuration, and when it was first seen.
-    halfway: Option<(LogId, Instant)>,
+    joint: Option<(LogId, Instant)>,
 }
 
-impl Seen {
+impl Progress {
     /// Records the current progress, and returns whether the node is idle.
-    fn is_quiet(&mut self, applied: u64, bytes: u64, now: Instant) -> bool {
+    fn is_idle(&mut self, applied: u64, bytes: u64, now: Instant) -> bool {
         if applied >= self.applied.saturating_add(BUSY_ENTRIES)
             || bytes >= self.bytes.saturating_add(BUSY_BYTES)
         {
             self.busy_at = Some(now);
         }
         (self.applied, self.bytes) = (applied, bytes);
-        self.busy_at.is_none_or(|at| now.duration_since(at) >= QUIET)
+        self.busy_at.is_none_or(|at| now.duration_since(at) >= IDLE_AFTER)
     }
 }
 
 /// Runs one round of maintenance.
-async fn do_chores(inner: &Inner, snapshot_after_bytes: u64, look_back: u64, seen: &mut Seen) {
+async fn run_maintenance(inner: &Inner, snapshot_after_bytes: u64, look_back: u64, progress: &mut Progress) {
     if inner.leadership.borrow().leads {
         inner.promote_learners().await;
-        inner.finish_change(&mut seen.halfway).await;
+        inner.finish_change(&mut progress.joint).await;
     }
     let newest = inner.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index);
-    if newest > seen.snapshot {
-        seen.snapshot = newest;
-        shorten_log(inner, look_back).await;
+    if newest > progress.snapshot {
+        progress.snapshot = newest;
+        purge_log(inner, look_back).await;
     }
     let applied = inner.replica.applied.borrow().0;
     let (entries, bytes) = (applied.saturating_sub(newest), inner.replica.bytes_since_snapshot());
-    let is_quiet = seen.is_quiet(applied, bytes, Instant::now());
+    let is_idle = progress.is_idle(applied, bytes, Instant::now());
     let is_long =
-        entries > look_back / QUIET_PART || bytes > snapshot_after_bytes / QUIET_PART_OF_BYTES;
-    if bytes > snapshot_after_bytes || (is_quiet && is_long) || inner.replica.damage.get().is_some()
+        entries > look_back / IDLE_ENTRIES_DIVISOR || bytes > snapshot_after_bytes / IDLE_BYTES_DIVISOR;
+    if bytes > snapshot_after_bytes || (is_idle && is_long) || inner.replica.damage.get().is_some()
     {
         // If the core is gone, the node stops anyway.
         let _ = inner.raft.trigger().snapshot().await;
@@ -292,7 +292,7 @@ async fn do_chores(inner: &Inner, snapshot_after_bytes: u64, look_back: u64, see
 
 /// Purges the log up to the oldest retained snapshot. That snapshot and the remaining log rebuild
 /// the state if a newer snapshot is damaged. The history is durable up to every snapshot.
-async fn shorten_log(inner: &Inner, look_back: u64) {
+async fn purge_log(inner: &Inner, look_back: u64) {
     let snapshots = inner.replica.snapshots.clone();
     match machine::blocking(move || snapshots.retain(look_back)).await {
         Ok(Ok(Some(oldest))) => {

@@ -25,7 +25,7 @@ use crate::{codec, machine};
 pub const ENTRIES_MAX: usize = 1_000;
 
 /// Backup chunks, of at most 1 MiB each, that are produced ahead of the reader.
-const PIECES_AHEAD: usize = 4;
+const CHUNKS_AHEAD: usize = 4;
 
 /// Why log entries or a backup are not available.
 #[derive(Debug, thiserror::Error)]
@@ -122,12 +122,12 @@ impl Node {
         if has_gaps && !self.inner.peers().is_empty() {
             return Err(PastError::Refilling);
         }
-        Ok(machine::blocking_series(PIECES_AHEAD, move |give| {
+        Ok(machine::blocking_series(CHUNKS_AHEAD, move |emit| {
             let (meta, state) = match at {
                 Some(at) if at < last => state_at(&replica, &log, at)?,
                 Some(_) | None => (meta, state),
             };
-            backup::write(&meta, &state, &replica.history, give)
+            backup::write(&meta, &state, &replica.history, emit)
         }))
     }
 }

@@ -52,7 +52,7 @@ pub(crate) struct Standing {
 
 impl Past {
     /// Describes how the claim `now` contradicts this watermark, if it does.
-    fn belies(&self, now: &Standing) -> Option<String> {
+    fn conflict_with(&self, now: &Standing) -> Option<String> {
         let Self { incarnation, mark, floor } = *self;
         let start = now.past.incarnation;
         if start < incarnation || (start == incarnation && now.past.mark != mark) {
@@ -111,24 +111,24 @@ impl Peers {
 
     /// Durably records a peer's claim. If the claim contradicts the stored watermark, records
     /// nothing and returns that watermark.
-    pub(crate) async fn hear(self: &Arc<Self>, said: Standing) -> Result<(), Past> {
+    pub(crate) async fn hear(self: &Arc<Self>, claim: Standing) -> Result<(), Past> {
         let peers = Arc::clone(self);
         // `blocking` fails only on a panic or at runtime shutdown.
-        machine::blocking(move || peers.note(&said)).await.unwrap_or(Err(said.past))
+        machine::blocking(move || peers.note(&claim)).await.unwrap_or(Err(claim.past))
     }
 
-    fn note(&self, said: &Standing) -> Result<(), Past> {
+    fn note(&self, claim: &Standing) -> Result<(), Past> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = known.get(&said.node).copied();
+        let before = known.get(&claim.node).copied();
         if let Some(past) = before
-            && let Some(lapse) = past.belies(said)
+            && let Some(conflict) = past.conflict_with(claim)
         {
-            tracing::error!(node = said.node, lapse, "peer has lost data that it had acknowledged");
+            tracing::error!(node = claim.node, lapse = conflict, "peer has lost data that it had acknowledged");
             return Err(past);
         }
-        let floor = said.past.floor.max(before.map_or(0, |past| past.floor));
-        let past = Past { floor, ..said.past };
-        if known.insert(said.node, past) != Some(past) {
+        let floor = claim.past.floor.max(before.map_or(0, |past| past.floor));
+        let past = Past { floor, ..claim.past };
+        if known.insert(claim.node, past) != Some(past) {
             self.write(&known);
         }
         Ok(())
@@ -154,8 +154,8 @@ impl Peers {
     /// acknowledged data, and must no longer vote or count towards a quorum.
     pub(crate) fn recall(&self, past: &Past) {
         // Use the current claim. The one that the peer saw may have been reordered in transit.
-        if let Some(lapse) = past.belies(&self.standing()) {
-            self.storage.fail(|| format!("this data directory is an old copy: {lapse}; {WAY_OUT}"));
+        if let Some(conflict) = past.conflict_with(&self.standing()) {
+            self.storage.fail(|| format!("this data directory is an old copy: {conflict}; {WAY_OUT}"));
         }
     }
 
@@ -216,8 +216,8 @@ fn parse(text: &str) -> Option<BTreeMap<u64, Past>> {
 mod tests {
     use super::*;
 
-    const PAST: Past = Past { incarnation: 3, mark: 0xfeed, floor: 100 };
-    const NOW: Standing = Standing { node: 2, past: PAST, last: 107 };
+    const WATERMARK: Past = Past { incarnation: 3, mark: 0xfeed, floor: 100 };
+    const NOW: Standing = Standing { node: 2, past: WATERMARK, last: 107 };
 
     fn now(incarnation: u64, mark: u64, last: u64) -> Standing {
         Standing { past: Past { incarnation, mark, floor: 0 }, last, ..NOW }
@@ -225,12 +225,12 @@ mod tests {
 
     #[test]
     fn an_old_copy_is_detected_by_its_incarnation_or_its_log() {
-        assert_eq!(PAST.belies(&NOW), None);
-        assert_eq!(PAST.belies(&now(4, 1, 100)), None, "a normal restart");
-        assert!(PAST.belies(&now(2, 1, 500)).is_some(), "an earlier incarnation");
-        assert!(PAST.belies(&now(3, 1, 500)).is_some(), "a copy of the same incarnation");
-        assert!(PAST.belies(&now(3, 0xfeed, 99)).is_some(), "rolled back without a restart");
-        assert!(PAST.belies(&now(4, 1, 99)).is_some());
+        assert_eq!(WATERMARK.conflict_with(&NOW), None);
+        assert_eq!(WATERMARK.conflict_with(&now(4, 1, 100)), None, "a normal restart");
+        assert!(WATERMARK.conflict_with(&now(2, 1, 500)).is_some(), "an earlier incarnation");
+        assert!(WATERMARK.conflict_with(&now(3, 1, 500)).is_some(), "a copy of the same incarnation");
+        assert!(WATERMARK.conflict_with(&now(3, 0xfeed, 99)).is_some(), "rolled back without a restart");
+        assert!(WATERMARK.conflict_with(&now(4, 1, 99)).is_some());
     }
 
     #[test]
@@ -239,9 +239,9 @@ mod tests {
         let identity = Identity::create(dir.path(), crate::ClusterId(1), 1).unwrap();
         let peers = Peers::open(&identity).unwrap();
         assert_eq!(peers.note(&NOW), Ok(()));
-        assert_eq!(peers.note(&now(2, 1, 500)), Err(PAST));
+        assert_eq!(peers.note(&now(2, 1, 500)), Err(WATERMARK));
         let again = Peers::open(&identity).unwrap();
-        assert_eq!(again.note(&now(3, 1, 500)), Err(PAST));
+        assert_eq!(again.note(&now(3, 1, 500)), Err(WATERMARK));
         assert_eq!(again.note(&now(4, 1, 500)), Ok(()));
         assert_eq!(again.past_of(2, 120), Some(Past { incarnation: 4, mark: 1, floor: 120 }));
         assert_ne!(again.mark, peers.mark);
@@ -254,13 +254,13 @@ mod tests {
         let peers = Peers::open(&identity).unwrap();
         peers.recall(&peers.standing().past);
         assert!(!peers.storage.has_failed());
-        peers.recall(&PAST);
+        peers.recall(&WATERMARK);
         assert!(peers.storage.cause().unwrap().contains("is an old copy"));
     }
 
     #[test]
     fn keeps_the_format_of_released_files() {
-        let known = BTreeMap::from([(2, PAST)]);
+        let known = BTreeMap::from([(2, WATERMARK)]);
         let text = "quorate peers 1\n2 3 000000000000feed 100\ncrc32c c46445de\n";
         assert_eq!(render(&known), text);
         assert_eq!(parse(text), Some(known));

@@ -97,20 +97,20 @@ struct Group {
 /// The requests that wait for an entry.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
-    lanes: Mutex<Lanes>,
+    queues: Mutex<Queues>,
     arrived: Notify,
     counters: Counters,
 }
 
 #[derive(Debug, Default)]
-struct Lanes {
-    urgent: Lane,
-    ordinary: Lane,
+struct Queues {
+    urgent: ProposalQueue,
+    ordinary: ProposalQueue,
     closed: bool,
 }
 
 #[derive(Debug, Default)]
-struct Lane {
+struct ProposalQueue {
     groups: VecDeque<Group>,
     requests: usize,
     bytes: usize,
@@ -159,24 +159,24 @@ impl Proposals {
 
     fn enqueue(&self, group: Group, urgent: bool) -> Result<(), ProposeError> {
         let requests = group.requests.len() as u64;
-        let mut lanes = self.lanes();
-        if lanes.closed {
+        let mut queues = self.queues();
+        if queues.closed {
             return Err(ProposeError::Stopping);
         }
-        let (lane, queued_max) = if urgent {
-            (&mut lanes.urgent, URGENT_QUEUED_MAX)
+        let (queue, queued_max) = if urgent {
+            (&mut queues.urgent, URGENT_QUEUED_MAX)
         } else {
-            (&mut lanes.ordinary, PROPOSALS_QUEUED_MAX)
+            (&mut queues.ordinary, PROPOSALS_QUEUED_MAX)
         };
-        if !lane.has_room_for(&group, queued_max) {
-            lane.drop_withdrawn();
+        if !queue.has_room_for(&group, queued_max) {
+            queue.drop_withdrawn();
         }
-        if !lane.has_room_for(&group, queued_max) {
+        if !queue.has_room_for(&group, queued_max) {
             self.counters.overloaded.fetch_add(requests, Ordering::Relaxed);
             return Err(ProposeError::Overloaded);
         }
-        lane.push(group);
-        drop(lanes);
+        queue.push(group);
+        drop(queues);
         self.counters.accepted.fetch_add(requests, Ordering::Relaxed);
         self.arrived.notify_one();
         Ok(())
@@ -194,19 +194,19 @@ impl Proposals {
     }
 
     fn take_batch(&self) -> Vec<Group> {
-        let mut lanes = self.lanes();
+        let mut queues = self.queues();
         let mut batch = Batch::default();
-        lanes.urgent.move_to(&mut batch, ENTRY_URGENT_MAX);
-        lanes.ordinary.move_to(&mut batch, ENTRY_REQUESTS_MAX);
-        lanes.urgent.move_to(&mut batch, ENTRY_REQUESTS_MAX);
+        queues.urgent.move_to(&mut batch, ENTRY_URGENT_MAX);
+        queues.ordinary.move_to(&mut batch, ENTRY_REQUESTS_MAX);
+        queues.urgent.move_to(&mut batch, ENTRY_REQUESTS_MAX);
         batch.groups
     }
 
     /// Rejects all queued and future requests.
     pub(crate) fn close(&self) {
-        let mut lanes = self.lanes();
-        lanes.closed = true;
-        let Lanes { urgent, ordinary, closed: _ } = &mut *lanes;
+        let mut queues = self.queues();
+        queues.closed = true;
+        let Queues { urgent, ordinary, closed: _ } = &mut *queues;
         for group in urgent.groups.drain(..).chain(ordinary.groups.drain(..)) {
             if !group.taken.swap(true, Ordering::AcqRel) {
                 // The proposer may have given up.
@@ -218,14 +218,14 @@ impl Proposals {
     pub(crate) fn counts(&self) -> ProposalCounts {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let Counters { accepted, overloaded, committed, unknown, entries } = &self.counters;
-        let lanes = self.lanes();
+        let queues = self.queues();
         ProposalCounts {
             accepted: read(accepted),
             overloaded: read(overloaded),
             committed: read(committed),
             unknown: read(unknown),
             entries: read(entries),
-            queued: (lanes.urgent.requests + lanes.ordinary.requests) as u64,
+            queued: (queues.urgent.requests + queues.ordinary.requests) as u64,
         }
     }
 
@@ -233,12 +233,12 @@ impl Proposals {
         self.counters.unknown.fetch_add(requests as u64, Ordering::Relaxed);
     }
 
-    fn lanes(&self) -> MutexGuard<'_, Lanes> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queues(&self) -> MutexGuard<'_, Queues> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Lane {
+impl ProposalQueue {
     fn push(&mut self, group: Group) {
         self.requests += group.requests.len();
         self.bytes += group.bytes;
@@ -319,19 +319,19 @@ async fn propose(
 ) {
     let leader = match raft.as_leader() {
         Ok(leader) => leader,
-        Err(elsewhere) => {
-            let leader = elsewhere.leader_node.map(|node| node.address);
+        Err(redirect) => {
+            let leader = redirect.leader_node.map(|node| node.address);
             return fail(groups, &ProposeError::NoLeader { leader });
         }
     };
     let term = leader.leader_id().term;
-    let is_meant = |group: &Group| group.term.is_none_or(|wanted| wanted == term);
-    let (groups, deposed): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_meant);
+    let is_for_this_term = |group: &Group| group.term.is_none_or(|wanted| wanted == term);
+    let (groups, deposed): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_for_this_term);
     fail(deposed, &ProposeError::NoLeader { leader: None });
     if groups.is_empty() {
         return;
     }
-    let entry = entry_of(replica, &groups);
+    let entry = build_entry(replica, &groups);
     #[cfg(mutant)]
     let groups = answer_early(replica, &entry, groups);
     let (responder, answered) = ProgressResponder::complete_only();
@@ -350,7 +350,7 @@ async fn propose(
     });
 }
 
-fn entry_of(replica: &Replica, groups: &[Group]) -> LogEntry {
+fn build_entry(replica: &Replica, groups: &[Group]) -> LogEntry {
     let format = groups.first().map(|group| group.format).unwrap_or_default();
     // A new cluster starts at the latest version, with its first entry. No group waits for the
     // answer to this request, so it goes last.
@@ -372,8 +372,8 @@ fn answer(
     let written = match written {
         Some(Ok(written)) => written,
         // Refused before it was appended.
-        Some(Err(openraft::errors::ClientWriteError::ForwardToLeader(elsewhere))) => {
-            let leader = elsewhere.leader_node.map(|node| node.address);
+        Some(Err(openraft::errors::ClientWriteError::ForwardToLeader(redirect))) => {
+            let leader = redirect.leader_node.map(|node| node.address);
             return fail(groups, &ProposeError::NoLeader { leader });
         }
         Some(Err(_)) | None => {
@@ -384,11 +384,11 @@ fn answer(
     let index = LogIndex(written.log_id.index);
     let answered: usize = groups.iter().map(|group| group.requests.len()).sum();
     proposals.counters.committed.fetch_add(answered as u64, Ordering::Relaxed);
-    hand_out(groups, index, written.data);
+    distribute(groups, index, written.data);
 }
 
 /// Sends each group its share of an entry's answers.
-fn hand_out(groups: Vec<Group>, index: LogIndex, answers: Vec<Answer>) {
+fn distribute(groups: Vec<Group>, index: LogIndex, answers: Vec<Answer>) {
     let mut answers = answers.into_iter();
     for group in groups {
         let own = answers.by_ref().take(group.requests.len());
@@ -408,7 +408,7 @@ fn answer_early(replica: &Replica, entry: &LogEntry, groups: Vec<Group>) -> Vec<
     let mut guess = replica.with_state(quorate_model::State::clone);
     let index = LogIndex(guess.applied().0 + 1);
     let entry = codec::decode_entry(entry).expect("it was encoded here");
-    hand_out(groups, index, guess.apply(index, entry).answers);
+    distribute(groups, index, guess.apply(index, entry).answers);
     Vec::new()
 }
 
@@ -424,7 +424,7 @@ mod tests {
 
     use super::*;
 
-    const HERE: Duration = Duration::from_millis(20);
+    const SHORT: Duration = Duration::from_millis(20);
 
     fn group(requests: usize, bytes: usize) -> (Group, oneshot::Receiver<Outcome>) {
         let (answer, answered) = oneshot::channel();
@@ -477,8 +477,8 @@ mod tests {
             proposals.enqueue(group(1, 1).0, false).unwrap();
         }
         assert_eq!(proposals.take_batch().len(), ENTRY_REQUESTS_MAX);
-        let lanes = proposals.lanes();
-        assert_eq!((lanes.urgent.requests, lanes.ordinary.requests), (750, 1_250));
+        let queues = proposals.queues();
+        assert_eq!((queues.urgent.requests, queues.ordinary.requests), (750, 1_250));
     }
 
     #[test]
@@ -505,7 +505,7 @@ mod tests {
     async fn a_request_that_times_out_in_the_queue_has_no_effect() {
         let proposals = Proposals::default();
         let outcome =
-            proposals.submit(&[request()], FormatVersion::V1, None, Instant::now() + HERE).await;
+            proposals.submit(&[request()], FormatVersion::V1, None, Instant::now() + SHORT).await;
         assert_eq!(outcome, Err(ProposeError::NoLeader { leader: None }));
         assert!(proposals.take_batch().is_empty(), "it was withdrawn");
     }
@@ -518,7 +518,7 @@ mod tests {
             async move { proposals.next_batch().await }
         });
         let outcome = proposals
-            .submit(&[request()], FormatVersion::V1, None, Instant::now() + 10 * HERE)
+            .submit(&[request()], FormatVersion::V1, None, Instant::now() + 10 * SHORT)
             .await;
         assert_eq!(outcome, Err(ProposeError::Unknown));
         assert_eq!(batch.await.unwrap().len(), 1);
@@ -539,7 +539,7 @@ mod tests {
         proposals.close();
         assert_eq!(waiting.await.unwrap(), Err(ProposeError::Stopping));
         let late =
-            proposals.submit(&[request()], FormatVersion::V1, None, Instant::now() + HERE).await;
+            proposals.submit(&[request()], FormatVersion::V1, None, Instant::now() + SHORT).await;
         assert_eq!(late, Err(ProposeError::Stopping));
     }
 }

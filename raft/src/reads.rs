@@ -48,12 +48,12 @@ impl Reads {
 
     /// Waits until `until` for a round that begins now or later.
     pub(crate) async fn point(&self, until: Instant) -> Outcome {
-        let (tell, told) = oneshot::channel();
-        self.readers.try_send(tell).map_err(|error| match error {
+        let (sender, receiver) = oneshot::channel();
+        self.readers.try_send(sender).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ProposeError::Stopping,
         })?;
-        match tokio::time::timeout_at(until, told).await {
+        match tokio::time::timeout_at(until, receiver).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(ProposeError::Stopping),
             Err(_) => Err(ProposeError::NoLeader { leader: None }),
@@ -75,8 +75,8 @@ async fn run_rounds(raft: Raft, mut waiting: mpsc::Receiver<oneshot::Sender<Outc
 /// Confirms with a quorum that this node is the leader.
 async fn round(raft: &Raft) -> Outcome {
     let no_leader = |leader| ProposeError::NoLeader { leader };
-    let asked = raft.get_read_linearizer(ReadPolicy::ReadIndex);
-    match tokio::time::timeout(ROUND_DEADLINE, asked).await {
+    let read = raft.get_read_linearizer(ReadPolicy::ReadIndex);
+    match tokio::time::timeout(ROUND_DEADLINE, read).await {
         Ok(Ok(confirmed)) => {
             let point = confirmed.read_log_id().log_id();
             Ok(ReadPoint { index: LogIndex(point.index), term: point.leader_id.term })

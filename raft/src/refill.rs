@@ -21,7 +21,7 @@ const PAGE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Why the repair from one peer failed.
 #[derive(Debug, thiserror::Error)]
-enum RefillError {
+enum RepairError {
     #[error(transparent)]
     Peer(#[from] ProposeError),
     #[error(transparent)]
@@ -29,7 +29,7 @@ enum RefillError {
     #[error("the peer has also lost runs")]
     HasGaps,
     #[error("a snapshot was installed during the repair")]
-    Overtaken,
+    Interrupted,
     #[error("unexpected response type")]
     Unexpected,
 }
@@ -38,10 +38,10 @@ enum RefillError {
 /// a snapshot from a leader that has lost runs.
 pub(crate) async fn refill_history(node: Weak<Inner>) {
     let mut with_gaps = BTreeSet::new();
-    for turn in 0_usize.. {
+    for attempt in 0_usize.. {
         let Some(inner) = node.upgrade() else { return };
         if inner.replica.history.is_missing_runs().unwrap_or(false) {
-            ask_next(&inner, turn, &mut with_gaps).await;
+            try_next_peer(&inner, attempt, &mut with_gaps).await;
         } else {
             with_gaps.clear();
         }
@@ -51,44 +51,44 @@ pub(crate) async fn refill_history(node: Weak<Inner>) {
 }
 
 /// Tries the next peer whose history may be complete. The peers in `with_gaps` already sent theirs.
-async fn ask_next(inner: &Inner, turn: usize, with_gaps: &mut BTreeSet<String>) {
+async fn try_next_peer(inner: &Inner, attempt: usize, with_gaps: &mut BTreeSet<String>) {
     let mut peers = inner.peers();
     peers.retain(|peer| !with_gaps.contains(peer));
-    let Some(peer) = turn.checked_rem(peers.len()).map(|at| &peers[at]) else {
+    let Some(peer) = attempt.checked_rem(peers.len()).map(|at| &peers[at]) else {
         if !std::mem::take(with_gaps).is_empty() {
             let ended = step(inner, |replica| replica.history.end_refill()).await;
             tracing::error!(?ended, "every node has lost finished runs; some may be unrecoverable");
         }
         return;
     };
-    match refill_from(inner, peer).await {
+    match repair_from(inner, peer).await {
         Ok(()) => tracing::info!(peer, "history of finished runs repaired"),
-        Err(RefillError::HasGaps) => drop(with_gaps.insert(peer.clone())),
-        Err(RefillError::Overtaken) => with_gaps.clear(),
+        Err(RepairError::HasGaps) => drop(with_gaps.insert(peer.clone())),
+        Err(RepairError::Interrupted) => with_gaps.clear(),
         Err(error) => tracing::warn!(peer, %error, "could not repair the history; will retry"),
     }
 }
 
-async fn refill_from(inner: &Inner, peer: &str) -> Result<(), RefillError> {
+async fn repair_from(inner: &Inner, peer: &str) -> Result<(), RepairError> {
     step(inner, |replica| replica.history.begin_refill()).await?;
     // An installed snapshot reaches the history slightly before it counts as applied.
     let applied = inner.replica.history.durable()?.max(*inner.replica.applied.borrow());
     let forwarder = Forwarder::default();
     let (mut after, mut has_gaps) = (None, false);
     loop {
-        let what = What::History { after, applied };
+        let request = What::History { after, applied };
         let until = Instant::now() + PAGE_DEADLINE;
-        let told = forwarder.ask(inner.credentials, peer, &what, until).await?;
-        has_gaps |= matches!(told, Told::Remains(_));
-        let (Told::Records(records) | Told::Remains(records)) = told else {
-            return Err(RefillError::Unexpected);
+        let response = forwarder.ask(inner.credentials, peer, &request, until).await?;
+        has_gaps |= matches!(response, Told::Remains(_));
+        let (Told::Records(records) | Told::Remains(records)) = response else {
+            return Err(RepairError::Unexpected);
         };
         let Some(last) = records.last() else { break };
         after = Some(last.id());
         step(inner, |replica| replica.history.refill(records, &replica.live_runs())).await?;
     }
     if has_gaps {
-        return Err(RefillError::HasGaps);
+        return Err(RepairError::HasGaps);
     }
     step(inner, |replica| replica.history.end_refill()).await
 }
@@ -98,11 +98,11 @@ async fn refill_from(inner: &Inner, peer: &str) -> Result<(), RefillError> {
 async fn step(
     inner: &Inner,
     take: impl FnOnce(&Replica) -> Result<bool, HistoryError> + Send + 'static,
-) -> Result<(), RefillError> {
+) -> Result<(), RepairError> {
     let replica = Arc::clone(&inner.replica);
     let taken = machine::blocking(move || take(&replica)).await;
-    let goes_on = taken.map_err(|error| HistoryError(error.to_string()))??;
-    if goes_on { Ok(()) } else { Err(RefillError::Overtaken) }
+    let is_current = taken.map_err(|error| HistoryError(error.to_string()))??;
+    if is_current { Ok(()) } else { Err(RepairError::Interrupted) }
 }
 
 impl Inner {

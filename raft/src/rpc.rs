@@ -72,9 +72,9 @@ impl Node {
 }
 
 /// Queues a response. If the connection has closed, its reader will notice.
-async fn tell<T: Serialize>(frames: &Frames, number: u64, told: &T) {
+async fn send_response<T: Serialize>(frames: &Frames, number: u64, response: &T) {
     let mut frame = Vec::new();
-    match frames.format.scope(|| codec::append_frame(&mut frame, &(number, told))) {
+    match frames.format.scope(|| codec::append_frame(&mut frame, &(number, response))) {
         Ok(()) => drop(frames.queue.send(frame).await),
         Err(error) => tracing::error!(%error, "could not send a response"),
     }
@@ -92,12 +92,12 @@ where
     let mut session = PeerSession {
         inner: Arc::clone(inner),
         frames,
-        is_known: false,
-        series: None,
+        is_greeted: false,
+        appends: None,
         incoming: None,
     };
-    while let Some((number, ask)) = reader.next::<(u64, PeerAsk)>().await? {
-        if !session.handle(number, ask).await {
+    while let Some((number, message)) = reader.next::<(u64, PeerAsk)>().await? {
+        if !session.handle(number, message).await {
             break;
         }
     }
@@ -109,45 +109,45 @@ struct PeerSession {
     inner: Arc<Inner>,
     frames: Frames,
     /// Whether the peer has completed the handshake.
-    is_known: bool,
+    is_greeted: bool,
     /// The queue of pipelined appends, started by the first one.
-    series: Option<Series>,
+    appends: Option<AppendStream>,
     /// The snapshot that is being received.
     incoming: Option<Incoming>,
 }
 
-struct Series {
+struct AppendStream {
     numbers: mpsc::Sender<u64>,
     requests: mpsc::Sender<AppendEntriesRequest<TypeConfig>>,
 }
 
 impl PeerSession {
     /// Responds to a request, now or in the background. Returns `false` to close the connection.
-    async fn handle(&mut self, number: u64, ask: PeerAsk) -> bool {
+    async fn handle(&mut self, number: u64, message: PeerAsk) -> bool {
         let inner = Arc::clone(&self.inner);
         if inner.storage.has_failed() {
             return false;
         }
-        if inner.storage.room() == Room::Full && ask.takes_room(inner.id) {
+        if inner.storage.room() == Room::Full && message.takes_room(inner.id) {
             // The leader retries on a new connection after a backoff. Heartbeats continue.
-            tell(&self.frames, number, &PeerTold::Failed("the disk is full".into())).await;
+            send_response(&self.frames, number, &PeerTold::Failed("the disk is full".into())).await;
             return false;
         }
-        if let PeerAsk::Greet(other) = ask {
+        if let PeerAsk::Greet(other) = message {
             let greeted = inner.peers.hear(other).await.map(|()| inner.peers.standing());
-            self.is_known = greeted.is_ok();
+            self.is_greeted = greeted.is_ok();
             let told = match (greeted, inner.replica.absent_as_of(other.node)) {
-                (Ok(standing), Some(entry)) => PeerTold::GreetedAbsent(standing, entry),
+                (Ok(claim), Some(entry)) => PeerTold::GreetedAbsent(claim, entry),
                 (greeted, _) => PeerTold::Greeted(greeted),
             };
-            tell(&self.frames, number, &told).await;
+            send_response(&self.frames, number, &told).await;
             // Closing the connection here would cut off the response.
             return true;
         }
-        if !self.is_known {
+        if !self.is_greeted {
             return false;
         }
-        match ask {
+        match message {
             PeerAsk::Greet(_) => {}
             PeerAsk::Stream(request) => return self.append_in_order(number, request).await,
             PeerAsk::Snapshot(vote, end @ Section::End(_)) => {
@@ -157,9 +157,9 @@ impl PeerSession {
             PeerAsk::Snapshot(_, section) => {
                 let told = self.take_section(section).await;
                 let told = told.unwrap_or_else(|error| PeerTold::Failed(error.to_string()));
-                tell(&self.frames, number, &told).await;
+                send_response(&self.frames, number, &told).await;
             }
-            PeerAsk::Ping => tell(&self.frames, number, &PeerTold::Pong).await,
+            PeerAsk::Ping => send_response(&self.frames, number, &PeerTold::Pong).await,
             PeerAsk::Append(request) => self.answer(number, async move {
                 let appended = inner.raft.append_entries(request).await;
                 if appended.as_ref().is_ok_and(|response| response.is_success()) {
@@ -167,8 +167,8 @@ impl PeerSession {
                 }
                 appended.map(PeerTold::Append)
             }),
-            PeerAsk::Forgot(past) => {
-                inner.peers.recall(&past);
+            PeerAsk::Forgot(watermark) => {
+                inner.peers.recall(&watermark);
                 return false;
             }
             PeerAsk::Vote(request) => {
@@ -195,10 +195,10 @@ impl PeerSession {
     ) {
         let (frames, storage) = (self.frames.clone(), self.inner.storage.clone());
         machine::spawn(async move {
-            let told = work.await.unwrap_or_else(|error| PeerTold::Failed(error.to_string()));
+            let response = work.await.unwrap_or_else(|error| PeerTold::Failed(error.to_string()));
             // A node with failed storage must not send a vote or an acknowledgement.
             if !storage.has_failed() {
-                tell(&frames, number, &told).await;
+                send_response(&frames, number, &response).await;
             }
         });
     }
@@ -208,8 +208,8 @@ impl PeerSession {
         number: u64,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> bool {
-        let series = self.series.get_or_insert_with(|| start_series(&self.inner, &self.frames));
-        series.numbers.send(number).await.is_ok() && series.requests.send(request).await.is_ok()
+        let appends = self.appends.get_or_insert_with(|| start_append_stream(&self.inner, &self.frames));
+        appends.numbers.send(number).await.is_ok() && appends.requests.send(request).await.is_ok()
     }
 
     async fn take_section(&mut self, section: Section) -> io::Result<PeerTold> {
@@ -219,7 +219,7 @@ impl PeerSession {
             self.incoming =
                 Some(write_snapshot(&self.inner, move || snapshots.begin(&name)).await?);
         }
-        let mut incoming = self.incoming.take().ok_or_else(headless)?;
+        let mut incoming = self.incoming.take().ok_or_else(missing_header)?;
         let push = move || incoming.push(&section).map(|()| incoming);
         self.incoming = Some(write_snapshot(&self.inner, push).await?);
         Ok(PeerTold::More)
@@ -233,7 +233,7 @@ async fn install(
     incoming: Option<Incoming>,
     end: Section,
 ) -> io::Result<PeerTold> {
-    let mut incoming = incoming.ok_or_else(headless)?;
+    let mut incoming = incoming.ok_or_else(missing_header)?;
     // Check before the rename: the final name may be that of a snapshot being installed.
     if !inner.has_room_for(&incoming) {
         return Err(io::Error::other("not enough disk space for the snapshot's history"));
@@ -252,36 +252,36 @@ async fn write_snapshot<T: Send + 'static>(
     write: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let storage = inner.storage.clone();
-    let judged = move || match write() {
+    let checked = move || match write() {
         Err(error) if is_full(&error) || error.kind() == io::ErrorKind::InvalidData => Err(error),
         written => storage.judge("writing a received snapshot", written),
     };
-    machine::blocking(judged).await?
+    machine::blocking(checked).await?
 }
 
-fn headless() -> io::Error {
+fn missing_header() -> io::Error {
     io::Error::other("the snapshot has no header")
 }
 
 /// Feeds pipelined appends to openraft, and responds in order. The first failure ends the stream.
-fn start_series(inner: &Arc<Inner>, frames: &Frames) -> Series {
-    let (numbers, mut asked) = mpsc::channel(APPENDS_QUEUED_MAX);
+fn start_append_stream(inner: &Arc<Inner>, frames: &Frames) -> AppendStream {
+    let (numbers, mut pending_numbers) = mpsc::channel(APPENDS_QUEUED_MAX);
     let (requests, queued) = mpsc::channel(APPENDS_QUEUED_MAX);
     let (inner, frames) = (Arc::clone(inner), frames.clone());
     machine::spawn(async move {
         let mut results = std::pin::pin!(inner.raft.stream_append(received(queued)));
         while let Some(Ok(result)) = results.next().await {
-            let Some(number) = asked.recv().await else { return };
+            let Some(number) = pending_numbers.recv().await else { return };
             if inner.storage.has_failed() {
                 return;
             }
             if result.is_ok() {
                 inner.contact.note();
             }
-            tell(&frames, number, &PeerTold::Stream(result)).await;
+            send_response(&frames, number, &PeerTold::Stream(result)).await;
         }
     });
-    Series { numbers, requests }
+    AppendStream { numbers, requests }
 }
 
 fn received<T: Send + 'static>(receiver: mpsc::Receiver<T>) -> impl Stream<Item = T> + Send {
@@ -304,10 +304,10 @@ where
     let _writing =
         tokio_util::task::AbortOnDropHandle::new(machine::spawn(write_frames(writer, queued)));
     let slots = Arc::new(Semaphore::new(FORWARDS_MAX));
-    while let Some((number, (wait_ms, what))) = reader.next::<(u64, (u64, What))>().await? {
-        let is_join = matches!(what, What::Join { .. });
-        let is_newcomer = cluster == ClusterId::NONE;
-        if is_newcomer && !is_join {
+    while let Some((number, (wait_ms, forwarded))) = reader.next::<(u64, (u64, What))>().await? {
+        let is_join = matches!(forwarded, What::Join { .. });
+        let is_joining = cluster == ClusterId::NONE;
+        if is_joining && !is_join {
             return Err(FrameError::Refused(
                 "a node that has no cluster can only request to join".into(),
             ));
@@ -317,12 +317,12 @@ where
         let until = Instant::now() + Duration::from_millis(wait_ms).min(WAIT_MAX);
         machine::spawn(async move {
             // A joining node does not know the leader, so forward for it. Members do know it.
-            let told = if is_newcomer {
-                node.ask_leader(&what, until).await
+            let response = if is_joining {
+                node.ask_leader(&forwarded, until).await
             } else {
-                node.inner.answer(&what, until).await
+                node.inner.answer(&forwarded, until).await
             };
-            tell(&frames, number, &told).await;
+            send_response(&frames, number, &response).await;
             drop(slot);
         });
     }
@@ -332,8 +332,8 @@ where
 impl Inner {
     /// Handles a forwarded request locally. Fails with `NoLeader` if it needs the leader and this
     /// node is not the leader.
-    pub(crate) async fn answer(&self, what: &What, until: Instant) -> Result<Told, ProposeError> {
-        match what {
+    pub(crate) async fn answer(&self, forwarded: &What, until: Instant) -> Result<Told, ProposeError> {
+        match forwarded {
             What::Propose(request) => {
                 let requests = std::slice::from_ref(&**request);
                 self.admit(requests)?;

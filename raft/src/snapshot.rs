@@ -393,34 +393,34 @@ impl<F: FnMut(Section) -> io::Result<()>> Write for Pieces<F> {
 pub(crate) fn sections_for_peer(
     snapshot: &SnapshotFile,
     history: &History,
-    give: impl FnMut(Section) -> io::Result<()>,
+    emit: impl FnMut(Section) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut given = 0;
+    let mut emitted = 0;
     let mut reader = SnapshotReader::open(snapshot)?;
-    let mut give = give;
+    let mut emit = emit;
     let mut count = |section| {
-        given += 1;
-        give(section)
+        emitted += 1;
+        emit(section)
     };
-    let carried = Carried::of(history)?;
-    count(Section::Head(Head { history: carried, ..reader.head.clone() }))?;
+    let coverage = Carried::of(history)?;
+    count(Section::Head(Head { history: coverage, ..reader.head.clone() }))?;
     while matches!(reader.section, Section::State(_)) {
         count(reader.section.clone())?;
         reader.advance()?;
     }
-    give_history(history, carried, |_| Ok(true), count)?;
-    give(Section::End(given))
+    emit_history(history, coverage, |_| Ok(true), count)?;
+    emit(Section::End(emitted))
 }
 
 /// Emits the wanted history records as sections. Fails if the history is no longer as complete as
 /// `promised`. Blocks.
-fn give_history(
+fn emit_history(
     history: &History,
     promised: Carried,
     is_wanted: impl Fn(&Record) -> io::Result<bool>,
-    give: impl FnMut(Section) -> io::Result<()>,
+    emit: impl FnMut(Section) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut pieces = Pieces::new(Section::History, give);
+    let mut pieces = Pieces::new(Section::History, emit);
     let mut last = None;
     loop {
         let page = history.page(last, SECTION_BYTES).map_err(io::Error::other)?;

@@ -28,10 +28,10 @@ use crate::snapshot::Incoming;
 use crate::storage::{LOOK_EVERY, Room, StorageState};
 
 /// Timeout for asking a voter whether it has space.
-const ASK_DEADLINE: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Timeout for the leadership transfer.
-const HAND_OVER_DEADLINE: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a read waits for a full node to catch up. Missing entries will not arrive, but those
 /// that the node has may be about to be applied.
@@ -39,17 +39,17 @@ const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
 /// Monitors free disk space until the node is dropped.
 pub(crate) async fn watch_room(node: Weak<Inner>) {
-    let mut seen = StorageState::Ok;
+    let mut previous = StorageState::Ok;
     loop {
         let Some(inner) = node.upgrade() else { return };
         inner.storage.look();
         inner.replica.history.secure_room();
         let now = inner.storage.status().state;
-        if now != seen {
-            tracing::warn!(before = seen.as_str(), now = now.as_str(), "disk space level changed");
-            seen = now;
+        if now != previous {
+            tracing::warn!(before = previous.as_str(), now = now.as_str(), "disk space level changed");
+            previous = now;
         }
-        inner.stand_aside_if_full().await;
+        inner.step_down_if_full().await;
         drop(inner);
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -69,7 +69,7 @@ impl Inner {
     pub(crate) fn admit(&self, requests: &[Request]) -> Result<(), ProposeError> {
         let is_admitted = match self.storage.room() {
             Room::Ample => true,
-            Room::Low => !requests.iter().any(begins_work),
+            Room::Low => !requests.iter().any(starts_work),
             Room::Full => false,
         };
         if is_admitted {
@@ -96,7 +96,7 @@ impl Inner {
     }
 
     /// On a full disk, disables elections and transfers leadership to a voter with space.
-    async fn stand_aside_if_full(&self) {
+    async fn step_down_if_full(&self) {
         let others = self.voters_to_follow();
         // A single voter must still elect itself, so that it can serve reads.
         self.raft.runtime_config().elect(self.has_room() || others.is_empty());
@@ -105,15 +105,15 @@ impl Inner {
             return;
         }
         for (voter, address) in others {
-            let until = Instant::now() + ASK_DEADLINE;
-            let asked =
+            let until = Instant::now() + REQUEST_TIMEOUT;
+            let response =
                 Forwarder::default().ask(self.credentials, &address, &What::Room, until).await;
-            if let Err(error) = asked {
+            if let Err(error) = response {
                 tracing::debug!(voter, %error, "voter cannot take over leadership");
                 continue;
             }
             self.is_handing_over.store(true, Ordering::Release);
-            let until = Instant::now() + HAND_OVER_DEADLINE;
+            let until = Instant::now() + TRANSFER_TIMEOUT;
             match self.transfer_here(Some(voter), until).await {
                 Ok(()) => tracing::warn!(voter, "disk is full; transferred leadership"),
                 Err(error) => tracing::warn!(voter, %error, "could not transfer leadership"),
@@ -124,7 +124,7 @@ impl Inner {
 }
 
 /// Whether a request creates work, and so further writes later.
-fn begins_work(request: &Request) -> bool {
+fn starts_work(request: &Request) -> bool {
     matches!(
         request.command,
         Command::StartRun(_)
@@ -146,7 +146,7 @@ mod tests {
     fn advancing_a_backfill_counts_as_starting_work() {
         let (backfill, given) = (BackfillId(1), Err(String::new()));
         let step = AdvanceBackfill { backfill, position: 0, given };
-        assert!(begins_work(&Command::AdvanceBackfill(step).into()));
-        assert!(!begins_work(&Command::AdvanceClock(AdvanceClock {}).into()));
+        assert!(starts_work(&Command::AdvanceBackfill(step).into()));
+        assert!(!starts_work(&Command::AdvanceClock(AdvanceClock {}).into()));
     }
 }

@@ -183,8 +183,8 @@ impl Replica {
     }
 
     /// Runs a closure on the state under the read lock, which blocks apply.
-    pub(crate) fn with_state<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        look(&self.read().state)
+    pub(crate) fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read(&self.read().state)
     }
 
     /// A copy of the state, with its snapshot metadata.
@@ -332,7 +332,7 @@ impl Replica {
         let state = reader.state()?;
         self.note_cluster_version(state.cluster_version())?;
         let live = Live { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
-        take_history(&self.history, &live, &mut reader)?;
+        import_history(&self.history, &live, &mut reader)?;
         reader.end()?;
         *self.current() = Some((meta.clone(), file.clone()));
         self.snapshots.retain_from(file)?;
@@ -414,7 +414,7 @@ fn open_history(
                 History::open_or_set_aside(dir, LogIndex(0)).map_err(|error| storage(error.0))?;
             if !reaches(&history) {
                 reader.state().map_err(|error| storage(error.to_string()))?;
-                take_history(&history, live, &mut reader)
+                import_history(&history, live, &mut reader)
                     .map_err(|error| storage(error.to_string()))?;
             }
             return Ok(history);
@@ -423,7 +423,7 @@ fn open_history(
     History::open_or_set_aside(dir, live.index()).map_err(|error| storage(error.0))
 }
 
-fn take_history(history: &History, live: &Live, reader: &mut SnapshotReader) -> io::Result<()> {
+fn import_history(history: &History, live: &Live, reader: &mut SnapshotReader) -> io::Result<()> {
     let runs = live.state.runs().keys().copied().collect();
     let taken = match reader.history() {
         Carried::Nothing => Ok(()),

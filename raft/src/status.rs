@@ -94,7 +94,7 @@ impl Inner {
         let fresh = last_contact.is_some_and(|age| age <= 2 * self.election_max);
         let members = metrics.membership_config.membership().nodes().map(|(&id, node)| {
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id));
-            let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.as_ref());
+            let responded_at = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.as_ref());
             let is_leading = id == self.id && metrics.state.is_leader();
             Member {
                 id,
@@ -105,7 +105,7 @@ impl Inner {
                 // openraft's value for the leader itself dates from the start of its term.
                 last_contact: match is_leading {
                     true => Some(Duration::ZERO),
-                    false => heard.map(|heard| heard.elapsed()),
+                    false => responded_at.map(|responded_at| responded_at.elapsed()),
                 },
             }
         });

@@ -32,10 +32,10 @@ use crate::wal::disk::{create_directory, sync_directory};
 const ENTRIES_PER_SECOND_MAX: u64 = 10_000;
 
 /// A new cluster starts at a multiple of this index, after skipping one whole unused interval.
-const ENTRIES_APART: u64 = 1_000_000;
+const INDEX_GAP: u64 = 1_000_000;
 
 /// The folder in which a node is staged before it is moved into place.
-const SITE: &str = "founding";
+const STAGING_DIR: &str = "founding";
 
 /// The parts of a node, in the order they are moved. It cannot start until its identity is there.
 const PARTS: [&str; 3] = ["wal", "snapshots", "identity"];
@@ -96,12 +96,12 @@ pub async fn restore(
     });
     let (meta, mut state, reader) = opened.await?;
     let pauses = paused_by.map(|by| pauses(&state, &by)).unwrap_or_default();
-    let estate = Estate::new(&meta, &mut state, pauses, String::new());
-    let meta = estate.meta();
+    let seed = SeedState::new(&meta, &mut state, pauses, String::new());
+    let meta = seed.meta();
     let write = move |store: &SnapshotStore| store.write_with_history(&meta, &state, reader);
-    let cluster = estate.found(dir, write).await?;
-    move_in(dir)?;
-    Ok(estate.successor(cluster))
+    let cluster = seed.stage(dir, write).await?;
+    move_into_place(dir)?;
+    Ok(seed.successor(cluster))
 }
 
 /// Summarizes the log of the stopped node in `dir`.
@@ -136,9 +136,9 @@ pub async fn recover(dir: &Path) -> Result<(Successor, PathBuf), OpenError> {
     let (meta, mut state) = replica.copy();
     let own = meta.last_membership.membership().get_node(&identity.node());
     let address = own.map(|node| node.address.clone()).unwrap_or_default();
-    let estate = Estate::new(&meta, &mut state, Vec::new(), address);
-    let (meta, begins) = (estate.meta(), LogIndex(estate.last.index));
-    let cluster = estate.found(dir, move |store| store.write(&meta, &state).map(drop)).await?;
+    let seed = SeedState::new(&meta, &mut state, Vec::new(), address);
+    let (meta, begins) = (seed.meta(), LogIndex(seed.last.index));
+    let cluster = seed.stage(dir, move |store| store.write(&meta, &state).map(drop)).await?;
     // Checkpoint only now, when no step can run out of space. If the old node had to resume after
     // a failure, it would wrongly trust its history up to the new index.
     blocking(move || {
@@ -149,16 +149,16 @@ pub async fn recover(dir: &Path) -> Result<(Successor, PathBuf), OpenError> {
     })
     .await?;
     let aside = set_aside(dir)?;
-    move_in(dir)?;
+    move_into_place(dir)?;
     // The lock is held until here, so that the node cannot start during the move.
     drop(identity);
-    Ok((estate.successor(cluster), aside))
+    Ok((seed.successor(cluster), aside))
 }
 
 fn open_log(dir: &Path) -> Result<(Identity, LogStore), OpenError> {
     let identity = Identity::open(dir).map_err(|error| no_identity(&error))?;
-    let nobody = || OpenError::NotHere(format!("no node data found in {}", dir.display()));
-    let identity = identity.ok_or_else(nobody)?;
+    let no_node = || OpenError::NotHere(format!("no node data found in {}", dir.display()));
+    let identity = identity.ok_or_else(no_node)?;
     let log = LogStore::open_as(&identity, WalOptions::default());
     log.map(|log| (identity, log)).map_err(|error| refused(&error))
 }
@@ -200,14 +200,14 @@ fn pauses(state: &State, by: &str) -> Vec<Request> {
 
 /// The log position and membership that a new cluster starts with.
 #[derive(Clone, Debug)]
-struct Estate {
+struct SeedState {
     knows: LogIndex,
     /// The log id of the initial state, above any index that the old cluster can have used.
     last: LogId,
     address: String,
 }
 
-impl Estate {
+impl SeedState {
     /// Advances `state` to the new starting index by applying `requests` there.
     fn new(
         meta: &SnapshotMeta,
@@ -217,7 +217,7 @@ impl Estate {
     ) -> Self {
         let (term, knows) = meta.last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index));
         let now = u64::try_from(machine::wall_clock().as_millis()).unwrap_or(u64::MAX);
-        let index = first_free(knows, state.now(), UnixMs(now));
+        let index = first_unused_index(knows, state.now(), UnixMs(now));
         state.apply(LogIndex(index), Entry { proposed_at: state.now(), requests });
         let last = LogId { leader_id: LeaderId { term, node_id: FOUNDER }, index };
         Self { knows: LogIndex(knows), last, address }
@@ -235,21 +235,21 @@ impl Estate {
     }
 
     /// Builds a node in the staging folder inside `dir`.
-    async fn found(
+    async fn stage(
         &self,
         dir: &Path,
         write: impl FnOnce(&SnapshotStore) -> io::Result<()> + Send + 'static,
     ) -> Result<ClusterId, OpenError> {
-        let site = dir.join(SITE);
+        let staging = dir.join(STAGING_DIR);
         let begun = blocking(move || {
-            if site.exists() {
+            if staging.exists() {
                 // Left over from an interrupted attempt.
-                fs::remove_dir_all(&site)?;
+                fs::remove_dir_all(&staging)?;
             }
             let cluster = ClusterId::random()?;
-            let identity = Identity::create(&site, cluster, FOUNDER);
+            let identity = Identity::create(&staging, cluster, FOUNDER);
             let identity = identity.map_err(|error| no_identity(&error))?;
-            let snapshots = SnapshotStore::open(&site.join("snapshots"));
+            let snapshots = SnapshotStore::open(&staging.join("snapshots"));
             snapshots.and_then(|store| write(&store))?;
             let log = LogStore::open_as(&identity, WalOptions::default());
             Ok((identity, log.map_err(|error| refused(&error))?))
@@ -275,11 +275,11 @@ impl Estate {
 }
 
 /// An index that the old cluster cannot have reached, even if it kept running after `at`.
-fn first_free(last: u64, at: UnixMs, now: UnixMs) -> u64 {
+fn first_unused_index(last: u64, at: UnixMs, now: UnixMs) -> u64 {
     // A state without entries has no timestamp.
     let since = if at == UnixMs(0) { 0 } else { now.since(at).0 / 1_000 };
     let last = last.saturating_add(since.saturating_mul(ENTRIES_PER_SECOND_MAX));
-    (last / ENTRIES_APART).saturating_add(2).saturating_mul(ENTRIES_APART)
+    (last / INDEX_GAP).saturating_add(2).saturating_mul(INDEX_GAP)
 }
 
 /// Moves the node's files into a new subfolder of `dir`.
@@ -297,13 +297,13 @@ fn set_aside(dir: &Path) -> io::Result<PathBuf> {
 }
 
 /// Moves the staged node into place.
-fn move_in(dir: &Path) -> io::Result<()> {
-    let site = dir.join(SITE);
+fn move_into_place(dir: &Path) -> io::Result<()> {
+    let staging = dir.join(STAGING_DIR);
     for part in PARTS {
-        fs::rename(site.join(part), dir.join(part))?;
+        fs::rename(staging.join(part), dir.join(part))?;
         sync_directory(dir)?;
     }
-    fs::remove_dir_all(site)
+    fs::remove_dir_all(staging)
 }
 
 #[cfg(test)]
@@ -313,12 +313,12 @@ mod tests {
     #[test]
     fn new_indexes_start_above_any_that_the_old_cluster_can_have_used() {
         let at = UnixMs(1_000_000);
-        assert_eq!(first_free(5, at, at), 2_000_000);
-        assert_eq!(first_free(999_999, at, UnixMs(0)), 2_000_000, "a clock that is behind");
-        assert_eq!(first_free(1_000_000, at, at), 3_000_000);
+        assert_eq!(first_unused_index(5, at, at), 2_000_000);
+        assert_eq!(first_unused_index(999_999, at, UnixMs(0)), 2_000_000, "a clock that is behind");
+        assert_eq!(first_unused_index(1_000_000, at, at), 3_000_000);
         let day = UnixMs(at.0 + 86_400_000);
-        assert_eq!(first_free(5, at, day), 866_000_000);
-        assert_eq!(first_free(5, UnixMs(0), day), 2_000_000, "nothing was ever proposed");
-        assert!(first_free(u64::MAX, at, day) >= u64::MAX / 2);
+        assert_eq!(first_unused_index(5, at, day), 866_000_000);
+        assert_eq!(first_unused_index(5, UnixMs(0), day), 2_000_000, "nothing was ever proposed");
+        assert!(first_unused_index(u64::MAX, at, day) >= u64::MAX / 2);
     }
 }

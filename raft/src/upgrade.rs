@@ -158,10 +158,10 @@ impl Inner {
         if link.format() == FormatVersion::V1 {
             return Some(Release::first());
         }
-        let question = (0_u64, What::Release(()));
-        let told = link.call::<_, Result<Told, ProposeError>>(&question, PROBE_DEADLINE).await;
+        let request = (0_u64, What::Release(()));
+        let response = link.call::<_, Result<Told, ProposeError>>(&request, PROBE_DEADLINE).await;
         // Another node may have taken over the address of a dead member.
-        if let Ok(Ok(Told::Release((node, release)))) = told
+        if let Ok(Ok(Told::Release((node, release)))) = response
             && node == id
         {
             return Some(release);

@@ -17,10 +17,10 @@ use crate::node::Inner;
 
 /// A change this large means that the clock was or is wrong. Continuous NTP corrections are below
 /// a second.
-const LEAP_MIN: DurationMs = DurationMs(60_000);
+const JUMP_MIN: DurationMs = DurationMs(60_000);
 
 /// How long one reading of the boot clock is reused. It costs more to read than the wall clock.
-const LOOK_EVERY: DurationMs = DurationMs(10_000);
+const BOOTTIME_MAX_AGE: DurationMs = DurationMs(10_000);
 
 /// How long a clock jump must persist before it is accepted. This leaves time to fix the clock.
 pub const BELIEVED_AFTER: Duration = Duration::from_secs(300);
@@ -34,7 +34,7 @@ const COMPARE_EVERY: Duration = Duration::from_secs(60);
 const COMPARE_FIRST: Duration = Duration::from_secs(1);
 
 /// Timeout for a peer's clock reading.
-const ASK_DEADLINE: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How far a wall clock has jumped from the expected time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Leap {
     fn between(expected: UnixMs, shown: UnixMs) -> Option<Self> {
         let (on, back) = (shown.since(expected), expected.since(shown));
         match on.max(back) {
-            off if off < LEAP_MIN => None,
+            off if off < JUMP_MIN => None,
             _ if on > back => Some(Self::On(on)),
             _ => Some(Self::Back(back)),
         }
@@ -60,7 +60,7 @@ impl Leap {
     fn is_about(self, other: Self) -> bool {
         match (self, other) {
             (Self::On(one), Self::On(other)) | (Self::Back(one), Self::Back(other)) => {
-                one.0.abs_diff(other.0) < LEAP_MIN.0
+                one.0.abs_diff(other.0) < JUMP_MIN.0
             }
             (Self::On(_), Self::Back(_)) | (Self::Back(_), Self::On(_)) => false,
         }
@@ -73,12 +73,12 @@ pub(crate) struct Wall {
     /// The last trusted wall-clock time, and the boot clock at that moment.
     anchor: (UnixMs, Duration),
     /// The jump from that anchor, if there is one.
-    leapt: Option<Leapt>,
+    pending: Option<PendingJump>,
 }
 
 /// A jump that is not accepted yet.
 #[derive(Clone, Copy, Debug)]
-struct Leapt {
+struct PendingJump {
     since: Duration,
     by: Leap,
     /// A majority of the voters shows another time. The jump is then not accepted until they
@@ -98,27 +98,27 @@ pub(crate) struct Reading {
 impl Wall {
     /// Creates a filter that trusts the given time.
     pub(crate) fn new(wall: UnixMs, boottime: Duration) -> Self {
-        Self { anchor: (wall, boottime), leapt: None }
+        Self { anchor: (wall, boottime), pending: None }
     }
 
     /// Returns `wall` or, while a jump is not accepted, the time expected without the jump.
     pub(crate) fn read(&mut self, wall: UnixMs, boottime: impl FnOnce() -> Duration) -> UnixMs {
         let (base, since) = self.anchor;
-        if self.leapt.is_none() && base <= wall && wall.since(base) < LOOK_EVERY {
+        if self.pending.is_none() && base <= wall && wall.since(base) < BOOTTIME_MAX_AGE {
             return wall;
         }
         let boottime = boottime();
         let passed = boottime.saturating_sub(since).as_millis();
         let expected = base.after(DurationMs(u64::try_from(passed).unwrap_or(u64::MAX)));
         if let Some(by) = Leap::between(expected, wall) {
-            let leapt = match self.leapt {
-                Some(leapt) if leapt.by.is_about(by) => leapt,
+            let pending = match self.pending {
+                Some(pending) if pending.by.is_about(by) => pending,
                 // The clock was set again, so the waiting period restarts.
-                Some(leapt) => Leapt { since: boottime, by, ..leapt },
-                None => Leapt { since: boottime, by, is_contradicted: false },
+                Some(pending) => PendingJump { since: boottime, by, ..pending },
+                None => PendingJump { since: boottime, by, is_contradicted: false },
             };
-            self.leapt = Some(leapt);
-            if leapt.is_contradicted || boottime.saturating_sub(leapt.since) < BELIEVED_AFTER {
+            self.pending = Some(pending);
+            if pending.is_contradicted || boottime.saturating_sub(pending.since) < BELIEVED_AFTER {
                 return expected;
             }
         }
@@ -128,7 +128,7 @@ impl Wall {
 
     /// The jump that is currently being ignored, if any.
     pub(crate) fn leap(&self) -> Option<Leap> {
-        self.leapt.map(|leapt| leapt.by)
+        self.pending.map(|pending| pending.by)
     }
 
     /// Checks this clock against the readings of peers. `voters` includes this node. Returns
@@ -140,29 +140,29 @@ impl Wall {
         others: &[Reading],
         voters: usize,
     ) -> bool {
-        let are_most = |count: usize| count > voters / 2;
+        let is_majority = |count: usize| count > voters / 2;
         let alike = |one: UnixMs, other: UnixMs| Leap::between(one, other).is_none();
         let show = |time: UnixMs| others.iter().filter(|other| alike(time, other.shown)).count();
         let follow = others.iter().filter(|other| alike(wall, other.followed)).count();
-        if are_most(follow + 1) && follow > 0 {
+        if is_majority(follow + 1) && follow > 0 {
             // The clock was corrected, or was never wrong.
-            if self.leapt.is_some() {
+            if self.pending.is_some() {
                 *self = Self::new(wall, boottime);
             }
             return false;
         }
-        let most = others.iter().map(|other| other.shown).find(|&shown| are_most(show(shown)));
-        if let Some((most, by)) = most.and_then(|most| Some((most, Leap::between(most, wall)?))) {
-            let was_known = self.leapt.is_some_and(|leapt| leapt.is_contradicted);
-            let leapt = Leapt { since: boottime, by, is_contradicted: true };
-            *self = Self { anchor: (most, boottime), leapt: Some(leapt) };
+        let majority = others.iter().map(|other| other.shown).find(|&shown| is_majority(show(shown)));
+        if let Some((majority, by)) = majority.and_then(|majority| Some((majority, Leap::between(majority, wall)?))) {
+            let was_known = self.pending.is_some_and(|pending| pending.is_contradicted);
+            let pending = PendingJump { since: boottime, by, is_contradicted: true };
+            *self = Self { anchor: (majority, boottime), pending: Some(pending) };
             return !was_known;
         }
         // If a majority agrees, or none is possible, only the waiting period remains.
-        if let Some(leapt) = &mut self.leapt
-            && (are_most(show(wall) + 1) || voters < VOTERS_MIN)
+        if let Some(pending) = &mut self.pending
+            && (is_majority(show(wall) + 1) || voters < VOTERS_MIN)
         {
-            leapt.is_contradicted = false;
+            pending.is_contradicted = false;
         }
         false
     }
@@ -174,10 +174,10 @@ pub(crate) async fn watch_clock(node: Weak<Inner>) {
     let mut wait = COMPARE_FIRST;
     loop {
         let Some(inner) = node.upgrade() else { return };
-        let is_judged = inner.compare_clocks().await;
+        let has_majority = inner.compare_clocks().await;
         drop(inner);
         tokio::time::sleep(wait).await;
-        wait = if is_judged { COMPARE_EVERY } else { (2 * wait).min(COMPARE_EVERY) };
+        wait = if has_majority { COMPARE_EVERY } else { (2 * wait).min(COMPARE_EVERY) };
     }
 }
 
@@ -186,16 +186,16 @@ impl Inner {
     /// Returns whether enough of them responded.
     pub(crate) async fn compare_clocks(&self) -> bool {
         let voters = self.voters_to_follow();
-        let asked = voters.iter().map(|(_, address)| self.ask_clock(address));
-        let told: Vec<Reading> = join_all(asked).await.into_iter().flatten().collect();
-        self.replica.clock.compare(&told, voters.len() + 1);
-        told.len() > voters.len().div_ceil(2)
+        let requests = voters.iter().map(|(_, address)| self.ask_clock(address));
+        let readings: Vec<Reading> = join_all(requests).await.into_iter().flatten().collect();
+        self.replica.clock.compare(&readings, voters.len() + 1);
+        readings.len() > voters.len().div_ceil(2)
     }
 
     async fn ask_clock(&self, address: &str) -> Option<Reading> {
-        let until = Instant::now() + ASK_DEADLINE;
-        let told = Forwarder::default().ask(self.credentials, address, &What::Clock, until).await;
-        if let Ok(Told::Clock(reading)) = told { Some(reading) } else { None }
+        let until = Instant::now() + REQUEST_TIMEOUT;
+        let response = Forwarder::default().ask(self.credentials, address, &What::Clock, until).await;
+        if let Ok(Told::Clock(reading)) = response { Some(reading) } else { None }
     }
 }
 
