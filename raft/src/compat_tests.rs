@@ -3,12 +3,12 @@
 #[path = "../../tests/compat/pinned/mod.rs"]
 mod pinned;
 
-use crate::ProposeError;
 use crate::codec::proof::Answer;
-use crate::forward::{Told, What};
-use crate::history::Record;
-use crate::network::{PeerAsk, PeerTold};
-use crate::snapshot::Section;
+use crate::error::ProposeError;
+use crate::node::forward::{Told, What};
+use crate::store::history::Record;
+use crate::store::snapshot::Section;
+use crate::transport::message::{PeerAsk, PeerTold};
 
 #[test]
 fn stored_types_and_peer_messages_keep_their_bytes() {

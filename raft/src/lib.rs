@@ -1,79 +1,85 @@
-//! The replicated log of Quorate: openraft on a write-ahead log, with history in sled.
+//! The replicated log of Quorate: one Raft group (openraft) on a write-ahead log.
+//!
+//! Each [`Node`] holds a copy of the `quorate-model` state in memory, and changes it only by
+//! applying committed entries. Finished runs and audit records move to the [`History`] on disk.
+//! Write with [`Node::propose`]. For a linearizable read, call [`Node::catch_up`] and then
+//! [`Node::with_state`].
+//!
+//! # Invariants
+//!
+//! - A proposal succeeds only after a quorum has fsynced it and the leader has applied it.
+//! - A node that cannot trust its disk, its log or its state stops. It never skips an entry.
+//! - Node ids and fencing tokens are never reused, even after a restore.
+//!
+//! The crate's README has the full contract and the layout of the data directory.
+//!
+//! # Layers
+//!
+//! Each layer imports only from the layers listed before it.
+//!
+//! | layer | responsibility |
+//! |---|---|
+//! | `error` | The errors that callers branch on |
+//! | `platform` | Clocks, randomness, tasks, sockets and disks, which a simulation can replace |
+//! | `types`, [`codec`], `options` | openraft's type configuration, frames and encoding, settings |
+//! | [`store`] | The write-ahead log, snapshots, the history and the node's identity |
+//! | `replica` | The state machine that applies entries |
+//! | `transport` | Connections to peers, and outgoing Raft RPCs |
+//! | `node` | Proposals, reads, membership, incoming RPCs and background tasks |
+//! | `offline` | Verification, restore and recovery of a stopped node |
+//!
+//! # Not in this crate
+//!
+//! The meaning of a request is defined in `quorate-model`. The `quorate` binary listens for
+//! connections, schedules tasks and carries out [`Effects`]. HTTP is in `quorate-api`.
 
-// The simulated disk names this crate as its other tests do, from outside.
+// `sim_disk` is shared with the integration tests, so it refers to this crate by name.
 #[cfg(test)]
 extern crate self as quorate_raft;
 
-mod acknowledged;
-mod address;
-mod agreement;
-mod audit;
-mod clock;
 pub mod codec;
+mod compat;
 #[cfg(test)]
 mod compat_tests;
 mod error;
-mod forward;
 #[cfg(test)]
 mod fuzz;
-mod history;
-pub mod identity;
-mod leadership;
-mod link;
-#[doc(hidden)] // for the tests of this crate
-pub mod log_store;
-#[doc(hidden)] // for simulations
-pub mod machine;
-mod membership;
-mod network;
 mod node;
-mod open;
+mod offline;
 mod options;
-mod past;
-mod peers;
-mod proposals;
-mod reads;
-mod refill;
-mod rpc;
-#[doc(hidden)] // for the types of this crate
-pub mod runtime;
+#[doc(hidden)] // for simulations
+pub mod platform;
+mod replica;
 #[cfg(test)]
 #[path = "../tests/storage/sim_disk.rs"]
-#[allow(dead_code, reason = "what it is not asked here, the tests of the log ask")]
+#[allow(dead_code, reason = "the integration tests use the rest")]
 mod sim_disk;
-mod snapshot;
-mod standby;
-mod state_machine;
-mod status;
-mod storage;
-mod succession;
-#[doc(hidden)] // for the tests of this crate
+pub mod store;
+mod transport;
+#[doc(hidden)] // for this crate's integration tests
 pub mod types;
-mod upgrade;
-#[doc(hidden)] // for the tests of this crate
-pub mod wal;
-mod wall;
 
-use quorate_model::mutant;
-
-pub use agreement::{Agreement, Difference};
-pub use audit::{Audit, audit};
+#[doc(hidden)]
+pub use compat::*;
 pub use error::{HistoryError, JoinError, OpenError, ProposeError};
-pub use history::{History, HistoryQuery, LIST_RUNS_MAX};
-#[doc(hidden)] // for simulations
-pub use history::{Pair, Range, Store, Tree};
-pub use identity::ClusterId;
-pub use leadership::Leadership;
-pub use membership::Joined;
+pub use node::leadership::Leadership;
+pub use node::membership::Joined;
+pub use node::open::{holds_node, resident};
+pub use node::proposals::{Committed, PROPOSALS_QUEUED_MAX, ProposalCounts, REQUEST_BYTES_MAX};
+pub use node::status::{Member, Status};
+pub use node::tasks::divergence::{Agreement, Difference};
+pub use node::time_travel::{ENTRIES_MAX, Logged, PastError};
+pub use node::upgrade::{MemberRelease, Release};
 pub use node::{Node, ask_to_join};
-pub use open::{holds_node, resident};
+pub use offline::restore::{Remains, Successor, recover, remains, restore};
+pub use offline::verify::{Audit, audit};
 pub use options::{Options, SNAPSHOT_AFTER_DEFAULT, Start, Timing};
-pub use past::{ENTRIES_MAX, Logged, PastError};
-pub use proposals::{Committed, PROPOSALS_QUEUED_MAX, ProposalCounts, REQUEST_BYTES_MAX};
-pub use snapshot::backup::{Backup, Unpacked, inspect, unpack};
-pub use state_machine::Effects;
-pub use status::{Member, Status};
-pub use storage::{Room, SYNC_BOUNDS, StorageState, StorageStatus, SyncTimes, Usage};
-pub use succession::{Remains, Successor, recover, remains, restore};
-pub use upgrade::{MemberRelease, Release};
-pub use wall::{BELIEVED_AFTER, Leap};
+pub use platform::cluster_id::ClusterId;
+pub use platform::disk_space::{Room, Usage};
+#[doc(hidden)] // for simulations
+pub use platform::kv::{Pair, Range, Store, Tree};
+pub use replica::state_machine::Effects;
+pub use replica::wall_clock::{BELIEVED_AFTER, Leap};
+pub use store::health::{SYNC_BOUNDS, StorageState, StorageStatus, SyncTimes};
+pub use store::history::{History, HistoryQuery, LIST_RUNS_MAX};
+pub use store::snapshot::backup::{Backup, Unpacked, inspect, unpack};

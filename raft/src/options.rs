@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::ClusterId;
 use crate::codec::ClusterKey;
+use crate::platform::cluster_id::ClusterId;
 
 /// The default of [`Options::snapshot_after_entries`].
 pub const SNAPSHOT_AFTER_DEFAULT: u64 = 200_000;

@@ -22,8 +22,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 
-use crate::ClusterId;
-use crate::machine::{self, Stream};
+use crate::platform::cluster_id::ClusterId;
+use crate::platform::{self, Stream};
 
 use encoding::encoding;
 pub(crate) use encoding::{
@@ -48,11 +48,6 @@ const HEADER_BYTES: usize = 8;
 
 /// The read size, and the most that a buffer grows ahead of the data actually received.
 const READ_BYTES: usize = 64 * 1024;
-
-impl ClusterId {
-    /// The cluster id of a node or worker that has not joined a cluster yet.
-    pub const NONE: Self = Self(0);
-}
 
 /// The service that a connection uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -211,7 +206,7 @@ pub async fn connect(
     let attempt = async {
         let mut protocol = PROTOCOL;
         loop {
-            let greeted = greet(machine::connect(address).await?, own, service, protocol).await;
+            let greeted = greet(platform::connect(address).await?, own, service, protocol).await;
             let Err(FrameError::Refused(reason)) = &greeted else { return greeted };
             let Some(older) = version::fallback(protocol, reason) else { return greeted };
             protocol = older;

@@ -17,7 +17,8 @@ use ring::{digest, hmac};
 use serde::{Deserialize, Serialize};
 
 use super::{Hello, encode};
-use crate::{ClusterId, machine};
+use crate::platform;
+use crate::platform::cluster_id::ClusterId;
 
 /// The secret shared by the nodes and workers of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,7 +73,7 @@ pub struct Challenge([u8; 16]);
 
 impl Challenge {
     pub(super) fn draw() -> io::Result<Self> {
-        machine::secret().map(Self)
+        platform::secret().map(Self)
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) fn fallback(offered: u32, refusal: &str) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ClusterId;
+    use crate::platform::cluster_id::ClusterId;
 
     fn hello(protocol: u32, service: Service) -> Hello {
         Hello { protocol, cluster: ClusterId(1), service }

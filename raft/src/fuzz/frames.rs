@@ -10,12 +10,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{corpus, seal_frames};
-use crate::ClusterId;
 use crate::codec::{self, FrameReader, Greeting, Hello, PROTOCOL, Service, append_frame};
-use crate::forward::What;
-use crate::network::PeerAsk;
-use crate::peers::{Past, Standing};
-use crate::snapshot::Section;
+use crate::node::forward::What;
+use crate::platform::cluster_id::ClusterId;
+use crate::store::peers::{Past, Standing};
+use crate::store::snapshot::Section;
+use crate::transport::message::PeerAsk;
 use crate::types::{LeaderId, LogEntry, LogId, Payload, RaftEntry, Vote};
 
 /// The first byte selects whether checksums are repaired. The rest is frames.

@@ -11,7 +11,7 @@ use quorate_model::{Command, Entry, IdempotencyKey, LogIndex, Request, State, Un
 
 use super::{corpus, seal_frames};
 use crate::codec;
-use crate::snapshot::{SnapshotReader, SnapshotStore};
+use crate::store::snapshot::{SnapshotReader, SnapshotStore};
 use crate::types::{LeaderId, LogId, SnapshotMeta};
 
 /// Bytes before the first section.

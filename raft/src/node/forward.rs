@@ -13,12 +13,12 @@ use tokio::time::Instant;
 
 use crate::codec::{Credentials, Service};
 use crate::error::ProposeError;
-use crate::history::{Record, RecordId};
-use crate::link::{CallError, Link};
-use crate::membership::Joined;
-use crate::proposals::Committed;
-use crate::upgrade::Release;
-use crate::wall::Reading;
+use crate::node::membership::Joined;
+use crate::node::proposals::Committed;
+use crate::node::upgrade::Release;
+use crate::replica::wall_clock::Reading;
+use crate::store::history::{Record, RecordId};
+use crate::transport::rpc_client::{CallError, Link};
 
 const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
 
@@ -135,7 +135,12 @@ impl Forwarder {
         }
     }
 
-    async fn client_for(&self, credentials: Credentials, address: &str, until: Instant) -> Option<Link> {
+    async fn client_for(
+        &self,
+        credentials: Credentials,
+        address: &str,
+        until: Instant,
+    ) -> Option<Link> {
         let started = Instant::now();
         let mut cached = tokio::time::timeout_at(until, self.cached.lock()).await.ok()?;
         if let Some((to, link)) = &cached.link

@@ -10,19 +10,19 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::Raft;
-use crate::agreement::Agreement;
 use crate::codec::Credentials;
-use crate::forward::Forwarder;
-use crate::leadership::Leadership;
-use crate::log_store::LogStore;
-use crate::machine;
-use crate::peers::Peers;
-use crate::proposals::Proposals;
-use crate::reads::Reads;
-use crate::state_machine::Replica;
-use crate::status::Contact;
-use crate::storage::Storage;
+use crate::node::forward::Forwarder;
+use crate::node::leadership::Leadership;
+use crate::node::proposals::Proposals;
+use crate::node::reads::Reads;
+use crate::node::status::Contact;
+use crate::node::tasks::divergence::Agreement;
+use crate::platform;
+use crate::replica::Raft;
+use crate::replica::state_machine::Replica;
+use crate::store::health::Storage;
+use crate::store::log_store::LogStore;
+use crate::store::peers::Peers;
 
 /// A node, shared by its handles.
 pub(crate) struct Inner {
@@ -105,7 +105,7 @@ impl Inner {
 
     /// Spawns a task that is aborted when the node stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let handle = machine::spawn(task).abort_handle();
+        let handle = platform::spawn(task).abort_handle();
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(handle);
     }
 
@@ -124,7 +124,7 @@ impl Inner {
         if !self.is_stopping.swap(true, Ordering::AcqRel) {
             // Use a separate task, so that shutdown completes even if the caller is cancelled.
             let inner = Arc::clone(self);
-            machine::spawn(async move {
+            platform::spawn(async move {
                 inner.end().await;
                 inner.stopped.send_replace(Some(reason));
                 inner.abort_tasks();
@@ -145,7 +145,7 @@ impl Inner {
         *self.log.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let replica = Arc::clone(&self.replica);
         // Checkpoint the history to shorten the next replay, then close sled's files.
-        let closed = machine::blocking(move || {
+        let closed = platform::blocking(move || {
             let index = *replica.applied.borrow();
             // Never retry after a storage failure: the fsync could falsely succeed.
             let has_failed = replica.storage.has_failed();

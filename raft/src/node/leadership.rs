@@ -6,8 +6,8 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 
-use crate::node::Raft;
-use crate::state_machine::Replica;
+use crate::replica::Raft;
+use crate::replica::state_machine::Replica;
 use crate::types::{LeaderId, TypeConfig, Vote};
 
 /// This node's view of who the leader is.

@@ -15,10 +15,11 @@ use quorate_model::{Command, Reply, Request};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::ClusterId;
 use crate::error::ProposeError;
-use crate::node::{Inner, Raft};
-use crate::status::Member;
+use crate::node::Inner;
+use crate::node::status::Member;
+use crate::platform::cluster_id::ClusterId;
+use crate::replica::Raft;
 use crate::types::{LogId, MemberNode, TypeConfig};
 
 /// How far a learner may lag when it is promoted, so that it cannot delay commits for long.
@@ -233,6 +234,14 @@ impl Inner {
         }
     }
 
+    /// The addresses of all other nodes.
+    pub(crate) fn peer_addresses(&self) -> Vec<String> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let nodes = metrics.membership_config.membership().nodes();
+        nodes.filter(|&(&id, _)| id != self.id).map(|(_, node)| node.address.clone()).collect()
+    }
+
     /// The ids and addresses of the other voters, longest log first.
     pub(crate) fn voters_to_follow(&self) -> Vec<(u64, String)> {
         let mut voters: Vec<_> = self.other_voters().collect();
@@ -370,7 +379,9 @@ fn ready_learners(raft: &Raft) -> BTreeSet<u64> {
 }
 
 /// Maps the error of a membership change. Returns `None` if the change should be retried.
-fn map_change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Option<ProposeError> {
+fn map_change_error(
+    error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
+) -> Option<ProposeError> {
     let error = match error {
         RaftError::APIError(error) => error,
         RaftError::Fatal(_) => return Some(ProposeError::Stopping),

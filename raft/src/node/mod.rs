@@ -1,6 +1,30 @@
-//! [`Node`], the handle through which the rest of Quorate uses the Raft group.
+//! A running cluster member. [`Node`] is the handle that the rest of Quorate uses.
+//!
+//! A write goes from [`Node::propose`] through [`forward`] to the leader, where [`proposals`]
+//! batches it into an entry. A linearizable read first gets a read index from [`reads`].
+//! [`rpc_server`] handles the requests of peers, and [`tasks`] holds the background loops.
+//!
+//! Invariants:
+//!
+//! - A proposal succeeds only after a quorum has committed it and the leader has applied it.
+//! - [`ProposeError::Unknown`] is the only error after which a request can still commit.
+//! - A node whose storage has failed acknowledges nothing.
+//!
+//! Elections and replication are left to openraft. The caller accepts connections and passes them
+//! to [`Node::serve`]. The caller also carries out the effects of applied entries.
 
+pub(crate) mod forward;
 mod inner;
+pub(crate) mod leadership;
+pub(crate) mod membership;
+pub(crate) mod open;
+pub(crate) mod proposals;
+mod reads;
+mod rpc_server;
+pub(crate) mod status;
+pub(crate) mod tasks;
+pub(crate) mod time_travel;
+pub(crate) mod upgrade;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -9,22 +33,20 @@ use quorate_model::{Event, LogIndex, Request, Retired, State, UnixMs, mutant};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
-use crate::ClusterId;
 use crate::codec::{self, ClusterKey, Credentials, Service};
 use crate::error::{JoinError, OpenError, ProposeError};
-use crate::forward::{Forwarder, Told, What};
-use crate::history::History;
-use crate::leadership::Leadership;
-use crate::membership::Joined;
+use crate::node::forward::{Forwarder, Told, What};
+use crate::node::leadership::Leadership;
+use crate::node::membership::Joined;
+use crate::node::proposals::Committed;
+use crate::node::status::Status;
 use crate::options::Options;
-use crate::proposals::Committed;
-use crate::state_machine::{Effects, StateMachine};
-use crate::status::Status;
-use crate::wall::Leap;
+use crate::platform::cluster_id::ClusterId;
+use crate::replica::state_machine::Effects;
+use crate::replica::wall_clock::Leap;
+use crate::store::history::History;
 
 pub(crate) use inner::Inner;
-
-pub(crate) type Raft = crate::types::Raft<StateMachine>;
 
 /// How long to wait for a leadership change before retrying a request.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -49,7 +71,7 @@ impl Node {
     ///
     /// If the directory is corrupt, holds no node, or holds a different node than requested.
     pub async fn open(options: Options) -> Result<Self, OpenError> {
-        crate::open::open(options).await
+        open::open(options).await
     }
 
     /// The node's id. Ids are never reused.
@@ -456,7 +478,7 @@ mod tests {
     use quorate_model::command::MintNodeId;
 
     use super::*;
-    use crate::Start;
+    use crate::options::Start;
     use crate::types::{LogEntry, Membership};
 
     const TIMEOUT: Duration = Duration::from_secs(20);

@@ -10,47 +10,34 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use openraft::{Config, SnapshotPolicy};
 use tokio::sync::watch;
-use tokio::time::Instant;
 
-use crate::ClusterId;
-use crate::address::tell_address;
-use crate::agreement::{Digests, watch_agreement};
 use crate::codec::Credentials;
 use crate::error::OpenError;
-use crate::identity::{Identity, IdentityError};
-use crate::leadership::watch_leadership;
-use crate::log_store::LogStore;
-use crate::machine;
-use crate::network::{Network, remind_others};
-use crate::node::{Inner, Node, Raft};
+use crate::node::leadership::watch_leadership;
+use crate::node::proposals::run_batcher;
+use crate::node::tasks::address::tell_address;
+use crate::node::tasks::clock_jump::watch_clock;
+use crate::node::tasks::disk_full::watch_room;
+use crate::node::tasks::divergence::watch_agreement;
+use crate::node::tasks::history_repair::refill_history;
+use crate::node::tasks::maintenance::maintain;
+use crate::node::tasks::watermark::remind_others;
+use crate::node::{Inner, Node};
 use crate::options::{Options, Start};
-use crate::peers::Peers;
-use crate::proposals::run_batcher;
-use crate::refill::refill_history;
-use crate::standby::watch_room;
-use crate::state_machine::{Replica, StateMachine};
-use crate::types::{LogId, MemberNode, TypeConfig};
-use crate::wal::WalOptions;
-use crate::wall::watch_clock;
+use crate::platform;
+use crate::platform::cluster_id::ClusterId;
+use crate::replica::Raft;
+use crate::replica::digests::Digests;
+use crate::replica::state_machine::{Replica, StateMachine};
+use crate::store::identity::{Identity, IdentityError};
+use crate::store::log_store::LogStore;
+use crate::store::peers::Peers;
+use crate::store::wal::WalOptions;
+use crate::transport::network::Network;
+use crate::types::{MemberNode, TypeConfig};
 
 /// The id of the node that creates a cluster. Log entries allocate all other ids, from 2 up.
 pub(crate) const FOUNDER: u64 = 1;
-
-/// How often to check for learners to promote, snapshots to take and log entries to purge.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
-
-/// An idle node takes a snapshot at this fraction of the usual entry or byte threshold, to shorten
-/// the replay at its next start.
-const IDLE_ENTRIES_DIVISOR: u64 = 4;
-const IDLE_BYTES_DIVISOR: u64 = 16;
-
-/// How long a node must see little traffic to count as idle.
-const IDLE_AFTER: Duration = Duration::from_secs(5);
-
-/// This many entries or bytes within one [`MAINTENANCE_INTERVAL`] count as busy. Bytes matter because
-/// one entry can hold many requests.
-const BUSY_ENTRIES: u64 = 10;
-const BUSY_BYTES: u64 = 16 * 1024;
 
 pub(crate) async fn open(options: Options) -> Result<Node, OpenError> {
     let (dir, start) = (options.dir.clone(), options.start);
@@ -192,19 +179,11 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     inner.spawn(remind_others(Arc::downgrade(inner)));
     inner.spawn(tell_address(Arc::downgrade(inner), options.advertise_address.clone()));
     let (after_bytes, look_back) = (options.snapshot_after_bytes, options.snapshot_after_entries);
-    let node = Arc::downgrade(inner);
-    inner.spawn(async move {
-        let mut progress = Progress::default();
-        loop {
-            tokio::time::sleep(MAINTENANCE_INTERVAL).await;
-            let Some(inner) = node.upgrade() else { return };
-            run_maintenance(&inner, after_bytes, look_back, &mut progress).await;
-        }
-    });
+    inner.spawn(maintain(Arc::downgrade(inner), after_bytes, look_back));
     let node = Arc::downgrade(inner);
     let failure = wait_for_failure(inner.raft.metrics(), inner.storage.failed());
     // Not one of the node's own tasks, because it stops them. It does not keep the node alive.
-    machine::spawn(async move {
+    platform::spawn(async move {
         let reason = failure.await;
         let Some(inner) = node.upgrade() else { return };
         if !inner.stopping.is_cancelled() {
@@ -241,75 +220,10 @@ async fn wait_for_failure(
     }
 }
 
-/// The state that maintenance keeps between rounds.
-#[derive(Debug, Default)]
-struct Progress {
-    /// The index of the newest snapshot.
-    snapshot: u64,
-    /// The applied index, the bytes since the last snapshot, and when the node was last busy.
-    applied: u64,
-    bytes: u64,
-    busy_at: Option<Instant>,
-    /// The current joint configuration, and when it was first seen.
-    joint: Option<(LogId, Instant)>,
-}
-
-impl Progress {
-    /// Records the current progress, and returns whether the node is idle.
-    fn is_idle(&mut self, applied: u64, bytes: u64, now: Instant) -> bool {
-        if applied >= self.applied.saturating_add(BUSY_ENTRIES)
-            || bytes >= self.bytes.saturating_add(BUSY_BYTES)
-        {
-            self.busy_at = Some(now);
-        }
-        (self.applied, self.bytes) = (applied, bytes);
-        self.busy_at.is_none_or(|at| now.duration_since(at) >= IDLE_AFTER)
-    }
-}
-
-/// Runs one round of maintenance.
-async fn run_maintenance(inner: &Inner, snapshot_after_bytes: u64, look_back: u64, progress: &mut Progress) {
-    if inner.leadership.borrow().leads {
-        inner.promote_learners().await;
-        inner.finish_change(&mut progress.joint).await;
-    }
-    let newest = inner.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index);
-    if newest > progress.snapshot {
-        progress.snapshot = newest;
-        purge_log(inner, look_back).await;
-    }
-    let applied = inner.replica.applied.borrow().0;
-    let (entries, bytes) = (applied.saturating_sub(newest), inner.replica.bytes_since_snapshot());
-    let is_idle = progress.is_idle(applied, bytes, Instant::now());
-    let is_long =
-        entries > look_back / IDLE_ENTRIES_DIVISOR || bytes > snapshot_after_bytes / IDLE_BYTES_DIVISOR;
-    if bytes > snapshot_after_bytes || (is_idle && is_long) || inner.replica.damage.get().is_some()
-    {
-        // If the core is gone, the node stops anyway.
-        let _ = inner.raft.trigger().snapshot().await;
-    }
-}
-
-/// Purges the log up to the oldest retained snapshot. That snapshot and the remaining log rebuild
-/// the state if a newer snapshot is damaged. The history is durable up to every snapshot.
-async fn purge_log(inner: &Inner, look_back: u64) {
-    let snapshots = inner.replica.snapshots.clone();
-    match machine::blocking(move || snapshots.retain(look_back)).await {
-        Ok(Ok(Some(oldest))) => {
-            tracing::info!(upto = oldest.0, "purging the log");
-            // If the core is gone, the node stops anyway.
-            let _ = inner.raft.trigger().purge_log(oldest.0).await;
-        }
-        Ok(Ok(None)) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "could not remove old snapshots"),
-        Err(error) => tracing::warn!(%error, "could not remove old snapshots"),
-    }
-}
-
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, OpenError> + Send + 'static,
 ) -> Result<T, OpenError> {
-    let done = machine::blocking(work).await;
+    let done = platform::blocking(work).await;
     done.map_err(|error| OpenError::Storage(error.to_string()))?
 }
 

@@ -22,9 +22,9 @@ use tokio::time::Instant;
 
 use crate::codec;
 use crate::error::ProposeError;
-use crate::machine;
-use crate::node::Raft;
-use crate::state_machine::Replica;
+use crate::platform;
+use crate::replica::Raft;
+use crate::replica::state_machine::Replica;
 use crate::types::{LogEntry, TypeConfig};
 
 /// The maximum encoded size of a request. A definition with 10,000 tasks fits.
@@ -342,7 +342,7 @@ async fn propose(
         return fail(groups, &ProposeError::Stopping);
     }
     let (proposals, storage) = (Arc::clone(proposals), replica.storage.clone());
-    machine::spawn(async move {
+    platform::spawn(async move {
         // A node with failed storage acknowledges nothing, even if other nodes stored the entry.
         let written = answered.await.ok().filter(|_| !storage.has_failed());
         drop(slot);

@@ -12,8 +12,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::error::ProposeError;
-use crate::machine;
-use crate::node::Raft;
+use crate::platform;
+use crate::replica::Raft;
 
 /// The most readers that can wait for a round.
 const READERS_MAX: usize = 10_000;
@@ -42,7 +42,7 @@ impl Reads {
     /// Starts the task that runs the rounds. It ends when the queue is dropped.
     pub(crate) fn start(raft: Raft) -> Self {
         let (readers, waiting) = mpsc::channel(READERS_MAX);
-        machine::spawn(run_rounds(raft, waiting));
+        platform::spawn(run_rounds(raft, waiting));
         Self { readers }
     }
 

@@ -13,20 +13,21 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
-use crate::ClusterId;
-use crate::agreement::kind_of_digests;
 use crate::codec::{self, Connection, FrameError, Hello, Service};
 use crate::error::ProposeError;
-use crate::forward::{Told, What};
-use crate::history::{Page, Record};
-use crate::link::{FRAMES_QUEUED_MAX, write_frames};
-use crate::machine;
-use crate::network::{PeerAsk, PeerTold};
+use crate::node::forward::{Told, What};
+use crate::node::upgrade::Release;
 use crate::node::{Inner, Node};
-use crate::snapshot::{Incoming, Section, SnapshotFile};
-use crate::storage::{Room, is_full};
+use crate::platform;
+use crate::platform::cluster_id::ClusterId;
+use crate::platform::disk_space::Room;
+use crate::replica::digests::kind_of_digests;
+use crate::store::health::is_full;
+use crate::store::history::{Page, Record};
+use crate::store::snapshot::{Incoming, Section, SnapshotFile};
+use crate::transport::message::{PeerAsk, PeerTold};
+use crate::transport::rpc_client::{FRAMES_QUEUED_MAX, write_frames};
 use crate::types::TypeConfig;
-use crate::upgrade::Release;
 
 /// Pipelined appends that can wait for openraft.
 const APPENDS_QUEUED_MAX: usize = 64;
@@ -88,7 +89,7 @@ where
     let frames = Frames { queue, format: connection.format() };
     let (mut reader, writer) = connection.split();
     let _writing =
-        tokio_util::task::AbortOnDropHandle::new(machine::spawn(write_frames(writer, queued)));
+        tokio_util::task::AbortOnDropHandle::new(platform::spawn(write_frames(writer, queued)));
     let mut session = PeerSession {
         inner: Arc::clone(inner),
         frames,
@@ -194,7 +195,7 @@ impl PeerSession {
         work: impl Future<Output = Result<PeerTold, E>> + Send + 'static,
     ) {
         let (frames, storage) = (self.frames.clone(), self.inner.storage.clone());
-        machine::spawn(async move {
+        platform::spawn(async move {
             let response = work.await.unwrap_or_else(|error| PeerTold::Failed(error.to_string()));
             // A node with failed storage must not send a vote or an acknowledgement.
             if !storage.has_failed() {
@@ -208,7 +209,8 @@ impl PeerSession {
         number: u64,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> bool {
-        let appends = self.appends.get_or_insert_with(|| start_append_stream(&self.inner, &self.frames));
+        let appends =
+            self.appends.get_or_insert_with(|| start_append_stream(&self.inner, &self.frames));
         appends.numbers.send(number).await.is_ok() && appends.requests.send(request).await.is_ok()
     }
 
@@ -256,7 +258,7 @@ async fn write_snapshot<T: Send + 'static>(
         Err(error) if is_full(&error) || error.kind() == io::ErrorKind::InvalidData => Err(error),
         written => storage.judge("writing a received snapshot", written),
     };
-    machine::blocking(checked).await?
+    platform::blocking(checked).await?
 }
 
 fn missing_header() -> io::Error {
@@ -268,7 +270,7 @@ fn start_append_stream(inner: &Arc<Inner>, frames: &Frames) -> AppendStream {
     let (numbers, mut pending_numbers) = mpsc::channel(APPENDS_QUEUED_MAX);
     let (requests, queued) = mpsc::channel(APPENDS_QUEUED_MAX);
     let (inner, frames) = (Arc::clone(inner), frames.clone());
-    machine::spawn(async move {
+    platform::spawn(async move {
         let mut results = std::pin::pin!(inner.raft.stream_append(received(queued)));
         while let Some(Ok(result)) = results.next().await {
             let Some(number) = pending_numbers.recv().await else { return };
@@ -302,7 +304,7 @@ where
     let frames = Frames { queue, format: connection.format() };
     let (mut reader, writer) = connection.split();
     let _writing =
-        tokio_util::task::AbortOnDropHandle::new(machine::spawn(write_frames(writer, queued)));
+        tokio_util::task::AbortOnDropHandle::new(platform::spawn(write_frames(writer, queued)));
     let slots = Arc::new(Semaphore::new(FORWARDS_MAX));
     while let Some((number, (wait_ms, forwarded))) = reader.next::<(u64, (u64, What))>().await? {
         let is_join = matches!(forwarded, What::Join { .. });
@@ -315,7 +317,7 @@ where
         let slot = Arc::clone(&slots).acquire_owned().await;
         let (node, frames) = (node.clone(), frames.clone());
         let until = Instant::now() + Duration::from_millis(wait_ms).min(WAIT_MAX);
-        machine::spawn(async move {
+        platform::spawn(async move {
             // A joining node does not know the leader, so forward for it. Members do know it.
             let response = if is_joining {
                 node.ask_leader(&forwarded, until).await
@@ -332,7 +334,11 @@ where
 impl Inner {
     /// Handles a forwarded request locally. Fails with `NoLeader` if it needs the leader and this
     /// node is not the leader.
-    pub(crate) async fn answer(&self, forwarded: &What, until: Instant) -> Result<Told, ProposeError> {
+    pub(crate) async fn answer(
+        &self,
+        forwarded: &What,
+        until: Instant,
+    ) -> Result<Told, ProposeError> {
         match forwarded {
             What::Propose(request) => {
                 let requests = std::slice::from_ref(&**request);

@@ -8,11 +8,11 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::ClusterId;
-use crate::agreement::Agreement;
 use crate::node::Inner;
-use crate::proposals::ProposalCounts;
-use crate::storage::StorageStatus;
+use crate::node::proposals::ProposalCounts;
+use crate::node::tasks::divergence::Agreement;
+use crate::platform::cluster_id::ClusterId;
+use crate::store::health::StorageStatus;
 
 /// The node and its cluster, as this node sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]

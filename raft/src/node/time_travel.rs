@@ -12,14 +12,15 @@ use quorate_model::{Entry, LogIndex, State};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::codec;
 use crate::error::ProposeError;
-use crate::log_store::LogStore;
 use crate::node::{Inner, Node};
-use crate::snapshot::{SnapshotReader, backup};
-use crate::state_machine::Replica;
+use crate::platform;
+use crate::replica::state_machine::Replica;
+use crate::store::log_store::LogStore;
+use crate::store::snapshot::{SnapshotReader, backup};
+use crate::store::wal::record::Position;
 use crate::types::{LeaderId, LogId, SnapshotMeta};
-use crate::wal::record::Position;
-use crate::{codec, machine};
 
 /// The most entries that one call returns.
 pub const ENTRIES_MAX: usize = 1_000;
@@ -91,7 +92,7 @@ impl Node {
             check(from, first, last)?;
         }
         let to = from.0.saturating_add(limit).min(next);
-        machine::blocking(move || read(&log, from.0, to)).await.map_err(io::Error::other)?
+        platform::blocking(move || read(&log, from.0, to)).await.map_err(io::Error::other)?
     }
 
     /// Streams a backup from this node, which keeps running. It has everything committed before
@@ -119,10 +120,10 @@ impl Node {
         }
         // A single node has no peer to repair from, so its history is as complete as it gets.
         let has_gaps = replica.history.is_missing_runs().map_err(io::Error::other)?;
-        if has_gaps && !self.inner.peers().is_empty() {
+        if has_gaps && !self.inner.peer_addresses().is_empty() {
             return Err(PastError::Refilling);
         }
-        Ok(machine::blocking_series(CHUNKS_AHEAD, move |emit| {
+        Ok(platform::blocking_series(CHUNKS_AHEAD, move |emit| {
             let (meta, state) = match at {
                 Some(at) if at < last => state_at(&replica, &log, at)?,
                 Some(_) | None => (meta, state),

@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 use crate::codec::{self, Service};
 use crate::error::ProposeError;
-use crate::forward::{Told, What};
-use crate::link::Link;
+use crate::node::forward::{Told, What};
+use crate::node::proposals::Committed;
 use crate::node::{Inner, Node};
-use crate::proposals::Committed;
+use crate::transport::rpc_client::Link;
 
 /// How long a member may take to accept a connection, and then to report its release.
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);

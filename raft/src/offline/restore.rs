@@ -15,18 +15,18 @@ use openraft::storage::RaftLogStorage;
 use quorate_model::command::PauseWorkflow;
 use quorate_model::{Entry, LogIndex, Request, State, UnixMs};
 
-use crate::ClusterId;
-use crate::agreement::Digests;
 use crate::error::OpenError;
-use crate::identity::Identity;
-use crate::log_store::LogStore;
-use crate::machine;
-use crate::open::{FOUNDER, blocking, no_identity, refused};
-use crate::snapshot::{SnapshotFile, SnapshotReader, SnapshotStore};
-use crate::state_machine::Replica;
+use crate::node::open::{FOUNDER, blocking, no_identity, refused};
+use crate::platform;
+use crate::platform::cluster_id::ClusterId;
+use crate::platform::disk::{create_directory, sync_directory};
+use crate::replica::digests::Digests;
+use crate::replica::state_machine::Replica;
+use crate::store::identity::Identity;
+use crate::store::log_store::LogStore;
+use crate::store::snapshot::{SnapshotFile, SnapshotReader, SnapshotStore};
+use crate::store::wal::WalOptions;
 use crate::types::{LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership, Vote};
-use crate::wal::WalOptions;
-use crate::wal::disk::{create_directory, sync_directory};
 
 /// An upper bound on a cluster's commit rate, given that each entry waits for an fsync.
 const ENTRIES_PER_SECOND_MAX: u64 = 10_000;
@@ -216,7 +216,7 @@ impl SeedState {
         address: String,
     ) -> Self {
         let (term, knows) = meta.last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index));
-        let now = u64::try_from(machine::wall_clock().as_millis()).unwrap_or(u64::MAX);
+        let now = u64::try_from(platform::wall_clock().as_millis()).unwrap_or(u64::MAX);
         let index = first_unused_index(knows, state.now(), UnixMs(now));
         state.apply(LogIndex(index), Entry { proposed_at: state.now(), requests });
         let last = LogId { leader_id: LeaderId { term, node_id: FOUNDER }, index };
@@ -284,7 +284,7 @@ fn first_unused_index(last: u64, at: UnixMs, now: UnixMs) -> u64 {
 
 /// Moves the node's files into a new subfolder of `dir`.
 fn set_aside(dir: &Path) -> io::Result<PathBuf> {
-    let aside = dir.join(format!("before-recovery-{}", machine::wall_clock().as_millis()));
+    let aside = dir.join(format!("before-recovery-{}", platform::wall_clock().as_millis()));
     create_directory(&aside)?;
     // Move the identity first, so that a partly moved node cannot start.
     let parts = PARTS.iter().rev().chain(&["peers"]);

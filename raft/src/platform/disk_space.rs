@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::machine;
+use crate::platform;
 
 /// Below this percentage of free space, no new work is accepted.
 const LOW_PERCENT: u64 = 10;
@@ -55,7 +55,7 @@ impl Usage {
     ///
     /// If `statvfs` fails.
     pub fn of(dir: &Path) -> io::Result<Self> {
-        if let Some(machine) = machine::simulated() {
+        if let Some(machine) = platform::simulated() {
             return Ok(machine.usage());
         }
         let found = rustix::fs::statvfs(dir)?;

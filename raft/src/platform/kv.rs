@@ -89,10 +89,10 @@ pub trait Tree: Debug + Send + Sync {
 }
 
 /// The unbounded range.
-pub(super) const ALL: Range = (Bound::Unbounded, Bound::Unbounded);
+pub(crate) const ALL: Range = (Bound::Unbounded, Bound::Unbounded);
 
 /// Every key that begins with `prefix`, in order.
-pub(super) fn scan(tree: &dyn Tree, prefix: &[u8]) -> impl Iterator<Item = Pair> + use<> {
+pub(crate) fn scan(tree: &dyn Tree, prefix: &[u8]) -> impl Iterator<Item = Pair> + use<> {
     let prefix = prefix.to_vec();
     let from = tree.range((Bound::Included(prefix.clone()), Bound::Unbounded));
     from.take_while(move |pair| !pair.as_ref().is_ok_and(|(key, _)| !key.starts_with(&prefix)))

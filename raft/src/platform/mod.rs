@@ -1,7 +1,16 @@
 //! Access to the operating system: clocks, randomness, threads, the network and disks.
 //!
-//! All nondeterminism passes through this module. A [simulation](simulate) runs a whole cluster on
-//! one thread and substitutes its own [`Machine`], so that a seed reproduces a run byte for byte.
+//! Invariant: clocks, random numbers, tasks, connections, the log's disk and the history's store
+//! are reached only through this module. A [simulation](simulate) runs a whole cluster on one
+//! thread and substitutes its own [`Machine`], so that a seed reproduces a run byte for byte.
+//!
+//! This layer knows nothing about log entries or file formats. `store` decides what is written.
+
+pub(crate) mod cluster_id;
+pub mod disk;
+pub(crate) mod disk_space;
+pub(crate) mod kv;
+pub mod runtime;
 
 use std::cell::RefCell;
 use std::fmt;
@@ -21,9 +30,10 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 
-use crate::history::{SledStore, Store};
-use crate::storage::Usage;
-use crate::wal::disk::{Directory, Disk};
+use crate::error::HistoryError;
+use disk::{Directory, Disk};
+use disk_space::Usage;
+use kv::{SledStore, Store};
 
 /// The channel capacity in a simulation, where no other thread drains it while the producer runs.
 const SIMULATED_ITEMS_MAX: usize = 1024;
@@ -143,7 +153,7 @@ pub(crate) fn disk(path: &Path) -> io::Result<Arc<dyn Disk>> {
 }
 
 /// Opens the store in the directory at `path`, creating it if needed.
-pub(crate) fn store(path: &Path) -> Result<Arc<dyn Store>, crate::HistoryError> {
+pub(crate) fn store(path: &Path) -> Result<Arc<dyn Store>, HistoryError> {
     match simulated() {
         Some(machine) => Ok(machine.store(path)),
         None => Ok(Arc::new(SledStore::open(path)?)),

@@ -1,4 +1,4 @@
-//! openraft's async runtime: tokio, but with tasks and random numbers from [`machine`].
+//! openraft's async runtime: tokio, but with tasks and random numbers from [`platform`].
 
 use std::fmt;
 use std::future::Future;
@@ -11,7 +11,7 @@ use openraft_rt_tokio::TokioRuntime;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-use crate::machine;
+use crate::platform;
 
 /// A tokio runtime that a simulation can control.
 pub struct Runtime(TokioRuntime);
@@ -41,7 +41,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        machine::spawn(future)
+        platform::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -110,7 +110,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> SmallRng {
-        SmallRng::seed_from_u64(machine::random())
+        SmallRng::seed_from_u64(platform::random())
     }
 
     fn new(threads: usize) -> Self {
@@ -126,6 +126,6 @@ impl AsyncRuntime for Runtime {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        machine::blocking(work).await.map_err(io::Error::other)
+        platform::blocking(work).await.map_err(io::Error::other)
     }
 }

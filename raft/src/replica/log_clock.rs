@@ -10,8 +10,8 @@ use std::time::Duration;
 use quorate_model::{DurationMs, UnixMs};
 use tokio::time::Instant;
 
-use crate::machine;
-use crate::wall::{Leap, Reading, Wall};
+use crate::platform;
+use crate::replica::wall_clock::{Leap, Reading, Wall};
 
 /// A clock that never goes backwards and never stalls.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct LogClock {
 
 impl Default for LogClock {
     fn default() -> Self {
-        let wall = Wall::new(raw_wall_time(), machine::boottime());
+        let wall = Wall::new(raw_wall_time(), platform::boottime());
         Self { anchor: Mutex::new((UnixMs(0), Instant::now())), wall: Mutex::new(wall) }
     }
 }
@@ -36,7 +36,7 @@ impl LogClock {
 
     /// The wall-clock time, with jumps filtered out.
     pub(crate) fn wall_time(&self) -> UnixMs {
-        self.wall().read(raw_wall_time(), machine::boottime)
+        self.wall().read(raw_wall_time(), platform::boottime)
     }
 
     /// The wall-clock jump that is currently being ignored, if any.
@@ -51,7 +51,7 @@ impl LogClock {
 
     /// Checks this clock against the readings of peers. `voters` includes this node.
     pub(crate) fn compare(&self, others: &[Reading], voters: usize) {
-        if self.wall().compare(raw_wall_time(), machine::boottime(), others, voters) {
+        if self.wall().compare(raw_wall_time(), platform::boottime(), others, voters) {
             // Times read from a wrong clock must not reach the log.
             let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
             *anchor = (UnixMs(0), Instant::now());
@@ -76,7 +76,7 @@ impl LogClock {
 
 /// The unfiltered wall-clock time.
 fn raw_wall_time() -> UnixMs {
-    UnixMs(millis(machine::wall_clock()))
+    UnixMs(millis(platform::wall_clock()))
 }
 
 fn millis(span: Duration) -> u64 {

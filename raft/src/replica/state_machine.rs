@@ -22,15 +22,15 @@ use quorate_model::{
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
-use crate::agreement::Digests;
-use crate::clock::LogClock;
 use crate::codec;
 use crate::error::OpenError;
-use crate::history::History;
-use crate::identity::FormatMarker;
-use crate::machine;
-use crate::snapshot::{Carried, SnapshotFile, SnapshotReader, SnapshotStore};
-use crate::storage::Storage;
+use crate::platform;
+use crate::replica::digests::Digests;
+use crate::replica::log_clock::LogClock;
+use crate::store::health::Storage;
+use crate::store::history::History;
+use crate::store::identity::FormatMarker;
+use crate::store::snapshot::{Carried, SnapshotFile, SnapshotReader, SnapshotStore};
 use crate::types::{
     LeaderId, LogEntry, LogId, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -525,5 +525,5 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    machine::blocking(work).await.map_err(io::Error::other)?
+    platform::blocking(work).await.map_err(io::Error::other)?
 }

@@ -4,16 +4,10 @@
 //! clock was set back, no timer would fire until it caught up. So a jump is accepted only after it
 //! has persisted for a while, and never while a majority of the voters contradicts it.
 
-use std::sync::Weak;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use quorate_model::{DurationMs, UnixMs};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
-
-use crate::forward::{Forwarder, Told, What};
-use crate::node::Inner;
 
 /// A change this large means that the clock was or is wrong. Continuous NTP corrections are below
 /// a second.
@@ -27,14 +21,6 @@ pub const BELIEVED_AFTER: Duration = Duration::from_secs(300);
 
 /// The fewest voters among which a majority can contradict one node.
 const VOTERS_MIN: usize = 3;
-
-/// The interval between comparisons with peers, and the initial interval, which doubles until
-/// enough peers have responded.
-const COMPARE_EVERY: Duration = Duration::from_secs(60);
-const COMPARE_FIRST: Duration = Duration::from_secs(1);
-
-/// Timeout for a peer's clock reading.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How far a wall clock has jumped from the expected time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,8 +137,11 @@ impl Wall {
             }
             return false;
         }
-        let majority = others.iter().map(|other| other.shown).find(|&shown| is_majority(show(shown)));
-        if let Some((majority, by)) = majority.and_then(|majority| Some((majority, Leap::between(majority, wall)?))) {
+        let majority =
+            others.iter().map(|other| other.shown).find(|&shown| is_majority(show(shown)));
+        if let Some((majority, by)) =
+            majority.and_then(|majority| Some((majority, Leap::between(majority, wall)?)))
+        {
             let was_known = self.pending.is_some_and(|pending| pending.is_contradicted);
             let pending = PendingJump { since: boottime, by, is_contradicted: true };
             *self = Self { anchor: (majority, boottime), pending: Some(pending) };
@@ -165,37 +154,6 @@ impl Wall {
             pending.is_contradicted = false;
         }
         false
-    }
-}
-
-/// Periodically compares this node's clock with those of the other voters. Nothing else detects a
-/// clock that was already wrong at startup.
-pub(crate) async fn watch_clock(node: Weak<Inner>) {
-    let mut wait = COMPARE_FIRST;
-    loop {
-        let Some(inner) = node.upgrade() else { return };
-        let has_majority = inner.compare_clocks().await;
-        drop(inner);
-        tokio::time::sleep(wait).await;
-        wait = if has_majority { COMPARE_EVERY } else { (2 * wait).min(COMPARE_EVERY) };
-    }
-}
-
-impl Inner {
-    /// Compares this node's clock with those of the other voters, taking at most half a second.
-    /// Returns whether enough of them responded.
-    pub(crate) async fn compare_clocks(&self) -> bool {
-        let voters = self.voters_to_follow();
-        let requests = voters.iter().map(|(_, address)| self.ask_clock(address));
-        let readings: Vec<Reading> = join_all(requests).await.into_iter().flatten().collect();
-        self.replica.clock.compare(&readings, voters.len() + 1);
-        readings.len() > voters.len().div_ceil(2)
-    }
-
-    async fn ask_clock(&self, address: &str) -> Option<Reading> {
-        let until = Instant::now() + REQUEST_TIMEOUT;
-        let response = Forwarder::default().ask(self.credentials, address, &What::Clock, until).await;
-        if let Ok(Told::Clock(reading)) = response { Some(reading) } else { None }
     }
 }
 

@@ -15,15 +15,15 @@ use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use quorate_model::mutant;
 use tokio::sync::watch;
 
-use crate::identity::{Identity, IdentityError};
-use crate::machine;
+use crate::platform;
+use crate::platform::disk::Disk;
+use crate::store::identity::{Identity, IdentityError};
+use crate::store::wal::record::{Ballot, Entry, EntryKind, Position};
+use crate::store::wal::{OpenError, Opened, Wal, WalError, WalOptions};
 use crate::types::{
     Flushed, LeaderId, LogEntry, LogId, MemberNode, Membership, Payload, RaftEntry, TypeConfig,
     Vote,
 };
-use crate::wal::disk::Disk;
-use crate::wal::record::{Ballot, Entry, EntryKind, Position};
-use crate::wal::{OpenError, Opened, Wal, WalError, WalOptions};
 
 /// A read for replication or apply stops at the first entry that passes this size. openraft sends
 /// each read as one message, which must fit into a frame.
@@ -117,7 +117,7 @@ impl LogStore {
 }
 
 fn directory(path: &Path) -> Result<Arc<dyn Disk>, OpenError> {
-    let opened = machine::disk(path);
+    let opened = platform::disk(path);
     opened.map_err(|source| OpenError::Io { action: "opening", path: path.to_owned(), source })
 }
 

@@ -22,10 +22,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-use crate::identity::{Identity, IdentityError, WAY_OUT, replace_file, seal};
-use crate::machine;
-use crate::storage::{LogBounds, Storage, is_full};
-use crate::wal::disk::{Directory, Disk};
+use crate::platform;
+use crate::platform::disk::{Directory, Disk};
+use crate::store::health::{LogBounds, Storage, is_full};
+use crate::store::identity::{Identity, IdentityError, WAY_OUT, replace_file, seal};
 
 const FILE: &str = "peers";
 const HEAD: &str = "quorate peers 1";
@@ -90,7 +90,7 @@ impl Peers {
         Ok(Self {
             node: identity.node(),
             incarnation: identity.incarnation(),
-            mark: machine::random(),
+            mark: platform::random(),
             disk,
             storage: identity.storage().clone(),
             known: Mutex::new(known),
@@ -114,7 +114,7 @@ impl Peers {
     pub(crate) async fn hear(self: &Arc<Self>, claim: Standing) -> Result<(), Past> {
         let peers = Arc::clone(self);
         // `blocking` fails only on a panic or at runtime shutdown.
-        machine::blocking(move || peers.note(&claim)).await.unwrap_or(Err(claim.past))
+        platform::blocking(move || peers.note(&claim)).await.unwrap_or(Err(claim.past))
     }
 
     fn note(&self, claim: &Standing) -> Result<(), Past> {
@@ -123,7 +123,11 @@ impl Peers {
         if let Some(past) = before
             && let Some(conflict) = past.conflict_with(claim)
         {
-            tracing::error!(node = claim.node, lapse = conflict, "peer has lost data that it had acknowledged");
+            tracing::error!(
+                node = claim.node,
+                lapse = conflict,
+                "peer has lost data that it had acknowledged"
+            );
             return Err(past);
         }
         let floor = claim.past.floor.max(before.map_or(0, |past| past.floor));
@@ -155,7 +159,8 @@ impl Peers {
     pub(crate) fn recall(&self, past: &Past) {
         // Use the current claim. The one that the peer saw may have been reordered in transit.
         if let Some(conflict) = past.conflict_with(&self.standing()) {
-            self.storage.fail(|| format!("this data directory is an old copy: {conflict}; {WAY_OUT}"));
+            self.storage
+                .fail(|| format!("this data directory is an old copy: {conflict}; {WAY_OUT}"));
         }
     }
 
@@ -228,15 +233,22 @@ mod tests {
         assert_eq!(WATERMARK.conflict_with(&NOW), None);
         assert_eq!(WATERMARK.conflict_with(&now(4, 1, 100)), None, "a normal restart");
         assert!(WATERMARK.conflict_with(&now(2, 1, 500)).is_some(), "an earlier incarnation");
-        assert!(WATERMARK.conflict_with(&now(3, 1, 500)).is_some(), "a copy of the same incarnation");
-        assert!(WATERMARK.conflict_with(&now(3, 0xfeed, 99)).is_some(), "rolled back without a restart");
+        assert!(
+            WATERMARK.conflict_with(&now(3, 1, 500)).is_some(),
+            "a copy of the same incarnation"
+        );
+        assert!(
+            WATERMARK.conflict_with(&now(3, 0xfeed, 99)).is_some(),
+            "rolled back without a restart"
+        );
         assert!(WATERMARK.conflict_with(&now(4, 1, 99)).is_some());
     }
 
     #[test]
     fn watermarks_are_durable_and_survive_a_conflicting_claim() {
         let dir = tempfile::tempdir().unwrap();
-        let identity = Identity::create(dir.path(), crate::ClusterId(1), 1).unwrap();
+        let identity =
+            Identity::create(dir.path(), crate::platform::cluster_id::ClusterId(1), 1).unwrap();
         let peers = Peers::open(&identity).unwrap();
         assert_eq!(peers.note(&NOW), Ok(()));
         assert_eq!(peers.note(&now(2, 1, 500)), Err(WATERMARK));
@@ -250,7 +262,8 @@ mod tests {
     #[test]
     fn a_node_stops_when_a_peer_shows_that_it_was_rolled_back() {
         let dir = tempfile::tempdir().unwrap();
-        let identity = Identity::create(dir.path(), crate::ClusterId(1), 1).unwrap();
+        let identity =
+            Identity::create(dir.path(), crate::platform::cluster_id::ClusterId(1), 1).unwrap();
         let peers = Peers::open(&identity).unwrap();
         peers.recall(&peers.standing().past);
         assert!(!peers.storage.has_failed());

@@ -1,26 +1,23 @@
 //! A reconnecting peer connection, and the greeting that verifies both nodes' identities.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::{Network, PeerAsk, PeerTold, unexpected};
 use crate::codec::{Credentials, Service};
-use crate::link::Link;
-use crate::machine;
-use crate::node::Inner;
-use crate::peers::Peers;
-use crate::state_machine::Replica;
+use crate::platform;
+use crate::replica::state_machine::Replica;
+use crate::store::peers::Peers;
+use crate::transport::message::{PeerAsk, PeerTold};
+use crate::transport::network::{Network, unexpected};
+use crate::transport::rpc_client::Link;
 
 /// How long a peer may take to accept a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
 
 /// How long a peer may take to persist this node's identity. A slow disk needs a second or two.
 const GREET_DEADLINE: Duration = Duration::from_secs(2);
-
-/// The interval at which this node reports its durable log index to the other voters.
-const REMIND_EVERY: Duration = Duration::from_secs(60);
 
 /// How long a connection may go without a response before it is replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -61,7 +58,7 @@ impl Line {
             let (id, address) = to;
             // The peer's address may have changed since this client was created.
             let address = replica.address_of(id).unwrap_or_else(|| address.to_owned());
-            self.opening.spawn(machine::task(async move {
+            self.opening.spawn(platform::task(async move {
                 connect(credentials, &peers, &replica, id, &address).await
             }));
         }
@@ -73,7 +70,7 @@ impl Line {
 
 /// Connects to a peer and exchanges greetings. On success, each node has verified the other's
 /// identity and that the other has lost no acknowledged data.
-async fn connect(
+pub(crate) async fn connect(
     own: Credentials,
     peers: &Arc<Peers>,
     replica: &Replica,
@@ -111,25 +108,6 @@ async fn connect(
             // resends it.
             drop(link.ask(&PeerAsk::Forgot(past)).await);
             Err("the peer has lost data that it had acknowledged".to_owned())
-        }
-    }
-}
-
-/// Periodically reports this node's durable log index to the other voters, until the node is
-/// dropped.
-pub(crate) async fn remind_others(node: Weak<Inner>) {
-    loop {
-        tokio::time::sleep(REMIND_EVERY).await;
-        let Some(inner) = node.upgrade() else { return };
-        for (voter, address) in inner.voters_to_follow() {
-            let Inner { credentials, peers, replica, .. } = &*inner;
-            if let Err(reason) = connect(*credentials, peers, replica, voter, &address).await {
-                tracing::debug!(
-                    voter,
-                    reason,
-                    "could not report this node's durable index to a voter"
-                );
-            }
         }
     }
 }

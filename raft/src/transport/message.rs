@@ -7,8 +7,8 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::peers::{Past, Standing};
-use crate::snapshot::Section;
+use crate::store::peers::{Past, Standing};
+use crate::store::snapshot::Section;
 use crate::types::TypeConfig;
 
 /// A request to a peer.

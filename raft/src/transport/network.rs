@@ -4,9 +4,6 @@
 //! connection, so bulk data never delays a heartbeat. For votes, openraft creates new clients each
 //! time, and these share one connection. openraft leaves timeouts to us, and every call has one.
 
-mod line;
-mod message;
-
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::ErrorKind;
@@ -26,18 +23,16 @@ use openraft::raft::{
 };
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
 
-use crate::acknowledged::Acknowledged;
 use crate::codec::Credentials;
-use crate::link::{Link, Pending};
-use crate::machine;
-use crate::peers::Peers;
-use crate::snapshot::{Section, SnapshotFile, sections_for_peer};
-use crate::state_machine::Replica;
+use crate::platform;
+use crate::replica::state_machine::Replica;
+use crate::store::peers::Peers;
+use crate::store::snapshot::{Section, SnapshotFile, sections_for_peer};
+use crate::transport::acknowledged::Acknowledged;
+use crate::transport::connection::Line;
+use crate::transport::message::{PeerAsk, PeerTold};
+use crate::transport::rpc_client::{Link, Pending};
 use crate::types::{MemberNode, TypeConfig};
-use line::Line;
-
-pub(crate) use line::remind_others;
-pub(crate) use message::{PeerAsk, PeerTold};
 
 /// How long a peer may take to make entries durable before replication to it restarts. This is far
 /// longer than a slow disk needs, because heartbeats do not depend on it.
@@ -64,7 +59,7 @@ const SECTIONS_AHEAD: usize = 4;
 pub(crate) struct Network {
     pub(crate) credentials: Credentials,
     pub(crate) replica: Arc<Replica>,
-    peers: Arc<Peers>,
+    pub(super) peers: Arc<Peers>,
     acknowledged: Arc<Acknowledged>,
     /// The shared connections for votes, by peer.
     vote_connections: Arc<Mutex<BTreeMap<u64, Arc<AsyncMutex<Line>>>>>,
@@ -72,11 +67,18 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(credentials: Credentials, replica: Arc<Replica>, peers: Arc<Peers>) -> Self {
-        Self { credentials, replica, peers, acknowledged: Arc::default(), vote_connections: Arc::default() }
+        Self {
+            credentials,
+            replica,
+            peers,
+            acknowledged: Arc::default(),
+            vote_connections: Arc::default(),
+        }
     }
 
     fn poll(&self, peer: u64) -> Arc<AsyncMutex<Line>> {
-        let mut vote_connections = self.vote_connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut vote_connections =
+            self.vote_connections.lock().unwrap_or_else(PoisonError::into_inner);
         vote_connections.retain(|&id, _| id == peer || self.replica.address_of(id).is_some());
         let new = || Arc::new(AsyncMutex::new(Line::new(HANDSHAKE_AGE_MAX)));
         Arc::clone(vote_connections.entry(peer).or_insert_with(new))
@@ -174,7 +176,7 @@ fn read_ahead(
     file: SnapshotFile,
     replica: Arc<Replica>,
 ) -> mpsc::Receiver<std::io::Result<Section>> {
-    machine::blocking_series(SECTIONS_AHEAD, move |emit| {
+    platform::blocking_series(SECTIONS_AHEAD, move |emit| {
         sections_for_peer(&file, &replica.history, emit).inspect_err(|error| {
             // Record the damage, or the same snapshot would be resent forever.
             let is_corrupt =
@@ -364,7 +366,7 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<TypeConfi
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-fn unexpected(reply: &PeerTold) -> RPCError<TypeConfig> {
+pub(super) fn unexpected(reply: &PeerTold) -> RPCError<TypeConfig> {
     let reason = match reply {
         PeerTold::Failed(reason) => reason.as_str(),
         PeerTold::Greeted(_)

@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::codec::{self, Credentials, FrameError, FrameReader, FrameWriter, Service};
-use crate::machine;
+use crate::platform;
 
 /// How many pings are sent per timeout period while a peer is monitored.
 const PINGS_PER_TIMEOUT: u32 = 10;
@@ -90,8 +90,8 @@ impl Link {
             unanswered_since: None,
         })));
         let tasks = [
-            machine::spawn(dispatch_responses(reader, Arc::clone(&waiting))),
-            machine::spawn(write_frames(writer, queued)),
+            platform::spawn(dispatch_responses(reader, Arc::clone(&waiting))),
+            platform::spawn(write_frames(writer, queued)),
         ];
         let (last, opened) = (AtomicU64::new(0), Instant::now());
         Ok(Self { inner: Arc::new(Inner { frames, waiting, last, opened, format, tasks }) })
@@ -140,7 +140,12 @@ impl Link {
             open.insert(number, sender);
             waiting.unanswered_since.get_or_insert_with(Instant::now);
         }
-        let pending = Pending { number, format, receiver: receiver, waiting: Arc::clone(&self.inner.waiting) };
+        let pending = Pending {
+            number,
+            format,
+            receiver: receiver,
+            waiting: Arc::clone(&self.inner.waiting),
+        };
         match self.inner.frames.send(frame).await {
             Ok(()) => Ok(pending),
             Err(_) => Err(CallError::NotSent(FrameError::Torn)),
@@ -212,7 +217,10 @@ impl Waiting {
 }
 
 /// Routes each response to its caller, until the connection ends.
-async fn dispatch_responses(mut reader: FrameReader<impl AsyncRead + Unpin>, waiting: Arc<Waiting>) {
+async fn dispatch_responses(
+    mut reader: FrameReader<impl AsyncRead + Unpin>,
+    waiting: Arc<Waiting>,
+) {
     while let Ok(Some(payload)) = reader.next_payload().await {
         let Ok((number, rest)) = codec::decode_prefix::<u64>(&payload) else { break };
         let sender = {
@@ -249,8 +257,8 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::ClusterId;
     use crate::codec::Connection;
+    use crate::platform::cluster_id::ClusterId;
 
     const TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::ProposeError;
-use crate::forward::{Forwarder, What};
 use crate::node::Inner;
+use crate::node::forward::{Forwarder, What};
 use crate::types::MemberNode;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -49,9 +49,10 @@ impl Inner {
         }
         let request = What::Move { node: self.id, address: address.to_owned() };
         let mut result = Err(ProposeError::NoLeader { leader: None });
-        for peer in self.peers() {
+        for peer in self.peer_addresses() {
             let until = Instant::now() + DEADLINE;
-            result = Forwarder::default().ask(self.credentials, &peer, &request, until).await.map(drop);
+            result =
+                Forwarder::default().ask(self.credentials, &peer, &request, until).await.map(drop);
             if result.is_ok() {
                 break;
             }

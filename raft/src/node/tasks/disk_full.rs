@@ -9,7 +9,7 @@
 //!   not stand for election. It still handles heartbeats and votes.
 //! - Writes in progress fit into the margin that [`Room::Full`] leaves, plus the ballast file. If
 //!   another process takes that too, the log writer, and so the node, waits for space
-//!   ([`Storage::with_room`](crate::storage::Storage::with_room)). Apply also waits, because sled
+//!   ([`Storage::with_room`](crate::store::health::Storage::with_room)). Apply also waits, because sled
 //!   cannot.
 //!
 //! Before that, at [`Room::Low`], a leader rejects only requests that start work.
@@ -22,10 +22,11 @@ use quorate_model::{Command, LogIndex, Request};
 use tokio::time::Instant;
 
 use crate::error::ProposeError;
-use crate::forward::{Forwarder, What};
 use crate::node::Inner;
-use crate::snapshot::Incoming;
-use crate::storage::{LOOK_EVERY, Room, StorageState};
+use crate::node::forward::{Forwarder, What};
+use crate::platform::disk_space::Room;
+use crate::store::health::{LOOK_EVERY, StorageState};
+use crate::store::snapshot::Incoming;
 
 /// Timeout for asking a voter whether it has space.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -46,7 +47,11 @@ pub(crate) async fn watch_room(node: Weak<Inner>) {
         inner.replica.history.secure_room();
         let now = inner.storage.status().state;
         if now != previous {
-            tracing::warn!(before = previous.as_str(), now = now.as_str(), "disk space level changed");
+            tracing::warn!(
+                before = previous.as_str(),
+                now = now.as_str(),
+                "disk space level changed"
+            );
             previous = now;
         }
         inner.step_down_if_full().await;

@@ -9,22 +9,17 @@
 //! - If digests differ but no quorum contradicts it, nobody can tell who is right. The node
 //!   reports the difference in its log, status and metrics, and keeps running.
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use quorate_model::{FormatVersion, LogIndex, State};
+use quorate_model::LogIndex;
 use tokio::time::Instant;
 
-use crate::forward::{Forwarder, Told, What};
-use crate::identity::WAY_OUT;
-use crate::machine;
 use crate::node::Inner;
-
-/// Several digests are kept, because nodes reach the same index at different times.
-const DIGESTS_KEPT: usize = 8;
+use crate::node::forward::{Forwarder, Told, What};
+use crate::replica::digests::kind_of_digests;
+use crate::store::identity::WAY_OUT;
 
 /// How often to check for a new digest to compare.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,80 +45,6 @@ pub struct Difference {
     pub nodes: Vec<u64>,
 }
 
-/// Identifies comparable digests. Both the release and the CPU architecture affect the state's
-/// memory layout, so both must match. During a rolling upgrade, a node of another kind counts as
-/// not having responded.
-pub(crate) fn kind_of_digests() -> String {
-    let (version, arch) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
-    format!("{version}, format {}, {arch}", FormatVersion::LATEST)
-}
-
-/// Recent digests of this node's state.
-#[derive(Debug)]
-pub(crate) struct Digests {
-    /// The interval between digests, in entries.
-    every: u64,
-    /// The last index of the log replay at startup.
-    replay_end: u64,
-    /// Ordered by index, oldest first.
-    kept: Mutex<VecDeque<(LogIndex, u64)>>,
-    /// Whether a digest is being computed.
-    is_busy: AtomicBool,
-}
-
-impl Digests {
-    /// Creates an empty set for a node that replays its log up to `replay_end`.
-    pub(crate) fn new(every: u64, replay_end: u64) -> Self {
-        let (kept, is_busy) = (Mutex::default(), AtomicBool::new(false));
-        Self { every: every.max(1), replay_end, kept, is_busy }
-    }
-
-    /// Whether to hash the state at `index`. During replay only the last interval is hashed,
-    /// because an earlier divergence also shows there.
-    pub(crate) fn is_due(&self, index: LogIndex) -> bool {
-        index.0.is_multiple_of(self.every) && index.0.saturating_add(self.every) > self.replay_end
-    }
-
-    /// Hashes a copy of the state at `index` in the background. Does nothing if the previous
-    /// digest is still being computed.
-    pub(crate) fn make(self: &Arc<Self>, index: LogIndex, copy: impl FnOnce() -> State) {
-        if self.is_busy.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        let (digests, state) = (Arc::clone(self), copy());
-        machine::spawn(async move {
-            if let Ok(digest) = machine::blocking(move || state.hash()).await {
-                digests.note(index, digest);
-            }
-            digests.is_busy.store(false, Ordering::Release);
-        });
-    }
-
-    /// Stores a digest, unless `index` already has one.
-    fn note(&self, index: LogIndex, digest: u64) {
-        let mut kept = self.kept();
-        if kept.iter().all(|&(known, _)| known != index) {
-            kept.push_back((index, digest));
-        }
-        while kept.len() > DIGESTS_KEPT {
-            kept.pop_front();
-        }
-    }
-
-    /// The digest at `index`, if this node computed it and still has it.
-    pub(crate) fn of(&self, index: LogIndex) -> Option<u64> {
-        self.kept().iter().find(|&&(known, _)| known == index).map(|&(_, digest)| digest)
-    }
-
-    fn newest(&self) -> Option<(LogIndex, u64)> {
-        self.kept().iter().max().copied()
-    }
-
-    fn kept(&self) -> MutexGuard<'_, VecDeque<(LogIndex, u64)>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// What the voters' digests at one index imply for this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Verdict {
@@ -141,7 +62,8 @@ enum Verdict {
 /// is a voter itself.
 fn evaluate(own: u64, is_voter: bool, responses: &[(u64, Option<u64>)]) -> Verdict {
     let quorum = (responses.len() + usize::from(is_voter)) / 2 + 1;
-    let count = |digest: u64| responses.iter().filter(|(_, reported)| *reported == Some(digest)).count();
+    let count =
+        |digest: u64| responses.iter().filter(|(_, reported)| *reported == Some(digest)).count();
     let others = responses.iter().filter_map(|&(voter, reported)| Some((voter, reported?)));
     let others: Vec<(u64, u64)> = others.filter(|&(_, digest)| digest != own).collect();
     if others.iter().any(|&(_, digest)| count(digest) >= quorum) {
@@ -224,7 +146,9 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::{Node, Options, Start, ask_to_join, codec};
+    use crate::codec;
+    use crate::node::{Node, ask_to_join};
+    use crate::options::{Options, Start};
 
     const TIMEOUT: Duration = Duration::from_secs(20);
     const EVERY: u64 = 16;
@@ -251,18 +175,6 @@ mod tests {
         assert_eq!(evaluate(7, false, &[(1, Some(7)), (2, None), (3, None)]), Verdict::Open);
         assert_eq!(evaluate(7, false, &[(1, Some(7)), (2, Some(7)), (3, None)]), Verdict::Agreed);
         assert_eq!(evaluate(7, false, &[(1, Some(8))]), Verdict::Outvoted);
-    }
-
-    #[test]
-    fn only_the_last_digests_are_kept() {
-        let digests = Digests::new(EVERY, 3 * EVERY + 1);
-        for round in 1..=DIGESTS_KEPT as u64 + 1 {
-            digests.note(LogIndex(round * EVERY), round);
-        }
-        assert_eq!(digests.of(LogIndex(EVERY)), None);
-        assert_eq!(digests.of(LogIndex(2 * EVERY)), Some(2));
-        let due: Vec<u64> = (0..=5 * EVERY).filter(|&at| digests.is_due(LogIndex(at))).collect();
-        assert_eq!(due, [3 * EVERY, 4 * EVERY, 5 * EVERY], "replay skips earlier digests");
     }
 
     /// Starts a node that joins through `seed`, or bootstraps a cluster.

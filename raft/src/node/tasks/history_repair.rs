@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::error::{HistoryError, ProposeError};
-use crate::forward::{Forwarder, Told, What};
-use crate::machine;
 use crate::node::Inner;
-use crate::state_machine::Replica;
+use crate::node::forward::{Forwarder, Told, What};
+use crate::platform;
+use crate::replica::state_machine::Replica;
 
 /// The delay between checks for missing runs, and before the next peer is tried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -52,7 +51,7 @@ pub(crate) async fn refill_history(node: Weak<Inner>) {
 
 /// Tries the next peer whose history may be complete. The peers in `with_gaps` already sent theirs.
 async fn try_next_peer(inner: &Inner, attempt: usize, with_gaps: &mut BTreeSet<String>) {
-    let mut peers = inner.peers();
+    let mut peers = inner.peer_addresses();
     peers.retain(|peer| !with_gaps.contains(peer));
     let Some(peer) = attempt.checked_rem(peers.len()).map(|at| &peers[at]) else {
         if !std::mem::take(with_gaps).is_empty() {
@@ -100,17 +99,7 @@ async fn step(
     take: impl FnOnce(&Replica) -> Result<bool, HistoryError> + Send + 'static,
 ) -> Result<(), RepairError> {
     let replica = Arc::clone(&inner.replica);
-    let taken = machine::blocking(move || take(&replica)).await;
+    let taken = platform::blocking(move || take(&replica)).await;
     let is_current = taken.map_err(|error| HistoryError(error.to_string()))??;
     if is_current { Ok(()) } else { Err(RepairError::Interrupted) }
-}
-
-impl Inner {
-    /// The addresses of all other nodes.
-    pub(crate) fn peers(&self) -> Vec<String> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let nodes = metrics.membership_config.membership().nodes();
-        nodes.filter(|&(&id, _)| id != self.id).map(|(_, node)| node.address.clone()).collect()
-    }
 }

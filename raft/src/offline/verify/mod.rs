@@ -16,11 +16,11 @@ use quorate_model::{LogIndex, Run, Task};
 use serde::Serialize;
 
 use crate::error::OpenError;
-use crate::history::{History, HistoryQuery, LIST_RUNS_MAX};
-use crate::identity::Identity;
-use crate::log_store::LogStore;
-use crate::snapshot::{SnapshotReader, SnapshotStore};
-use crate::wal::WalOptions;
+use crate::store::history::{History, HistoryQuery, LIST_RUNS_MAX};
+use crate::store::identity::Identity;
+use crate::store::log_store::LogStore;
+use crate::store::snapshot::{SnapshotReader, SnapshotStore};
+use crate::store::wal::WalOptions;
 use replay::{Base, Replay};
 
 /// The most violations to report. Further ones add no information.
@@ -166,7 +166,10 @@ fn run_faults(run: &Run, is_finished: bool) -> impl Iterator<Item = String> + '_
         let faults = task_faults(task, is_finished).into_iter();
         faults.map(move |message| format!("task {position}: {message}"))
     });
-    is_unfinished.then(|| "left the live state without finishing".to_owned()).into_iter().chain(faults)
+    is_unfinished
+        .then(|| "left the live state without finishing".to_owned())
+        .into_iter()
+        .chain(faults)
 }
 
 /// Checks the record of a task in isolation: attempts do not overlap, each has one outcome, and at

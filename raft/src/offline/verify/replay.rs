@@ -13,7 +13,7 @@ use quorate_model::{
 use super::instant::Instants;
 use super::{Audit, at, run_faults};
 use crate::codec;
-use crate::log_store::LogStore;
+use crate::store::log_store::LogStore;
 
 /// Entries between full invariant checks. Each check is linear in the size of the state.
 const CHECK_EVERY: u64 = 256;

@@ -6,12 +6,11 @@
 //!   node stops, and acknowledges nothing after the first failure.
 //! - *Full*: the disk is out of space. No data is lost, because the write can be retried. The log
 //!   writer waits for space, and the node refuses work that needs more: see
-//!   [`standby`](crate::standby).
+//!   [`standby`](crate::node::tasks::disk_full).
 //!
 //! An fsync that reports a full disk counts as failed, because it cannot be retried safely.
 
 mod reserve;
-mod room;
 mod syncs;
 
 use std::io;
@@ -25,11 +24,11 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
 use reserve::Reserve;
-pub use room::{Room, Usage};
 use syncs::Syncs;
 pub use syncs::{SYNC_BOUNDS, SyncTimes};
 
-use crate::machine;
+use crate::platform;
+use crate::platform::disk_space::{Room, Usage};
 
 /// The polling interval for free space. Short compared with the time to fill a disk, and long
 /// compared with the microsecond that a poll costs.
@@ -126,7 +125,7 @@ impl Storage {
     /// The modification time of the newest snapshot file.
     pub(crate) fn snapshot_written_at(&self) -> Option<SystemTime> {
         let files = std::fs::read_dir(self.shared.dir.join("snapshots")).ok()?.flatten();
-        let whole = files.filter(|file| crate::snapshot::is_whole(&file.file_name()));
+        let whole = files.filter(|file| crate::store::snapshot::is_whole(&file.file_name()));
         whole.filter_map(|file| file.metadata().ok()?.modified().ok()).max()
     }
 
@@ -220,7 +219,7 @@ impl Storage {
     /// Releases the ballast file, or sleeps if it is already gone.
     fn wait_for_room(&self, error: io::Error) -> io::Result<()> {
         // A simulation is single-threaded, so blocking would deadlock.
-        if self.is_closing() || machine::simulated().is_some() {
+        if self.is_closing() || platform::simulated().is_some() {
             return Err(error);
         }
         if !self.shared.is_starved.swap(true, Ordering::AcqRel) {

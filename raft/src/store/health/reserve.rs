@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::FallocateFlags;
 
-use crate::machine;
+use crate::platform;
 
 const FILE: &str = "reserve";
 
@@ -39,7 +39,7 @@ impl Reserve {
     pub(super) fn make(&self) {
         let mut held = self.held();
         // The file would not count against a simulated disk, and would waste real space.
-        if *held == RESERVE_BYTES || machine::simulated().is_some() {
+        if *held == RESERVE_BYTES || platform::simulated().is_some() {
             return;
         }
         match allocate(&self.path) {

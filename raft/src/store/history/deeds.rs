@@ -4,9 +4,9 @@ use quorate_model::Deed;
 
 use super::Record;
 use super::index::after;
-use super::store::{ALL, Tree};
 use super::trees::{pack, unpack};
 use crate::error::HistoryError;
+use crate::platform::kv::{ALL, Tree};
 
 /// Audit records retained; the oldest is dropped beyond this. About 200 MB, or 100 days at 10,000
 /// records a day.
@@ -44,9 +44,9 @@ mod tests {
 
     use std::sync::Arc;
 
-    use super::super::store::{SledStore, Store};
     use super::super::trees::Trees;
     use super::*;
+    use crate::platform::kv::{SledStore, Store};
 
     fn deed(number: u64) -> Deed {
         let (mark, asker) = (Mark::default(), Asker::default());

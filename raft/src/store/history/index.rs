@@ -8,10 +8,10 @@ use quorate_model::workflow::DefinitionId;
 use quorate_model::{Course, DurationMs, Retired, Run, RunEnd, RunId, UnixMs};
 use uuid::Uuid;
 
-use super::store::{ALL, Pair, Range, Tree, scan};
 use super::trees::unpack;
 use super::{HistoryQuery, Record, Trees};
 use crate::error::HistoryError;
+use crate::platform::kv::{ALL, Pair, Range, Tree, scan};
 
 /// Length of a sort key: the creation time and the run id, both bitwise inverted.
 const PLACE_BYTES: usize = 24;

@@ -17,7 +17,6 @@
 
 mod deeds;
 mod index;
-mod store;
 mod transfer;
 mod trees;
 
@@ -32,12 +31,10 @@ use quorate_model::plan::Finished;
 use quorate_model::{Amendment, Course, Deed, LogIndex, Mark, Retired, RunEnd, RunId, UnixMs};
 
 use crate::error::HistoryError;
-use crate::machine;
+use crate::platform;
 use index::{Position, run_key};
 use trees::Trees;
 
-pub(crate) use store::SledStore;
-pub use store::{Pair, Range, Store, Tree};
 pub(crate) use transfer::{Page, Record, RecordId};
 
 /// The most runs that [`History::list`] returns: the largest API page, plus one to detect a next
@@ -83,7 +80,7 @@ impl History {
     /// Opens the history in `dir`, creating it if needed.
     pub(crate) fn open(dir: &Path) -> Result<Self, HistoryError> {
         // Sled often panics on corrupt files instead of returning an error.
-        let open = || Trees::open(machine::store(dir)?);
+        let open = || Trees::open(platform::store(dir)?);
         let opened = std::panic::catch_unwind(AssertUnwindSafe(open));
         let trees = opened.unwrap_or_else(|_| Err(HistoryError("its files are corrupt".into())))?;
         Ok(Self {

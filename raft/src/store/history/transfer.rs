@@ -9,10 +9,10 @@ use quorate_model::{LogIndex, Run, RunId};
 use serde::{Deserialize, Serialize};
 
 use super::index::{self, run_key};
-use super::store::ALL;
 use super::{DURABLE, History, MISSING, deeds, trees};
 use crate::codec;
 use crate::error::HistoryError;
+use crate::platform::kv::ALL;
 
 /// The largest record sent in a repair page. It must fit in one frame with the rest of the page.
 const RECORD_BYTES_MAX: usize = codec::FRAME_BYTES_MAX - 2 * 1024 * 1024;

@@ -9,10 +9,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::index::{self, Position, run_key};
-use super::store::{ALL, Store, Tree, scan};
 use super::{Record, deeds};
 use crate::codec;
 use crate::error::HistoryError;
+use crate::platform::kv::{ALL, Store, Tree, scan};
 
 #[derive(Debug)]
 pub(super) struct Trees {

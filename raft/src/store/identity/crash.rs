@@ -72,7 +72,7 @@ fn full_disk_keeps_previous_identity() {
     write(&disk, &record(1)).unwrap();
     disk.fill(true);
     let refused = io::Error::from(write(&disk, &record(2)).unwrap_err());
-    assert!(crate::storage::is_full(&refused), "{refused}");
+    assert!(crate::store::health::is_full(&refused), "{refused}");
     assert_eq!(stored_incarnation(&disk, "disk full"), 1);
     disk.fill(false);
     write(&disk, &record(2)).unwrap();

@@ -14,20 +14,18 @@
 //! parts are consistent. The other nodes detect that (`peers.rs`). Never back up a node by copying
 //! its data directory.
 
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use quorate_model::{FormatVersion, mutant};
-use serde::{Deserialize, Serialize};
 
-use crate::machine;
-use crate::storage::{Storage, never_again};
-use crate::wal::Owner;
-use crate::wal::disk::{Directory, Disk};
+use crate::platform::cluster_id::ClusterId;
+use crate::platform::disk::{Directory, Disk};
+use crate::store::health::{Storage, never_again};
+use crate::store::wal::Owner;
 
 const FILE: &str = "identity";
 const LOCK_FILE: &str = "lock";
@@ -37,40 +35,6 @@ const STATE_DIRECTORIES: [&str; 3] = ["wal", "snapshots", "history"];
 /// The advice in errors for a node that can no longer prove it has what it acknowledged.
 pub(crate) const WAY_OUT: &str = "move this data directory aside and join the cluster as a new \
     node, or restore a backup if this was the only node";
-
-/// The random, unique id of a cluster.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ClusterId(pub u128);
-
-impl ClusterId {
-    /// Generates an id from the operating system's random source.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the random source cannot be read.
-    pub fn random() -> io::Result<Self> {
-        machine::secret().map(|bytes| Self(u128::from_le_bytes(bytes)))
-    }
-}
-
-impl fmt::Display for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
-impl fmt::Debug for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl FromStr for ClusterId {
-    type Err = std::num::ParseIntError;
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        u128::from_str_radix(text, 16).map(Self)
-    }
-}
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -18,7 +18,7 @@ use super::{
     Carried, Head, Pieces, Section, SnapshotFile, SnapshotReader, SnapshotStore, give_history,
 };
 use crate::codec;
-use crate::history::{History, Record};
+use crate::store::history::{History, Record};
 use crate::types::SnapshotMeta;
 
 /// A summary of a backup's contents.

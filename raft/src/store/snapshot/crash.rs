@@ -139,7 +139,7 @@ fn full_disk_leaves_no_partial_snapshot() {
     take(&store, 1).unwrap();
     disk.fill(true);
     let refused = store.write(&meta_at(2), &state_at(2)).unwrap_err();
-    assert!(crate::storage::is_full(&refused), "{refused}");
+    assert!(crate::store::health::is_full(&refused), "{refused}");
     assert_eq!(assert_intact(&disk, 1, "disk full"), 1);
     disk.fill(false);
     take(&store, 2).unwrap();

@@ -22,10 +22,10 @@ use quorate_model::{FormatVersion, LogIndex, State, mutant};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
-use crate::history::{History, Page, Record};
-use crate::storage::never_again;
+use crate::platform::disk::{Directory, Disk, DiskFile};
+use crate::store::health::never_again;
+use crate::store::history::{History, Page, Record};
 use crate::types::{LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership};
-use crate::wal::disk::{Directory, Disk, DiskFile};
 
 pub(crate) mod backup;
 #[cfg(test)]

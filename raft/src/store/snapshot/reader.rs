@@ -7,7 +7,7 @@ use quorate_model::{FormatVersion, State};
 
 use super::{Carried, Head, MAGIC, SECTION_BYTES, Section, Sequence, SnapshotFile, broken};
 use crate::codec;
-use crate::history::Record;
+use crate::store::history::Record;
 use crate::types::SnapshotMeta;
 
 /// Reads a snapshot sequentially.

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::WalError;
-use super::disk::DiskFile;
 use super::record::{Entry, Position, Record};
 use super::state::LogState;
+use crate::platform::disk::DiskFile;
 
 /// The readers' view of the log, including operations that are not durable yet.
 #[derive(Debug)]
@@ -233,7 +233,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::wal::record::EntryKind;
+    use crate::store::wal::record::EntryKind;
 
     fn entry(term: u64, index: u64) -> Entry {
         let position = Position { term, node: 1, index };

@@ -15,9 +15,8 @@
 //!
 //! The log is a sequence of segment files, each holding frames of [`record`]s. A segment is deleted
 //! when all of its entries are purged. This module knows only votes and opaque entries;
-//! [`log_store`](crate::log_store) adapts it to openraft.
+//! [`log_store`](crate::store::log_store) adapts it to openraft.
 
-pub mod disk;
 mod index;
 pub mod record;
 mod recovery;
@@ -33,7 +32,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::{mpsc, watch};
 
-use self::disk::Disk;
 use self::index::{Found, Index, read_place};
 use self::record::{Ballot, Entry, PAYLOAD_BYTES_MAX, Position, Record};
 use self::recovery::Recovered;
@@ -41,8 +39,9 @@ use self::segment::Head;
 pub use self::segment::Owner;
 pub(crate) use self::writer::FloorHook;
 use self::writer::{Done, Operation, Work, Writer, create_segment};
-use crate::machine::Thread;
-use crate::storage::Storage;
+use crate::platform::Thread;
+use crate::platform::disk::Disk;
+use crate::store::health::Storage;
 
 /// The queue capacity. A full queue applies backpressure, so a slow disk slows Raft down instead of
 /// exhausting memory.
@@ -131,7 +130,7 @@ pub enum OpenError {
     },
     /// The log does not match the node's identity.
     #[error(transparent)]
-    Identity(#[from] crate::identity::IdentityError),
+    Identity(#[from] crate::store::identity::IdentityError),
 }
 
 /// Why an operation failed.
@@ -297,7 +296,7 @@ fn create(
 
 impl Wal {
     /// Opens the log on `disk` without an identity, creating it if there is none. A node uses
-    /// [`LogStore::open_as`](crate::log_store::LogStore::open_as) instead.
+    /// [`LogStore::open_as`](crate::store::log_store::LogStore::open_as) instead.
     ///
     /// # Errors
     ///

@@ -5,13 +5,13 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::disk::{Disk, DiskFile};
 use super::index::Index;
 use super::record::Record;
 use super::segment::{self, FORMAT_VERSION, FrameFound, HEAD_BYTES, Head, HeadFault, Owner};
 use super::state::LogState;
 use super::writer::{Sealed, Segment, place_of};
 use super::{OpenError, WalOptions};
+use crate::platform::disk::{Disk, DiskFile};
 
 /// The result of recovery.
 #[derive(Debug)]

@@ -13,7 +13,7 @@
 //! accepted as a frame.
 
 use super::record::{PAYLOAD_BYTES_MAX, Record};
-use crate::identity::ClusterId;
+use crate::platform::cluster_id::ClusterId;
 
 /// The size of a segment header.
 pub(super) const HEAD_BYTES: usize = 64;

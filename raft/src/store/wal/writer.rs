@@ -11,13 +11,13 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::WalError;
-use super::disk::{Disk, DiskFile};
 use super::index::{Index, Place};
 use super::record::{Entry, Position, Record};
 use super::segment::{self, Frame, HEAD_BYTES, Head, Owner};
 use super::state::LogState;
-use crate::mutant;
-use crate::storage::{LogBounds, Storage, is_full, never_again};
+use crate::platform::disk::{Disk, DiskFile};
+use crate::store::health::{LogBounds, Storage, is_full, never_again};
+use quorate_model::mutant;
 
 /// The file is zero-filled ahead of the log in steps of this size, so that an fsync need not also
 /// write a new file size. `fallocate` would not help, because the first write to an unwritten

@@ -1,0 +1,12 @@
+//! The background tasks of a node, one per module. `node::open` spawns them.
+//!
+//! Each task holds a weak reference to the node, and upgrades it only for one round of work. So no
+//! task keeps a dropped node alive.
+
+pub(super) mod address;
+pub(super) mod clock_jump;
+pub(super) mod disk_full;
+pub(crate) mod divergence;
+pub(super) mod history_repair;
+pub(super) mod maintenance;
+pub(super) mod watermark;
