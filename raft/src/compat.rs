@@ -1,7 +1,28 @@
 //! Aliases that keep the public paths of earlier releases working. New code must not use them.
 
+use std::sync::Arc;
+
+use quorate_model::{Course, Deed, Retired, RunId, UnixMs};
+use tokio::sync::broadcast;
+
+use crate::error::{HistoryError, OpenError};
+use crate::node::Node;
+use crate::platform::disk_space::{DiskPressure, DiskUsage};
+use crate::replica::wall_clock::ClockJump;
+use crate::store::history::History;
+
 #[doc(hidden)]
-pub use crate::{platform as machine, platform::runtime, store::log_store};
+pub use crate::{
+    node::open::existing_identity as resident,
+    node::tasks::divergence::{ConsistencyCheck as Agreement, StateMismatch as Difference},
+    node::time_travel::{CommittedEntry as Logged, LogReadError as PastError},
+    offline::restore::{LocalData as Remains, RestoredCluster as Successor, local_data as remains},
+    offline::verify::{VerifyReport as Audit, verify as audit},
+    platform::disk_space::{DiskPressure as Room, DiskUsage as Usage},
+    platform::{self as machine, runtime},
+    replica::wall_clock::{CLOCK_JUMP_ACCEPTED_AFTER as BELIEVED_AFTER, ClockJump as Leap},
+    store::log_store,
+};
 
 #[doc(hidden)]
 pub mod identity {
@@ -13,4 +34,48 @@ pub mod identity {
 pub mod wal {
     pub use crate::platform::disk;
     pub use crate::store::wal::*;
+}
+
+#[doc(hidden)]
+impl Node {
+    #[must_use]
+    pub fn clock_leap(&self) -> Option<ClockJump> {
+        self.clock_jump()
+    }
+
+    #[must_use]
+    pub fn retired(&self) -> broadcast::Receiver<Arc<Vec<Retired>>> {
+        self.archived_runs()
+    }
+}
+
+#[doc(hidden)]
+impl History {
+    pub fn courses(&self, workflow: &str, since: UnixMs) -> Result<Vec<Course>, HistoryError> {
+        self.run_summaries(workflow, since)
+    }
+
+    pub fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, HistoryError> {
+        self.audit_records(before, limit)
+    }
+
+    pub fn from_within(&self, runs: &[RunId], max: usize) -> Result<Vec<RunId>, HistoryError> {
+        self.with_descendants(runs, max)
+    }
+}
+
+#[doc(hidden)]
+impl DiskUsage {
+    #[must_use]
+    pub fn room(self, before: DiskPressure) -> DiskPressure {
+        self.pressure(before)
+    }
+}
+
+#[doc(hidden)]
+impl OpenError {
+    #[must_use]
+    pub fn is_of_storage(&self) -> bool {
+        self.is_storage_error()
+    }
 }

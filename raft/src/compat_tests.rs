@@ -3,23 +3,23 @@
 #[path = "../../tests/compat/pinned/mod.rs"]
 mod pinned;
 
-use crate::codec::proof::Answer;
+use crate::codec::proof::ChallengeResponse;
 use crate::error::ProposeError;
-use crate::node::forward::{Told, What};
+use crate::node::forward::{ForwardRequest, ForwardResponse};
 use crate::store::history::Record;
 use crate::store::snapshot::Section;
-use crate::transport::message::{PeerAsk, PeerTold};
+use crate::transport::message::{PeerRequest, PeerResponse};
 
 #[test]
 fn stored_types_and_peer_messages_keep_their_bytes() {
     let mut pinned = pinned::Pinned::open("../tests/compat/v1/variants/raft.txt");
     pinned.check::<Section>("Section");
     pinned.check::<Record>("HistoryRecord");
-    pinned.check::<Answer>("ChallengeAnswer");
-    pinned.check::<PeerAsk>("PeerAsk");
-    pinned.check::<PeerTold>("PeerTold");
-    pinned.check::<What>("What");
-    pinned.check::<Told>("Told");
-    pinned.check::<Result<Told, ProposeError>>("ForwardResult");
+    pinned.check::<ChallengeResponse>("ChallengeAnswer");
+    pinned.check::<PeerRequest>("PeerAsk");
+    pinned.check::<PeerResponse>("PeerTold");
+    pinned.check::<ForwardRequest>("What");
+    pinned.check::<ForwardResponse>("Told");
+    pinned.check::<Result<ForwardResponse, ProposeError>>("ForwardResult");
     pinned.finish();
 }

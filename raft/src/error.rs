@@ -91,7 +91,7 @@ impl From<io::Error> for OpenError {
 impl OpenError {
     /// Whether the data on disk is the cause, so that a restart will not help.
     #[must_use]
-    pub fn is_of_storage(&self) -> bool {
+    pub fn is_storage_error(&self) -> bool {
         match self {
             Self::Refused(_) | Self::Storage(_) => true,
             Self::Directory { .. } | Self::NotHere(_) | Self::Raft(_) => false,

@@ -160,9 +160,8 @@ mod tests {
 
     #[test]
     fn keeps_the_format_of_released_entries() {
-        let hex: String = encoded(&sample()).0.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
-            hex,
+            hex::encode(encoded(&sample()).0),
             "01fbe8030201016bfb2c0100031000000000000000000000000000000007026e6f03616e6e0000000b"
         );
     }

@@ -30,9 +30,13 @@ pub(crate) use encoding::{
     decode, decode_entry, decode_from, decode_prefix, encode, encode_entry, encode_into,
     encode_oldest,
 };
-use proof::Answer;
+use proof::ChallengeResponse;
 pub use proof::{Challenge, ClusterKey, Credentials, Proof};
 pub use version::{PROTOCOL, PROTOCOL_MIN};
+
+// The name in earlier releases. It is here because `compat` can only add names to the crate root.
+#[doc(hidden)]
+pub use HelloResponse as Greeting;
 
 /// The first bytes of every framed connection. Any other connection is HTTP.
 pub const MAGIC: [u8; 8] = *b"QUORATE1";
@@ -76,7 +80,7 @@ pub struct Hello {
 
 /// The accepting node's response to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Greeting {
+pub enum HelloResponse {
     /// The handshake succeeded.
     Welcome {
         /// The accepting node's cluster.
@@ -168,12 +172,13 @@ impl<S: AsyncRead + AsyncWrite> Connection<S> {
         key: &ClusterKey,
         hello: Hello,
     ) -> Result<Result<Proof, String>, FrameError> {
-        let challenge = Challenge::draw()?;
-        self.writer.send(&Greeting::Challenge(challenge)).await?;
-        let Some(answer) = self.reader.next::<Answer>().await? else {
+        let challenge = Challenge::random()?;
+        self.writer.send(&HelloResponse::Challenge(challenge)).await?;
+        let Some(answer) = self.reader.next::<ChallengeResponse>().await? else {
             return Err(FrameError::Left);
         };
-        Ok(proof::judge(key, challenge, &answer, hello).ok_or_else(|| KEY_REQUIRED.to_owned()))
+        Ok(proof::verify_response(key, challenge, &answer, hello)
+            .ok_or_else(|| KEY_REQUIRED.to_owned()))
     }
 
     /// The format of the messages on this connection: the newest that both ends support.
@@ -227,9 +232,9 @@ async fn greet<S: AsyncRead + AsyncWrite>(
     connection.writer.io.write_all(&MAGIC).await?;
     connection.writer.send(&hello).await?;
     connection.reader.bytes_max = HELLO_BYTES_MAX;
-    let mut greeting = connection.reader.next::<Greeting>().await?.ok_or(FrameError::Torn)?;
+    let mut greeting = connection.reader.next::<HelloResponse>().await?.ok_or(FrameError::Torn)?;
     let mut asked = None;
-    if let Greeting::Challenge(challenge) = greeting {
+    if let HelloResponse::Challenge(challenge) = greeting {
         let key = own.key.ok_or_else(|| refused(KEY_REQUIRED))?;
         let (answer, questions) = proof::answer(&key, challenge, hello)?;
         connection.writer.send(&answer).await?;
@@ -238,12 +243,12 @@ async fn greet<S: AsyncRead + AsyncWrite>(
     }
     connection.reader.bytes_max = FRAME_BYTES_MAX;
     let (cluster, proof) = match greeting {
-        Greeting::Welcome { cluster, proof } => (cluster, proof),
-        Greeting::Refusal(reason) => return Err(FrameError::Refused(reason)),
-        Greeting::Elsewhere(asked) => {
+        HelloResponse::Welcome { cluster, proof } => (cluster, proof),
+        HelloResponse::Refusal(reason) => return Err(FrameError::Refused(reason)),
+        HelloResponse::Elsewhere(asked) => {
             return Err(FrameError::OtherCluster { asked, asker: own.cluster });
         }
-        Greeting::Challenge(_) => {
+        HelloResponse::Challenge(_) => {
             return Err(refused("the server asked for the cluster key twice"));
         }
     };
@@ -300,7 +305,7 @@ pub async fn accept_for<S: AsyncRead + AsyncWrite>(
         let format = version::check(hello, cluster_version);
         let verified = match (format.clone().map(drop), own.key) {
             (Ok(()), _) if !is_cluster_allowed(hello, own.cluster) => {
-                connection.writer.send(&Greeting::Elsewhere(own.cluster)).await?;
+                connection.writer.send(&HelloResponse::Elsewhere(own.cluster)).await?;
                 let (asked, asker) = (own.cluster, hello.cluster);
                 return Err(FrameError::OtherCluster { asked, asker });
             }
@@ -310,13 +315,13 @@ pub async fn accept_for<S: AsyncRead + AsyncWrite>(
         connection.reader.bytes_max = FRAME_BYTES_MAX;
         match verified {
             Ok(proof) => {
-                let welcome = Greeting::Welcome { cluster: own.cluster, proof };
+                let welcome = HelloResponse::Welcome { cluster: own.cluster, proof };
                 connection.writer.send(&welcome).await?;
                 connection.set_format(format.unwrap_or_default());
                 Ok(hello)
             }
             Err(reason) => {
-                connection.writer.send(&Greeting::Refusal(reason.clone())).await?;
+                connection.writer.send(&HelloResponse::Refusal(reason.clone())).await?;
                 Err(FrameError::Refused(reason))
             }
         }
@@ -526,13 +531,16 @@ mod tests {
         assert!(matches!(error, FrameError::TooLarge { .. }), "{error}");
     }
 
-    async fn send_hello(hello: Hello, cluster: ClusterId) -> (Greeting, Result<Hello, FrameError>) {
+    async fn send_hello(
+        hello: Hello,
+        cluster: ClusterId,
+    ) -> (HelloResponse, Result<Hello, FrameError>) {
         let (near, far): (DuplexStream, DuplexStream) = duplex(1024);
         let client = tokio::spawn(async move {
             let mut connection = Connection::new(near, hello.cluster);
             connection.writer.io.write_all(&MAGIC).await.unwrap();
             connection.writer.send(&hello).await.unwrap();
-            connection.reader.next::<Greeting>().await.unwrap().unwrap()
+            connection.reader.next::<HelloResponse>().await.unwrap().unwrap()
         });
         let accepted = accept(far, cluster, TIMEOUT).await.map(|(_, hello)| hello);
         (client.await.unwrap(), accepted)
@@ -549,17 +557,17 @@ mod tests {
             hello(ClusterId::NONE, Service::Forward),
         ] {
             let (greeting, accepted) = send_hello(welcome, own).await;
-            assert_eq!(greeting, Greeting::Welcome { cluster: own, proof: None });
+            assert_eq!(greeting, HelloResponse::Welcome { cluster: own, proof: None });
             assert_eq!(accepted.unwrap(), welcome);
         }
         for unwelcome in [hello(other, Service::Raft), hello(ClusterId::NONE, Service::Raft)] {
             let (greeting, accepted) = send_hello(unwelcome, own).await;
-            assert_eq!(greeting, Greeting::Elsewhere(own));
+            assert_eq!(greeting, HelloResponse::Elsewhere(own));
             assert!(matches!(accepted, Err(FrameError::OtherCluster { .. })), "{accepted:?}");
         }
         let newer = Hello { protocol: PROTOCOL + 1, ..hello(other, Service::Raft) };
         let (greeting, accepted) = send_hello(newer, own).await;
-        assert!(matches!(greeting, Greeting::Refusal(_)), "{greeting:?}");
+        assert!(matches!(greeting, HelloResponse::Refusal(_)), "{greeting:?}");
         assert!(matches!(accepted, Err(FrameError::Refused(_))), "{accepted:?}");
     }
 
@@ -606,14 +614,14 @@ mod tests {
     async fn proof_cannot_be_replayed() {
         let key = ClusterKey::of("a");
         let hello = Hello { protocol: PROTOCOL, cluster: ClusterId(1), service: Service::Raft };
-        let asked = Challenge::draw().unwrap();
+        let asked = Challenge::random().unwrap();
         let (answer, questions) = proof::answer(&key, asked, hello).unwrap();
-        let proof = proof::judge(&key, asked, &answer, hello).unwrap();
+        let proof = proof::verify_response(&key, asked, &answer, hello).unwrap();
         assert!(proof::is_host(&key, &proof, &questions, hello));
-        let later = Challenge::draw().unwrap();
-        assert!(proof::judge(&key, later, &answer, hello).is_none());
+        let later = Challenge::random().unwrap();
+        assert!(proof::verify_response(&key, later, &answer, hello).is_none());
         let other = Hello { service: Service::Worker, ..hello };
-        assert!(proof::judge(&key, asked, &answer, other).is_none());
+        assert!(proof::verify_response(&key, asked, &answer, other).is_none());
         let (_, questions) = proof::answer(&key, asked, hello).unwrap();
         assert!(!proof::is_host(&key, &proof, &questions, hello));
     }

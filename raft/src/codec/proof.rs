@@ -34,13 +34,13 @@ impl ClusterKey {
     }
 
     /// Computes the proof that `side` has this key.
-    fn prove(&self, side: Side, challenges: &Questions, hello: Hello) -> Proof {
+    fn prove(&self, side: Side, challenges: &Challenges, hello: Hello) -> Proof {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
         let tag = hmac::sign(&key, &encode(&(side, challenges, hello)));
         Proof(tag.as_ref().try_into().expect("HMAC-SHA-256 has 32 bytes"))
     }
 
-    fn is_proven(&self, proof: &Proof, side: Side, challenges: &Questions, hello: Hello) -> bool {
+    fn is_proven(&self, proof: &Proof, side: Side, challenges: &Challenges, hello: Hello) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
         hmac::verify(&key, &encode(&(side, challenges, hello)), &proof.0).is_ok()
     }
@@ -72,7 +72,7 @@ impl From<ClusterId> for Credentials {
 pub struct Challenge([u8; 16]);
 
 impl Challenge {
-    pub(super) fn draw() -> io::Result<Self> {
+    pub(super) fn random() -> io::Result<Self> {
         platform::secret().map(Self)
     }
 }
@@ -83,7 +83,7 @@ pub struct Proof([u8; 32]);
 
 /// The caller's response to a challenge.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct ChallengeResponse {
     /// The caller's own challenge to the host.
     challenge: Challenge,
     proof: Proof,
@@ -98,7 +98,7 @@ enum Side {
 
 /// The challenges of both sides.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Questions {
+pub(super) struct Challenges {
     by_host: Challenge,
     by_caller: Challenge,
 }
@@ -108,20 +108,20 @@ pub(super) fn answer(
     key: &ClusterKey,
     by_host: Challenge,
     hello: Hello,
-) -> io::Result<(Answer, Questions)> {
-    let questions = Questions { by_host, by_caller: Challenge::draw()? };
+) -> io::Result<(ChallengeResponse, Challenges)> {
+    let questions = Challenges { by_host, by_caller: Challenge::random()? };
     let proof = key.prove(Side::Caller, &questions, hello);
-    Ok((Answer { challenge: questions.by_caller, proof }, questions))
+    Ok((ChallengeResponse { challenge: questions.by_caller, proof }, questions))
 }
 
 /// Verifies the caller's response. Returns the host's proof, or `None` if the response is invalid.
-pub(super) fn judge(
+pub(super) fn verify_response(
     key: &ClusterKey,
     by_host: Challenge,
-    answer: &Answer,
+    answer: &ChallengeResponse,
     hello: Hello,
 ) -> Option<Proof> {
-    let questions = Questions { by_host, by_caller: answer.challenge };
+    let questions = Challenges { by_host, by_caller: answer.challenge };
     let is_proven = key.is_proven(&answer.proof, Side::Caller, &questions, hello);
     is_proven.then(|| key.prove(Side::Host, &questions, hello))
 }
@@ -130,7 +130,7 @@ pub(super) fn judge(
 pub(super) fn is_host(
     key: &ClusterKey,
     proof: &Proof,
-    challenges: &Questions,
+    challenges: &Challenges,
     hello: Hello,
 ) -> bool {
     key.is_proven(proof, Side::Host, challenges, hello)

@@ -10,12 +10,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{corpus, seal_frames};
-use crate::codec::{self, FrameReader, Greeting, Hello, PROTOCOL, Service, append_frame};
-use crate::node::forward::What;
+use crate::codec::{self, FrameReader, Hello, HelloResponse, PROTOCOL, Service, append_frame};
+use crate::node::forward::ForwardRequest;
 use crate::platform::cluster_id::ClusterId;
-use crate::store::peers::{Past, Standing};
+use crate::store::peers::{PeerClaim, PeerWatermark};
 use crate::store::snapshot::Section;
-use crate::transport::message::PeerAsk;
+use crate::transport::message::PeerRequest;
 use crate::types::{LeaderId, LogEntry, LogId, Payload, RaftEntry, Vote};
 
 /// The first byte selects whether checksums are repaired. The rest is frames.
@@ -40,9 +40,9 @@ fn read_connection(input: &[u8]) -> String {
 /// Counts the peer message types that the payload decodes as.
 fn messages(payload: &[u8]) -> usize {
     usize::from(is_stable::<Hello>(payload))
-        + usize::from(is_stable::<Greeting>(payload))
-        + usize::from(is_stable::<(u64, PeerAsk)>(payload))
-        + usize::from(is_stable::<(u64, (u64, What))>(payload))
+        + usize::from(is_stable::<HelloResponse>(payload))
+        + usize::from(is_stable::<(u64, PeerRequest)>(payload))
+        + usize::from(is_stable::<(u64, (u64, ForwardRequest))>(payload))
 }
 
 /// Whether the payload decodes as `T`. Panics if the value does not survive a round trip.
@@ -58,7 +58,7 @@ fn log_id(index: u64) -> LogId {
     LogId { leader_id: LeaderId::new(3, 1), index }
 }
 
-fn peer_requests() -> Vec<PeerAsk> {
+fn peer_requests() -> Vec<PeerRequest> {
     let vote = Vote::new_committed(3, 1);
     let entry = |index| RaftEntry {
         log_id: log_id(index),
@@ -70,20 +70,20 @@ fn peer_requests() -> Vec<PeerAsk> {
         entries: vec![entry(301), entry(302)],
         leader_commit: Some(log_id(300)),
     };
-    let past = Past { incarnation: 3, mark: 0xfeed, floor: 70_000 };
+    let past = PeerWatermark { incarnation: 3, mark: 0xfeed, floor: 70_000 };
     vec![
-        PeerAsk::Stream(append.clone()),
-        PeerAsk::Append(append),
-        PeerAsk::Vote(VoteRequest::new(Vote::new(4, 2), Some(log_id(302)))),
-        PeerAsk::PreVote(VoteRequest::new(Vote::new(4, 2), None)),
-        PeerAsk::Snapshot(vote, Section::State(vec![7; 40].into())),
-        PeerAsk::Snapshot(vote, Section::End(2)),
-        PeerAsk::Greet(Standing { node: 2, past, last: 70_001 }),
-        PeerAsk::Forgot(past),
+        PeerRequest::Stream(append.clone()),
+        PeerRequest::Append(append),
+        PeerRequest::Vote(VoteRequest::new(Vote::new(4, 2), Some(log_id(302)))),
+        PeerRequest::PreVote(VoteRequest::new(Vote::new(4, 2), None)),
+        PeerRequest::Snapshot(vote, Section::State(vec![7; 40].into())),
+        PeerRequest::Snapshot(vote, Section::End(2)),
+        PeerRequest::Greet(PeerClaim { node: 2, past, last: 70_001 }),
+        PeerRequest::Forgot(past),
     ]
 }
 
-fn forward_requests() -> Vec<What> {
+fn forward_requests() -> Vec<ForwardRequest> {
     let run = RunId(uuid::Uuid::from_u128(7));
     let cancel = Command::CancelRun(CancelRun {
         run,
@@ -93,13 +93,13 @@ fn forward_requests() -> Vec<What> {
     });
     let key = Some(IdempotencyKey { key: "k".to_owned(), request_hash: 300 });
     vec![
-        What::Propose(Box::new(Request { key, ..cancel.into() })),
-        What::ReadIndex,
-        What::Join { address: "127.0.0.1:1".to_owned(), voter: true },
-        What::Announce { address: "127.0.0.1:1".to_owned(), voter: true },
-        What::Remove { node: 3 },
-        What::Transfer { to: Some(2) },
-        What::History { after: None, applied: LogIndex(9) },
+        ForwardRequest::Propose(Box::new(Request { key, ..cancel.into() })),
+        ForwardRequest::ReadIndex,
+        ForwardRequest::Join { address: "127.0.0.1:1".to_owned(), voter: true },
+        ForwardRequest::Announce { address: "127.0.0.1:1".to_owned(), voter: true },
+        ForwardRequest::Remove { node: 3 },
+        ForwardRequest::Transfer { to: Some(2) },
+        ForwardRequest::History { after: None, applied: LogIndex(9) },
     ]
 }
 

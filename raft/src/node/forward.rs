@@ -16,9 +16,9 @@ use crate::error::ProposeError;
 use crate::node::membership::Joined;
 use crate::node::proposals::Committed;
 use crate::node::upgrade::Release;
-use crate::replica::wall_clock::Reading;
+use crate::replica::wall_clock::ClockReading;
 use crate::store::history::{Record, RecordId};
-use crate::transport::rpc_client::{CallError, Link};
+use crate::transport::rpc_client::{CallError, RpcClient};
 
 const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
 
@@ -27,7 +27,7 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(50);
 
 /// A request to the leader, unless the variant says that any node responds.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum What {
+pub(crate) enum ForwardRequest {
     Propose(Box<Request>),
     ReadIndex,
     Join {
@@ -76,7 +76,7 @@ pub(crate) enum What {
 
 /// The response to a [`ForwardRequest`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Told {
+pub(crate) enum ForwardResponse {
     Committed(Committed),
     Index(LogIndex),
     Joined(Joined),
@@ -85,7 +85,7 @@ pub(crate) enum Told {
     Records(Vec<Record>),
     /// The digest, if the node still has it.
     Digest(Option<u64>),
-    Clock(Reading),
+    Clock(ClockReading),
     /// Like [`Records`](Self::Records), but from a node that has lost runs.
     Remains(Vec<Record>),
     /// The id and the release of the responding node.
@@ -101,26 +101,28 @@ pub(crate) struct Forwarder {
 
 #[derive(Debug, Default)]
 struct CachedClient {
-    link: Option<(String, Link)>,
+    client: Option<(String, RpcClient)>,
     failed_at: Option<Instant>,
 }
 
 impl Forwarder {
     /// Sends a request to the node at `address`, and waits for the response until `until`.
-    pub(crate) async fn ask(
+    pub(crate) async fn call(
         &self,
         credentials: Credentials,
         address: &str,
-        request: &What,
+        request: &ForwardRequest,
         until: Instant,
-    ) -> Result<Told, ProposeError> {
+    ) -> Result<ForwardResponse, ProposeError> {
         let no_leader = || ProposeError::NoLeader { leader: Some(address.to_owned()) };
-        let link = self.client_for(credentials, address, until).await.ok_or_else(no_leader)?;
+        let client = self.client_for(credentials, address, until).await.ok_or_else(no_leader)?;
         let wait = until.saturating_duration_since(Instant::now());
         // The peer times out first, so that a definite "no effect" arrives instead of no response.
         let remote_wait = wait.saturating_sub(RESPONSE_MARGIN.min(wait / 10));
         let wait_ms = u64::try_from(remote_wait.as_millis()).unwrap_or(u64::MAX);
-        let response = link.call::<_, Result<Told, ProposeError>>(&(wait_ms, request), wait).await;
+        let response = client
+            .call::<_, Result<ForwardResponse, ProposeError>>(&(wait_ms, request), wait)
+            .await;
         match response {
             Ok(response) => response,
             Err(CallError::NotSent(error)) => {
@@ -129,7 +131,7 @@ impl Forwarder {
             }
             Err(CallError::Lost(error)) => {
                 tracing::debug!(address, %error, "the leader did not respond");
-                self.discard(&link).await;
+                self.discard(&client).await;
                 Err(ProposeError::Unknown)
             }
         }
@@ -140,14 +142,14 @@ impl Forwarder {
         credentials: Credentials,
         address: &str,
         until: Instant,
-    ) -> Option<Link> {
+    ) -> Option<RpcClient> {
         let started = Instant::now();
         let mut cached = tokio::time::timeout_at(until, self.cached.lock()).await.ok()?;
-        if let Some((to, link)) = &cached.link
+        if let Some((to, client)) = &cached.client
             && to == address
-            && !link.is_broken()
+            && !client.is_broken()
         {
-            return Some(link.clone());
+            return Some(client.clone());
         }
         // A connection attempt failed while this caller waited for the lock: share its result.
         if cached.failed_at.is_some_and(|failed_at| failed_at > started) {
@@ -155,10 +157,10 @@ impl Forwarder {
         }
         let remaining = until.saturating_duration_since(Instant::now());
         let deadline = remaining.min(CONNECT_DEADLINE);
-        match Link::open(address, credentials, Service::Forward, deadline).await {
-            Ok(link) => {
-                cached.link = Some((address.to_owned(), link.clone()));
-                Some(link)
+        match RpcClient::open(address, credentials, Service::Forward, deadline).await {
+            Ok(client) => {
+                cached.client = Some((address.to_owned(), client.clone()));
+                Some(client)
             }
             Err(error) => {
                 cached.failed_at = Some(Instant::now());
@@ -169,10 +171,10 @@ impl Forwarder {
     }
 
     /// Drops a connection that gave no response. The peer may have died without closing it.
-    async fn discard(&self, failed: &Link) {
+    async fn discard(&self, failed: &RpcClient) {
         let mut cached = self.cached.lock().await;
-        if cached.link.as_ref().is_some_and(|(_, link)| link.is_same(failed)) {
-            cached.link = None;
+        if cached.client.as_ref().is_some_and(|(_, client)| client.is_same(failed)) {
+            cached.client = None;
         }
     }
 }

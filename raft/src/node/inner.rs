@@ -16,7 +16,7 @@ use crate::node::leadership::Leadership;
 use crate::node::proposals::Proposals;
 use crate::node::reads::Reads;
 use crate::node::status::Contact;
-use crate::node::tasks::divergence::Agreement;
+use crate::node::tasks::divergence::ConsistencyCheck;
 use crate::platform;
 use crate::replica::Raft;
 use crate::replica::state_machine::Replica;
@@ -40,12 +40,12 @@ pub(crate) struct Inner {
     pub(crate) forwarder: Forwarder,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) contact: Contact,
-    pub(crate) agreement: Mutex<Agreement>,
+    pub(crate) agreement: Mutex<ConsistencyCheck>,
     /// The ids of learners added for nodes that have not started yet, by address. Kept only in
     /// memory, so that each id is given to at most one node.
     pub(crate) announced: Mutex<BTreeMap<String, u64>>,
     /// Set while this node transfers leadership because its disk is full.
-    pub(crate) is_handing_over: AtomicBool,
+    pub(crate) is_stepping_down: AtomicBool,
     /// Why the node stopped, once it has.
     pub(crate) stopped: watch::Sender<Option<String>>,
     /// Cancelled when the node stops, which closes its connections.
@@ -94,7 +94,7 @@ impl Inner {
             contact: Contact::new(),
             agreement: Mutex::default(),
             announced: Mutex::default(),
-            is_handing_over: AtomicBool::new(false),
+            is_stepping_down: AtomicBool::new(false),
             stopped: watch::Sender::default(),
             stopping: CancellationToken::new(),
             tasks: Mutex::default(),

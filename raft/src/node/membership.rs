@@ -48,7 +48,7 @@ pub(crate) type Change = ChangeMembers<u64, MemberNode>;
 
 impl Inner {
     /// Adds a learner for a node that will start at `address`.
-    pub(crate) async fn announce_here(
+    pub(crate) async fn announce_as_leader(
         &self,
         address: &str,
         voter: bool,
@@ -61,7 +61,7 @@ impl Inner {
     }
 
     /// Admits the node at `address`, as the learner that was added in advance or as a new one.
-    pub(crate) async fn join_here(
+    pub(crate) async fn join_as_leader(
         &self,
         address: &str,
         voter: bool,
@@ -115,7 +115,11 @@ impl Inner {
     }
 
     /// Marks a node for promotion to voter, which happens once it has caught up.
-    pub(crate) async fn promote_here(&self, node: u64, until: Instant) -> Result<(), ProposeError> {
+    pub(crate) async fn promote_as_leader(
+        &self,
+        node: u64,
+        until: Instant,
+    ) -> Result<(), ProposeError> {
         let known = self.member(node)?;
         if known.wants_vote {
             return Ok(());
@@ -135,7 +139,11 @@ impl Inner {
     }
 
     /// Permanently removes a node, whether or not it is running.
-    pub(crate) async fn remove_here(&self, node: u64, until: Instant) -> Result<(), ProposeError> {
+    pub(crate) async fn remove_as_leader(
+        &self,
+        node: u64,
+        until: Instant,
+    ) -> Result<(), ProposeError> {
         let refused = |reason: String| Err(ProposeError::Membership(reason));
         let (voters, is_member) = {
             let metrics = self.raft.metrics();
@@ -153,7 +161,7 @@ impl Inner {
         if node == self.id {
             // Leave this to the next leader. A node with its own removal in its log looks the same
             // as one that has not yet learned that it is a member.
-            self.transfer_here(None, until).await?;
+            self.transfer_as_leader(None, until).await?;
             return Err(ProposeError::NoLeader { leader: None });
         }
         let id = BTreeSet::from([node]);
@@ -203,7 +211,7 @@ impl Inner {
     }
 
     /// Transfers leadership to `to` or, by default, to the voter with the longest log.
-    pub(crate) async fn transfer_here(
+    pub(crate) async fn transfer_as_leader(
         &self,
         to: Option<u64>,
         until: Instant,
@@ -243,7 +251,7 @@ impl Inner {
     }
 
     /// The ids and addresses of the other voters, longest log first.
-    pub(crate) fn voters_to_follow(&self) -> Vec<(u64, String)> {
+    pub(crate) fn voters_by_progress(&self) -> Vec<(u64, String)> {
         let mut voters: Vec<_> = self.other_voters().collect();
         voters.sort_by_key(|&(_, matched)| std::cmp::Reverse(matched));
         let metrics = self.raft.metrics();

@@ -35,7 +35,7 @@ use tokio::time::Instant;
 
 use crate::codec::{self, ClusterKey, Credentials, Service};
 use crate::error::{JoinError, OpenError, ProposeError};
-use crate::node::forward::{Forwarder, Told, What};
+use crate::node::forward::{ForwardRequest, ForwardResponse, Forwarder};
 use crate::node::leadership::Leadership;
 use crate::node::membership::Joined;
 use crate::node::proposals::Committed;
@@ -43,7 +43,7 @@ use crate::node::status::Status;
 use crate::options::Options;
 use crate::platform::cluster_id::ClusterId;
 use crate::replica::state_machine::Effects;
-use crate::replica::wall_clock::Leap;
+use crate::replica::wall_clock::ClockJump;
 use crate::store::history::History;
 
 pub(crate) use inner::Inner;
@@ -108,8 +108,10 @@ impl Node {
     ) -> Result<Committed, ProposeError> {
         let until = Instant::now() + deadline;
         self.check_format(&request, deadline).await?;
-        let response = self.ask_leader(&What::Propose(Box::new(request)), until).await?;
-        let Told::Committed(committed) = response else { return Err(unexpected(&response)) };
+        let response = self.call_leader(&ForwardRequest::Propose(Box::new(request)), until).await?;
+        let ForwardResponse::Committed(committed) = response else {
+            return Err(unexpected(&response));
+        };
         // The request is committed, so return it even if the local apply times out.
         let _ = self.inner.wait_applied(committed.index, until).await;
         Ok(committed)
@@ -147,8 +149,8 @@ impl Node {
             return Ok(*self.inner.replica.applied.borrow());
         }
         let until = Instant::now() + deadline;
-        let index = match self.ask_leader(&What::ReadIndex, until).await {
-            Ok(Told::Index(index)) => index,
+        let index = match self.call_leader(&ForwardRequest::ReadIndex, until).await {
+            Ok(ForwardResponse::Index(index)) => index,
             Ok(other) => return Err(unexpected(&other)),
             // A read has no side effects, so its outcome is never unknown.
             Err(ProposeError::Unknown) => return Err(ProposeError::NoLeader { leader: None }),
@@ -156,7 +158,7 @@ impl Node {
         };
         if self.inner.wait_applied(index, until).await {
             Ok(index)
-        } else if !self.inner.has_room() {
+        } else if !self.inner.has_space() {
             Err(self.inner.disk_full())
         } else {
             Err(ProposeError::NoLeader { leader: self.leader_address() })
@@ -217,8 +219,8 @@ impl Node {
 
     /// The wall-clock jump that this node is currently ignoring, if any.
     #[must_use]
-    pub fn clock_leap(&self) -> Option<Leap> {
-        self.inner.replica.clock.leap()
+    pub fn clock_jump(&self) -> Option<ClockJump> {
+        self.inner.replica.clock.jump()
     }
 
     /// The last entry that this node has applied.
@@ -256,7 +258,7 @@ impl Node {
 
     /// Subscribes to runs as they are archived, a few seconds after they finish.
     #[must_use]
-    pub fn retired(&self) -> broadcast::Receiver<Arc<Vec<Retired>>> {
+    pub fn archived_runs(&self) -> broadcast::Receiver<Arc<Vec<Retired>>> {
         self.inner.replica.retired.subscribe()
     }
 
@@ -300,9 +302,9 @@ impl Node {
         voter: bool,
         deadline: Duration,
     ) -> Result<Joined, ProposeError> {
-        let request = What::Announce { address: address.to_owned(), voter };
-        let response = self.ask_leader(&request, Instant::now() + deadline).await?;
-        let Told::Joined(joined) = response else { return Err(unexpected(&response)) };
+        let request = ForwardRequest::Announce { address: address.to_owned(), voter };
+        let response = self.call_leader(&request, Instant::now() + deadline).await?;
+        let ForwardResponse::Joined(joined) = response else { return Err(unexpected(&response)) };
         Ok(joined)
     }
 
@@ -312,7 +314,8 @@ impl Node {
     ///
     /// See [`ProposeError`].
     pub async fn promote(&self, node: u64, deadline: Duration) -> Result<(), ProposeError> {
-        let response = self.ask_leader(&What::Promote { node }, Instant::now() + deadline).await?;
+        let response =
+            self.call_leader(&ForwardRequest::Promote { node }, Instant::now() + deadline).await?;
         expect_done(&response)
     }
 
@@ -323,7 +326,8 @@ impl Node {
     ///
     /// See [`ProposeError`].
     pub async fn remove(&self, node: u64, deadline: Duration) -> Result<(), ProposeError> {
-        let response = self.ask_leader(&What::Remove { node }, Instant::now() + deadline).await?;
+        let response =
+            self.call_leader(&ForwardRequest::Remove { node }, Instant::now() + deadline).await?;
         expect_done(&response)
     }
 
@@ -337,7 +341,8 @@ impl Node {
         to: Option<u64>,
         deadline: Duration,
     ) -> Result<(), ProposeError> {
-        let response = self.ask_leader(&What::Transfer { to }, Instant::now() + deadline).await?;
+        let response =
+            self.call_leader(&ForwardRequest::Transfer { to }, Instant::now() + deadline).await?;
         expect_done(&response)
     }
 
@@ -347,7 +352,7 @@ impl Node {
         let inner = &self.inner;
         if inner.raft.is_leader() {
             let until = Instant::now() + HAND_OVER_DEADLINE;
-            if let Err(error) = inner.transfer_here(None, until).await {
+            if let Err(error) = inner.transfer_as_leader(None, until).await {
                 tracing::info!(%error, "could not transfer leadership");
             }
         }
@@ -355,24 +360,24 @@ impl Node {
     }
 
     /// Sends a request to the leader, local or remote, retrying until `until`.
-    pub(crate) async fn ask_leader(
+    pub(crate) async fn call_leader(
         &self,
-        request: &What,
+        request: &ForwardRequest,
         until: Instant,
-    ) -> Result<Told, ProposeError> {
+    ) -> Result<ForwardResponse, ProposeError> {
         let mut leadership = self.leadership();
         let mut in_doubt = false;
         loop {
             if self.inner.stopping.is_cancelled() {
                 return Err(if in_doubt { ProposeError::Unknown } else { ProposeError::Stopping });
             }
-            let error = match self.ask_once(request, until).await {
+            let error = match self.call_once(request, until).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             let unknown = error == ProposeError::Unknown;
             in_doubt |= unknown;
-            let again = error.is_no_leader() || (unknown && request.may_be_repeated());
+            let again = error.is_no_leader() || (unknown && request.is_idempotent());
             if !again || Instant::now() + RETRY_PAUSE >= until {
                 return Err(self.final_error(error, in_doubt));
             }
@@ -381,12 +386,18 @@ impl Node {
         }
     }
 
-    async fn ask_once(&self, request: &What, until: Instant) -> Result<Told, ProposeError> {
+    async fn call_once(
+        &self,
+        request: &ForwardRequest,
+        until: Instant,
+    ) -> Result<ForwardResponse, ProposeError> {
         let leader = self.inner.leadership.borrow().leader.clone();
         match leader {
-            Some((id, _)) if id == self.inner.id => self.inner.answer(request, until).await,
+            Some((id, _)) if id == self.inner.id => {
+                self.inner.handle_forwarded(request, until).await
+            }
             Some((_, address)) => {
-                self.inner.forwarder.ask(self.inner.credentials, &address, request, until).await
+                self.inner.forwarder.call(self.inner.credentials, &address, request, until).await
             }
             None => Err(ProposeError::NoLeader { leader: None }),
         }
@@ -409,9 +420,9 @@ impl Node {
     }
 }
 
-impl What {
+impl ForwardRequest {
     /// Whether the request is idempotent.
-    fn may_be_repeated(&self) -> bool {
+    fn is_idempotent(&self) -> bool {
         match self {
             Self::Propose(request) => request.key.is_some(),
             Self::ReadIndex
@@ -442,28 +453,28 @@ pub async fn ask_to_join(
     voter: bool,
     deadline: Duration,
 ) -> Result<Joined, JoinError> {
-    let request = What::Join { address: advertise_address.to_owned(), voter };
+    let request = ForwardRequest::Join { address: advertise_address.to_owned(), voter };
     let until = Instant::now() + deadline;
     let own = Credentials { cluster: ClusterId::NONE, key };
     // Connect first to get a precise error. The forwarder only reports that there was no response.
     if let Err(error) = codec::connect(seed, own, Service::Forward, CONNECT_DEADLINE).await {
         return Err(JoinError::Unreachable { seed: seed.to_owned(), reason: error.to_string() });
     }
-    let response = Forwarder::default().ask(own, seed, &request, until).await;
+    let response = Forwarder::default().call(own, seed, &request, until).await;
     match response {
-        Ok(Told::Joined(joined)) => Ok(joined),
+        Ok(ForwardResponse::Joined(joined)) => Ok(joined),
         Ok(other) => Err(JoinError::Failed(unexpected(&other))),
         Err(ProposeError::Unknown) => Err(JoinError::Late { seed: seed.to_owned(), deadline }),
         Err(error) => Err(JoinError::Failed(error)),
     }
 }
 
-fn expect_done(response: &Told) -> Result<(), ProposeError> {
-    if matches!(response, Told::Done) { Ok(()) } else { Err(unexpected(response)) }
+fn expect_done(response: &ForwardResponse) -> Result<(), ProposeError> {
+    if matches!(response, ForwardResponse::Done) { Ok(()) } else { Err(unexpected(response)) }
 }
 
 /// Handles a response of the wrong type, which leaves the outcome unknown.
-fn unexpected(response: &Told) -> ProposeError {
+fn unexpected(response: &ForwardResponse) -> ProposeError {
     tracing::error!(?response, "unexpected response type from the leader");
     ProposeError::Unknown
 }

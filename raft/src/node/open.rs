@@ -15,13 +15,13 @@ use crate::codec::Credentials;
 use crate::error::OpenError;
 use crate::node::leadership::watch_leadership;
 use crate::node::proposals::run_batcher;
-use crate::node::tasks::address::tell_address;
+use crate::node::tasks::address::announce_address;
 use crate::node::tasks::clock_jump::watch_clock;
-use crate::node::tasks::disk_full::watch_room;
-use crate::node::tasks::divergence::watch_agreement;
-use crate::node::tasks::history_repair::refill_history;
+use crate::node::tasks::disk_full::watch_disk_space;
+use crate::node::tasks::divergence::watch_divergence;
+use crate::node::tasks::history_repair::repair_history;
 use crate::node::tasks::maintenance::maintain;
-use crate::node::tasks::watermark::remind_others;
+use crate::node::tasks::watermark::report_watermark;
 use crate::node::{Inner, Node};
 use crate::options::{Options, Start};
 use crate::platform;
@@ -37,13 +37,13 @@ use crate::transport::network::Network;
 use crate::types::{MemberNode, TypeConfig};
 
 /// The id of the node that creates a cluster. Log entries allocate all other ids, from 2 up.
-pub(crate) const FOUNDER: u64 = 1;
+pub(crate) const FIRST_NODE_ID: u64 = 1;
 
 pub(crate) async fn open(options: Options) -> Result<Node, OpenError> {
     let (dir, start) = (options.dir.clone(), options.start);
     let identity = blocking(move || open_identity(&dir, start)).await?;
     let storage = identity.storage().clone();
-    storage.room_to_start().await;
+    storage.wait_for_space_to_start().await;
     let wal = WalOptions { segment_bytes: options.wal_segment_bytes, ..WalOptions::default() };
     let mut log = {
         let identity = identity.clone();
@@ -66,7 +66,7 @@ pub(crate) async fn open(options: Options) -> Result<Node, OpenError> {
     let credentials = Credentials { cluster, key: options.cluster_key };
     let network = Network::new(credentials, Arc::clone(&replica), Arc::clone(&peers));
     let raft = start_raft(&options, id, log.clone(), network).await?;
-    if id == FOUNDER {
+    if id == FIRST_NODE_ID {
         bootstrap_cluster(&raft, &options.advertise_address).await?;
     }
     let election_max = options.timing.election_max;
@@ -84,12 +84,12 @@ fn open_identity(dir: &Path, start: Start) -> Result<Identity, OpenError> {
                 dir: dir.display().to_string(),
                 source,
             })?;
-            Identity::create(dir, cluster, FOUNDER).map_err(|error| no_identity(&error))
+            Identity::create(dir, cluster, FIRST_NODE_ID).map_err(|error| identity_error(&error))
         }
         Start::Join { node_id, cluster_id } => {
-            Identity::create(dir, cluster_id, node_id).map_err(|error| no_identity(&error))
+            Identity::create(dir, cluster_id, node_id).map_err(|error| identity_error(&error))
         }
-        Start::Resume => resident(dir)?.ok_or_else(|| {
+        Start::Resume => existing_identity(dir)?.ok_or_else(|| {
             OpenError::NotHere(format!(
                 "no node data found in {}: create a cluster or join one",
                 dir.display()
@@ -103,8 +103,8 @@ fn open_identity(dir: &Path, start: Start) -> Result<Identity, OpenError> {
 /// # Errors
 ///
 /// Fails if another process has the directory open, or if its contents cannot be trusted.
-pub fn resident(dir: &Path) -> Result<Option<Identity>, OpenError> {
-    Identity::open(dir).map_err(|error| no_identity(&error))
+pub fn existing_identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
+    Identity::open(dir).map_err(|error| identity_error(&error))
 }
 
 /// Whether `dir` holds a node, which must then be opened with [`Start::Resume`].
@@ -163,7 +163,7 @@ async fn bootstrap_cluster(raft: &Raft, address: &str) -> Result<(), OpenError> 
         return Ok(());
     }
     let founder = MemberNode { address: address.to_owned(), wants_vote: true };
-    let members = std::collections::BTreeMap::from([(FOUNDER, founder)]);
+    let members = std::collections::BTreeMap::from([(FIRST_NODE_ID, founder)]);
     raft.initialize(members).await.map_err(|error| OpenError::Raft(error.to_string()))
 }
 
@@ -172,12 +172,12 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     let replica = Arc::clone(&inner.replica);
     inner.spawn(run_batcher(Arc::clone(&inner.proposals), raft(), Arc::clone(&replica)));
     inner.spawn(watch_leadership(raft(), replica, inner.leadership.clone()));
-    inner.spawn(refill_history(Arc::downgrade(inner)));
-    inner.spawn(watch_room(Arc::downgrade(inner)));
-    inner.spawn(watch_agreement(Arc::downgrade(inner)));
+    inner.spawn(repair_history(Arc::downgrade(inner)));
+    inner.spawn(watch_disk_space(Arc::downgrade(inner)));
+    inner.spawn(watch_divergence(Arc::downgrade(inner)));
     inner.spawn(watch_clock(Arc::downgrade(inner)));
-    inner.spawn(remind_others(Arc::downgrade(inner)));
-    inner.spawn(tell_address(Arc::downgrade(inner), options.advertise_address.clone()));
+    inner.spawn(report_watermark(Arc::downgrade(inner)));
+    inner.spawn(announce_address(Arc::downgrade(inner), options.advertise_address.clone()));
     let (after_bytes, look_back) = (options.snapshot_after_bytes, options.snapshot_after_entries);
     inner.spawn(maintain(Arc::downgrade(inner), after_bytes, look_back));
     let node = Arc::downgrade(inner);
@@ -227,7 +227,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     done.map_err(|error| OpenError::Storage(error.to_string()))?
 }
 
-pub(crate) fn no_identity(error: &IdentityError) -> OpenError {
+pub(crate) fn identity_error(error: &IdentityError) -> OpenError {
     if matches!(error, IdentityError::Locked { .. } | IdentityError::Exists { .. }) {
         return OpenError::NotHere(error.to_string());
     }

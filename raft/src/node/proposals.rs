@@ -168,10 +168,10 @@ impl Proposals {
         } else {
             (&mut queues.ordinary, PROPOSALS_QUEUED_MAX)
         };
-        if !queue.has_room_for(&group, queued_max) {
+        if !queue.has_capacity_for(&group, queued_max) {
             queue.drop_withdrawn();
         }
-        if !queue.has_room_for(&group, queued_max) {
+        if !queue.has_capacity_for(&group, queued_max) {
             self.counters.overloaded.fetch_add(requests, Ordering::Relaxed);
             return Err(ProposeError::Overloaded);
         }
@@ -245,7 +245,7 @@ impl ProposalQueue {
         self.groups.push_back(group);
     }
 
-    fn has_room_for(&self, group: &Group, requests_max: usize) -> bool {
+    fn has_capacity_for(&self, group: &Group, requests_max: usize) -> bool {
         self.requests + group.requests.len() <= requests_max
             && self.bytes + group.bytes <= QUEUED_BYTES_MAX
     }
@@ -261,7 +261,7 @@ impl ProposalQueue {
     fn move_to(&mut self, batch: &mut Batch, requests_max: usize) {
         while let Some(group) = self.groups.front() {
             let withdrawn = group.taken.load(Ordering::Acquire);
-            if !withdrawn && !batch.has_room_for(group, requests_max) {
+            if !withdrawn && !batch.has_capacity_for(group, requests_max) {
                 return;
             }
             let Some(group) = self.groups.pop_front() else { return };
@@ -284,7 +284,7 @@ struct Batch {
 }
 
 impl Batch {
-    fn has_room_for(&self, group: &Group, requests_max: usize) -> bool {
+    fn has_capacity_for(&self, group: &Group, requests_max: usize) -> bool {
         self.groups.first().is_none_or(|first| {
             first.format == group.format
                 && self.requests + group.requests.len() <= requests_max

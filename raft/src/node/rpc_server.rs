@@ -15,17 +15,17 @@ use tokio::time::Instant;
 
 use crate::codec::{self, Connection, FrameError, Hello, Service};
 use crate::error::ProposeError;
-use crate::node::forward::{Told, What};
+use crate::node::forward::{ForwardRequest, ForwardResponse};
 use crate::node::upgrade::Release;
 use crate::node::{Inner, Node};
 use crate::platform;
 use crate::platform::cluster_id::ClusterId;
-use crate::platform::disk_space::Room;
-use crate::replica::digests::kind_of_digests;
+use crate::platform::disk_space::DiskPressure;
+use crate::replica::digests::digest_kind;
 use crate::store::health::is_full;
 use crate::store::history::{Page, Record};
-use crate::store::snapshot::{Incoming, Section, SnapshotFile};
-use crate::transport::message::{PeerAsk, PeerTold};
+use crate::store::snapshot::{Section, SnapshotFile, SnapshotWriter};
+use crate::transport::message::{PeerRequest, PeerResponse};
 use crate::transport::rpc_client::{FRAMES_QUEUED_MAX, write_frames};
 use crate::types::TypeConfig;
 
@@ -97,7 +97,7 @@ where
         appends: None,
         incoming: None,
     };
-    while let Some((number, message)) = reader.next::<(u64, PeerAsk)>().await? {
+    while let Some((number, message)) = reader.next::<(u64, PeerRequest)>().await? {
         if !session.handle(number, message).await {
             break;
         }
@@ -114,7 +114,7 @@ struct PeerSession {
     /// The queue of pipelined appends, started by the first one.
     appends: Option<AppendStream>,
     /// The snapshot that is being received.
-    incoming: Option<Incoming>,
+    incoming: Option<SnapshotWriter>,
 }
 
 struct AppendStream {
@@ -124,24 +124,25 @@ struct AppendStream {
 
 impl PeerSession {
     /// Responds to a request, now or in the background. Returns `false` to close the connection.
-    async fn handle(&mut self, number: u64, message: PeerAsk) -> bool {
+    async fn handle(&mut self, number: u64, message: PeerRequest) -> bool {
         let inner = Arc::clone(&self.inner);
         if inner.storage.has_failed() {
             return false;
         }
-        if inner.storage.room() == Room::Full && message.takes_room(inner.id) {
+        if inner.storage.pressure() == DiskPressure::Full && message.needs_space(inner.id) {
             // The leader retries on a new connection after a backoff. Heartbeats continue.
-            send_response(&self.frames, number, &PeerTold::Failed("the disk is full".into())).await;
+            send_response(&self.frames, number, &PeerResponse::Failed("the disk is full".into()))
+                .await;
             return false;
         }
-        if let PeerAsk::Greet(other) = message {
-            let greeted = inner.peers.hear(other).await.map(|()| inner.peers.standing());
+        if let PeerRequest::Greet(other) = message {
+            let greeted = inner.peers.record_claim(other).await.map(|()| inner.peers.claim());
             self.is_greeted = greeted.is_ok();
-            let told = match (greeted, inner.replica.absent_as_of(other.node)) {
-                (Ok(claim), Some(entry)) => PeerTold::GreetedAbsent(claim, entry),
-                (greeted, _) => PeerTold::Greeted(greeted),
+            let reply = match (greeted, inner.replica.absent_as_of(other.node)) {
+                (Ok(claim), Some(entry)) => PeerResponse::GreetedAbsent(claim, entry),
+                (greeted, _) => PeerResponse::Greeted(greeted),
             };
-            send_response(&self.frames, number, &told).await;
+            send_response(&self.frames, number, &reply).await;
             // Closing the connection here would cut off the response.
             return true;
         }
@@ -149,54 +150,54 @@ impl PeerSession {
             return false;
         }
         match message {
-            PeerAsk::Greet(_) => {}
-            PeerAsk::Stream(request) => return self.append_in_order(number, request).await,
-            PeerAsk::Snapshot(vote, end @ Section::End(_)) => {
+            PeerRequest::Greet(_) => {}
+            PeerRequest::Stream(request) => return self.append_in_order(number, request).await,
+            PeerRequest::Snapshot(vote, end @ Section::End(_)) => {
                 let incoming = self.incoming.take();
-                self.answer(number, install(inner, vote, incoming, end));
+                self.respond_later(number, install(inner, vote, incoming, end));
             }
-            PeerAsk::Snapshot(_, section) => {
-                let told = self.take_section(section).await;
-                let told = told.unwrap_or_else(|error| PeerTold::Failed(error.to_string()));
-                send_response(&self.frames, number, &told).await;
+            PeerRequest::Snapshot(_, section) => {
+                let reply = self.take_section(section).await;
+                let reply = reply.unwrap_or_else(|error| PeerResponse::Failed(error.to_string()));
+                send_response(&self.frames, number, &reply).await;
             }
-            PeerAsk::Ping => send_response(&self.frames, number, &PeerTold::Pong).await,
-            PeerAsk::Append(request) => self.answer(number, async move {
+            PeerRequest::Ping => send_response(&self.frames, number, &PeerResponse::Pong).await,
+            PeerRequest::Append(request) => self.respond_later(number, async move {
                 let appended = inner.raft.append_entries(request).await;
                 if appended.as_ref().is_ok_and(|response| response.is_success()) {
                     inner.contact.note();
                 }
-                appended.map(PeerTold::Append)
+                appended.map(PeerResponse::Append)
             }),
-            PeerAsk::Forgot(watermark) => {
-                inner.peers.recall(&watermark);
+            PeerRequest::Forgot(watermark) => {
+                inner.peers.check_own_watermark(&watermark);
                 return false;
             }
-            PeerAsk::Vote(request) => {
-                self.answer(
-                    number,
-                    async move { inner.raft.vote(request).await.map(PeerTold::Vote) },
-                );
+            PeerRequest::Vote(request) => {
+                self.respond_later(number, async move {
+                    inner.raft.vote(request).await.map(PeerResponse::Vote)
+                });
             }
-            PeerAsk::PreVote(request) => self.answer(number, async move {
-                inner.raft.pre_vote(request).await.map(PeerTold::Vote)
+            PeerRequest::PreVote(request) => self.respond_later(number, async move {
+                inner.raft.pre_vote(request).await.map(PeerResponse::Vote)
             }),
-            PeerAsk::TransferLeader(request) => self.answer(number, async move {
-                inner.raft.handle_transfer_leader(request).await.map(PeerTold::TransferLeader)
+            PeerRequest::TransferLeader(request) => self.respond_later(number, async move {
+                inner.raft.handle_transfer_leader(request).await.map(PeerResponse::TransferLeader)
             }),
         }
         true
     }
 
     /// Computes a response in the background, so that requests do not block each other.
-    fn answer<E: std::fmt::Display>(
+    fn respond_later<E: std::fmt::Display>(
         &self,
         number: u64,
-        work: impl Future<Output = Result<PeerTold, E>> + Send + 'static,
+        work: impl Future<Output = Result<PeerResponse, E>> + Send + 'static,
     ) {
         let (frames, storage) = (self.frames.clone(), self.inner.storage.clone());
         platform::spawn(async move {
-            let response = work.await.unwrap_or_else(|error| PeerTold::Failed(error.to_string()));
+            let response =
+                work.await.unwrap_or_else(|error| PeerResponse::Failed(error.to_string()));
             // A node with failed storage must not send a vote or an acknowledgement.
             if !storage.has_failed() {
                 send_response(&frames, number, &response).await;
@@ -214,7 +215,7 @@ impl PeerSession {
         appends.numbers.send(number).await.is_ok() && appends.requests.send(request).await.is_ok()
     }
 
-    async fn take_section(&mut self, section: Section) -> io::Result<PeerTold> {
+    async fn take_section(&mut self, section: Section) -> io::Result<PeerResponse> {
         if matches!(section, Section::Head(_)) {
             let name = format!("incoming-{}", self.inner.next_number());
             let snapshots = self.inner.replica.snapshots.clone();
@@ -224,7 +225,7 @@ impl PeerSession {
         let mut incoming = self.incoming.take().ok_or_else(missing_header)?;
         let push = move || incoming.push(&section).map(|()| incoming);
         self.incoming = Some(write_snapshot(&self.inner, push).await?);
-        Ok(PeerTold::More)
+        Ok(PeerResponse::More)
     }
 }
 
@@ -232,19 +233,19 @@ impl PeerSession {
 async fn install(
     inner: Arc<Inner>,
     vote: VoteOf<TypeConfig>,
-    incoming: Option<Incoming>,
+    incoming: Option<SnapshotWriter>,
     end: Section,
-) -> io::Result<PeerTold> {
+) -> io::Result<PeerResponse> {
     let mut incoming = incoming.ok_or_else(missing_header)?;
     // Check before the rename: the final name may be that of a snapshot being installed.
-    if !inner.has_room_for(&incoming) {
+    if !inner.has_space_for(&incoming) {
         return Err(io::Error::other("not enough disk space for the snapshot's history"));
     }
     let finish = move || incoming.push(&end).and_then(|()| incoming.finish());
     let (meta, snapshot) = write_snapshot(&inner, finish).await?;
     let snapshot = SnapshotOf::<TypeConfig, SnapshotFile> { meta, snapshot };
     let installed = inner.raft.install_full_snapshot(vote, snapshot).await;
-    installed.map(PeerTold::Installed).map_err(io::Error::other)
+    installed.map(PeerResponse::Installed).map_err(io::Error::other)
 }
 
 /// Runs a write of a received snapshot. A failure stops the node, except for a full disk or invalid
@@ -256,7 +257,7 @@ async fn write_snapshot<T: Send + 'static>(
     let storage = inner.storage.clone();
     let checked = move || match write() {
         Err(error) if is_full(&error) || error.kind() == io::ErrorKind::InvalidData => Err(error),
-        written => storage.judge("writing a received snapshot", written),
+        written => storage.fail_on_error("writing a received snapshot", written),
     };
     platform::blocking(checked).await?
 }
@@ -280,7 +281,7 @@ fn start_append_stream(inner: &Arc<Inner>, frames: &Frames) -> AppendStream {
             if result.is_ok() {
                 inner.contact.note();
             }
-            send_response(&frames, number, &PeerTold::Stream(result)).await;
+            send_response(&frames, number, &PeerResponse::Stream(result)).await;
         }
     });
     AppendStream { numbers, requests }
@@ -306,8 +307,10 @@ where
     let _writing =
         tokio_util::task::AbortOnDropHandle::new(platform::spawn(write_frames(writer, queued)));
     let slots = Arc::new(Semaphore::new(FORWARDS_MAX));
-    while let Some((number, (wait_ms, forwarded))) = reader.next::<(u64, (u64, What))>().await? {
-        let is_join = matches!(forwarded, What::Join { .. });
+    while let Some((number, (wait_ms, forwarded))) =
+        reader.next::<(u64, (u64, ForwardRequest))>().await?
+    {
+        let is_join = matches!(forwarded, ForwardRequest::Join { .. });
         let is_joining = cluster == ClusterId::NONE;
         if is_joining && !is_join {
             return Err(FrameError::Refused(
@@ -320,9 +323,9 @@ where
         platform::spawn(async move {
             // A joining node does not know the leader, so forward for it. Members do know it.
             let response = if is_joining {
-                node.ask_leader(&forwarded, until).await
+                node.call_leader(&forwarded, until).await
             } else {
-                node.inner.answer(&forwarded, until).await
+                node.inner.handle_forwarded(&forwarded, until).await
             };
             send_response(&frames, number, &response).await;
             drop(slot);
@@ -334,53 +337,67 @@ where
 impl Inner {
     /// Handles a forwarded request locally. Fails with `NoLeader` if it needs the leader and this
     /// node is not the leader.
-    pub(crate) async fn answer(
+    pub(crate) async fn handle_forwarded(
         &self,
-        forwarded: &What,
+        forwarded: &ForwardRequest,
         until: Instant,
-    ) -> Result<Told, ProposeError> {
+    ) -> Result<ForwardResponse, ProposeError> {
         match forwarded {
-            What::Propose(request) => {
+            ForwardRequest::Propose(request) => {
                 let requests = std::slice::from_ref(&**request);
                 self.admit(requests)?;
                 let committed = self.submit(requests, None, until).await?;
-                let committed = committed.into_iter().next().map(Told::Committed);
+                let committed = committed.into_iter().next().map(ForwardResponse::Committed);
                 committed.ok_or(ProposeError::Unknown)
             }
-            What::ReadIndex => {
+            ForwardRequest::ReadIndex => {
                 let point = self.reads.point(until).await?;
-                Ok(Told::Index(LogIndex(point.index.0)))
+                Ok(ForwardResponse::Index(LogIndex(point.index.0)))
             }
-            What::Join { address, voter } => {
+            ForwardRequest::Join { address, voter } => {
                 self.admit(&[])?;
-                self.join_here(address, *voter, until).await.map(Told::Joined)
+                self.join_as_leader(address, *voter, until).await.map(ForwardResponse::Joined)
             }
-            What::Announce { address, voter } => {
+            ForwardRequest::Announce { address, voter } => {
                 self.admit(&[])?;
-                self.announce_here(address, *voter, until).await.map(Told::Joined)
+                self.announce_as_leader(address, *voter, until).await.map(ForwardResponse::Joined)
             }
-            &What::Remove { node } => self.remove_here(node, until).await.map(|()| Told::Done),
-            &What::Transfer { to } => self.transfer_here(to, until).await.map(|()| Told::Done),
-            &What::Promote { node } => self.promote_here(node, until).await.map(|()| Told::Done),
-            What::Move { node, address } => {
-                self.move_here(*node, address, until).await.map(|()| Told::Done)
+            &ForwardRequest::Remove { node } => {
+                self.remove_as_leader(node, until).await.map(|()| ForwardResponse::Done)
             }
-            What::Digest { index, kind } => {
-                let digest = self.replica.digests.of(*index).filter(|_| *kind == kind_of_digests());
-                Ok(Told::Digest(digest))
+            &ForwardRequest::Transfer { to } => {
+                self.transfer_as_leader(to, until).await.map(|()| ForwardResponse::Done)
             }
-            What::Release(()) => Ok(Told::Release((self.id, Release::current()))),
-            What::Clock => Ok(Told::Clock(self.replica.clock.reading())),
-            What::Room => self.has_room().then_some(Told::Done).ok_or_else(|| self.disk_full()),
-            &What::History { after, applied } => {
+            &ForwardRequest::Promote { node } => {
+                self.promote_as_leader(node, until).await.map(|()| ForwardResponse::Done)
+            }
+            ForwardRequest::Move { node, address } => {
+                self.move_as_leader(*node, address, until).await.map(|()| ForwardResponse::Done)
+            }
+            ForwardRequest::Digest { index, kind } => {
+                let digest = self.replica.digests.of(*index).filter(|_| *kind == digest_kind());
+                Ok(ForwardResponse::Digest(digest))
+            }
+            ForwardRequest::Release(()) => {
+                Ok(ForwardResponse::Release((self.id, Release::current())))
+            }
+            ForwardRequest::Clock => Ok(ForwardResponse::Clock(self.replica.clock.reading())),
+            ForwardRequest::Room => {
+                self.has_space().then_some(ForwardResponse::Done).ok_or_else(|| self.disk_full())
+            }
+            &ForwardRequest::History { after, applied } => {
                 if !self.replica.wait_applied(applied, until).await {
                     return Err(ProposeError::NoLeader { leader: None });
                 }
                 let page = self.replica.history.page(after, HISTORY_PAGE_BYTES);
                 let Page { records, has_gaps } =
                     page.map_err(|error| ProposeError::Membership(error.0))?;
-                let records = records.into_iter().map(Record::fit_for_a_frame).collect();
-                Ok(if has_gaps { Told::Remains(records) } else { Told::Records(records) })
+                let records = records.into_iter().map(Record::fit_to_frame).collect();
+                Ok(if has_gaps {
+                    ForwardResponse::Remains(records)
+                } else {
+                    ForwardResponse::Records(records)
+                })
             }
         }
     }

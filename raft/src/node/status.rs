@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::node::Inner;
 use crate::node::proposals::ProposalCounts;
-use crate::node::tasks::divergence::Agreement;
+use crate::node::tasks::divergence::ConsistencyCheck;
 use crate::platform::cluster_id::ClusterId;
 use crate::store::health::StorageStatus;
 
@@ -51,7 +51,7 @@ pub struct Status {
     /// The health of this node's disk.
     pub storage: StorageStatus,
     /// Whether the other voters have the same state.
-    pub agreement: Agreement,
+    pub agreement: ConsistencyCheck,
 }
 
 /// A node of the cluster.

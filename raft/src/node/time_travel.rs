@@ -30,7 +30,7 @@ const CHUNKS_AHEAD: usize = 4;
 
 /// Why log entries or a backup are not available.
 #[derive(Debug, thiserror::Error)]
-pub enum PastError {
+pub enum LogReadError {
     /// This node does not have the entry.
     #[error(
         "entry {asked} is not available: this node has entries {first} to {last}; use a backup \
@@ -61,7 +61,7 @@ pub enum PastError {
 
 /// A committed log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Logged {
+pub struct CommittedEntry {
     /// The index of the entry.
     pub index: LogIndex,
     /// The term of the leader that wrote it.
@@ -78,12 +78,12 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// [`PastError::NotKept`] if `from` is purged or beyond the next index.
+    /// [`LogReadError::NotKept`] if `from` is purged or beyond the next index.
     pub async fn entries(
         &self,
         from: Option<LogIndex>,
         limit: usize,
-    ) -> Result<Vec<Logged>, PastError> {
+    ) -> Result<Vec<CommittedEntry>, LogReadError> {
         let log = self.inner.log()?;
         let (first, last) = (first(&log), *self.inner.replica.applied.borrow());
         let (limit, next) = (limit.min(ENTRIES_MAX) as u64, last.0 + 1);
@@ -100,12 +100,12 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// See [`PastError`].
+    /// See [`LogReadError`].
     pub async fn backup(
         &self,
         at: Option<LogIndex>,
         deadline: Duration,
-    ) -> Result<mpsc::Receiver<io::Result<Bytes>>, PastError> {
+    ) -> Result<mpsc::Receiver<io::Result<Bytes>>, LogReadError> {
         let until = Instant::now() + deadline;
         self.catch_up(deadline).await?;
         let (replica, log) = (Arc::clone(&self.inner.replica), self.inner.log()?);
@@ -121,7 +121,7 @@ impl Node {
         // A single node has no peer to repair from, so its history is as complete as it gets.
         let has_gaps = replica.history.is_missing_runs().map_err(io::Error::other)?;
         if has_gaps && !self.inner.peer_addresses().is_empty() {
-            return Err(PastError::Refilling);
+            return Err(LogReadError::Refilling);
         }
         Ok(platform::blocking_series(CHUNKS_AHEAD, move |emit| {
             let (meta, state) = match at {
@@ -145,15 +145,15 @@ fn first(log: &LogStore) -> LogIndex {
     LogIndex(log.purged().map_or(0, |purged| purged + 1))
 }
 
-fn check(asked: LogIndex, first: LogIndex, last: LogIndex) -> Result<(), PastError> {
+fn check(asked: LogIndex, first: LogIndex, last: LogIndex) -> Result<(), LogReadError> {
     if (first..=last).contains(&asked) {
         return Ok(());
     }
-    Err(PastError::NotKept { asked, first, last })
+    Err(LogReadError::NotKept { asked, first, last })
 }
 
 /// Reads the entries in `from..to`. Blocks.
-fn read(log: &LogStore, from: u64, to: u64) -> Result<Vec<Logged>, PastError> {
+fn read(log: &LogStore, from: u64, to: u64) -> Result<Vec<CommittedEntry>, LogReadError> {
     let mut entries = Vec::new();
     let mut next = from;
     while next < to {
@@ -164,7 +164,7 @@ fn read(log: &LogStore, from: u64, to: u64) -> Result<Vec<Logged>, PastError> {
             let entry = requests.map(|requests| codec::decode_entry(&requests)).transpose();
             let entry = entry.map_err(io::Error::other)?;
             let (index, term, leader) = (LogIndex(position.index), position.term, position.node);
-            entries.push(Logged { index, term, leader, entry });
+            entries.push(CommittedEntry { index, term, leader, entry });
         }
     }
     Ok(entries)

@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 use crate::codec::{self, Service};
 use crate::error::ProposeError;
-use crate::node::forward::{Told, What};
+use crate::node::forward::{ForwardRequest, ForwardResponse};
 use crate::node::proposals::Committed;
 use crate::node::{Inner, Node};
-use crate::transport::rpc_client::Link;
+use crate::transport::rpc_client::RpcClient;
 
 /// How long a member may take to accept a connection, and then to report its release.
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
@@ -153,15 +153,17 @@ impl Inner {
 
     /// Uses a new connection, so that the result describes the process that runs there now.
     async fn probe(&self, id: u64, address: &str) -> Option<Release> {
-        let link = Link::open(address, self.credentials, Service::Forward, PROBE_DEADLINE).await;
-        let link = link.ok()?;
-        if link.format() == FormatVersion::V1 {
+        let client =
+            RpcClient::open(address, self.credentials, Service::Forward, PROBE_DEADLINE).await;
+        let client = client.ok()?;
+        if client.format() == FormatVersion::V1 {
             return Some(Release::first());
         }
-        let request = (0_u64, What::Release(()));
-        let response = link.call::<_, Result<Told, ProposeError>>(&request, PROBE_DEADLINE).await;
+        let request = (0_u64, ForwardRequest::Release(()));
+        let response =
+            client.call::<_, Result<ForwardResponse, ProposeError>>(&request, PROBE_DEADLINE).await;
         // Another node may have taken over the address of a dead member.
-        if let Ok(Ok(Told::Release((node, release)))) = response
+        if let Ok(Ok(ForwardResponse::Release((node, release)))) = response
             && node == id
         {
             return Some(release);

@@ -16,7 +16,7 @@ use quorate_model::command::PauseWorkflow;
 use quorate_model::{Entry, LogIndex, Request, State, UnixMs};
 
 use crate::error::OpenError;
-use crate::node::open::{FOUNDER, blocking, no_identity, refused};
+use crate::node::open::{FIRST_NODE_ID, blocking, identity_error, refused};
 use crate::platform;
 use crate::platform::cluster_id::ClusterId;
 use crate::platform::disk::{create_directory, sync_directory};
@@ -42,7 +42,7 @@ const PARTS: [&str; 3] = ["wal", "snapshots", "identity"];
 
 /// The cluster that a restore or recovery created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Successor {
+pub struct RestoredCluster {
     /// The id of the new cluster.
     pub cluster: ClusterId,
     /// The last entry of the old cluster that it includes.
@@ -53,7 +53,7 @@ pub struct Successor {
 
 /// A summary of a stopped node's log, for choosing the node to recover from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Remains {
+pub struct LocalData {
     /// The id of the node.
     pub node: u64,
     /// The id of its cluster.
@@ -77,7 +77,7 @@ pub async fn restore(
     backup: &Path,
     dir: &Path,
     paused_by: Option<String>,
-) -> Result<Successor, OpenError> {
+) -> Result<RestoredCluster, OpenError> {
     if PARTS.iter().chain(&["history"]).any(|part| dir.join(part).exists()) {
         let text = format!("{} already contains a node; choose an empty directory", dir.display());
         return Err(OpenError::NotHere(text));
@@ -109,9 +109,9 @@ pub async fn restore(
 /// # Errors
 ///
 /// Fails if `dir` has no node, if the node is running, or if its files fail the startup checks.
-pub async fn remains(dir: &Path) -> Result<Remains, OpenError> {
+pub async fn local_data(dir: &Path) -> Result<LocalData, OpenError> {
     let dir = dir.to_owned();
-    blocking(move || open_log(&dir).map(|(identity, log)| Remains::of(&identity, &log))).await
+    blocking(move || open_log(&dir).map(|(identity, log)| LocalData::of(&identity, &log))).await
 }
 
 /// Makes the stopped node in `dir` the only node of a new cluster.
@@ -123,7 +123,7 @@ pub async fn remains(dir: &Path) -> Result<Remains, OpenError> {
 ///
 /// Fails if `dir` has no node, if the node is running, if its files fail the startup checks, or on
 /// an I/O error.
-pub async fn recover(dir: &Path) -> Result<(Successor, PathBuf), OpenError> {
+pub async fn recover(dir: &Path) -> Result<(RestoredCluster, PathBuf), OpenError> {
     let folder = dir.to_owned();
     let (identity, mut log) = blocking(move || open_log(&folder)).await?;
     let purged = log.get_log_state().await?.last_purged_log_id;
@@ -156,14 +156,14 @@ pub async fn recover(dir: &Path) -> Result<(Successor, PathBuf), OpenError> {
 }
 
 fn open_log(dir: &Path) -> Result<(Identity, LogStore), OpenError> {
-    let identity = Identity::open(dir).map_err(|error| no_identity(&error))?;
+    let identity = Identity::open(dir).map_err(|error| identity_error(&error))?;
     let no_node = || OpenError::NotHere(format!("no node data found in {}", dir.display()));
     let identity = identity.ok_or_else(no_node)?;
     let log = LogStore::open_as(&identity, WalOptions::default());
     log.map(|log| (identity, log)).map_err(|error| refused(&error))
 }
 
-impl Remains {
+impl LocalData {
     fn of(identity: &Identity, log: &LogStore) -> Self {
         let (term, last) = log.last().unwrap_or_default();
         Self {
@@ -219,14 +219,14 @@ impl SeedState {
         let now = u64::try_from(platform::wall_clock().as_millis()).unwrap_or(u64::MAX);
         let index = first_unused_index(knows, state.now(), UnixMs(now));
         state.apply(LogIndex(index), Entry { proposed_at: state.now(), requests });
-        let last = LogId { leader_id: LeaderId { term, node_id: FOUNDER }, index };
+        let last = LogId { leader_id: LeaderId { term, node_id: FIRST_NODE_ID }, index };
         Self { knows: LogIndex(knows), last, address }
     }
 
     fn meta(&self) -> SnapshotMeta {
         let founder = MemberNode { address: self.address.clone(), wants_vote: true };
-        let voters = vec![[FOUNDER].into()];
-        let nodes = std::collections::BTreeMap::from([(FOUNDER, founder)]);
+        let voters = vec![[FIRST_NODE_ID].into()];
+        let nodes = std::collections::BTreeMap::from([(FIRST_NODE_ID, founder)]);
         let membership = Membership::new(voters, nodes).expect("the only voter is a member");
         SnapshotMeta {
             last_log_id: Some(self.last),
@@ -247,8 +247,8 @@ impl SeedState {
                 fs::remove_dir_all(&staging)?;
             }
             let cluster = ClusterId::random()?;
-            let identity = Identity::create(&staging, cluster, FOUNDER);
-            let identity = identity.map_err(|error| no_identity(&error))?;
+            let identity = Identity::create(&staging, cluster, FIRST_NODE_ID);
+            let identity = identity.map_err(|error| identity_error(&error))?;
             let snapshots = SnapshotStore::open(&staging.join("snapshots"));
             snapshots.and_then(|store| write(&store))?;
             let log = LogStore::open_as(&identity, WalOptions::default());
@@ -269,8 +269,8 @@ impl SeedState {
         .await
     }
 
-    fn successor(&self, cluster: ClusterId) -> Successor {
-        Successor { cluster, knows: self.knows, begins: LogIndex(self.last.index) }
+    fn successor(&self, cluster: ClusterId) -> RestoredCluster {
+        RestoredCluster { cluster, knows: self.knows, begins: LogIndex(self.last.index) }
     }
 }
 

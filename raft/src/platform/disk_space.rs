@@ -30,7 +30,7 @@ const LEAVE_PERCENT: u64 = 125;
 
 /// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct DiskUsage {
     /// Bytes usable by an unprivileged user.
     pub bytes_total: u64,
     /// Free bytes, including the ballast file, which can be released.
@@ -39,7 +39,7 @@ pub struct Usage {
 
 /// The disk pressure level, which limits the work that a node accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
+pub enum DiskPressure {
     /// Only writes already in progress continue.
     Full,
     /// Only requests that finish existing work are accepted.
@@ -48,7 +48,7 @@ pub enum Room {
     Ample,
 }
 
-impl Usage {
+impl DiskUsage {
     /// Measures the file system of `dir` as `df` does, excluding blocks reserved for root.
     ///
     /// # Errors
@@ -66,7 +66,7 @@ impl Usage {
 
     /// Computes the pressure level. The previous level, `before`, provides hysteresis.
     #[must_use]
-    pub fn room(self, before: Room) -> Room {
+    pub fn pressure(self, before: DiskPressure) -> DiskPressure {
         let part = |percent: u64| self.bytes_total / 100 * percent;
         let full = part(FULL_PERCENT).clamp(FULL_BYTES_MIN, FULL_BYTES_MAX);
         let low = part(LOW_PERCENT).clamp(LOW_BYTES_MIN, LOW_BYTES_MAX);
@@ -74,12 +74,12 @@ impl Usage {
             let limit = if was_below { limit / 100 * LEAVE_PERCENT } else { limit };
             self.bytes_free < limit
         };
-        if is_below(full, before == Room::Full) {
-            Room::Full
-        } else if is_below(low, before < Room::Ample) {
-            Room::Low
+        if is_below(full, before == DiskPressure::Full) {
+            DiskPressure::Full
+        } else if is_below(low, before < DiskPressure::Ample) {
+            DiskPressure::Low
         } else {
-            Room::Ample
+            DiskPressure::Ample
         }
     }
 }
@@ -91,38 +91,38 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const GIB: u64 = 1 << 30;
 
-    fn room(bytes_total: u64, bytes_free: u64, before: Room) -> Room {
-        Usage { bytes_total, bytes_free }.room(before)
+    fn pressure(bytes_total: u64, bytes_free: u64, before: DiskPressure) -> DiskPressure {
+        DiskUsage { bytes_total, bytes_free }.pressure(before)
     }
 
     #[test]
     fn disk_is_low_at_ninety_percent_used() {
-        assert_eq!(room(100 * GIB, 11 * GIB, Room::Ample), Room::Ample);
-        assert_eq!(room(100 * GIB, 9 * GIB, Room::Ample), Room::Low);
-        assert_eq!(room(100 * GIB, GIB / 2, Room::Ample), Room::Full);
+        assert_eq!(pressure(100 * GIB, 11 * GIB, DiskPressure::Ample), DiskPressure::Ample);
+        assert_eq!(pressure(100 * GIB, 9 * GIB, DiskPressure::Ample), DiskPressure::Low);
+        assert_eq!(pressure(100 * GIB, GIB / 2, DiskPressure::Ample), DiskPressure::Full);
     }
 
     #[test]
     fn thresholds_are_clamped_for_small_and_large_disks() {
-        assert_eq!(room(200 * MIB, 60 * MIB, Room::Ample), Room::Low);
-        assert_eq!(room(200 * MIB, 30 * MIB, Room::Ample), Room::Full);
-        assert_eq!(room(10_000 * GIB, 20 * GIB, Room::Ample), Room::Ample);
-        assert_eq!(room(10_000 * GIB, 2 * GIB, Room::Ample), Room::Low);
+        assert_eq!(pressure(200 * MIB, 60 * MIB, DiskPressure::Ample), DiskPressure::Low);
+        assert_eq!(pressure(200 * MIB, 30 * MIB, DiskPressure::Ample), DiskPressure::Full);
+        assert_eq!(pressure(10_000 * GIB, 20 * GIB, DiskPressure::Ample), DiskPressure::Ample);
+        assert_eq!(pressure(10_000 * GIB, 2 * GIB, DiskPressure::Ample), DiskPressure::Low);
     }
 
     #[test]
     fn levels_have_hysteresis() {
-        assert_eq!(room(100 * GIB, 11 * GIB, Room::Low), Room::Low);
-        assert_eq!(room(100 * GIB, 13 * GIB, Room::Low), Room::Ample);
-        assert_eq!(room(200 * MIB, 36 * MIB, Room::Full), Room::Full);
-        assert_eq!(room(200 * MIB, 42 * MIB, Room::Full), Room::Low);
-        assert_eq!(room(200 * MIB, 100 * MIB, Room::Full), Room::Ample);
+        assert_eq!(pressure(100 * GIB, 11 * GIB, DiskPressure::Low), DiskPressure::Low);
+        assert_eq!(pressure(100 * GIB, 13 * GIB, DiskPressure::Low), DiskPressure::Ample);
+        assert_eq!(pressure(200 * MIB, 36 * MIB, DiskPressure::Full), DiskPressure::Full);
+        assert_eq!(pressure(200 * MIB, 42 * MIB, DiskPressure::Full), DiskPressure::Low);
+        assert_eq!(pressure(200 * MIB, 100 * MIB, DiskPressure::Full), DiskPressure::Ample);
     }
 
     #[test]
     fn reads_usage_from_file_system() {
-        let usage = Usage::of(Path::new("/")).unwrap();
+        let usage = DiskUsage::of(Path::new("/")).unwrap();
         assert!(0 < usage.bytes_free && usage.bytes_free < usage.bytes_total, "{usage:?}");
-        assert!(Usage::of(Path::new("/no such place")).is_err());
+        assert!(DiskUsage::of(Path::new("/no such place")).is_err());
     }
 }

@@ -32,7 +32,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 use crate::error::HistoryError;
 use disk::{Directory, Disk};
-use disk_space::Usage;
+use disk_space::DiskUsage;
 use kv::{SledStore, Store};
 
 /// The channel capacity in a simulation, where no other thread drains it while the producer runs.
@@ -69,7 +69,7 @@ pub trait Machine {
     /// Fails with a simulated I/O error.
     fn disk(&self, dir: &Path) -> io::Result<Arc<dyn Disk>>;
     /// The free space on the node's disks.
-    fn usage(&self) -> Usage;
+    fn usage(&self) -> DiskUsage;
     /// The store that holds the history in `dir`.
     fn store(&self, dir: &Path) -> Arc<dyn Store>;
 }

@@ -14,7 +14,7 @@ const DIGESTS_KEPT: usize = 8;
 /// Identifies comparable digests. Both the release and the CPU architecture affect the state's
 /// memory layout, so both must match. During a rolling upgrade, a node of another kind counts as
 /// not having responded.
-pub(crate) fn kind_of_digests() -> String {
+pub(crate) fn digest_kind() -> String {
     let (version, arch) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
     format!("{version}, format {}, {arch}", FormatVersion::LATEST)
 }

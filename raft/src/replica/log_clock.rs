@@ -11,19 +11,19 @@ use quorate_model::{DurationMs, UnixMs};
 use tokio::time::Instant;
 
 use crate::platform;
-use crate::replica::wall_clock::{Leap, Reading, Wall};
+use crate::replica::wall_clock::{ClockJump, ClockReading, WallClock};
 
 /// A clock that never goes backwards and never stalls.
 #[derive(Debug)]
 pub(crate) struct LogClock {
     /// A log time, and the monotonic time at which it was read.
     anchor: Mutex<(UnixMs, Instant)>,
-    wall: Mutex<Wall>,
+    wall: Mutex<WallClock>,
 }
 
 impl Default for LogClock {
     fn default() -> Self {
-        let wall = Wall::new(raw_wall_time(), platform::boottime());
+        let wall = WallClock::new(raw_wall_time(), platform::boottime());
         Self { anchor: Mutex::new((UnixMs(0), Instant::now())), wall: Mutex::new(wall) }
     }
 }
@@ -40,17 +40,17 @@ impl LogClock {
     }
 
     /// The wall-clock jump that is currently being ignored, if any.
-    pub(crate) fn leap(&self) -> Option<Leap> {
-        self.wall().leap()
+    pub(crate) fn jump(&self) -> Option<ClockJump> {
+        self.wall().jump()
     }
 
     /// This node's clock, as reported to peers.
-    pub(crate) fn reading(&self) -> Reading {
-        Reading { shown: raw_wall_time(), followed: self.wall_time() }
+    pub(crate) fn reading(&self) -> ClockReading {
+        ClockReading { shown: raw_wall_time(), followed: self.wall_time() }
     }
 
     /// Checks this clock against the readings of peers. `voters` includes this node.
-    pub(crate) fn compare(&self, others: &[Reading], voters: usize) {
+    pub(crate) fn compare(&self, others: &[ClockReading], voters: usize) {
         if self.wall().compare(raw_wall_time(), platform::boottime(), others, voters) {
             // Times read from a wrong clock must not reach the log.
             let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
@@ -58,7 +58,7 @@ impl LogClock {
         }
     }
 
-    fn wall(&self) -> MutexGuard<'_, Wall> {
+    fn wall(&self) -> MutexGuard<'_, WallClock> {
         self.wall.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -137,7 +137,7 @@ mod tests {
     /// five minutes later.
     #[test]
     fn scheduled_times_skipped_by_an_accepted_jump_are_caught_up_once() {
-        let mut wall = Wall::new(UnixMs(0), Duration::ZERO);
+        let mut wall = WallClock::new(UnixMs(0), Duration::ZERO);
         let (clock, start) = (LogClock::default(), Instant::now());
         let (name, definition) = ("w".parse().unwrap(), scheduled());
         let put = PutWorkflow { name, definition, expected: None };

@@ -30,7 +30,7 @@ use crate::replica::log_clock::LogClock;
 use crate::store::health::Storage;
 use crate::store::history::History;
 use crate::store::identity::FormatMarker;
-use crate::store::snapshot::{Carried, SnapshotFile, SnapshotReader, SnapshotStore};
+use crate::store::snapshot::{HistoryCoverage, SnapshotFile, SnapshotReader, SnapshotStore};
 use crate::types::{
     LeaderId, LogEntry, LogId, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -176,7 +176,7 @@ impl Replica {
     /// history in the new format. Blocks, once per upgrade.
     fn note_cluster_version(&self, version: FormatVersion) -> io::Result<()> {
         if version > self.cluster_version() {
-            self.storage.with_room(|| self.marker.raise(version))?;
+            self.storage.with_space(|| self.marker.raise(version))?;
             self.cluster_version.store(version.0, Ordering::Release);
         }
         Ok(())
@@ -409,7 +409,7 @@ fn open_history(
         |history: &History| history.durable().is_ok_and(|durable| durable >= live.index());
     if let Some(file) = file {
         let mut reader = SnapshotReader::open(file).map_err(|error| storage(error.to_string()))?;
-        if reader.history() != Carried::Nothing {
+        if reader.history() != HistoryCoverage::Nothing {
             let history =
                 History::open_or_set_aside(dir, LogIndex(0)).map_err(|error| storage(error.0))?;
             if !reaches(&history) {
@@ -426,9 +426,9 @@ fn open_history(
 fn import_history(history: &History, live: &Live, reader: &mut SnapshotReader) -> io::Result<()> {
     let runs = live.state.runs().keys().copied().collect();
     let taken = match reader.history() {
-        Carried::Nothing => Ok(()),
-        Carried::Whole => history.replace(|| reader.next_record(), &runs, live.index()),
-        Carried::Remains => history.merge(|| reader.next_record(), &runs, live.index()),
+        HistoryCoverage::Nothing => Ok(()),
+        HistoryCoverage::Whole => history.replace(|| reader.next_record(), &runs, live.index()),
+        HistoryCoverage::Remains => history.merge(|| reader.next_record(), &runs, live.index()),
     };
     taken.map_err(io::Error::other)
 }
@@ -459,7 +459,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            self.0.storage.room_to_apply().await;
+            self.0.storage.wait_for_space_to_apply().await;
             let applied = self.0.apply(entry);
             let answers = applied.inspect_err(|error| {
                 self.0.storage.fail(|| error.to_string());
@@ -484,7 +484,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (replica, meta) = (Arc::clone(&self.0), meta.clone());
         blocking(move || {
             let installed = replica.install(&meta, &snapshot);
-            replica.storage.judge("installing a snapshot", installed)
+            replica.storage.fail_on_error("installing a snapshot", installed)
         })
         .await
     }
@@ -505,11 +505,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             // Flush the history first: the snapshot allows purging the log that could repair it.
             let storage = &replica.storage;
             let durable = replica.history.checkpoint(live.index()).map_err(io::Error::other);
-            storage.judge("flushing the history", durable)?;
-            let written = storage.with_room(|| replica.snapshots.write(&meta, &live.state));
-            let snapshot = storage.judge("writing a snapshot", written)?;
+            storage.fail_on_error("flushing the history", durable)?;
+            let written = storage.with_space(|| replica.snapshots.write(&meta, &live.state));
+            let snapshot = storage.fail_on_error("writing a snapshot", written)?;
             if let Some(damage) = replica.damage.get() {
-                return storage.judge("reading a snapshot", Err(io::Error::other(damage.clone())));
+                return storage
+                    .fail_on_error("reading a snapshot", Err(io::Error::other(damage.clone())));
             }
             let mut current = replica.current();
             if current.as_ref().is_none_or(|(newest, _)| newest.last_log_id <= meta.last_log_id) {

@@ -58,7 +58,7 @@ impl LogStore {
         let storage = identity.storage().clone();
         let dir = identity.dir().join("wal");
         let disk = directory(&dir)?;
-        if !identity.is_new() && !Opened::is_there(&*disk)? && !mutant::is("M19") {
+        if !identity.is_new() && !Opened::exists(&*disk)? && !mutant::is("M19") {
             return Err(IdentityError::LogMissing { path: dir }.into());
         }
         let opened = Opened::read(disk, storage, identity.owner(), options)?;

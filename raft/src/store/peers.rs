@@ -25,14 +25,14 @@ use serde::{Deserialize, Serialize};
 use crate::platform;
 use crate::platform::disk::{Directory, Disk};
 use crate::store::health::{LogBounds, Storage, is_full};
-use crate::store::identity::{Identity, IdentityError, WAY_OUT, replace_file, seal};
+use crate::store::identity::{Identity, IdentityError, REJOIN_ADVICE, replace_file, seal};
 
 const FILE: &str = "peers";
 const HEAD: &str = "quorate peers 1";
 
 /// The progress that a node is known to have reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Past {
+pub(crate) struct PeerWatermark {
     /// How many times the node had started.
     pub(crate) incarnation: u64,
     /// The random value that identifies that start.
@@ -43,16 +43,16 @@ pub(crate) struct Past {
 
 /// What a node reports about itself in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct PeerClaim {
     pub(crate) node: u64,
-    pub(crate) past: Past,
+    pub(crate) past: PeerWatermark,
     /// The last durable index on the node, or 0.
     pub(crate) last: u64,
 }
 
-impl Past {
+impl PeerWatermark {
     /// Describes how the claim `now` contradicts this watermark, if it does.
-    fn conflict_with(&self, now: &Standing) -> Option<String> {
+    fn conflict_with(&self, now: &PeerClaim) -> Option<String> {
         let Self { incarnation, mark, floor } = *self;
         let start = now.past.incarnation;
         if start < incarnation || (start == incarnation && now.past.mark != mark) {
@@ -77,7 +77,7 @@ pub(crate) struct Peers {
     mark: u64,
     disk: Directory,
     storage: Storage,
-    known: Mutex<BTreeMap<u64, Past>>,
+    known: Mutex<BTreeMap<u64, PeerWatermark>>,
 }
 
 impl Peers {
@@ -103,21 +103,24 @@ impl Peers {
     }
 
     /// This node's current claim.
-    pub(crate) fn standing(&self) -> Standing {
+    pub(crate) fn claim(&self) -> PeerClaim {
         let Self { node, incarnation, mark, .. } = *self;
         let LogBounds { floor, last } = self.storage.log_bounds();
-        Standing { node, past: Past { incarnation, mark, floor }, last }
+        PeerClaim { node, past: PeerWatermark { incarnation, mark, floor }, last }
     }
 
     /// Durably records a peer's claim. If the claim contradicts the stored watermark, records
     /// nothing and returns that watermark.
-    pub(crate) async fn hear(self: &Arc<Self>, claim: Standing) -> Result<(), Past> {
+    pub(crate) async fn record_claim(
+        self: &Arc<Self>,
+        claim: PeerClaim,
+    ) -> Result<(), PeerWatermark> {
         let peers = Arc::clone(self);
         // `blocking` fails only on a panic or at runtime shutdown.
         platform::blocking(move || peers.note(&claim)).await.unwrap_or(Err(claim.past))
     }
 
-    fn note(&self, claim: &Standing) -> Result<(), Past> {
+    fn note(&self, claim: &PeerClaim) -> Result<(), PeerWatermark> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let before = known.get(&claim.node).copied();
         if let Some(past) = before
@@ -125,42 +128,43 @@ impl Peers {
         {
             tracing::error!(
                 node = claim.node,
-                lapse = conflict,
+                conflict,
                 "peer has lost data that it had acknowledged"
             );
             return Err(past);
         }
         let floor = claim.past.floor.max(before.map_or(0, |past| past.floor));
-        let past = Past { floor, ..claim.past };
+        let past = PeerWatermark { floor, ..claim.past };
         if known.insert(claim.node, past) != Some(past) {
             self.write(&known);
         }
         Ok(())
     }
 
-    fn write(&self, known: &BTreeMap<u64, Past>) {
+    fn write(&self, known: &BTreeMap<u64, PeerWatermark>) {
         match replace_file(&self.disk, FILE, &render(known)) {
             Err(error) if is_full(&error) => {
                 tracing::warn!(%error, "could not save the peers file");
             }
             // Any other failure stops the node.
-            written => drop(self.storage.judge("writing the peers file", written)),
+            written => drop(self.storage.fail_on_error("writing the peers file", written)),
         }
     }
 
     /// The watermark of a node, with its floor set to an index that it acknowledged to this one.
-    pub(crate) fn past_of(&self, node: u64, acknowledged: u64) -> Option<Past> {
+    pub(crate) fn watermark_of(&self, node: u64, acknowledged: u64) -> Option<PeerWatermark> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.get(&node).map(|past| Past { floor: acknowledged, ..*past })
+        known.get(&node).map(|past| PeerWatermark { floor: acknowledged, ..*past })
     }
 
     /// Checks a watermark that a peer has for this node. On a conflict this node stops: it has lost
     /// acknowledged data, and must no longer vote or count towards a quorum.
-    pub(crate) fn recall(&self, past: &Past) {
+    pub(crate) fn check_own_watermark(&self, past: &PeerWatermark) {
         // Use the current claim. The one that the peer saw may have been reordered in transit.
-        if let Some(conflict) = past.conflict_with(&self.standing()) {
-            self.storage
-                .fail(|| format!("this data directory is an old copy: {conflict}; {WAY_OUT}"));
+        if let Some(conflict) = past.conflict_with(&self.claim()) {
+            self.storage.fail(|| {
+                format!("this data directory is an old copy: {conflict}; {REJOIN_ADVICE}")
+            });
         }
     }
 
@@ -176,7 +180,7 @@ impl Peers {
     }
 }
 
-fn read(disk: &Directory) -> io::Result<BTreeMap<u64, Past>> {
+fn read(disk: &Directory) -> io::Result<BTreeMap<u64, PeerWatermark>> {
     let bytes = match disk.open(FILE).and_then(|file| file.read_all()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         read => read?,
@@ -193,16 +197,16 @@ fn read(disk: &Directory) -> io::Result<BTreeMap<u64, Past>> {
 }
 
 /// The content of the file: one line per node.
-fn render(known: &BTreeMap<u64, Past>) -> String {
+fn render(known: &BTreeMap<u64, PeerWatermark>) -> String {
     let mut text = format!("{HEAD}\n");
-    for (node, Past { incarnation, mark, floor }) in known {
+    for (node, PeerWatermark { incarnation, mark, floor }) in known {
         writeln!(text, "{node} {incarnation} {mark:016x} {floor}")
             .expect("writing to a String cannot fail");
     }
     seal(text)
 }
 
-fn parse(text: &str) -> Option<BTreeMap<u64, Past>> {
+fn parse(text: &str) -> Option<BTreeMap<u64, PeerWatermark>> {
     let lines = text.lines().skip(1).take_while(|line| !line.starts_with("crc32c"));
     let known = lines.map(|line| {
         let mut fields = line.split(' ');
@@ -210,7 +214,7 @@ fn parse(text: &str) -> Option<BTreeMap<u64, Past>> {
         let incarnation = fields.next()?.parse().ok()?;
         let mark = u64::from_str_radix(fields.next()?, 16).ok()?;
         let floor = fields.next()?.parse().ok()?;
-        Some((node, Past { incarnation, mark, floor }))
+        Some((node, PeerWatermark { incarnation, mark, floor }))
     });
     let known = known.collect::<Option<BTreeMap<_, _>>>()?;
     // Comparing the whole string checks the CRC.
@@ -221,11 +225,11 @@ fn parse(text: &str) -> Option<BTreeMap<u64, Past>> {
 mod tests {
     use super::*;
 
-    const WATERMARK: Past = Past { incarnation: 3, mark: 0xfeed, floor: 100 };
-    const NOW: Standing = Standing { node: 2, past: WATERMARK, last: 107 };
+    const WATERMARK: PeerWatermark = PeerWatermark { incarnation: 3, mark: 0xfeed, floor: 100 };
+    const NOW: PeerClaim = PeerClaim { node: 2, past: WATERMARK, last: 107 };
 
-    fn now(incarnation: u64, mark: u64, last: u64) -> Standing {
-        Standing { past: Past { incarnation, mark, floor: 0 }, last, ..NOW }
+    fn now(incarnation: u64, mark: u64, last: u64) -> PeerClaim {
+        PeerClaim { past: PeerWatermark { incarnation, mark, floor: 0 }, last, ..NOW }
     }
 
     #[test]
@@ -255,7 +259,10 @@ mod tests {
         let again = Peers::open(&identity).unwrap();
         assert_eq!(again.note(&now(3, 1, 500)), Err(WATERMARK));
         assert_eq!(again.note(&now(4, 1, 500)), Ok(()));
-        assert_eq!(again.past_of(2, 120), Some(Past { incarnation: 4, mark: 1, floor: 120 }));
+        assert_eq!(
+            again.watermark_of(2, 120),
+            Some(PeerWatermark { incarnation: 4, mark: 1, floor: 120 })
+        );
         assert_ne!(again.mark, peers.mark);
     }
 
@@ -265,9 +272,9 @@ mod tests {
         let identity =
             Identity::create(dir.path(), crate::platform::cluster_id::ClusterId(1), 1).unwrap();
         let peers = Peers::open(&identity).unwrap();
-        peers.recall(&peers.standing().past);
+        peers.check_own_watermark(&peers.claim().past);
         assert!(!peers.storage.has_failed());
-        peers.recall(&WATERMARK);
+        peers.check_own_watermark(&WATERMARK);
         assert!(peers.storage.cause().unwrap().contains("is an old copy"));
     }
 

@@ -9,9 +9,9 @@ use crate::codec::{Credentials, Service};
 use crate::platform;
 use crate::replica::state_machine::Replica;
 use crate::store::peers::Peers;
-use crate::transport::message::{PeerAsk, PeerTold};
+use crate::transport::message::{PeerRequest, PeerResponse};
 use crate::transport::network::{Network, unexpected};
-use crate::transport::rpc_client::Link;
+use crate::transport::rpc_client::RpcClient;
 
 /// How long a peer may take to accept a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
@@ -24,34 +24,35 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// A connection to a peer, opened on demand and reopened when it becomes unusable.
 #[derive(Debug)]
-pub(super) struct Line {
-    link: Option<Link>,
+pub(super) struct PeerConnection {
+    client: Option<RpcClient>,
     /// The connection attempt in progress, if any. Connecting takes several round trips, but
     /// openraft cancels a heartbeat when the next one is due. The attempt therefore runs in the
     /// background; otherwise nodes 10 ms apart would never connect.
-    opening: JoinSet<Result<Link, String>>,
+    opening: JoinSet<Result<RpcClient, String>>,
     /// The age at which a connection is replaced.
     age_max: Duration,
 }
 
-impl Line {
+impl PeerConnection {
     pub(super) fn new(age_max: Duration) -> Self {
-        Self { link: None, opening: JoinSet::new(), age_max }
+        Self { client: None, opening: JoinSet::new(), age_max }
     }
 
-    pub(super) async fn link(
+    pub(super) async fn client(
         &mut self,
         to: (u64, &str),
         network: &Network,
-    ) -> Result<Link, String> {
+    ) -> Result<RpcClient, String> {
         // Collect attempts whose caller gave up. Their failures are stale, so ignore them.
         while let Some(opened) = self.opening.try_join_next() {
-            self.link = opened.ok().and_then(Result::ok).or_else(|| self.link.take());
+            self.client = opened.ok().and_then(Result::ok).or_else(|| self.client.take());
         }
-        let link = self.link.take_if(|link| !is_usable(link) || link.age() > self.age_max);
-        drop(link);
-        if let Some(link) = &self.link {
-            return Ok(link.clone());
+        let client =
+            self.client.take_if(|client| !is_usable(client) || client.age() > self.age_max);
+        drop(client);
+        if let Some(client) = &self.client {
+            return Ok(client.clone());
         }
         if self.opening.is_empty() {
             let Network { credentials, peers, replica, .. } = network.clone();
@@ -63,8 +64,8 @@ impl Line {
             }));
         }
         let opened = self.opening.join_next().await.expect("one was spawned");
-        let link = opened.map_err(|error| error.to_string()).flatten()?;
-        Ok(self.link.insert(link).clone())
+        let client = opened.map_err(|error| error.to_string()).flatten()?;
+        Ok(self.client.insert(client).clone())
     }
 }
 
@@ -76,12 +77,12 @@ pub(crate) async fn connect(
     replica: &Replica,
     node: u64,
     address: &str,
-) -> Result<Link, String> {
-    let link = Link::open(address, own, Service::Raft, CONNECT_DEADLINE).await;
-    let link = link.map_err(|error| error.to_string())?;
-    let response = link.call(&PeerAsk::Greet(peers.standing()), GREET_DEADLINE).await;
+) -> Result<RpcClient, String> {
+    let client = RpcClient::open(address, own, Service::Raft, CONNECT_DEADLINE).await;
+    let client = client.map_err(|error| error.to_string())?;
+    let response = client.call(&PeerRequest::Greet(peers.claim()), GREET_DEADLINE).await;
     let response = response.map_err(|error| error.to_string())?;
-    let greeted = if let PeerTold::GreetedAbsent(other, entry) = response {
+    let greeted = if let PeerResponse::GreetedAbsent(other, entry) = response {
         if replica.was_member_before(peers.node(), entry) {
             peers.leave();
             return Err("this node was removed".to_owned());
@@ -89,24 +90,24 @@ pub(crate) async fn connect(
         // The peer has not yet learned that this node joined.
         Ok(other)
     } else {
-        let PeerTold::Greeted(greeted) = response else {
+        let PeerResponse::Greeted(greeted) = response else {
             return Err(unexpected(&response).to_string());
         };
         greeted
     };
     let other = greeted.map_err(|past| {
-        peers.recall(&past);
+        peers.check_own_watermark(&past);
         "the peer's record of this node does not match this data directory".to_owned()
     })?;
     if other.node != node {
         return Err(format!("reached node {} instead of node {node}", other.node));
     }
-    match peers.hear(other).await {
-        Ok(()) => Ok(link),
+    match peers.record_claim(other).await {
+        Ok(()) => Ok(client),
         Err(past) => {
             // The peer stops when it receives this. If the message is lost, the next connection
             // resends it.
-            drop(link.ask(&PeerAsk::Forgot(past)).await);
+            drop(client.send(&PeerRequest::Forgot(past)).await);
             Err("the peer has lost data that it had acknowledged".to_owned())
         }
     }
@@ -114,6 +115,6 @@ pub(crate) async fn connect(
 
 /// Whether to keep a connection. Checked before each use rather than on a missed response, because
 /// openraft may cancel the call long before that.
-fn is_usable(link: &Link) -> bool {
-    !link.is_broken() && !link.is_silent(SILENCE_MAX)
+fn is_usable(client: &RpcClient) -> bool {
+    !client.is_broken() && !client.is_silent(SILENCE_MAX)
 }

@@ -7,17 +7,17 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::store::peers::{Past, Standing};
+use crate::store::peers::{PeerClaim, PeerWatermark};
 use crate::store::snapshot::Section;
 use crate::types::TypeConfig;
 
 /// A request to a peer.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(crate) enum PeerAsk {
+pub(crate) enum PeerRequest {
     /// Identifies the caller. The first request on each connection.
-    Greet(Standing),
-    /// A pipelined append, handled in order and answered with [`PeerTold::Stream`].
+    Greet(PeerClaim),
+    /// A pipelined append, handled in order and answered with [`PeerResponse::Stream`].
     Stream(AppendEntriesRequest<TypeConfig>),
     /// A standalone append, used for heartbeats.
     Append(AppendEntriesRequest<TypeConfig>),
@@ -28,14 +28,14 @@ pub(crate) enum PeerAsk {
     Snapshot(VoteOf<TypeConfig>, Section),
     /// Reports that the receiver has lost data: the sender recorded this watermark for it. Has no
     /// response.
-    Forgot(Past),
+    Forgot(PeerWatermark),
     /// A liveness check while the peer installs a snapshot.
     Ping,
 }
 
-impl PeerAsk {
+impl PeerRequest {
     /// Whether a node with a full disk refuses this request: it would store data or become leader.
-    pub(crate) fn takes_room(&self, node: u64) -> bool {
+    pub(crate) fn needs_space(&self, node: u64) -> bool {
         match self {
             Self::Stream(request) | Self::Append(request) => !request.entries.is_empty(),
             Self::Snapshot(..) => true,
@@ -51,9 +51,9 @@ impl PeerAsk {
 /// A response from a peer.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(crate) enum PeerTold {
+pub(crate) enum PeerResponse {
     /// The responder's claim, or its watermark for the caller if the caller's claim contradicts it.
-    Greeted(Result<Standing, Past>),
+    Greeted(Result<PeerClaim, PeerWatermark>),
     Stream(StreamAppendResult<TypeConfig>),
     Append(AppendEntriesResponse<TypeConfig>),
     Vote(VoteResponse<TypeConfig>),
@@ -64,6 +64,6 @@ pub(crate) enum PeerTold {
     /// The request failed for the given reason.
     Failed(String),
     /// Like `Greeted`, but the caller is not a member as of this committed entry.
-    GreetedAbsent(Standing, u64),
+    GreetedAbsent(PeerClaim, u64),
     Pong,
 }

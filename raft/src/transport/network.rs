@@ -29,9 +29,9 @@ use crate::replica::state_machine::Replica;
 use crate::store::peers::Peers;
 use crate::store::snapshot::{Section, SnapshotFile, sections_for_peer};
 use crate::transport::acknowledged::Acknowledged;
-use crate::transport::connection::Line;
-use crate::transport::message::{PeerAsk, PeerTold};
-use crate::transport::rpc_client::{Link, Pending};
+use crate::transport::connection::PeerConnection;
+use crate::transport::message::{PeerRequest, PeerResponse};
+use crate::transport::rpc_client::{Pending, RpcClient};
 use crate::types::{MemberNode, TypeConfig};
 
 /// How long a peer may take to make entries durable before replication to it restarts. This is far
@@ -62,7 +62,7 @@ pub(crate) struct Network {
     pub(super) peers: Arc<Peers>,
     acknowledged: Arc<Acknowledged>,
     /// The shared connections for votes, by peer.
-    vote_connections: Arc<Mutex<BTreeMap<u64, Arc<AsyncMutex<Line>>>>>,
+    vote_connections: Arc<Mutex<BTreeMap<u64, Arc<AsyncMutex<PeerConnection>>>>>,
 }
 
 impl Network {
@@ -76,11 +76,11 @@ impl Network {
         }
     }
 
-    fn poll(&self, peer: u64) -> Arc<AsyncMutex<Line>> {
+    fn vote_connection(&self, peer: u64) -> Arc<AsyncMutex<PeerConnection>> {
         let mut vote_connections =
             self.vote_connections.lock().unwrap_or_else(PoisonError::into_inner);
         vote_connections.retain(|&id, _| id == peer || self.replica.address_of(id).is_some());
-        let new = || Arc::new(AsyncMutex::new(Line::new(HANDSHAKE_AGE_MAX)));
+        let new = || Arc::new(AsyncMutex::new(PeerConnection::new(HANDSHAKE_AGE_MAX)));
         Arc::clone(vote_connections.entry(peer).or_insert_with(new))
     }
 }
@@ -91,7 +91,7 @@ pub(crate) struct Peer {
     id: u64,
     address: String,
     network: Network,
-    line: Line,
+    connection: PeerConnection,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -99,49 +99,49 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, id: u64, node: &MemberNode) -> Peer {
         let address = node.address.clone();
-        Peer { id, address, network: self.clone(), line: Line::new(Duration::MAX) }
+        Peer { id, address, network: self.clone(), connection: PeerConnection::new(Duration::MAX) }
     }
 }
 
 impl Peer {
-    async fn link(&mut self) -> Result<Link, RPCError<TypeConfig>> {
-        let link = self.line.link((self.id, &self.address), &self.network).await;
-        link.map_err(connect_error)
+    async fn client(&mut self) -> Result<RpcClient, RPCError<TypeConfig>> {
+        let client = self.connection.client((self.id, &self.address), &self.network).await;
+        client.map_err(connect_error)
     }
 
     async fn call(
         &mut self,
-        request: &PeerAsk,
+        request: &PeerRequest,
         deadline: Duration,
-    ) -> Result<PeerTold, RPCError<TypeConfig>> {
-        let reply = self.link().await?.call::<_, PeerTold>(request, deadline).await;
+    ) -> Result<PeerResponse, RPCError<TypeConfig>> {
+        let reply = self.client().await?.call::<_, PeerResponse>(request, deadline).await;
         reply.map_err(|error| unreachable(&error))
     }
 
     /// Requests a vote or a pre-vote.
-    async fn poll(
+    async fn request_vote(
         &mut self,
-        request: &PeerAsk,
+        request: &PeerRequest,
         deadline: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let line = self.network.poll(self.id);
-        let link = line.lock().await.link((self.id, &self.address), &self.network).await;
-        let reply = link.map_err(connect_error)?.call(request, deadline).await;
+        let connection = self.network.vote_connection(self.id);
+        let client = connection.lock().await.client((self.id, &self.address), &self.network).await;
+        let reply = client.map_err(connect_error)?.call(request, deadline).await;
         let reply = reply.map_err(|error| unreachable(&error))?;
-        let PeerTold::Vote(response) = reply else { return Err(unexpected(&reply)) };
+        let PeerResponse::Vote(response) = reply else { return Err(unexpected(&reply)) };
         Ok(response)
     }
 
-    fn ack_check(&self, leader: VoteOf<TypeConfig>, link: &Link) -> AckCheck {
-        AckCheck { network: self.network.clone(), peer: self.id, leader, link: link.clone() }
+    fn ack_check(&self, leader: VoteOf<TypeConfig>, client: &RpcClient) -> AckCheck {
+        AckCheck { network: self.network.clone(), peer: self.id, leader, client: client.clone() }
     }
 
     /// Sends the last section of a snapshot, and waits while the peer still responds to pings.
-    async fn install(&mut self, end: &PeerAsk) -> Result<PeerTold, RPCError<TypeConfig>> {
-        let link = self.link().await?;
+    async fn install(&mut self, end: &PeerRequest) -> Result<PeerResponse, RPCError<TypeConfig>> {
+        let client = self.client().await?;
         let reply = tokio::select! {
-            reply = link.call(end, INSTALL_DEADLINE) => reply,
-            error = link.watch::<_, PeerTold>(&PeerAsk::Ping, SECTION_DEADLINE) => Err(error),
+            reply = client.call(end, INSTALL_DEADLINE) => reply,
+            error = client.watch::<_, PeerResponse>(&PeerRequest::Ping, SECTION_DEADLINE) => Err(error),
         };
         reply.map_err(|error| unreachable(&error))
     }
@@ -152,21 +152,21 @@ impl Peer {
         file: SnapshotFile,
     ) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut sections = read_ahead(file, Arc::clone(&self.network.replica));
-        let mut reply = PeerTold::More;
+        let mut reply = PeerResponse::More;
         while let Some(section) = sections.recv().await {
             let section = section.map_err(|error| unreachable(&error))?;
             let last = matches!(section, Section::End(_));
-            let request = PeerAsk::Snapshot(vote, section);
+            let request = PeerRequest::Snapshot(vote, section);
             reply = if last {
                 self.install(&request).await?
             } else {
                 self.call(&request, SECTION_DEADLINE).await?
             };
-            if !matches!(reply, PeerTold::More) {
+            if !matches!(reply, PeerResponse::More) {
                 break;
             }
         }
-        let PeerTold::Installed(response) = reply else { return Err(unexpected(&reply)) };
+        let PeerResponse::Installed(response) = reply else { return Err(unexpected(&reply)) };
         Ok(response)
     }
 }
@@ -196,8 +196,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let reply = self.call(&PeerAsk::Append(rpc), option.soft_ttl()).await?;
-        let PeerTold::Append(response) = reply else { return Err(unexpected(&reply)) };
+        let reply = self.call(&PeerRequest::Append(rpc), option.soft_ttl()).await?;
+        let PeerResponse::Append(response) = reply else { return Err(unexpected(&reply)) };
         Ok(response)
     }
 
@@ -215,22 +215,22 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let sent = stream::unfold((self, input, None), |(peer, mut input, link)| async move {
+        let sent = stream::unfold((self, input, None), |(peer, mut input, client)| async move {
             // Wait for a request before connecting: openraft applies its backoff for an unreachable
             // peer inside this call.
             let request = input.next().await?;
-            let link = match link {
-                Some(link) => Ok(link),
-                None => peer.link().await,
+            let client = match client {
+                Some(client) => Ok(client),
+                None => peer.client().await,
             };
             // The whole stream uses one connection, and ends if that fails.
-            match link {
-                Ok(link) => {
+            match client {
+                Ok(client) => {
                     let leader = request.vote;
-                    let sent = link.ask(&PeerAsk::Stream(request)).await;
+                    let sent = client.send(&PeerRequest::Stream(request)).await;
                     let sent = sent.map_err(|error| unreachable(&error));
-                    let sent = sent.map(|pending| (pending, peer.ack_check(leader, &link)));
-                    Some((sent, (peer, input, Some(link))))
+                    let sent = sent.map(|pending| (pending, peer.ack_check(leader, &client)));
+                    Some((sent, (peer, input, Some(client))))
                 }
                 Err(error) => Some((Err(error), (peer, input, None))),
             }
@@ -244,7 +244,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.poll(&PeerAsk::Vote(rpc), option.soft_ttl()).await
+        self.request_vote(&PeerRequest::Vote(rpc), option.soft_ttl()).await
     }
 
     async fn pre_vote(
@@ -252,7 +252,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.poll(&PeerAsk::PreVote(rpc), option.soft_ttl()).await
+        self.request_vote(&PeerRequest::PreVote(rpc), option.soft_ttl()).await
     }
 
     async fn full_snapshot(
@@ -264,7 +264,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tracing::info!(peer = self.address, meta = %snapshot.meta, "sending a snapshot");
         // Use a new connection for each attempt, so that the peer discards a partial snapshot.
-        self.line = Line::new(Duration::MAX);
+        self.connection = PeerConnection::new(Duration::MAX);
         let last = snapshot.meta.last_log_id.map(|last| last.index);
         let sent = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
@@ -291,8 +291,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let reply = self.call(&PeerAsk::TransferLeader(req), option.soft_ttl()).await?;
-        let PeerTold::TransferLeader(response) = reply else { return Err(unexpected(&reply)) };
+        let reply = self.call(&PeerRequest::TransferLeader(req), option.soft_ttl()).await?;
+        let PeerResponse::TransferLeader(response) = reply else { return Err(unexpected(&reply)) };
         Ok(response)
     }
 }
@@ -302,9 +302,9 @@ async fn appended(
     sent: Result<(Pending, AckCheck), RPCError<TypeConfig>>,
 ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
     let (pending, ack_check) = sent?;
-    let reply = pending.answer::<PeerTold>(APPEND_DEADLINE).await;
+    let reply = pending.response::<PeerResponse>(APPEND_DEADLINE).await;
     let reply = reply.map_err(|error| unreachable(&error))?;
-    let PeerTold::Stream(result) = reply else { return Err(unexpected(&reply)) };
+    let PeerResponse::Stream(result) = reply else { return Err(unexpected(&reply)) };
     ack_check.check(result).await
 }
 
@@ -313,7 +313,7 @@ struct AckCheck {
     network: Network,
     peer: u64,
     leader: VoteOf<TypeConfig>,
-    link: Link,
+    client: RpcClient,
 }
 
 impl AckCheck {
@@ -337,8 +337,8 @@ impl AckCheck {
         let Some(had) = lost else { return Ok(result) };
         tracing::error!(node = self.peer, had, "peer lost entries that it had acknowledged");
         // The peer stops when it receives this. A lost message is resent on the next attempt.
-        if let Some(watermark) = peers.past_of(self.peer, had) {
-            drop(self.link.ask(&PeerAsk::Forgot(watermark)).await);
+        if let Some(watermark) = peers.watermark_of(self.peer, had) {
+            drop(self.client.send(&PeerRequest::Forgot(watermark)).await);
         }
         let reason = "the peer lost entries that it had acknowledged";
         Err(RPCError::Unreachable(Unreachable::from_string(reason)))
@@ -366,18 +366,18 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<TypeConfi
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-pub(super) fn unexpected(reply: &PeerTold) -> RPCError<TypeConfig> {
+pub(super) fn unexpected(reply: &PeerResponse) -> RPCError<TypeConfig> {
     let reason = match reply {
-        PeerTold::Failed(reason) => reason.as_str(),
-        PeerTold::Greeted(_)
-        | PeerTold::GreetedAbsent(..)
-        | PeerTold::Stream(_)
-        | PeerTold::Append(_)
-        | PeerTold::Vote(_)
-        | PeerTold::TransferLeader(_)
-        | PeerTold::More
-        | PeerTold::Pong
-        | PeerTold::Installed(_) => "unexpected response type",
+        PeerResponse::Failed(reason) => reason.as_str(),
+        PeerResponse::Greeted(_)
+        | PeerResponse::GreetedAbsent(..)
+        | PeerResponse::Stream(_)
+        | PeerResponse::Append(_)
+        | PeerResponse::Vote(_)
+        | PeerResponse::TransferLeader(_)
+        | PeerResponse::More
+        | PeerResponse::Pong
+        | PeerResponse::Installed(_) => "unexpected response type",
     };
     RPCError::Unreachable(Unreachable::from_string(reason))
 }

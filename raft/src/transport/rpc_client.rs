@@ -41,7 +41,7 @@ pub(crate) enum CallError {
 
 /// A connection to a node. Cheap to clone; closed with the last clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Link {
+pub(crate) struct RpcClient {
     inner: Arc<Inner>,
 }
 
@@ -73,7 +73,7 @@ impl Drop for Inner {
     }
 }
 
-impl Link {
+impl RpcClient {
     /// Connects to a node.
     pub(crate) async fn open(
         address: &str,
@@ -124,8 +124,8 @@ impl Link {
         Arc::ptr_eq(&self.inner, &other.inner)
     }
 
-    /// Sends a request. Await the response with [`Pending::answer`].
-    pub(crate) async fn ask<Q: Serialize>(&self, request: &Q) -> Result<Pending, CallError> {
+    /// Sends a request. Await the response with [`Pending::response`].
+    pub(crate) async fn send<Q: Serialize>(&self, request: &Q) -> Result<Pending, CallError> {
         let number = self.inner.last.fetch_add(1, Ordering::Relaxed);
         let mut frame = Vec::new();
         let format = self.inner.format;
@@ -159,9 +159,9 @@ impl Link {
         deadline: Duration,
     ) -> Result<A, CallError> {
         let started = Instant::now();
-        let ask = tokio::time::timeout(deadline, self.ask(request));
+        let ask = tokio::time::timeout(deadline, self.send(request));
         let pending = ask.await.map_err(|_| CallError::NotSent(FrameError::Late(deadline)))??;
-        pending.answer(deadline.saturating_sub(started.elapsed())).await
+        pending.response(deadline.saturating_sub(started.elapsed())).await
     }
 
     /// Sends `ping` repeatedly, and returns when one gets no response within `timeout`. Run it
@@ -191,7 +191,7 @@ pub(crate) struct Pending {
 
 impl Pending {
     /// Waits for the response.
-    pub(crate) async fn answer<A: DeserializeOwned>(
+    pub(crate) async fn response<A: DeserializeOwned>(
         mut self,
         deadline: Duration,
     ) -> Result<A, CallError> {
@@ -263,23 +263,23 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// A client and the server end of its connection.
-    async fn opened() -> (Link, Connection<tokio::net::TcpStream>) {
+    async fn opened() -> (RpcClient, Connection<tokio::net::TcpStream>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let cluster = ClusterId(1);
-        let open = Link::open(&address, cluster.into(), Service::Raft, TIMEOUT);
+        let open = RpcClient::open(&address, cluster.into(), Service::Raft, TIMEOUT);
         let accept = async {
             let (stream, _) = listener.accept().await.unwrap();
             codec::accept(stream, cluster, TIMEOUT).await.unwrap().0
         };
-        let (link, server) = tokio::join!(open, accept);
-        (link.unwrap(), server)
+        let (client, server) = tokio::join!(open, accept);
+        (client.unwrap(), server)
     }
 
     #[tokio::test]
     async fn monitoring_ends_only_when_the_peer_stops_responding() {
-        let (link, mut server) = opened().await;
-        let mut watch = std::pin::pin!(link.watch::<(), ()>(&(), Duration::from_secs(1)));
+        let (client, mut server) = opened().await;
+        let mut watch = std::pin::pin!(client.watch::<(), ()>(&(), Duration::from_secs(1)));
         let answers = async {
             for _ in 0..=PINGS_PER_TIMEOUT {
                 let (number, ()) = server.reader.next::<(u64, ())>().await.unwrap().unwrap();
@@ -296,18 +296,18 @@ mod tests {
 
     #[tokio::test]
     async fn abandoned_requests_count_towards_silence() {
-        let (link, mut server) = opened().await;
-        assert!(!link.is_silent(Duration::ZERO), "no request was sent");
-        drop(link.ask(&"a heartbeat").await.unwrap());
+        let (client, mut server) = opened().await;
+        assert!(!client.is_silent(Duration::ZERO), "no request was sent");
+        drop(client.send(&"a heartbeat").await.unwrap());
         let (number, _) = server.reader.next::<(u64, String)>().await.unwrap().unwrap();
         tokio::time::sleep(Duration::from_millis(2)).await;
-        assert!(link.is_silent(Duration::from_millis(1)));
-        assert!(!link.is_silent(TIMEOUT), "the timeout has not expired");
-        assert!(!link.is_broken());
+        assert!(client.is_silent(Duration::from_millis(1)));
+        assert!(!client.is_silent(TIMEOUT), "the timeout has not expired");
+        assert!(!client.is_broken());
 
         server.writer.send(&(number, "an answer")).await.unwrap();
         let answered = async {
-            while link.is_silent(Duration::ZERO) {
+            while client.is_silent(Duration::ZERO) {
                 tokio::task::yield_now().await;
             }
         };

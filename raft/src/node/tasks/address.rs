@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::error::ProposeError;
 use crate::node::Inner;
-use crate::node::forward::{Forwarder, What};
+use crate::node::forward::{ForwardRequest, Forwarder};
 use crate::types::MemberNode;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -19,7 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const DEADLINE: Duration = Duration::from_secs(2);
 
 /// Retries until the membership lists this node at `address`.
-pub(crate) async fn tell_address(node: Weak<Inner>, address: String) {
+pub(crate) async fn announce_address(node: Weak<Inner>, address: String) {
     loop {
         let Some(inner) = node.upgrade() else { return };
         match inner.replica.address_of(inner.id) {
@@ -45,14 +45,14 @@ impl Inner {
     async fn announce_move(&self, address: &str) -> Result<(), ProposeError> {
         let until = Instant::now() + DEADLINE;
         if self.raft.is_leader() {
-            return self.move_here(self.id, address, until).await;
+            return self.move_as_leader(self.id, address, until).await;
         }
-        let request = What::Move { node: self.id, address: address.to_owned() };
+        let request = ForwardRequest::Move { node: self.id, address: address.to_owned() };
         let mut result = Err(ProposeError::NoLeader { leader: None });
         for peer in self.peer_addresses() {
             let until = Instant::now() + DEADLINE;
             result =
-                Forwarder::default().ask(self.credentials, &peer, &request, until).await.map(drop);
+                Forwarder::default().call(self.credentials, &peer, &request, until).await.map(drop);
             if result.is_ok() {
                 break;
             }
@@ -61,7 +61,7 @@ impl Inner {
     }
 
     /// Records a member's new address. Runs on the leader.
-    pub(crate) async fn move_here(
+    pub(crate) async fn move_as_leader(
         &self,
         node: u64,
         address: &str,

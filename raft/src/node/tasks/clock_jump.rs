@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::node::Inner;
-use crate::node::forward::{Forwarder, Told, What};
-use crate::replica::wall_clock::Reading;
+use crate::node::forward::{ForwardRequest, ForwardResponse, Forwarder};
+use crate::replica::wall_clock::ClockReading;
 
 /// The interval between comparisons with peers, and the initial interval, which doubles until
 /// enough peers have responded.
@@ -35,17 +35,18 @@ impl Inner {
     /// Compares this node's clock with those of the other voters, taking at most half a second.
     /// Returns whether enough of them responded.
     pub(crate) async fn compare_clocks(&self) -> bool {
-        let voters = self.voters_to_follow();
-        let requests = voters.iter().map(|(_, address)| self.ask_clock(address));
-        let readings: Vec<Reading> = join_all(requests).await.into_iter().flatten().collect();
+        let voters = self.voters_by_progress();
+        let requests = voters.iter().map(|(_, address)| self.fetch_clock(address));
+        let readings: Vec<ClockReading> = join_all(requests).await.into_iter().flatten().collect();
         self.replica.clock.compare(&readings, voters.len() + 1);
         readings.len() > voters.len().div_ceil(2)
     }
 
-    async fn ask_clock(&self, address: &str) -> Option<Reading> {
+    async fn fetch_clock(&self, address: &str) -> Option<ClockReading> {
         let until = Instant::now() + REQUEST_TIMEOUT;
-        let response =
-            Forwarder::default().ask(self.credentials, address, &What::Clock, until).await;
-        if let Ok(Told::Clock(reading)) = response { Some(reading) } else { None }
+        let response = Forwarder::default()
+            .call(self.credentials, address, &ForwardRequest::Clock, until)
+            .await;
+        if let Ok(ForwardResponse::Clock(reading)) = response { Some(reading) } else { None }
     }
 }

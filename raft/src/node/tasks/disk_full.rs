@@ -7,12 +7,12 @@
 //!   none, it stays leader so that reads still work.
 //! - A follower rejects entries and snapshots, which the leader resends after a backoff, and does
 //!   not stand for election. It still handles heartbeats and votes.
-//! - Writes in progress fit into the margin that [`Room::Full`] leaves, plus the ballast file. If
+//! - Writes in progress fit into the margin that [`DiskPressure::Full`] leaves, plus the ballast file. If
 //!   another process takes that too, the log writer, and so the node, waits for space
-//!   ([`Storage::with_room`](crate::store::health::Storage::with_room)). Apply also waits, because sled
+//!   ([`Storage::with_space`](crate::store::health::Storage::with_space)). Apply also waits, because sled
 //!   cannot.
 //!
-//! Before that, at [`Room::Low`], a leader rejects only requests that start work.
+//! Before that, at [`DiskPressure::Low`], a leader rejects only requests that start work.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -23,10 +23,10 @@ use tokio::time::Instant;
 
 use crate::error::ProposeError;
 use crate::node::Inner;
-use crate::node::forward::{Forwarder, What};
-use crate::platform::disk_space::Room;
-use crate::store::health::{LOOK_EVERY, StorageState};
-use crate::store::snapshot::Incoming;
+use crate::node::forward::{ForwardRequest, Forwarder};
+use crate::platform::disk_space::DiskPressure;
+use crate::store::health::{POLL_INTERVAL, StorageState};
+use crate::store::snapshot::SnapshotWriter;
 
 /// Timeout for asking a voter whether it has space.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -39,11 +39,11 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
 /// Monitors free disk space until the node is dropped.
-pub(crate) async fn watch_room(node: Weak<Inner>) {
+pub(crate) async fn watch_disk_space(node: Weak<Inner>) {
     let mut previous = StorageState::Ok;
     loop {
         let Some(inner) = node.upgrade() else { return };
-        inner.storage.look();
+        inner.storage.refresh_usage();
         inner.replica.history.secure_room();
         let now = inner.storage.status().state;
         if now != previous {
@@ -56,14 +56,14 @@ pub(crate) async fn watch_room(node: Weak<Inner>) {
         }
         inner.step_down_if_full().await;
         drop(inner);
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 impl Inner {
     /// Whether entries can be stored.
-    pub(crate) fn has_room(&self) -> bool {
-        self.storage.room() > Room::Full
+    pub(crate) fn has_space(&self) -> bool {
+        self.storage.pressure() > DiskPressure::Full
     }
 
     pub(crate) fn disk_full(&self) -> ProposeError {
@@ -72,17 +72,17 @@ impl Inner {
 
     /// Rejects `requests` if this node lacks the disk space to propose them.
     pub(crate) fn admit(&self, requests: &[Request]) -> Result<(), ProposeError> {
-        let is_admitted = match self.storage.room() {
-            Room::Ample => true,
-            Room::Low => !requests.iter().any(starts_work),
-            Room::Full => false,
+        let is_admitted = match self.storage.pressure() {
+            DiskPressure::Ample => true,
+            DiskPressure::Low => !requests.iter().any(starts_work),
+            DiskPressure::Full => false,
         };
         if is_admitted {
             return Ok(());
         }
         // This node is not the leader, or is stepping down. The next leader may have space.
         let leads = self.leadership.borrow().leads;
-        if !leads || self.is_handing_over.load(Ordering::Acquire) {
+        if !leads || self.is_stepping_down.load(Ordering::Acquire) {
             return Err(ProposeError::NoLeader { leader: None });
         }
         Err(self.disk_full())
@@ -90,36 +90,37 @@ impl Inner {
 
     /// Waits until `index` is applied on this node. Gives up early if the disk is full.
     pub(crate) async fn wait_applied(&self, index: LogIndex, until: Instant) -> bool {
-        let until = if self.has_room() { until } else { until.min(Instant::now() + CATCH_UP_MAX) };
+        let until = if self.has_space() { until } else { until.min(Instant::now() + CATCH_UP_MAX) };
         self.replica.wait_applied(index, until).await
     }
 
     /// Whether there is space to install a received snapshot, which writes its history again.
-    pub(crate) fn has_room_for(&self, snapshot: &Incoming) -> bool {
+    pub(crate) fn has_space_for(&self, snapshot: &SnapshotWriter) -> bool {
         let free = self.storage.status().usage.bytes_free;
-        self.has_room() && 2 * snapshot.bytes() <= free
+        self.has_space() && 2 * snapshot.bytes() <= free
     }
 
     /// On a full disk, disables elections and transfers leadership to a voter with space.
     async fn step_down_if_full(&self) {
-        let others = self.voters_to_follow();
+        let others = self.voters_by_progress();
         // A single voter must still elect itself, so that it can serve reads.
-        self.raft.runtime_config().elect(self.has_room() || others.is_empty());
-        if self.has_room() || !self.raft.is_leader() {
-            self.is_handing_over.store(false, Ordering::Release);
+        self.raft.runtime_config().elect(self.has_space() || others.is_empty());
+        if self.has_space() || !self.raft.is_leader() {
+            self.is_stepping_down.store(false, Ordering::Release);
             return;
         }
         for (voter, address) in others {
             let until = Instant::now() + REQUEST_TIMEOUT;
-            let response =
-                Forwarder::default().ask(self.credentials, &address, &What::Room, until).await;
+            let response = Forwarder::default()
+                .call(self.credentials, &address, &ForwardRequest::Room, until)
+                .await;
             if let Err(error) = response {
                 tracing::debug!(voter, %error, "voter cannot take over leadership");
                 continue;
             }
-            self.is_handing_over.store(true, Ordering::Release);
+            self.is_stepping_down.store(true, Ordering::Release);
             let until = Instant::now() + TRANSFER_TIMEOUT;
-            match self.transfer_here(Some(voter), until).await {
+            match self.transfer_as_leader(Some(voter), until).await {
                 Ok(()) => tracing::warn!(voter, "disk is full; transferred leadership"),
                 Err(error) => tracing::warn!(voter, %error, "could not transfer leadership"),
             }

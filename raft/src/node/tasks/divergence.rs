@@ -17,9 +17,9 @@ use quorate_model::LogIndex;
 use tokio::time::Instant;
 
 use crate::node::Inner;
-use crate::node::forward::{Forwarder, Told, What};
-use crate::replica::digests::kind_of_digests;
-use crate::store::identity::WAY_OUT;
+use crate::node::forward::{ForwardRequest, ForwardResponse, Forwarder};
+use crate::replica::digests::digest_kind;
+use crate::store::identity::REJOIN_ADVICE;
 
 /// How often to check for a new digest to compare.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,16 +29,16 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of comparing this node's state with that of the other voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Agreement {
+pub struct ConsistencyCheck {
     /// The last index at which a quorum of voters had this node's state, or 0.
     pub index: u64,
     /// The mismatch that the last comparison found, if any.
-    pub difference: Option<Difference>,
+    pub difference: Option<StateMismatch>,
 }
 
 /// Voters whose state differs from this node's at the same log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub struct StateMismatch {
     /// The index at which the states were compared.
     pub index: u64,
     /// The ids of the voters with a different state.
@@ -78,7 +78,7 @@ fn evaluate(own: u64, is_voter: bool, responses: &[(u64, Option<u64>)]) -> Verdi
 }
 
 /// Compares each new digest with those of the other voters, until the node is dropped.
-pub(crate) async fn watch_agreement(node: Weak<Inner>) {
+pub(crate) async fn watch_divergence(node: Weak<Inner>) {
     let mut compared = LogIndex(0);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -102,17 +102,17 @@ impl Inner {
             metrics.membership_config.voter_ids().any(|voter| voter == self.id)
         };
         let mut responses = Vec::new();
-        for (voter, address) in self.voters_to_follow() {
-            responses.push((voter, self.ask_digest(&address, index).await));
+        for (voter, address) in self.voters_by_progress() {
+            responses.push((voter, self.fetch_digest(&address, index).await));
         }
         let difference = match evaluate(own, is_voter, &responses) {
             Verdict::Open => return false,
             Verdict::Agreed => None,
-            Verdict::Differ(nodes) => Some(Difference { index: index.0, nodes }),
+            Verdict::Differ(nodes) => Some(StateMismatch { index: index.0, nodes }),
             Verdict::Outvoted => {
                 let reason = format!(
                     "this node's state diverged from the quorum's after entry {index}; restart \
-                     the node, and if it stops again, {WAY_OUT}"
+                     the node, and if it stops again, {REJOIN_ADVICE}"
                 );
                 tracing::error!(reason, "stopping the node");
                 self.stop(reason).await;
@@ -121,7 +121,7 @@ impl Inner {
         };
         let mut agreement = self.agreement.lock().unwrap_or_else(PoisonError::into_inner);
         match &difference {
-            Some(Difference { nodes, .. }) if agreement.difference != difference => {
+            Some(StateMismatch { nodes, .. }) if agreement.difference != difference => {
                 tracing::error!(%index, ?nodes, "voters' states diverged after the same entry");
             }
             Some(_) => {}
@@ -131,11 +131,11 @@ impl Inner {
         responses.iter().all(|(_, reported)| reported.is_some())
     }
 
-    async fn ask_digest(&self, address: &str, index: LogIndex) -> Option<u64> {
+    async fn fetch_digest(&self, address: &str, index: LogIndex) -> Option<u64> {
         let until = Instant::now() + REQUEST_TIMEOUT;
-        let request = What::Digest { index, kind: kind_of_digests() };
-        let response = Forwarder::default().ask(self.credentials, address, &request, until).await;
-        if let Ok(Told::Digest(digest)) = response { digest } else { None }
+        let request = ForwardRequest::Digest { index, kind: digest_kind() };
+        let response = Forwarder::default().call(self.credentials, address, &request, until).await;
+        if let Ok(ForwardResponse::Digest(digest)) = response { digest } else { None }
     }
 }
 
@@ -263,7 +263,7 @@ mod tests {
         nodes[1].inner.replica.digests.note(LogIndex(index), 4711);
         advance_to(&nodes[0], index).await;
         for (node, other) in [(&nodes[0], &nodes[1]), (&nodes[1], &nodes[0])] {
-            let expected = Some(Difference { index, nodes: vec![other.id()] });
+            let expected = Some(StateMismatch { index, nodes: vec![other.id()] });
             wait_until("it is reported", || node.status().agreement.difference == expected).await;
         }
         advance_to(&nodes[1], index + 1).await;

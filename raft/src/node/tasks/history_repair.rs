@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::error::{HistoryError, ProposeError};
 use crate::node::Inner;
-use crate::node::forward::{Forwarder, Told, What};
+use crate::node::forward::{ForwardRequest, ForwardResponse, Forwarder};
 use crate::platform;
 use crate::replica::state_machine::Replica;
 
@@ -35,7 +35,7 @@ enum RepairError {
 
 /// Tries the peers in turn while runs are missing. That can happen at startup, or after installing
 /// a snapshot from a leader that has lost runs.
-pub(crate) async fn refill_history(node: Weak<Inner>) {
+pub(crate) async fn repair_history(node: Weak<Inner>) {
     let mut with_gaps = BTreeSet::new();
     for attempt in 0_usize.. {
         let Some(inner) = node.upgrade() else { return };
@@ -55,7 +55,7 @@ async fn try_next_peer(inner: &Inner, attempt: usize, with_gaps: &mut BTreeSet<S
     peers.retain(|peer| !with_gaps.contains(peer));
     let Some(peer) = attempt.checked_rem(peers.len()).map(|at| &peers[at]) else {
         if !std::mem::take(with_gaps).is_empty() {
-            let ended = step(inner, |replica| replica.history.end_refill()).await;
+            let ended = step(inner, |replica| replica.history.end_repair()).await;
             tracing::error!(?ended, "every node has lost finished runs; some may be unrecoverable");
         }
         return;
@@ -69,27 +69,28 @@ async fn try_next_peer(inner: &Inner, attempt: usize, with_gaps: &mut BTreeSet<S
 }
 
 async fn repair_from(inner: &Inner, peer: &str) -> Result<(), RepairError> {
-    step(inner, |replica| replica.history.begin_refill()).await?;
+    step(inner, |replica| replica.history.begin_repair()).await?;
     // An installed snapshot reaches the history slightly before it counts as applied.
     let applied = inner.replica.history.durable()?.max(*inner.replica.applied.borrow());
     let forwarder = Forwarder::default();
     let (mut after, mut has_gaps) = (None, false);
     loop {
-        let request = What::History { after, applied };
+        let request = ForwardRequest::History { after, applied };
         let until = Instant::now() + PAGE_DEADLINE;
-        let response = forwarder.ask(inner.credentials, peer, &request, until).await?;
-        has_gaps |= matches!(response, Told::Remains(_));
-        let (Told::Records(records) | Told::Remains(records)) = response else {
+        let response = forwarder.call(inner.credentials, peer, &request, until).await?;
+        has_gaps |= matches!(response, ForwardResponse::Remains(_));
+        let (ForwardResponse::Records(records) | ForwardResponse::Remains(records)) = response
+        else {
             return Err(RepairError::Unexpected);
         };
         let Some(last) = records.last() else { break };
         after = Some(last.id());
-        step(inner, |replica| replica.history.refill(records, &replica.live_runs())).await?;
+        step(inner, |replica| replica.history.repair(records, &replica.live_runs())).await?;
     }
     if has_gaps {
         return Err(RepairError::HasGaps);
     }
-    step(inner, |replica| replica.history.end_refill()).await
+    step(inner, |replica| replica.history.end_repair()).await
 }
 
 /// Runs a step on the blocking pool: it may wait for a snapshot install, and must not delay

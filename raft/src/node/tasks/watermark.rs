@@ -11,11 +11,11 @@ const REMIND_EVERY: Duration = Duration::from_secs(60);
 
 /// Periodically reports this node's durable log index to the other voters, until the node is
 /// dropped.
-pub(crate) async fn remind_others(node: Weak<Inner>) {
+pub(crate) async fn report_watermark(node: Weak<Inner>) {
     loop {
         tokio::time::sleep(REMIND_EVERY).await;
         let Some(inner) = node.upgrade() else { return };
-        for (voter, address) in inner.voters_to_follow() {
+        for (voter, address) in inner.voters_by_progress() {
             let Inner { credentials, peers, replica, .. } = &*inner;
             if let Err(reason) = connect(*credentials, peers, replica, voter, &address).await {
                 tracing::debug!(

@@ -5,8 +5,8 @@
 //! that share no code with it. Verification needs a copy of the data directory, because opening a
 //! log repairs writes that a crash left incomplete.
 
-mod instant;
 mod replay;
+mod scheduled_times;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,7 +28,7 @@ const VIOLATIONS_MAX: usize = 100;
 
 /// Counts of what was checked, and the violations found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Audit {
+pub struct VerifyReport {
     /// The id of the node that owns the directory.
     pub node: u64,
     /// The id of its cluster.
@@ -65,7 +65,7 @@ pub struct Audit {
     pub faults: Vec<String>,
 }
 
-impl Audit {
+impl VerifyReport {
     fn fault(&mut self, message: String) {
         if self.faults.len() < VIOLATIONS_MAX {
             self.faults.push(message);
@@ -80,7 +80,7 @@ impl Audit {
 ///
 /// Fails if the directory has no node, if its files fail the startup checks, or if the log does
 /// not reach back to `from`.
-pub fn audit(copy: &Path, from: Option<u64>) -> Result<Audit, OpenError> {
+pub fn verify(copy: &Path, from: Option<u64>) -> Result<VerifyReport, OpenError> {
     let refused = |error: &dyn std::error::Error| OpenError::Refused(error.to_string());
     let identity = Identity::open(copy).map_err(|error| refused(&error))?;
     let identity = identity
@@ -91,17 +91,17 @@ pub fn audit(copy: &Path, from: Option<u64>) -> Result<Audit, OpenError> {
     let bases = load_bases(copy).map_err(storage)?;
     let chosen = choose_base(&bases, log.purged(), from)?;
     let mut replay = Replay::new(chosen, from.unwrap_or(0));
-    replay.audit.node = identity.node();
-    replay.audit.cluster = identity.cluster().to_string();
+    replay.report.node = identity.node();
+    replay.report.cluster = identity.cluster().to_string();
     let newest = bases.iter().map(|base| base.index).max().unwrap_or(0);
     let end = log.committed().unwrap_or(0).max(newest);
     replay.entries(&log, end, &bases).map_err(storage)?;
-    let (mut audit, pruned) = replay.finish();
+    let (mut report, pruned) = replay.finish();
     let history = History::open(&copy.join("history"));
     let history = history.map_err(|error| OpenError::Storage(error.to_string()))?;
-    check_history(&history, &pruned, &mut audit)
+    check_history(&history, &pruned, &mut report)
         .map_err(|error| OpenError::Storage(error.to_string()))?;
-    Ok(audit)
+    Ok(report)
 }
 
 /// The states that a replay can start from or compare with: all snapshots, newest first, and then
@@ -137,7 +137,7 @@ fn choose_base(bases: &[Base], purged: Option<u64>, from: Option<u64>) -> Result
 fn check_history(
     history: &History,
     pruned: &BTreeSet<quorate_model::RunId>,
-    audit: &mut Audit,
+    report: &mut VerifyReport,
 ) -> Result<(), crate::error::HistoryError> {
     let mut before = None;
     loop {
@@ -148,12 +148,12 @@ fn check_history(
         let Some(last) = page.last() else { return Ok(()) };
         before = Some((last.run.created.at, last.id));
         for retired in &page {
-            audit.history_runs += 1;
+            report.history_runs += 1;
             if pruned.contains(&retired.id) {
-                audit.fault(format!("run {} was pruned but is still in the history", retired.id));
+                report.fault(format!("run {} was pruned but is still in the history", retired.id));
             }
             let faults = run_faults(&retired.run, true);
-            faults.for_each(|message| audit.fault(format!("run {}: {message}", retired.id)));
+            faults.for_each(|message| report.fault(format!("run {}: {message}", retired.id)));
         }
     }
 }

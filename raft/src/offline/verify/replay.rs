@@ -10,8 +10,8 @@ use quorate_model::{
     Run, RunId, State, Task, TaskEnd, TaskId,
 };
 
-use super::instant::Instants;
-use super::{Audit, at, run_faults};
+use super::scheduled_times::ScheduledTimes;
+use super::{VerifyReport, at, run_faults};
 use crate::codec;
 use crate::store::log_store::LogStore;
 
@@ -34,7 +34,7 @@ pub(super) struct Base {
 /// A replay in progress.
 #[derive(Debug)]
 pub(super) struct Replay {
-    pub(super) audit: Audit,
+    pub(super) report: VerifyReport,
     state: State,
     /// Entries up to this index are replayed but not counted.
     from: u64,
@@ -42,32 +42,32 @@ pub(super) struct Replay {
     /// The live runs as of the previous entry.
     runs: BTreeMap<RunId, Arc<Run>>,
     pruned: BTreeSet<RunId>,
-    instants: Instants,
+    instants: ScheduledTimes,
     /// Tasks with a manual action in the current entry. Such an action may reopen a failed task.
     decided: BTreeSet<TaskId>,
 }
 
 impl Replay {
     pub(super) fn new(base: &Base, from: u64) -> Self {
-        let audit = Audit { base: base.index, last: base.index, ..Audit::default() };
+        let report = VerifyReport { base: base.index, last: base.index, ..VerifyReport::default() };
         let state = base.state.clone();
         let runs = state.runs().clone();
         let (pruned, instants, decided) = Default::default();
-        Self { audit, state, from, term: 0, runs, pruned, instants, decided }
+        Self { report, state, from, term: 0, runs, pruned, instants, decided }
     }
 
     /// Replays the log up to `end` and compares the state with each snapshot it passes.
     pub(super) fn entries(&mut self, log: &LogStore, end: u64, bases: &[Base]) -> io::Result<()> {
-        let mut next = if self.audit.base == 0 { 0 } else { self.audit.base + 1 };
+        let mut next = if self.report.base == 0 { 0 } else { self.report.base + 1 };
         while next <= end {
             let page = log.page(next, end + 1)?;
             if page.is_empty() {
-                self.audit.fault(format!("committed entry {next} is missing from the log"));
+                self.report.fault(format!("committed entry {next} is missing from the log"));
                 break;
             }
             for (position, requests) in page {
                 if position.index != next || position.term < self.term {
-                    self.audit.fault(format!(
+                    self.report.fault(format!(
                         "entry {} of term {} follows entry {} of term {}",
                         position.index,
                         position.term,
@@ -81,8 +81,8 @@ impl Replay {
                     let entry = codec::decode_entry(&requests).map_err(io::Error::other)?;
                     self.entry(LogIndex(position.index), entry);
                 }
-                self.audit.last = position.index;
-                self.audit.entries += u64::from(position.index > self.from);
+                self.report.last = position.index;
+                self.report.entries += u64::from(position.index > self.from);
                 let matching = bases.iter().filter(|base| base.index == position.index);
                 matching.for_each(|base| self.compare(base));
             }
@@ -96,9 +96,9 @@ impl Replay {
             return;
         }
         if base.state == self.state {
-            self.audit.snapshots += 1;
+            self.report.snapshots += 1;
         } else {
-            self.audit.fault(format!(
+            self.report.fault(format!(
                 "the snapshot at entry {} differs from the replayed state",
                 base.index
             ));
@@ -111,7 +111,7 @@ impl Replay {
         self.instants.expect(&self.state, &commands);
         let apply = AssertUnwindSafe(|| self.state.apply(index, entry));
         let Ok(applied) = std::panic::catch_unwind(apply) else {
-            return self.audit.fault(at(index, "violates an invariant"));
+            return self.report.fault(at(index, "violates an invariant"));
         };
         let counted = index.0 > self.from;
         if counted {
@@ -126,27 +126,27 @@ impl Replay {
 
     fn check(&mut self, index: LogIndex) {
         if let Err(what) = self.state.check() {
-            self.audit.fault(at(index, &what));
+            self.report.fault(at(index, &what));
         }
     }
 
     /// Checks that each accepted assignment has the entry's index as its fencing token, and that no
     /// task is assigned twice.
     fn requests(&mut self, index: LogIndex, commands: &[Command], answers: &[Answer]) {
-        self.audit.requests += commands.len() as u64;
+        self.report.requests += commands.len() as u64;
         let mut assigned = BTreeSet::new();
         self.decided.clear();
         for (command, answer) in commands.iter().zip(answers) {
             let (false, Ok(reply)) = (answer.replayed, &answer.reply) else {
-                self.audit.without_effect += 1;
+                self.report.without_effect += 1;
                 let refused = answer.reply.as_ref().err();
-                self.audit.superseded += u64::from(refused.is_some_and(is_stale));
+                self.report.superseded += u64::from(refused.is_some_and(is_stale));
                 continue;
             };
             if let Command::AdvanceSchedule(advance) = command {
                 let (count, fault) = self.instants.decide(advance);
-                self.audit.instants += count;
-                fault.into_iter().for_each(|what| self.audit.fault(at(index, &what)));
+                self.report.instants += count;
+                fault.into_iter().for_each(|what| self.report.fault(at(index, &what)));
             }
             if let Command::DecideTask(decide) = command {
                 self.decided.insert(decide.task);
@@ -155,15 +155,15 @@ impl Replay {
             else {
                 continue;
             };
-            self.audit.assignments += 1;
+            self.report.assignments += 1;
             if token.0 != index.0 {
-                self.audit.fault(at(
+                self.report.fault(at(
                     index,
                     &format!("assigned a task with unexpected fencing token {token}"),
                 ));
             }
             if !assigned.insert(assign.task) {
-                self.audit.fault(at(index, &format!("assigned {} twice", assign.task)));
+                self.report.fault(at(index, &format!("assigned {} twice", assign.task)));
             }
         }
     }
@@ -185,14 +185,14 @@ impl Replay {
             let after = live.or_else(|| retired.map(|retired| &retired.run)).cloned();
             let before = self.runs.remove(&id);
             let Some(after) = after else {
-                self.audit.fault(at(index, &format!("run {id} disappeared")));
+                self.report.fault(at(index, &format!("run {id} disappeared")));
                 continue;
             };
             if counted {
                 let faults = self.run(id, before.as_deref(), &after);
                 let faults = faults.into_iter().chain(run_faults(&after, retired.is_some()));
                 for what in faults.collect::<Vec<_>>() {
-                    self.audit.fault(at(index, &format!("run {id}: {what}")));
+                    self.report.fault(at(index, &format!("run {id}: {what}")));
                 }
             }
             if retired.is_none() {
@@ -208,13 +208,13 @@ impl Replay {
         if ended.is_some() && ended != after.end() {
             faults.push(format!("had already finished but is now {}", after.status));
         }
-        self.audit.runs_ended += u64::from(ended.is_none() && after.end().is_some());
+        self.report.runs_ended += u64::from(ended.is_none() && after.end().is_some());
         for (position, task) in after.tasks.iter().enumerate() {
             let Some(was) = before.and_then(|before| before.tasks.get(position)) else { continue };
             if was != task {
-                self.audit.changes += 1;
+                self.report.changes += 1;
                 let begun = assigned_attempts(task).saturating_sub(assigned_attempts(was));
-                self.audit.ends += ends(was, task, begun);
+                self.report.ends += ends(was, task, begun);
                 let fault = change(was, task, self.may_reopen(TaskId::new(id, position), was));
                 faults.extend(fault.map(|what| format!("task {position}: {what}")));
             }
@@ -230,10 +230,10 @@ impl Replay {
     }
 
     /// Returns the report and the pruned runs.
-    pub(super) fn finish(mut self) -> (Audit, BTreeSet<RunId>) {
-        self.check(LogIndex(self.audit.last));
-        self.audit.hash = format!("{:016x}", self.state.hash());
-        (self.audit, self.pruned)
+    pub(super) fn finish(mut self) -> (VerifyReport, BTreeSet<RunId>) {
+        self.check(LogIndex(self.report.last));
+        self.report.hash = format!("{:016x}", self.state.hash());
+        (self.report, self.pruned)
     }
 }
 
@@ -353,13 +353,13 @@ mod tests {
         replay.entry(LogIndex(1), entry(start));
         let base = Base { index: 1, state: replay.state.clone() };
         replay.compare(&base);
-        assert_eq!((replay.audit.snapshots, &replay.audit.faults), (1, &Vec::new()));
+        assert_eq!((replay.report.snapshots, &replay.report.faults), (1, &Vec::new()));
         let before = Arc::make_mut(replay.runs.get_mut(&run).unwrap());
         let mark = Mark { index: LogIndex(1), at: UnixMs(1) };
         before.status = RunStatus::Ended { end: RunEnd::Failed, mark, stop: None };
         replay.entry(LogIndex(2), entry(Command::PauseRun(pause)));
         replay.compare(&Base { index: 2, ..base });
-        let [ended, differs] = &replay.audit.faults[..] else { panic!("{replay:?}") };
+        let [ended, differs] = &replay.report.faults[..] else { panic!("{replay:?}") };
         assert!(ended.contains("had already finished but is now "), "{ended}");
         assert_eq!(differs, "the snapshot at entry 2 differs from the replayed state");
     }

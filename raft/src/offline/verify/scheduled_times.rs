@@ -7,14 +7,14 @@ use quorate_model::{Command, Next, ScheduleId, State, UnixMs};
 
 /// Tracks the scheduled times that the replay has seen decided.
 #[derive(Debug, Default)]
-pub(super) struct Instants {
+pub(super) struct ScheduledTimes {
     /// The last decided time of each schedule.
     decided: BTreeMap<ScheduleId, UnixMs>,
     /// The next expected time of each schedule that the current entry advances.
     next: BTreeMap<ScheduleId, UnixMs>,
 }
 
-impl Instants {
+impl ScheduledTimes {
     /// Records the next scheduled times. Call before applying the entry that decides them.
     pub(super) fn expect(&mut self, state: &State, commands: &[Command]) {
         self.next.clear();
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn detects_scheduled_time_decided_twice() {
-        let mut instants = Instants::default();
+        let mut instants = ScheduledTimes::default();
         let passed =
             Turn::Pass { first: UnixMs(20), last: UnixMs(40), count: 3, why: Pass::Missed };
         for (turn, count) in [(fire(10), 1), (Turn::Wait, 0), (passed.clone(), 3), (fire(50), 1)] {
@@ -92,7 +92,7 @@ mod tests {
     }
     #[test]
     fn detects_scheduled_time_without_decision() {
-        let mut instants = Instants::default();
+        let mut instants = ScheduledTimes::default();
         let then = |turn, next| {
             let next = Some(Upcoming { at: UnixMs(next), due: UnixMs(next) });
             AdvanceSchedule { next, ..advance("a", turn) }

@@ -17,13 +17,13 @@ const RESERVE_BYTES: u64 = 16 << 20;
 
 /// The ballast file of a data directory.
 #[derive(Debug)]
-pub(super) struct Reserve {
+pub(super) struct Ballast {
     path: PathBuf,
     /// The size of the file in bytes, or 0 if there is none.
     held: Mutex<u64>,
 }
 
-impl Reserve {
+impl Ballast {
     pub(super) fn in_dir(dir: &Path) -> Self {
         let path = dir.join(FILE);
         let held = fs::metadata(&path).map_or(0, |found| found.len());
@@ -87,18 +87,18 @@ mod tests {
     #[test]
     fn ballast_occupies_space_until_released() {
         let dir = tempfile::tempdir().unwrap();
-        let reserve = Reserve::in_dir(dir.path());
-        assert!(!reserve.release(), "there is none yet");
-        reserve.make();
+        let ballast = Ballast::in_dir(dir.path());
+        assert!(!ballast.release(), "there is none yet");
+        ballast.make();
         let found = fs::metadata(dir.path().join(FILE)).unwrap();
         assert!(
             found.blocks() * 512 >= RESERVE_BYTES,
             "blocks must be allocated: {}",
             found.blocks()
         );
-        assert_eq!(reserve.bytes_held(), RESERVE_BYTES);
+        assert_eq!(ballast.bytes_held(), RESERVE_BYTES);
 
-        let again = Reserve::in_dir(dir.path());
+        let again = Ballast::in_dir(dir.path());
         assert_eq!(again.bytes_held(), RESERVE_BYTES, "after a restart as well");
         assert!(again.release() && !again.release());
         assert!(!dir.path().join(FILE).exists());

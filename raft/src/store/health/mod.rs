@@ -10,7 +10,7 @@
 //!
 //! An fsync that reports a full disk counts as failed, because it cannot be retried safely.
 
-mod reserve;
+mod ballast;
 mod syncs;
 
 use std::io;
@@ -23,16 +23,16 @@ use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
 
-use reserve::Reserve;
+use ballast::Ballast;
 use syncs::Syncs;
 pub use syncs::{SYNC_BOUNDS, SyncTimes};
 
 use crate::platform;
-use crate::platform::disk_space::{Room, Usage};
+use crate::platform::disk_space::{DiskPressure, DiskUsage};
 
 /// The polling interval for free space. Short compared with the time to fill a disk, and long
 /// compared with the microsecond that a poll costs.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The free bytes required to apply an entry or to start. Covers one entry's history writes, or the
 /// first writes at startup.
@@ -44,7 +44,7 @@ pub struct StorageStatus {
     /// Whether the node can write.
     pub state: StorageState,
     /// The file system's size and free space.
-    pub usage: Usage,
+    pub usage: DiskUsage,
     /// Log fsync latencies since the node started.
     pub syncs: SyncTimes,
 }
@@ -86,13 +86,13 @@ struct Shared {
     dir: PathBuf,
     failed: watch::Sender<Option<String>>,
     /// The latest measurement.
-    usage: Mutex<(Usage, Room)>,
+    usage: Mutex<(DiskUsage, DiskPressure)>,
     /// Set while a write waits for space. Overrides the measured free space, which may ignore
     /// quotas.
     is_starved: AtomicBool,
     /// Set on shutdown, so that writes stop waiting for space.
     is_closing: AtomicBool,
-    reserve: Reserve,
+    ballast: Ballast,
     syncs: Syncs,
     log: Mutex<LogBounds>,
 }
@@ -112,10 +112,10 @@ impl Storage {
         let shared = Shared {
             dir: dir.to_owned(),
             failed: watch::Sender::new(None),
-            usage: Mutex::new((Usage::default(), Room::Ample)),
+            usage: Mutex::new((DiskUsage::default(), DiskPressure::Ample)),
             is_starved: AtomicBool::new(false),
             is_closing: AtomicBool::new(false),
-            reserve: Reserve::in_dir(dir),
+            ballast: Ballast::in_dir(dir),
             syncs: Syncs::default(),
             log: Mutex::default(),
         };
@@ -125,7 +125,8 @@ impl Storage {
     /// The modification time of the newest snapshot file.
     pub(crate) fn snapshot_written_at(&self) -> Option<SystemTime> {
         let files = std::fs::read_dir(self.shared.dir.join("snapshots")).ok()?.flatten();
-        let whole = files.filter(|file| crate::store::snapshot::is_whole(&file.file_name()));
+        let whole =
+            files.filter(|file| crate::store::snapshot::is_snapshot_name(&file.file_name()));
         whole.filter_map(|file| file.metadata().ok()?.modified().ok()).max()
     }
 
@@ -165,15 +166,15 @@ impl Storage {
     }
 
     /// Marks the storage as failed if the disk operation `what` returned an error.
-    pub(crate) fn judge<T>(&self, what: &str, result: io::Result<T>) -> io::Result<T> {
+    pub(crate) fn fail_on_error<T>(&self, what: &str, result: io::Result<T>) -> io::Result<T> {
         result.map_err(|error| io::Error::other(self.fail(|| format!("{what} failed: {error}"))))
     }
 
     /// Measures free space, and creates or releases the ballast file accordingly.
-    pub(crate) fn look(&self) {
-        let held = self.shared.reserve.bytes_held();
-        let usage = match Usage::of(&self.shared.dir) {
-            Ok(usage) => Usage { bytes_free: usage.bytes_free + held, ..usage },
+    pub(crate) fn refresh_usage(&self) {
+        let held = self.shared.ballast.bytes_held();
+        let usage = match DiskUsage::of(&self.shared.dir) {
+            Ok(usage) => DiskUsage { bytes_free: usage.bytes_free + held, ..usage },
             Err(error) => {
                 tracing::warn!(%error, "could not read the free disk space");
                 return;
@@ -181,20 +182,20 @@ impl Storage {
         };
         let room = {
             let mut latest = self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner);
-            *latest = (usage, usage.room(latest.1));
+            *latest = (usage, usage.pressure(latest.1));
             latest.1
         };
         match room {
-            Room::Ample => self.shared.reserve.make(),
-            Room::Low => {}
-            Room::Full => drop(self.shared.reserve.release()),
+            DiskPressure::Ample => self.shared.ballast.make(),
+            DiskPressure::Low => {}
+            DiskPressure::Full => drop(self.shared.ballast.release()),
         }
     }
 
     /// The current disk pressure level.
-    pub(crate) fn room(&self) -> Room {
+    pub(crate) fn pressure(&self) -> DiskPressure {
         if self.shared.is_starved.load(Ordering::Acquire) {
-            return Room::Full;
+            return DiskPressure::Full;
         }
         self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner).1
     }
@@ -204,10 +205,10 @@ impl Storage {
     /// # Errors
     ///
     /// Any other error of the write, or the disk-full error once the storage is closed.
-    pub(crate) fn with_room<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn with_space<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match write() {
-                Err(error) if is_full(&error) => self.wait_for_room(error)?,
+                Err(error) if is_full(&error) => self.wait_for_space(error)?,
                 other => {
                     self.shared.is_starved.store(false, Ordering::Release);
                     return other;
@@ -217,7 +218,7 @@ impl Storage {
     }
 
     /// Releases the ballast file, or sleeps if it is already gone.
-    fn wait_for_room(&self, error: io::Error) -> io::Result<()> {
+    fn wait_for_space(&self, error: io::Error) -> io::Result<()> {
         // A simulation is single-threaded, so blocking would deadlock.
         if self.is_closing() || platform::simulated().is_some() {
             return Err(error);
@@ -225,16 +226,16 @@ impl Storage {
         if !self.shared.is_starved.swap(true, Ordering::AcqRel) {
             tracing::error!(%error, "write blocked: the disk is full; free some disk space");
         }
-        if !self.shared.reserve.release() {
-            thread::sleep(LOOK_EVERY);
+        if !self.shared.ballast.release() {
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
     /// Waits until there is enough space to start, releasing the ballast file if needed. Exiting
     /// instead would only cause a restart loop.
-    pub(crate) async fn room_to_start(&self) {
-        self.look();
+    pub(crate) async fn wait_for_space_to_start(&self) {
+        self.refresh_usage();
         if self.has_minimum_space() {
             return;
         }
@@ -243,20 +244,23 @@ impl Storage {
             "cannot start: the disk is full; free some disk space"
         );
         while !self.has_minimum_space() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Waits until there is space for one entry's history writes, which cannot wait themselves.
-    pub(crate) async fn room_to_apply(&self) {
-        while self.room() == Room::Full && !self.is_closing() && !self.has_minimum_space() {
-            tokio::time::sleep(LOOK_EVERY).await;
+    pub(crate) async fn wait_for_space_to_apply(&self) {
+        while self.pressure() == DiskPressure::Full
+            && !self.is_closing()
+            && !self.has_minimum_space()
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Whether at least [`FREE_BYTES_MIN`] bytes are free right now.
     fn has_minimum_space(&self) -> bool {
-        let left = Usage::of(&self.shared.dir);
+        let left = DiskUsage::of(&self.shared.dir);
         left.is_ok_and(|usage| usage.bytes_free >= FREE_BYTES_MIN)
     }
 
@@ -286,11 +290,11 @@ impl Storage {
 
     pub(crate) fn status(&self) -> StorageStatus {
         let usage = self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner).0;
-        let state = match self.room() {
+        let state = match self.pressure() {
             _ if self.has_failed() => StorageState::Failed,
-            Room::Ample => StorageState::Ok,
-            Room::Low => StorageState::Low,
-            Room::Full => StorageState::Full,
+            DiskPressure::Ample => StorageState::Ok,
+            DiskPressure::Low => StorageState::Low,
+            DiskPressure::Full => StorageState::Full,
         };
         StorageStatus { state, usage, syncs: self.shared.syncs.read() }
     }
@@ -315,7 +319,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 }
 
 /// Makes an fsync error non-retryable, even if its cause is a full disk.
-pub(crate) fn never_again(synced: io::Result<()>) -> io::Result<()> {
+pub(crate) fn forbid_retry(synced: io::Result<()>) -> io::Result<()> {
     synced.map_err(|error| if is_full(&error) { io::Error::other(error) } else { error })
 }
 
@@ -331,18 +335,18 @@ mod tests {
     fn write_on_full_disk_releases_ballast_then_waits() {
         let dir = tempfile::tempdir().unwrap();
         let storage = Storage::new(dir.path());
-        storage.look();
+        storage.refresh_usage();
         let mut tries = 0;
-        let written = storage.with_room(|| {
+        let written = storage.with_space(|| {
             tries += 1;
             match tries {
                 1 | 2 => Err(full()),
-                _ => Ok(storage.room()),
+                _ => Ok(storage.pressure()),
             }
         });
-        assert_eq!((written.unwrap(), tries), (Room::Full, 3), "full while it waits");
+        assert_eq!((written.unwrap(), tries), (DiskPressure::Full, 3), "full while it waits");
         assert!(!dir.path().join("reserve").exists());
-        assert_eq!(storage.room(), Room::Ample, "and not afterwards");
+        assert_eq!(storage.pressure(), DiskPressure::Ample, "and not afterwards");
     }
 
     #[test]
@@ -350,7 +354,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let storage = Storage::new(dir.path());
         storage.close();
-        let written: io::Result<()> = storage.with_room(|| Err(full()));
+        let written: io::Result<()> = storage.with_space(|| Err(full()));
         assert!(is_full(&written.unwrap_err()));
     }
 
@@ -358,7 +362,7 @@ mod tests {
     fn only_first_failure_is_reported() {
         let storage = Storage::new(Path::new("/nowhere"));
         let first: io::Result<()> = Err(io::Error::from_raw_os_error(5));
-        assert!(storage.judge("syncing a", first).is_err());
+        assert!(storage.fail_on_error("syncing a", first).is_err());
         let cause = storage.fail(|| "another".to_owned());
         assert!(cause.starts_with("syncing a failed: "), "{cause}");
         assert_eq!(storage.status().state, StorageState::Failed);
@@ -366,6 +370,6 @@ mod tests {
 
     #[test]
     fn fsync_on_full_disk_is_not_retryable() {
-        assert!(!is_full(&never_again(Err(full())).unwrap_err()));
+        assert!(!is_full(&forbid_retry(Err(full())).unwrap_err()));
     }
 }

@@ -17,9 +17,9 @@ pub(super) fn key(number: u64) -> [u8; 8] {
     (!number).to_be_bytes()
 }
 
-pub(super) fn store(tree: &dyn Tree, deed: &Deed) -> Result<(), HistoryError> {
-    tree.insert(&key(deed.number), pack(deed))?;
-    match deed.number.checked_sub(DEEDS_KEPT_MAX) {
+pub(super) fn store(tree: &dyn Tree, record: &Deed) -> Result<(), HistoryError> {
+    tree.insert(&key(record.number), pack(record))?;
+    match record.number.checked_sub(DEEDS_KEPT_MAX) {
         Some(first) => tree.remove(&key(first)),
         None => Ok(()),
     }
@@ -58,11 +58,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let sled = Arc::new(SledStore::open(dir.path()).unwrap());
         let before = Trees::open(sled.clone()).unwrap();
-        before.store_deed(&deed(1)).unwrap();
+        before.store_audit_record(&deed(1)).unwrap();
         let after = Trees::open(sled).unwrap();
         let other = Deed { gist: Gist::new("delete", "pool", &"p"), ..deed(1) };
-        after.store_deed(&other).unwrap();
-        after.store_deed(&deed(2)).unwrap();
+        after.store_audit_record(&other).unwrap();
+        after.store_audit_record(&deed(2)).unwrap();
         let kept: Vec<Deed> = newest(&*after.deeds, None).map(Result::unwrap).collect();
         assert_eq!(kept, [deed(2), deed(1)]);
     }
@@ -72,7 +72,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let tree = SledStore::open(dir.path()).unwrap().tree("deeds").unwrap();
         let numbers = |before| {
-            let found = newest(&*tree, before).map(|deed| deed.unwrap().number);
+            let found = newest(&*tree, before).map(|record| record.unwrap().number);
             found.collect::<Vec<_>>()
         };
         for number in [1, 2, DEEDS_KEPT_MAX] {

@@ -133,18 +133,18 @@ impl Source {
 }
 
 /// The value stored in `by_workflow`: the run's logical date and duration.
-pub(super) fn told(run: &Run) -> Vec<u8> {
+pub(super) fn encode_summary(run: &Run) -> Vec<u8> {
     let took = run.ended_at().unwrap_or_default().since(run.created.at);
     [run.logical_time.0.to_be_bytes(), took.0.to_be_bytes()].concat()
 }
 
 /// Summarizes a workflow's runs created at or after `since`, excluding awaited child runs.
-pub(super) fn courses(
+pub(super) fn run_summaries(
     trees: &Trees,
     workflow: &str,
     since: UnixMs,
 ) -> Result<Vec<Course>, HistoryError> {
-    let mut courses = Vec::new();
+    let mut summaries = Vec::new();
     for end in ENDS {
         for pair in scan(&*trees.by_workflow, &[workflow.as_bytes(), &[0, end_byte(end)]].concat())
         {
@@ -159,14 +159,14 @@ pub(super) fn courses(
             {
                 let logical_time = UnixMs(u64::from_be_bytes(*logical_time));
                 let took = DurationMs(u64::from_be_bytes(took));
-                courses.push(Course { run, created_at, logical_time, end, took });
+                summaries.push(Course { run, created_at, logical_time, end, took });
             } else if let Some(value) = trees.runs.get(&run_key(run))? {
                 // Older versions stored an empty index value.
-                courses.extend(Course::of(run, &unpack(&value)?));
+                summaries.extend(Course::of(run, &unpack(&value)?));
             }
         }
     }
-    Ok(courses)
+    Ok(summaries)
 }
 
 /// Lists all runs except awaited child runs, for retention. Uses only index keys.

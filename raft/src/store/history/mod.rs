@@ -15,7 +15,7 @@
 //!              "missing"                           → lost runs must be fetched from a peer
 //! ```
 
-mod deeds;
+mod audit_log;
 mod index;
 mod transfer;
 mod trees;
@@ -171,7 +171,11 @@ impl History {
     /// # Errors
     ///
     /// If sled cannot be read.
-    pub fn courses(&self, workflow: &str, since: UnixMs) -> Result<Vec<Course>, HistoryError> {
+    pub fn run_summaries(
+        &self,
+        workflow: &str,
+        since: UnixMs,
+    ) -> Result<Vec<Course>, HistoryError> {
         let query =
             HistoryQuery { workflows: vec![workflow.to_owned()], ..HistoryQuery::default() };
         let staged: Vec<Course> = self
@@ -180,10 +184,10 @@ impl History {
             .filter(|retired| index::matches(&query, retired) && retired.run.created.at >= since)
             .filter_map(|retired| Course::of(retired.id, &retired.run))
             .collect();
-        let mut courses = index::courses(&*self.trees()?, workflow, since)?;
-        courses.retain(|course| staged.iter().all(|staged| staged.run != course.run));
-        courses.extend(staged);
-        Ok(courses)
+        let mut summaries = index::run_summaries(&*self.trees()?, workflow, since)?;
+        summaries.retain(|summary| staged.iter().all(|staged| staged.run != summary.run));
+        summaries.extend(staged);
+        Ok(summaries)
     }
 
     /// Returns up to `limit` audit records, newest first, with numbers below `before` if given.
@@ -191,8 +195,12 @@ impl History {
     /// # Errors
     ///
     /// If sled cannot be read.
-    pub fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, HistoryError> {
-        deeds::newest(&*self.trees()?.deeds, before).take(limit).collect()
+    pub fn audit_records(
+        &self,
+        before: Option<u64>,
+        limit: usize,
+    ) -> Result<Vec<Deed>, HistoryError> {
+        audit_log::newest(&*self.trees()?.deeds, before).take(limit).collect()
     }
 
     /// Lists every finished run, for retention. Scans a whole index, so keep it off the hot path.
@@ -210,7 +218,7 @@ impl History {
     /// # Errors
     ///
     /// If sled cannot be read.
-    pub fn from_within(&self, runs: &[RunId], max: usize) -> Result<Vec<RunId>, HistoryError> {
+    pub fn with_descendants(&self, runs: &[RunId], max: usize) -> Result<Vec<RunId>, HistoryError> {
         let (trees, mut all) = (self.trees()?, Vec::new());
         for &run in runs {
             if all.len() >= max {
@@ -245,7 +253,7 @@ impl History {
     /// Stores audit records and drops those beyond the retention limit.
     pub(crate) fn record(&self, deeds: &[Deed]) -> Result<(), HistoryError> {
         let trees = self.trees()?;
-        deeds.iter().try_for_each(|deed| trees.store_deed(deed))
+        deeds.iter().try_for_each(|record| trees.store_audit_record(record))
     }
 
     /// Applies amendments to archived runs. Unknown runs are ignored.

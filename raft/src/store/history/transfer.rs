@@ -9,7 +9,7 @@ use quorate_model::{LogIndex, Run, RunId};
 use serde::{Deserialize, Serialize};
 
 use super::index::{self, run_key};
-use super::{DURABLE, History, MISSING, deeds, trees};
+use super::{DURABLE, History, MISSING, audit_log, trees};
 use crate::codec;
 use crate::error::HistoryError;
 use crate::platform::kv::ALL;
@@ -43,7 +43,7 @@ impl Record {
     }
 
     /// Drops the value if it is too large for a frame. Only a snapshot can transfer such a run.
-    pub(crate) fn fit_for_a_frame(self) -> Self {
+    pub(crate) fn fit_to_frame(self) -> Self {
         match self {
             Self::Run { id, value } if value.len() > RECORD_BYTES_MAX => {
                 tracing::warn!(
@@ -98,7 +98,7 @@ impl History {
             None => (Some(ALL), Some(ALL), ALL),
             Some(RecordId::Run(id)) => (Some(index::after(run_key(id))), Some(ALL), ALL),
             Some(RecordId::Definition(id)) => (None, Some(index::after(id.0.to_be_bytes())), ALL),
-            Some(RecordId::Deed(number)) => (None, None, index::after(deeds::key(number))),
+            Some(RecordId::Deed(number)) => (None, None, index::after(audit_log::key(number))),
         };
         let runs = runs.into_iter().flat_map(|range| trees.runs.range(range));
         let runs = runs.map(|item| item.map(|(key, value)| index::run_record(&key, &value)));
@@ -106,7 +106,7 @@ impl History {
         let definitions =
             definitions.map(|item| item.map(|(key, value)| index::definition_record(&key, &value)));
         let deeds = trees.deeds.range(deeds);
-        let deeds = deeds.map(|item| item.map(|(key, value)| deeds::record(&key, value)));
+        let deeds = deeds.map(|item| item.map(|(key, value)| audit_log::record(&key, value)));
         let mut bytes = 0;
         let mut page = Vec::new();
         for record in runs.chain(definitions).chain(deeds) {
@@ -165,7 +165,7 @@ impl History {
     ) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         while let Some(record) = records().map_err(|error| HistoryError(error.to_string()))? {
-            trees.take_in(record, live)?;
+            trees.import(record, live)?;
         }
         trees.drop_undefined_runs()
     }
@@ -173,7 +173,7 @@ impl History {
     /// Starts a repair if runs are missing, and returns whether it did. The peer must have applied
     /// at least as much as this node. All three repair methods block while a snapshot is being
     /// installed.
-    pub(crate) fn begin_refill(&self) -> Result<bool, HistoryError> {
+    pub(crate) fn begin_repair(&self) -> Result<bool, HistoryError> {
         let mut refill = self.pruned();
         *refill = self.is_missing_runs()?.then(BTreeSet::new);
         Ok(refill.is_some())
@@ -181,7 +181,7 @@ impl History {
 
     /// Imports a peer's records, except runs that are `live` here or were pruned since the repair
     /// began. Returns `false` if a snapshot has aborted the repair.
-    pub(crate) fn refill(
+    pub(crate) fn repair(
         &self,
         records: Vec<Record>,
         live: &BTreeSet<RunId>,
@@ -191,14 +191,14 @@ impl History {
         for record in records {
             let is_pruned = matches!(&record, Record::Run { id, .. } if pruned.contains(id));
             if !is_pruned {
-                trees.take_in(record, live)?;
+                trees.import(record, live)?;
             }
         }
         Ok(true)
     }
 
     /// Ends a repair and marks the history complete. Returns `false` if a snapshot has aborted it.
-    pub(crate) fn end_refill(&self) -> Result<bool, HistoryError> {
+    pub(crate) fn end_repair(&self) -> Result<bool, HistoryError> {
         let (trees, mut refill) = (self.trees()?, self.pruned());
         if refill.take().is_none() {
             return Ok(false);
@@ -245,7 +245,7 @@ mod tests {
     fn refilling() -> (History, TempDir) {
         let dir = tempfile::tempdir().unwrap();
         let history = History::open_or_set_aside(&dir.path().join("history"), INDEX).unwrap();
-        assert!(history.begin_refill().unwrap());
+        assert!(history.begin_repair().unwrap());
         (history, dir)
     }
 
@@ -276,7 +276,7 @@ mod tests {
         let (history, _dir) = refilling();
         thread::scope(|scope| {
             replace(&history, || {
-                scope.spawn(|| history.end_refill().unwrap());
+                scope.spawn(|| history.end_repair().unwrap());
                 thread::sleep(HEAD_START);
             });
         });
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn partly_installed_snapshot_is_exported_as_incomplete() {
         let (history, _dir) = refilling();
-        history.end_refill().unwrap();
+        history.end_repair().unwrap();
         replace(&history, || assert!(history.page(None, usize::MAX).unwrap().has_gaps));
         assert!(!history.page(None, usize::MAX).unwrap().has_gaps);
     }
@@ -296,9 +296,9 @@ mod tests {
         let (history, _dir) = refilling();
         replace(&history, || ());
         history.prune(&[RUN]).unwrap();
-        assert!(!history.refill(records(), NONE).unwrap());
+        assert!(!history.repair(records(), NONE).unwrap());
         assert_eq!(history.get(RUN).unwrap(), None);
-        assert!(!history.begin_refill().unwrap(), "nothing is missing");
+        assert!(!history.begin_repair().unwrap(), "nothing is missing");
     }
 
     #[test]

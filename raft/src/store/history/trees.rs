@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::index::{self, Position, run_key};
-use super::{Record, deeds};
+use super::{Record, audit_log};
 use crate::codec;
 use crate::error::HistoryError;
 use crate::platform::kv::{ALL, Store, Tree, scan};
@@ -25,13 +25,13 @@ pub(super) struct Trees {
     pub(super) deeds: Box<dyn Tree>,
     pub(super) meta: Box<dyn Tree>,
     /// The number of the newest audit record when the store was opened.
-    last_deed: u64,
+    last_audit_number: u64,
 }
 
 impl Trees {
     pub(super) fn open(store: Arc<dyn Store>) -> Result<Self, HistoryError> {
         let deeds = store.tree("deeds")?;
-        let last_deed = deeds::newest(&*deeds, None).next().transpose()?;
+        let last_audit_number = audit_log::newest(&*deeds, None).next().transpose()?;
         Ok(Self {
             runs: store.tree("runs")?,
             definitions: store.tree("definitions")?,
@@ -40,7 +40,7 @@ impl Trees {
             by_workflow: store.tree("by_workflow")?,
             deeds,
             meta: store.tree("meta")?,
-            last_deed: last_deed.map_or(0, |deed| deed.number),
+            last_audit_number: last_audit_number.map_or(0, |record| record.number),
             store,
         })
     }
@@ -62,8 +62,12 @@ impl Trees {
     }
 
     /// Writes an audit record unless it is already stored.
-    pub(super) fn store_deed(&self, deed: &Deed) -> Result<(), HistoryError> {
-        if deed.number <= self.last_deed { Ok(()) } else { deeds::store(&*self.deeds, deed) }
+    pub(super) fn store_audit_record(&self, record: &Deed) -> Result<(), HistoryError> {
+        if record.number <= self.last_audit_number {
+            Ok(())
+        } else {
+            audit_log::store(&*self.deeds, record)
+        }
     }
 
     /// Writes the run before its index entries, so that every listed run can be read.
@@ -73,7 +77,7 @@ impl Trees {
         self.runs.insert(&run_key(id), value)?;
         self.by_end.insert(&position.by_end(), Vec::new())?;
         let by_workflow = position.by_workflow(run.workflow.as_str());
-        self.by_workflow.insert(&by_workflow, index::told(run))?;
+        self.by_workflow.insert(&by_workflow, index::encode_summary(run))?;
         Ok(())
     }
 
@@ -139,7 +143,7 @@ impl Trees {
         Ok(())
     }
 
-    pub(super) fn take_in(
+    pub(super) fn import(
         &self,
         record: Record,
         live: &BTreeSet<RunId>,
@@ -157,7 +161,7 @@ impl Trees {
             }
             Record::Deed { number, value } => {
                 unpack::<Deed>(&value)?;
-                self.deeds.insert(&deeds::key(number), value)
+                self.deeds.insert(&audit_log::key(number), value)
             }
         }
     }

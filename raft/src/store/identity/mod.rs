@@ -24,7 +24,7 @@ use quorate_model::{FormatVersion, mutant};
 
 use crate::platform::cluster_id::ClusterId;
 use crate::platform::disk::{Directory, Disk};
-use crate::store::health::{Storage, never_again};
+use crate::store::health::{Storage, forbid_retry};
 use crate::store::wal::Owner;
 
 const FILE: &str = "identity";
@@ -33,7 +33,7 @@ const LOCK_FILE: &str = "lock";
 const STATE_DIRECTORIES: [&str; 3] = ["wal", "snapshots", "history"];
 
 /// The advice in errors for a node that can no longer prove it has what it acknowledged.
-pub(crate) const WAY_OUT: &str = "move this data directory aside and join the cluster as a new \
+pub(crate) const REJOIN_ADVICE: &str = "move this data directory aside and join the cluster as a new \
     node, or restore a backup if this was the only node";
 
 /// Why a data directory cannot be used.
@@ -71,7 +71,7 @@ pub enum IdentityError {
     /// The directory has node data but no identity file.
     #[error(
         "{} is missing, but {} is not empty; if the file was moved, put it back; otherwise \
-         {WAY_OUT}",
+         {REJOIN_ADVICE}",
         path.display(), beside.display()
     )]
     Missing {
@@ -81,7 +81,7 @@ pub enum IdentityError {
         beside: PathBuf,
     },
     /// The identity file is corrupt.
-    #[error("{} is corrupt: {what}; {WAY_OUT}", path.display())]
+    #[error("{} is corrupt: {what}; {REJOIN_ADVICE}", path.display())]
     Broken {
         /// The identity file.
         path: PathBuf,
@@ -103,7 +103,7 @@ pub enum IdentityError {
     /// The log is missing or empty.
     #[error(
         "this node had a log, but {} is missing or empty; if it was moved, put it back; \
-         otherwise {WAY_OUT}",
+         otherwise {REJOIN_ADVICE}",
         path.display()
     )]
     LogMissing {
@@ -114,7 +114,7 @@ pub enum IdentityError {
     #[error(
         "the log is from start number {log} of this node, but the last start was number \
          {identity}: the log was emptied or replaced with an old copy, so acknowledged entries \
-         are lost; if you have the latest log, put it back; otherwise {WAY_OUT}"
+         are lost; if you have the latest log, put it back; otherwise {REJOIN_ADVICE}"
     )]
     LogOlder {
         /// The incarnation recorded in the log.
@@ -126,7 +126,7 @@ pub enum IdentityError {
     #[error(
         "the identity file is from start number {identity} of this node, but the log is from \
          start number {log}: the identity file was replaced with an old copy, so the log cannot \
-         be verified; if you have the latest identity file, put it back; otherwise {WAY_OUT}"
+         be verified; if you have the latest identity file, put it back; otherwise {REJOIN_ADVICE}"
     )]
     IdentityOlder {
         /// The incarnation recorded in the identity file.
@@ -137,7 +137,7 @@ pub enum IdentityError {
     /// The log has lost committed entries.
     #[error(
         "the log ends {}, but entry {floor} was committed and durable, so entries are lost; \
-         {WAY_OUT}",
+         {REJOIN_ADVICE}",
         last.map_or_else(|| "before its first entry".to_owned(), |last| format!("at entry {last}"))
     )]
     BelowFloor {
@@ -430,9 +430,9 @@ pub(crate) fn replace_file(disk: &dyn Disk, name: &str, text: &str) -> io::Resul
     }
     let file = disk.create(&temporary)?;
     file.write_at(0, text.as_bytes())?;
-    never_again(file.sync())?;
+    forbid_retry(file.sync())?;
     disk.rename(&temporary, name)?;
-    never_again(disk.sync_directory())
+    forbid_retry(disk.sync_directory())
 }
 
 /// Appends a line with the checksum of `text`.

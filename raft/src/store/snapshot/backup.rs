@@ -15,7 +15,8 @@ use quorate_model::{FormatVersion, State, UnixMs};
 use serde::Serialize;
 
 use super::{
-    Carried, Head, Pieces, Section, SnapshotFile, SnapshotReader, SnapshotStore, give_history,
+    Head, HistoryCoverage, Section, SectionWriter, SnapshotFile, SnapshotReader, SnapshotStore,
+    emit_history,
 };
 use crate::codec;
 use crate::store::history::{History, Record};
@@ -114,16 +115,16 @@ pub(crate) fn write(
     history: &History,
     sink: &mut dyn FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<()> {
-    let carried = Carried::of(history)?;
+    let carried = HistoryCoverage::of(history)?;
     let (head, format) = (Head::new(meta, state, carried), state.cluster_version());
     sink(head.file_header().into())?;
     let mut outgoing = Outgoing { sink, format, sections: 0 };
     outgoing.push(&Section::Head(head))?;
-    let mut pieces = Pieces::new(Section::State, |section| outgoing.push(&section));
+    let mut pieces = SectionWriter::new(Section::State, |section| outgoing.push(&section));
     format.scope(|| codec::encode_into(state, &mut pieces))?;
     pieces.finish()?;
     let is_wanted = |record: &Record| is_archived_in(state, record);
-    give_history(history, carried, is_wanted, |section| outgoing.push(&section))?;
+    emit_history(history, carried, is_wanted, |section| outgoing.push(&section))?;
     outgoing.push(&Section::End(outgoing.sections))
 }
 
@@ -167,7 +168,7 @@ impl SnapshotStore {
         mut backup: SnapshotReader,
     ) -> io::Result<()> {
         let mut incoming = self.begin("restored")?;
-        incoming.push(&Section::Head(Head::new(meta, state, Carried::Whole)))?;
+        incoming.push(&Section::Head(Head::new(meta, state, HistoryCoverage::Whole)))?;
         incoming.push_state(state)?;
         while matches!(backup.section, Section::History(_)) {
             incoming.push(&backup.section)?;

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 use crate::platform::disk::{Directory, Disk, DiskFile};
-use crate::store::health::never_again;
+use crate::store::health::forbid_retry;
 use crate::store::history::{History, Page, Record};
 use crate::types::{LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership};
 
@@ -64,11 +64,11 @@ pub(crate) enum Section {
 /// The metadata of a snapshot. It avoids openraft's types, whose encoding may change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
-    applied: Option<Place>,
-    membership_at: Option<Place>,
+    applied: Option<LogPosition>,
+    membership_at: Option<LogPosition>,
     voters: Vec<BTreeSet<u64>>,
     nodes: BTreeMap<u64, MemberNode>,
-    history: Carried,
+    history: HistoryCoverage,
     /// The format of the state: its cluster version. The receiver writes it into the file header.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     format: Since<2, FormatVersion>,
@@ -76,14 +76,14 @@ pub(crate) struct Head {
 
 /// How much of the history a snapshot includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Carried {
+pub(crate) enum HistoryCoverage {
     Nothing,
     Whole,
     /// A partial history, from a node that has lost runs.
     Remains,
 }
 
-impl Carried {
+impl HistoryCoverage {
     /// The coverage that `history` can provide.
     fn of(history: &History) -> io::Result<Self> {
         let has_gaps = history.is_missing_runs().map_err(io::Error::other)?;
@@ -93,18 +93,18 @@ impl Carried {
 
 /// A position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Place {
+struct LogPosition {
     term: u64,
     leader: u64,
     index: u64,
 }
 
 impl Head {
-    fn new(meta: &SnapshotMeta, state: &State, history: Carried) -> Self {
+    fn new(meta: &SnapshotMeta, state: &State, history: HistoryCoverage) -> Self {
         let membership = meta.last_membership.membership();
         Self {
-            applied: meta.last_log_id.map(Place::from),
-            membership_at: meta.last_membership.log_id().map(Place::from),
+            applied: meta.last_log_id.map(LogPosition::from),
+            membership_at: meta.last_membership.log_id().map(LogPosition::from),
             voters: membership.get_joint_config().clone(),
             nodes: membership.nodes().map(|(&id, node)| (id, node.clone())).collect(),
             history,
@@ -131,21 +131,21 @@ impl Head {
     }
 }
 
-impl From<LogId> for Place {
+impl From<LogId> for LogPosition {
     fn from(id: LogId) -> Self {
         Self { term: id.leader_id.term, leader: id.leader_id.node_id, index: id.index }
     }
 }
 
-impl From<Place> for LogId {
-    fn from(place: Place) -> Self {
+impl From<LogPosition> for LogId {
+    fn from(place: LogPosition) -> Self {
         let leader_id = LeaderId { term: place.term, node_id: place.leader };
         Self { leader_id, index: place.index }
     }
 }
 
 /// Whether the file name is that of a finished snapshot.
-pub(crate) fn is_whole(name: &OsStr) -> bool {
+pub(crate) fn is_snapshot_name(name: &OsStr) -> bool {
     Path::new(name).extension().is_some_and(|suffix| suffix == SUFFIX)
 }
 
@@ -183,23 +183,23 @@ impl SnapshotStore {
     /// Writes a snapshot of `state`; the history must be durable up to it. Blocks.
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<SnapshotFile> {
         let mut incoming = self.begin("own")?;
-        incoming.push(&Section::Head(Head::new(meta, state, Carried::Nothing)))?;
+        incoming.push(&Section::Head(Head::new(meta, state, HistoryCoverage::Nothing)))?;
         incoming.push_state(state)?;
         incoming.end()
     }
 
     /// Starts writing a local or received snapshot. `name` distinguishes concurrent writers.
-    pub(crate) fn begin(&self, name: &str) -> io::Result<Incoming> {
+    pub(crate) fn begin(&self, name: &str) -> io::Result<SnapshotWriter> {
         let name = format!("{name}.{PARTIAL}");
         match self.disk.delete(&name) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
         let file = self.disk.create(&name)?;
-        let sequence = Sequence { file: Arc::clone(&file), offset: 0, end: u64::MAX };
+        let sequence = FileCursor { file: Arc::clone(&file), offset: 0, end: u64::MAX };
         let writer = BufWriter::with_capacity(SECTION_BYTES, sequence);
         let disk = Arc::clone(&self.disk);
-        Ok(Incoming { disk, name, file, writer, head: None, sections: 0, ended: false })
+        Ok(SnapshotWriter { disk, name, file, writer, head: None, sections: 0, ended: false })
     }
 
     /// All snapshots with their indexes, newest first.
@@ -239,17 +239,17 @@ impl SnapshotStore {
 
 /// A snapshot that is being written. Dropping it before it is finished deletes the file.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     name: String,
     file: Arc<dyn DiskFile>,
-    writer: BufWriter<Sequence>,
+    writer: BufWriter<FileCursor>,
     head: Option<Head>,
     sections: u64,
     ended: bool,
 }
 
-impl Incoming {
+impl SnapshotWriter {
     /// Adds a section. Blocks.
     pub(crate) fn push(&mut self, section: &Section) -> io::Result<()> {
         match section {
@@ -278,7 +278,7 @@ impl Incoming {
     }
 
     fn push_state(&mut self, state: &State) -> io::Result<()> {
-        let mut pieces = Pieces::new(Section::State, |section| self.push(&section));
+        let mut pieces = SectionWriter::new(Section::State, |section| self.push(&section));
         state.cluster_version().scope(|| codec::encode_into(state, &mut pieces))?;
         pieces.finish()
     }
@@ -295,18 +295,18 @@ impl Incoming {
         let head = head.ok_or_else(|| broken("the snapshot is truncated"))?;
         self.writer.flush()?;
         if !mutant::is("M17") {
-            never_again(self.file.sync())?;
+            forbid_retry(self.file.sync())?;
         }
         let (term, index) = head.applied.map_or((0, 0), |place| (place.term, place.index));
         let name = format!("{index:020}-{term}.{SUFFIX}");
         self.disk.rename(&self.name, &name)?;
-        never_again(self.disk.sync_directory())?;
+        forbid_retry(self.disk.sync_directory())?;
         let (path, file) = (self.disk.path(&name), Arc::clone(&self.file));
         Ok((head.meta()?, SnapshotFile { name, path, file }))
     }
 }
 
-impl Drop for Incoming {
+impl Drop for SnapshotWriter {
     fn drop(&mut self) {
         // A finished file was renamed. If the delete fails, the next start cleans up.
         let _ = self.disk.delete(&self.name);
@@ -327,13 +327,13 @@ impl SnapshotFile {
 
 /// Sequential reads or writes on a file.
 #[derive(Debug)]
-struct Sequence {
+struct FileCursor {
     file: Arc<dyn DiskFile>,
     offset: u64,
     end: u64,
 }
 
-impl Read for Sequence {
+impl Read for FileCursor {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let left = usize::try_from(self.end - self.offset).unwrap_or(usize::MAX);
         let read = left.min(into.len());
@@ -343,7 +343,7 @@ impl Read for Sequence {
     }
 }
 
-impl Write for Sequence {
+impl Write for FileCursor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.write_at(self.offset, bytes)?;
         self.offset += bytes.len() as u64;
@@ -356,29 +356,29 @@ impl Write for Sequence {
 }
 
 /// Splits a byte stream into sections.
-struct Pieces<F> {
+struct SectionWriter<F> {
     wrap: fn(Bytes) -> Section,
-    give: F,
+    emit: F,
     piece: Vec<u8>,
 }
 
-impl<F: FnMut(Section) -> io::Result<()>> Pieces<F> {
-    fn new(wrap: fn(Bytes) -> Section, give: F) -> Self {
-        Self { wrap, give, piece: Vec::with_capacity(SECTION_BYTES) }
+impl<F: FnMut(Section) -> io::Result<()>> SectionWriter<F> {
+    fn new(wrap: fn(Bytes) -> Section, emit: F) -> Self {
+        Self { wrap, emit, piece: Vec::with_capacity(SECTION_BYTES) }
     }
 
     fn finish(mut self) -> io::Result<()> {
-        if self.piece.is_empty() { Ok(()) } else { (self.give)((self.wrap)(self.piece.into())) }
+        if self.piece.is_empty() { Ok(()) } else { (self.emit)((self.wrap)(self.piece.into())) }
     }
 }
 
-impl<F: FnMut(Section) -> io::Result<()>> Write for Pieces<F> {
+impl<F: FnMut(Section) -> io::Result<()>> Write for SectionWriter<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let taken = bytes.len().min(SECTION_BYTES - self.piece.len());
         self.piece.extend_from_slice(&bytes[..taken]);
         if self.piece.len() == SECTION_BYTES {
             let piece = std::mem::replace(&mut self.piece, Vec::with_capacity(SECTION_BYTES));
-            (self.give)((self.wrap)(piece.into()))?;
+            (self.emit)((self.wrap)(piece.into()))?;
         }
         Ok(taken)
     }
@@ -402,7 +402,7 @@ pub(crate) fn sections_for_peer(
         emitted += 1;
         emit(section)
     };
-    let coverage = Carried::of(history)?;
+    let coverage = HistoryCoverage::of(history)?;
     count(Section::Head(Head { history: coverage, ..reader.head.clone() }))?;
     while matches!(reader.section, Section::State(_)) {
         count(reader.section.clone())?;
@@ -416,16 +416,16 @@ pub(crate) fn sections_for_peer(
 /// `promised`. Blocks.
 fn emit_history(
     history: &History,
-    promised: Carried,
+    promised: HistoryCoverage,
     is_wanted: impl Fn(&Record) -> io::Result<bool>,
     emit: impl FnMut(Section) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut pieces = Pieces::new(Section::History, emit);
+    let mut pieces = SectionWriter::new(Section::History, emit);
     let mut last = None;
     loop {
         let page = history.page(last, SECTION_BYTES).map_err(io::Error::other)?;
         let Page { records, has_gaps } = page;
-        if has_gaps && promised == Carried::Whole {
+        if has_gaps && promised == HistoryCoverage::Whole {
             return Err(io::Error::other("an installed snapshot replaced the history; try again"));
         }
         let Some(record) = records.last() else { return pieces.finish() };

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use quorate_model::{FormatVersion, State};
 
-use super::{Carried, Head, MAGIC, SECTION_BYTES, Section, Sequence, SnapshotFile, broken};
+use super::{
+    FileCursor, Head, HistoryCoverage, MAGIC, SECTION_BYTES, Section, SnapshotFile, broken,
+};
 use crate::codec;
 use crate::store::history::Record;
 use crate::types::SnapshotMeta;
@@ -13,7 +15,7 @@ use crate::types::SnapshotMeta;
 /// Reads a snapshot sequentially.
 #[derive(Debug)]
 pub(crate) struct SnapshotReader {
-    file: BufReader<Sequence>,
+    file: BufReader<FileCursor>,
     /// The size of the file.
     pub(super) bytes: u64,
     pub(super) head: Head,
@@ -26,7 +28,7 @@ pub(crate) struct SnapshotReader {
 impl SnapshotReader {
     pub(crate) fn open(snapshot: &SnapshotFile) -> io::Result<Self> {
         let (file, bytes) = (Arc::clone(&snapshot.file), snapshot.bytes()?);
-        let sequence = Sequence { file, offset: 0, end: bytes };
+        let sequence = FileCursor { file, offset: 0, end: bytes };
         let mut file = BufReader::with_capacity(SECTION_BYTES, sequence);
         let mut magic = [0; MAGIC.len()];
         file.read_exact(&mut magic)?;
@@ -54,7 +56,7 @@ impl SnapshotReader {
         self.head.meta()
     }
 
-    pub(crate) fn history(&self) -> Carried {
+    pub(crate) fn history(&self) -> HistoryCoverage {
         self.head.history
     }
 

@@ -30,12 +30,12 @@ struct Slot {
     term: u64,
     node: u64,
     /// `None` until the entry is written.
-    place: Option<Place>,
+    location: Option<Location>,
 }
 
 /// The location of an entry's record on disk.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub(super) segment: u64,
     /// The byte offset within the segment.
     pub(super) offset: u32,
@@ -51,8 +51,8 @@ pub(super) struct Place {
 pub(super) enum Found {
     /// The entry is in the cache.
     Cached(Entry),
-    /// To be read with [`read_place`].
-    Stored(Arc<dyn DiskFile>, Position, Place),
+    /// To be read with [`read_location`].
+    Stored(Arc<dyn DiskFile>, Position, Location),
 }
 
 impl Index {
@@ -79,7 +79,11 @@ impl Index {
     }
 
     /// Appends an entry. The first entry of a log may have any index.
-    pub(super) fn append(&mut self, entry: Entry, place: Option<Place>) -> Result<(), WalError> {
+    pub(super) fn append(
+        &mut self,
+        entry: Entry,
+        location: Option<Location>,
+    ) -> Result<(), WalError> {
         let Position { term, node, index } = entry.position;
         if let Some(last) = self.state.last
             && last.index.checked_add(1) != Some(index)
@@ -91,7 +95,7 @@ impl Index {
             self.first = index;
         }
         self.state.last = Some(entry.position);
-        self.slots.push_back(Slot { term, node, place });
+        self.slots.push_back(Slot { term, node, location });
         self.cache_bytes += entry.record_bytes();
         self.cache.push_back(entry);
         self.evict();
@@ -140,14 +144,14 @@ impl Index {
     }
 
     /// Records the locations of written entries, unless they were truncated or purged since.
-    pub(super) fn place(&mut self, placed: &[(Position, Place)]) {
-        for (position, place) in placed {
+    pub(super) fn location(&mut self, placed: &[(Position, Location)]) {
+        for (position, location) in placed {
             let slot = position.index.checked_sub(self.first).and_then(|at| {
                 let slot = self.slots.get_mut(usize::try_from(at).ok()?)?;
                 ((slot.term, slot.node) == (position.term, position.node)).then_some(slot)
             });
             if let Some(slot) = slot {
-                slot.place = Some(*place);
+                slot.location = Some(*location);
             }
         }
         self.evict();
@@ -157,7 +161,7 @@ impl Index {
     fn evict(&mut self) {
         while self.cache_bytes > self.cache_bytes_max {
             let oldest = self.slots.len() - self.cache.len();
-            if self.slots.get(oldest).is_none_or(|slot| slot.place.is_none()) {
+            if self.slots.get(oldest).is_none_or(|slot| slot.location.is_none()) {
                 break;
             }
             self.uncache();
@@ -194,11 +198,11 @@ impl Index {
                 Found::Cached(self.cache[at].clone())
             } else {
                 let slot = &self.slots[at];
-                let place = slot.place.expect("only written entries are evicted");
-                bytes += place.length as usize;
-                let file = Arc::clone(&self.files[&place.segment]);
+                let location = slot.location.expect("only written entries are evicted");
+                bytes += location.length as usize;
+                let file = Arc::clone(&self.files[&location.segment]);
                 let position = Position { term: slot.term, node: slot.node, index };
-                Found::Stored(file, position, place)
+                Found::Stored(file, position, location)
             };
             found.push(entry);
         }
@@ -207,17 +211,17 @@ impl Index {
 }
 
 /// Reads an entry back from its segment.
-pub(super) fn read_place(
+pub(super) fn read_location(
     file: &dyn DiskFile,
     position: Position,
-    place: Place,
+    location: Location,
 ) -> Result<Entry, WalError> {
-    let mut bytes = vec![0; place.length as usize];
-    file.read_at(u64::from(place.offset), &mut bytes)
+    let mut bytes = vec![0; location.length as usize];
+    file.read_at(u64::from(location.offset), &mut bytes)
         .map_err(|error| WalError::Unreadable { index: position.index, what: error.to_string() })?;
     match Record::decode(&mut bytes.as_slice()) {
         Some(Record::Entry(entry))
-            if entry.position == position && crc32c::crc32c(&bytes) == place.crc =>
+            if entry.position == position && crc32c::crc32c(&bytes) == location.crc =>
         {
             Ok(entry)
         }
@@ -264,8 +268,8 @@ mod tests {
             index.append(entry(1, at), None).expect("no gap");
         }
         assert_eq!(index.cache.len(), 3);
-        let place = Place { segment: 1, offset: 0, length: 1, crc: 0 };
-        index.place(&[(entry(1, 0).position, place)]);
+        let location = Location { segment: 1, offset: 0, length: 1, crc: 0 };
+        index.location(&[(entry(1, 0).position, location)]);
         assert_eq!(index.cache.len(), 2);
     }
 
@@ -275,8 +279,11 @@ mod tests {
         index.append(entry(1, 0), None).expect("no gap");
         index.truncate(None).expect("nothing is purged");
         index.append(entry(2, 0), None).expect("no gap");
-        index.place(&[(entry(1, 0).position, Place { segment: 1, offset: 0, length: 1, crc: 0 })]);
-        assert!(index.slots[0].place.is_none());
+        index.location(&[(
+            entry(1, 0).position,
+            Location { segment: 1, offset: 0, length: 1, crc: 0 },
+        )]);
+        assert!(index.slots[0].location.is_none());
     }
 
     #[test]

@@ -32,7 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::{mpsc, watch};
 
-use self::index::{Found, Index, read_place};
+use self::index::{Found, Index, read_location};
 use self::record::{Ballot, Entry, PAYLOAD_BYTES_MAX, Position, Record};
 use self::recovery::Recovered;
 use self::segment::Head;
@@ -213,7 +213,7 @@ pub(crate) struct Opened {
 
 impl Opened {
     /// Whether `disk` holds a log.
-    pub(crate) fn is_there(disk: &dyn Disk) -> Result<bool, OpenError> {
+    pub(crate) fn exists(disk: &dyn Disk) -> Result<bool, OpenError> {
         recovery::segment_numbers(disk).map(|numbers| !numbers.is_empty())
     }
 
@@ -422,7 +422,7 @@ impl Wal {
         let found = self.index().find(range, bytes_max);
         let entry = |found| match found {
             Found::Cached(entry) => Ok(entry),
-            Found::Stored(file, position, place) => read_place(&*file, position, place),
+            Found::Stored(file, position, location) => read_location(&*file, position, location),
         };
         found.into_iter().map(entry).collect::<Result<_, _>>().inspect_err(|error| {
             self.shared.storage.fail(|| error.to_string());

@@ -254,8 +254,7 @@ mod tests {
         for (record, golden) in every_kind().into_iter().zip(golden) {
             let mut bytes = Vec::new();
             record.encode(&mut bytes);
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            assert_eq!(hex, golden, "{record:?}");
+            assert_eq!(hex::encode(&bytes), golden, "{record:?}");
         }
     }
 }

@@ -9,7 +9,7 @@ use super::index::Index;
 use super::record::Record;
 use super::segment::{self, FORMAT_VERSION, FrameFound, HEAD_BYTES, Head, HeadFault, Owner};
 use super::state::LogState;
-use super::writer::{Sealed, Segment, place_of};
+use super::writer::{Sealed, Segment, location_of};
 use super::{OpenError, WalOptions};
 use crate::platform::disk::{Disk, DiskFile};
 
@@ -254,8 +254,8 @@ fn replay_frame(
                 index_max = index_max.max(Some(entry.position.index));
                 let bytes = &records[offset..records.len() - rest.len()];
                 let crc = crc32c::crc32c(bytes);
-                let place = place_of(segment, start + offset as u64, bytes.len(), crc);
-                index.append(entry, Some(place)).map_err(|error| error.to_string())?;
+                let location = location_of(segment, start + offset as u64, bytes.len(), crc);
+                index.append(entry, Some(location)).map_err(|error| error.to_string())?;
             }
             Record::Truncate(last) => index.cut(last),
             Record::Purge(upto) => {

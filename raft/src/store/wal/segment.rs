@@ -208,8 +208,8 @@ fn frame_head_at(number: u64, bytes: &[u8], offset: usize) -> Option<(usize, u32
 pub(super) fn frame_after(number: u64, bytes: &[u8], offset: usize) -> Option<usize> {
     (offset.next_multiple_of(ALIGNMENT)..bytes.len())
         .step_by(ALIGNMENT)
-        .filter(|&place| place > offset)
-        .find(|&place| frame_head_at(number, bytes, place).is_some())
+        .filter(|&location| location > offset)
+        .find(|&location| frame_head_at(number, bytes, location).is_some())
 }
 
 #[cfg(test)]
@@ -282,14 +282,12 @@ mod tests {
 
     #[test]
     fn keeps_the_format_of_released_segments() {
-        let hex =
-            |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
         let golden = "51554f524c4f470a010000000700000000000000bc0a0000000000000000000000000000\
                       030000000000000000100000000000000000000000000000d5ca0d1c";
-        assert_eq!(hex(&HEAD.encode()), golden);
+        assert_eq!(hex::encode(HEAD.encode()), golden);
         let mut frame = Frame::new();
         frame.push(&Record::Incarnation(2));
         let golden = "5146726d0d00000013127875ba27885406080000000200000000000000000000";
-        assert_eq!(hex(frame.seal(7, 64)), golden);
+        assert_eq!(hex::encode(frame.seal(7, 64)), golden);
     }
 }

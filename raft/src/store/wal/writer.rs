@@ -11,12 +11,12 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::WalError;
-use super::index::{Index, Place};
+use super::index::{Index, Location};
 use super::record::{Entry, Position, Record};
 use super::segment::{self, Frame, HEAD_BYTES, Head, Owner};
 use super::state::LogState;
 use crate::platform::disk::{Disk, DiskFile};
-use crate::store::health::{LogBounds, Storage, is_full, never_again};
+use crate::store::health::{LogBounds, Storage, forbid_retry, is_full};
 use quorate_model::mutant;
 
 /// The file is zero-filled ahead of the log in steps of this size, so that an fsync need not also
@@ -176,7 +176,7 @@ impl Writer {
         let Segment { number, end, .. } = self.segment;
         self.fill(end + size)?;
         let bytes = pending.frame.seal(number, end);
-        self.storage.with_room(|| self.segment.file.write_at(end, bytes))
+        self.storage.with_space(|| self.segment.file.write_at(end, bytes))
     }
 
     /// Syncs the frame that was written last.
@@ -184,7 +184,7 @@ impl Writer {
         let is_vote = pending.state.ballot != self.state.ballot;
         let is_faulty = if is_vote { mutant::is("M10") } else { mutant::is("M11") };
         if !is_faulty {
-            never_again(self.segment.file.sync())?;
+            forbid_retry(self.segment.file.sync())?;
         }
 
         let Segment { number, end, .. } = self.segment;
@@ -196,7 +196,7 @@ impl Writer {
         });
         let index_max = pending.entries.iter().map(|(position, ..)| position.index).max();
         self.segment.index_max = self.segment.index_max.max(index_max);
-        self.index().place(&pending.places(number, end));
+        self.index().location(&pending.places(number, end));
         Ok(())
     }
 
@@ -231,7 +231,7 @@ impl Writer {
             return Ok(());
         }
         let storage = self.storage.clone();
-        storage.with_room(|| self.extend(end))
+        storage.with_space(|| self.extend(end))
     }
 
     fn extend(&mut self, end: u64) -> io::Result<()> {
@@ -252,7 +252,7 @@ impl Writer {
         self.sealed.push_back(Sealed { number: full.number, index_max: full.index_max });
         self.index().files.insert(number, Arc::clone(&self.segment.file));
         let storage = self.storage.clone();
-        storage.with_room(|| self.raise_floor())
+        storage.with_space(|| self.raise_floor())
     }
 
     fn raise_floor(&mut self) -> io::Result<()> {
@@ -348,9 +348,9 @@ pub(super) fn create_segment(
     let mut bytes = head.encode();
     bytes.extend_from_slice(frame.seal(head.number, HEAD_BYTES as u64));
 
-    let file = storage.with_room(|| create_file(disk, head.number, &bytes))?;
-    never_again(file.sync())?;
-    never_again(disk.sync_directory())?;
+    let file = storage.with_space(|| create_file(disk, head.number, &bytes))?;
+    forbid_retry(file.sync())?;
+    forbid_retry(disk.sync_directory())?;
     let end = bytes.len() as u64;
     Ok(Segment { number: head.number, file, end, length: end, index_max: None })
 }
@@ -415,18 +415,18 @@ impl Pending {
     }
 
     /// The locations of the frame's entries when it is written at `start`.
-    fn places(&self, segment: u64, start: u64) -> Vec<(Position, Place)> {
-        let place = |&(position, offset, length): &(Position, usize, usize)| {
+    fn places(&self, segment: u64, start: u64) -> Vec<(Position, Location)> {
+        let location = |&(position, offset, length): &(Position, usize, usize)| {
             let crc = crc32c::crc32c(self.frame.record(offset, length));
-            (position, place_of(segment, start + offset as u64, length, crc))
+            (position, location_of(segment, start + offset as u64, length, crc))
         };
-        self.entries.iter().map(place).collect()
+        self.entries.iter().map(location).collect()
     }
 }
 
-/// Builds a `Place`, narrowing the offset and length to 32 bits.
-pub(super) fn place_of(segment: u64, offset: u64, length: usize, crc: u32) -> Place {
-    Place {
+/// Builds a `Location`, narrowing the offset and length to 32 bits.
+pub(super) fn location_of(segment: u64, offset: u64, length: usize, crc: u32) -> Location {
+    Location {
         segment,
         offset: u32::try_from(offset).expect("a segment is smaller than 4 GiB"),
         length: u32::try_from(length).expect("a record is bounded"),
