@@ -79,3 +79,43 @@ impl OpenError {
         self.is_storage_error()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::any::TypeId;
+
+    /// Pairs the type ids of each old path and its replacement, as other crates see them.
+    macro_rules! type_ids {
+        ($($old:ty => $new:ty,)*) => {
+            [$((stringify!($old), TypeId::of::<$old>(), TypeId::of::<$new>())),*]
+        };
+    }
+
+    #[test]
+    fn old_paths_name_the_same_types() {
+        use quorate_raft as raft;
+        let pairs = type_ids![
+            raft::Agreement => raft::ConsistencyCheck,
+            raft::Audit => raft::VerifyReport,
+            raft::Difference => raft::StateMismatch,
+            raft::Leap => raft::ClockJump,
+            raft::Logged => raft::CommittedEntry,
+            raft::PastError => raft::LogReadError,
+            raft::Remains => raft::LocalData,
+            raft::Room => raft::DiskPressure,
+            raft::Successor => raft::RestoredCluster,
+            raft::Usage => raft::DiskUsage,
+            raft::codec::Greeting => raft::codec::HelloResponse,
+            raft::identity::ClusterId => raft::ClusterId,
+            raft::identity::Identity => raft::store::identity::Identity,
+            raft::log_store::LogStore => raft::store::log_store::LogStore,
+            raft::machine::Turns => raft::platform::Turns,
+            raft::runtime::Runtime => raft::platform::runtime::Runtime,
+            raft::wal::disk::Directory => raft::platform::disk::Directory,
+            raft::wal::record::Entry => raft::store::wal::record::Entry,
+        ];
+        for (path, old, new) in pairs {
+            assert_eq!(old, new, "{path}");
+        }
+    }
+}

@@ -23,7 +23,7 @@ pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
 /// A log entry as openraft passes it around.
 pub type RaftEntry = openraft::alias::EntryOf<TypeConfig>;
-/// What an entry carries: nothing, requests, or a new membership.
+/// The payload of an entry: nothing, requests, or a new membership.
 pub type Payload = openraft::EntryPayload<LogEntry, u64, MemberNode>;
 /// The voters and learners of the cluster.
 pub type Membership = openraft::Membership<u64, MemberNode>;

@@ -31,6 +31,9 @@ FINALIZE_POLL = 5
 # Nodes compare state digests at multiples of this log index.
 DIGEST_EVERY = 4096
 
+# A panic, or diverged states. The log target of the latter differs between releases.
+TROUBLE = "panicked at|ERROR quorate_raft::(agreement|node::tasks::divergence)"
+
 
 class Scenario:
     """Upgrades three servers and a separate worker, with a rollback on the way."""
@@ -309,7 +312,7 @@ class Scenario:
             self.cluster.status(server)
         for process in self.cluster.processes:
             for line in process.log.read_text(errors="replace").splitlines():
-                trouble = re.search("panicked at|ERROR quorate_raft::agreement", line)
+                trouble = re.search(TROUBLE, line)
                 require(not trouble, f"{process.name} logged: {line}")
 
 

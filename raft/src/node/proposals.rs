@@ -398,8 +398,7 @@ fn distribute(groups: Vec<Group>, index: LogIndex, answers: Vec<Answer>) {
     }
 }
 
-/// The fault: says what an entry would come to before a quorum has it. Nobody is left to be
-/// answered later.
+/// An injected fault: responds with the predicted result before a quorum has the entry.
 #[cfg(mutant)]
 fn answer_early(replica: &Replica, entry: &LogEntry, groups: Vec<Group>) -> Vec<Group> {
     if !quorate_model::mutant::is("M9") {

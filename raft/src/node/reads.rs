@@ -21,7 +21,7 @@ const READERS_MAX: usize = 10_000;
 /// Timeout for a round. A healthy quorum responds in about a millisecond.
 const ROUND_DEADLINE: Duration = Duration::from_secs(1);
 
-/// What a round confirmed.
+/// The read index that a round confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReadPoint {
     /// Everything committed before the round is at or below this index.

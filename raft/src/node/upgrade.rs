@@ -21,7 +21,7 @@ use crate::transport::rpc_client::RpcClient;
 /// How long a member may take to accept a connection, and then to report its release.
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 
-/// What a node runs.
+/// The release that a node runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     /// The package version, such as `0.2.0`.

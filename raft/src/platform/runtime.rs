@@ -1,4 +1,4 @@
-//! openraft's async runtime: tokio, but with tasks and random numbers from [`platform`].
+//! openraft's async runtime: tokio, but with tasks and random numbers from [`crate::platform`].
 
 use std::fmt;
 use std::future::Future;

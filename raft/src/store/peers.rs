@@ -41,7 +41,7 @@ pub(crate) struct PeerWatermark {
     pub(crate) floor: u64,
 }
 
-/// What a node reports about itself in the handshake.
+/// A node's report of its own progress, sent in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PeerClaim {
     pub(crate) node: u64,

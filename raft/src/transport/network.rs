@@ -139,9 +139,10 @@ impl Peer {
     /// Sends the last section of a snapshot, and waits while the peer still responds to pings.
     async fn install(&mut self, end: &PeerRequest) -> Result<PeerResponse, RPCError<TypeConfig>> {
         let client = self.client().await?;
+        let ping = PeerRequest::Ping;
         let reply = tokio::select! {
             reply = client.call(end, INSTALL_DEADLINE) => reply,
-            error = client.watch::<_, PeerResponse>(&PeerRequest::Ping, SECTION_DEADLINE) => Err(error),
+            error = client.watch::<_, PeerResponse>(&ping, SECTION_DEADLINE) => Err(error),
         };
         reply.map_err(|error| unreachable(&error))
     }

@@ -9,7 +9,7 @@ use quorate_model::command::{
 };
 use quorate_model::workflow::{Action, Definition, ForEach, TaskDefinition};
 use quorate_model::{Attempt, Command, Json, Retired, RunEnd, RunId, TaskId, UnixMs};
-use quorate_raft::{HistoryQuery, Node, Options, PastError, Start};
+use quorate_raft::{HistoryQuery, LogReadError, Node, Options, Start};
 
 use crate::harness::{
     Cluster, SOON, cancel, has_workflow, propose, put, run_id, start_run, wait_for,
@@ -125,7 +125,7 @@ async fn corrupt_history_is_moved_aside_and_repaired_from_peer() {
     .await;
 }
 
-/// Damages the history of one of two nodes. Asserts that the remains are moved aside and that the
+/// Damages the history of one of two nodes. Asserts that its files are moved aside and that the
 /// node recovers its history.
 async fn assert_refilled(corrupt: impl FnOnce(&Path)) {
     let mut cluster = Cluster::found_with(snapshots_often).await;
@@ -197,7 +197,7 @@ async fn leader_with_lost_history_does_not_spread_the_loss() {
     wait_for("partial repair", || (all(cluster.node(emptied)).len() == 3).then_some(())).await;
     let backup = cluster.node(emptied).backup(None, SOON).await;
     assert!(
-        matches!(backup, Err(PastError::Refilling)),
+        matches!(backup, Err(LogReadError::Refilling)),
         "backups are refused during repair: {backup:?}"
     );
     cluster.restart(intact).await;
@@ -269,22 +269,22 @@ async fn history_filters_by_workflow_and_result_and_paginates() {
     );
     let finished = node.history().finished().unwrap();
     assert!(finished.iter().all(|finished| finished.run != child));
-    let from_within = |max| node.history().from_within(&[parent, runs[0]], max).unwrap();
-    assert_eq!(from_within(1), [child]);
-    assert_eq!(from_within(2), [child, parent]);
-    assert_eq!(from_within(9), [child, parent, runs[0]]);
+    let with_descendants = |max| node.history().with_descendants(&[parent, runs[0]], max).unwrap();
+    assert_eq!(with_descendants(1), [child]);
+    assert_eq!(with_descendants(2), [child, parent]);
+    assert_eq!(with_descendants(9), [child, parent, runs[0]]);
     propose(node, Command::PruneHistory(PruneHistory { runs: vec![parent] }).into()).await;
     assert_eq!(node.history().get(child).unwrap(), None);
     let newest: Vec<RunId> = runs.iter().rev().copied().collect();
     assert_eq!(list(HistoryQuery { limit: 100, ..HistoryQuery::default() }), newest);
 
-    let courses = |since| {
-        let found = node.history().courses("w0", since).unwrap();
+    let run_summaries = |since| {
+        let found = node.history().run_summaries("w0", since).unwrap();
         found.iter().map(|course| (course.run, course.end)).collect::<BTreeMap<_, _>>()
     };
     let of_w0 = runs.iter().step_by(3).map(|&run| (run, RunEnd::Cancelled)).collect();
-    assert_eq!(courses(UnixMs(0)), of_w0);
-    assert_eq!(courses(UnixMs(u64::MAX)), BTreeMap::new());
+    assert_eq!(run_summaries(UnixMs(0)), of_w0);
+    assert_eq!(run_summaries(UnixMs(u64::MAX)), BTreeMap::new());
 
     let mut paged = Vec::new();
     let mut before = None;

@@ -8,7 +8,7 @@ mod harness;
 mod history;
 mod membership;
 mod refusals;
+mod restore;
 mod single;
-mod succession;
 mod three;
 mod upgrade;

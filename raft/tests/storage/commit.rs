@@ -5,8 +5,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_raft::wal::record::{Ballot, Entry, EntryKind, PAYLOAD_BYTES_MAX, Position};
-use quorate_raft::wal::{Wal, WalError, WalOptions};
+use quorate_raft::store::wal::record::{Ballot, Entry, EntryKind, PAYLOAD_BYTES_MAX, Position};
+use quorate_raft::store::wal::{Wal, WalError, WalOptions};
 
 use crate::model::Model;
 use crate::sim_disk::SimDisk;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use quorate_raft::wal::record::Position;
-use quorate_raft::wal::{OpenError, Wal, WalOptions};
+use quorate_raft::store::wal::record::Position;
+use quorate_raft::store::wal::{OpenError, Wal, WalOptions};
 
 use crate::model::{Model, Step, steps};
 use crate::sim_disk::{Image, SimDisk, random};

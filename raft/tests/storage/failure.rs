@@ -3,8 +3,8 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use quorate_raft::wal::record::{Ballot, Position};
-use quorate_raft::wal::{OpenError, Wal, WalError, WalOptions};
+use quorate_raft::store::wal::record::{Ballot, Position};
+use quorate_raft::store::wal::{OpenError, Wal, WalError, WalOptions};
 
 use crate::model::{Model, Step};
 use crate::sim_disk::{SimDisk, random};

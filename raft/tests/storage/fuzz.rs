@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_fuzz::Fuzz;
-use quorate_raft::wal::{OpenError, Wal, WalOptions};
+use quorate_raft::store::wal::{OpenError, Wal, WalOptions};
 
 use crate::model::{Model, Step};
 use crate::sim_disk::{Image, SimDisk};

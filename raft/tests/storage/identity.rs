@@ -6,10 +6,11 @@ use std::path::Path;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, RaftLogReader};
-use quorate_raft::identity::{ClusterId, Identity, IdentityError};
-use quorate_raft::log_store::LogStore;
+use quorate_raft::ClusterId;
+use quorate_raft::store::identity::{Identity, IdentityError};
+use quorate_raft::store::log_store::LogStore;
+use quorate_raft::store::wal::{OpenError, WalOptions};
 use quorate_raft::types::{LeaderId, LogEntry, LogId, RaftEntry, Vote};
-use quorate_raft::wal::{OpenError, WalOptions};
 use tempfile::TempDir;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);

@@ -5,8 +5,8 @@ use std::sync::mpsc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_raft::wal::record::{Ballot, Entry, EntryKind, Position};
-use quorate_raft::wal::{Wal, WalError};
+use quorate_raft::store::wal::record::{Ballot, Entry, EntryKind, Position};
+use quorate_raft::store::wal::{Wal, WalError};
 
 /// An operation on the log.
 #[derive(Clone, Debug)]

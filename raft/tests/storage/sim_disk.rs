@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 
-use quorate_raft::wal::disk::{Disk, DiskFile};
+use quorate_raft::platform::disk::{Disk, DiskFile};
 
 /// The files of a disk, by name.
 pub(crate) type Image = BTreeMap<String, Vec<u8>>;

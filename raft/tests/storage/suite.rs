@@ -9,9 +9,9 @@ use openraft::storage::{
 };
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, OptionalSend, StorageError};
-use quorate_raft::log_store::LogStore;
+use quorate_raft::store::log_store::LogStore;
+use quorate_raft::store::wal::WalOptions;
 use quorate_raft::types::{LeaderId, LogId, MemberNode, StoredMembership, TypeConfig};
-use quorate_raft::wal::WalOptions;
 use tempfile::TempDir;
 
 type Meta = SnapshotMeta<LeaderId, u64, MemberNode>;

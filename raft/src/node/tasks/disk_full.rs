@@ -7,10 +7,10 @@
 //!   none, it stays leader so that reads still work.
 //! - A follower rejects entries and snapshots, which the leader resends after a backoff, and does
 //!   not stand for election. It still handles heartbeats and votes.
-//! - Writes in progress fit into the margin that [`DiskPressure::Full`] leaves, plus the ballast file. If
-//!   another process takes that too, the log writer, and so the node, waits for space
-//!   ([`Storage::with_space`](crate::store::health::Storage::with_space)). Apply also waits, because sled
-//!   cannot.
+//! - Writes in progress fit into the margin that [`DiskPressure::Full`] leaves, plus the ballast
+//!   file. If another process takes that too, the log writer, and so the node, waits for space
+//!   ([`Storage::with_space`](crate::store::health::Storage::with_space)). Apply also waits,
+//!   because sled cannot.
 //!
 //! Before that, at [`DiskPressure::Low`], a leader rejects only requests that start work.
 

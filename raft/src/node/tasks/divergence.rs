@@ -45,7 +45,7 @@ pub struct StateMismatch {
     pub nodes: Vec<u64>,
 }
 
-/// What the voters' digests at one index imply for this node.
+/// The outcome for this node of comparing the voters' digests at one index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Verdict {
     /// Too few voters responded.

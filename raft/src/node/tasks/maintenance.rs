@@ -21,8 +21,8 @@ const IDLE_BYTES_DIVISOR: u64 = 16;
 /// How long a node must see little traffic to count as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
 
-/// This many entries or bytes within one [`MAINTENANCE_INTERVAL`] count as busy. Bytes matter because
-/// one entry can hold many requests.
+/// This many entries or bytes within one [`MAINTENANCE_INTERVAL`] count as busy. Bytes matter
+/// because one entry can hold many requests.
 const BUSY_ENTRIES: u64 = 10;
 const BUSY_BYTES: u64 = 16 * 1024;
 

@@ -6,7 +6,7 @@
 //!   node stops, and acknowledges nothing after the first failure.
 //! - *Full*: the disk is out of space. No data is lost, because the write can be retried. The log
 //!   writer waits for space, and the node refuses work that needs more: see
-//!   [`standby`](crate::node::tasks::disk_full).
+//!   `node::tasks::disk_full`.
 //!
 //! An fsync that reports a full disk counts as failed, because it cannot be retried safely.
 

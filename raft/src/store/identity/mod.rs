@@ -33,8 +33,8 @@ const LOCK_FILE: &str = "lock";
 const STATE_DIRECTORIES: [&str; 3] = ["wal", "snapshots", "history"];
 
 /// The advice in errors for a node that can no longer prove it has what it acknowledged.
-pub(crate) const REJOIN_ADVICE: &str = "move this data directory aside and join the cluster as a new \
-    node, or restore a backup if this was the only node";
+pub(crate) const REJOIN_ADVICE: &str = "move this data directory aside and join the cluster as \
+    a new node, or restore a backup if this was the only node";
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

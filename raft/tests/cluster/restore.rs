@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_raft::codec::{self, FrameError, Service};
 use quorate_raft::{
-    Backup, Node, OpenError, ProposeError, Remains, Start, inspect, recover, remains, restore,
+    Backup, LocalData, Node, OpenError, ProposeError, Start, inspect, local_data, recover, restore,
 };
 use tokio::time::Instant;
 
@@ -95,10 +95,10 @@ async fn truncated_backup_is_not_restored() {
 }
 
 /// Inspects the data of a stopped node, retrying until the node has released its files.
-async fn local_data(dir: &Path) -> Remains {
+async fn wait_for_local_data(dir: &Path) -> LocalData {
     let deadline = Instant::now() + SOON;
     loop {
-        match remains(dir).await {
+        match local_data(dir).await {
             Ok(found) => return found,
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
         }
@@ -111,7 +111,7 @@ async fn sole_survivor_recovers_with_its_whole_log() {
     let mut cluster = Cluster::of_three().await;
     let survivor = cluster.leader().await;
     propose(cluster.node(survivor), put("acknowledged")).await;
-    let running = remains(&cluster.path(survivor)).await;
+    let running = local_data(&cluster.path(survivor)).await;
     assert!(matches!(running, Err(OpenError::NotHere(_))), "{running:?}");
     (0..3).filter(|&number| number != survivor).for_each(|number| cluster.kill(number));
     // The leader appends this entry before it learns that it has lost its quorum.
@@ -121,7 +121,7 @@ async fn sole_survivor_recovers_with_its_whole_log() {
     let old = cluster.node(survivor).cluster();
     cluster.stop(survivor).await;
 
-    let found = local_data(&cluster.path(survivor)).await;
+    let found = wait_for_local_data(&cluster.path(survivor)).await;
     assert!(found.cluster == old && found.last > found.committed, "{found:?}");
     let (successor, aside) = recover(&cluster.path(survivor)).await.unwrap();
     assert!(successor.cluster != old && successor.knows == found.last, "{successor:?}");
