@@ -14,7 +14,7 @@ use quorate_raft::{HistoryQuery, LogReadError, Node, Options, Start};
 use crate::harness::{
     Cluster, SOON, cancel, has_workflow, propose, put, run_id, start_run, wait_for,
 };
-use crate::succession::restored;
+use crate::restore::restored;
 
 /// Takes a snapshot every few dozen entries. The second snapshot purges the log.
 fn snapshots_often(options: &mut Options) {

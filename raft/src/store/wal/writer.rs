@@ -17,7 +17,7 @@ use super::segment::{self, Frame, HEAD_BYTES, Head, Owner};
 use super::state::LogState;
 use crate::platform::disk::{Disk, DiskFile};
 use crate::store::health::{LogBounds, Storage, forbid_retry, is_full};
-use quorate_model::mutant;
+use crate::store::mutant;
 
 /// The file is zero-filled ahead of the log in steps of this size, so that an fsync need not also
 /// write a new file size. `fallocate` would not help, because the first write to an unwritten
