@@ -10,19 +10,19 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::Raft;
-use crate::agreement::Agreement;
 use crate::codec::Credentials;
-use crate::forward::Forwarder;
-use crate::leadership::Leadership;
-use crate::log_store::LogStore;
-use crate::machine;
-use crate::peers::Peers;
-use crate::proposals::Proposals;
-use crate::reads::Reads;
-use crate::state_machine::Replica;
-use crate::status::Contact;
-use crate::storage::Storage;
+use crate::node::forward::Forwarder;
+use crate::node::leadership::Leadership;
+use crate::node::proposals::Proposals;
+use crate::node::reads::Reads;
+use crate::node::status::Contact;
+use crate::node::tasks::divergence::ConsistencyCheck;
+use crate::platform;
+use crate::replica::Raft;
+use crate::replica::state_machine::Replica;
+use crate::store::health::Storage;
+use crate::store::log_store::LogStore;
+use crate::store::peers::Peers;
 
 /// A node, shared by its handles.
 pub(crate) struct Inner {
@@ -40,12 +40,12 @@ pub(crate) struct Inner {
     pub(crate) forwarder: Forwarder,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) contact: Contact,
-    pub(crate) agreement: Mutex<Agreement>,
+    pub(crate) agreement: Mutex<ConsistencyCheck>,
     /// The ids of learners added for nodes that have not started yet, by address. Kept only in
     /// memory, so that each id is given to at most one node.
     pub(crate) announced: Mutex<BTreeMap<String, u64>>,
     /// Set while this node transfers leadership because its disk is full.
-    pub(crate) is_handing_over: AtomicBool,
+    pub(crate) is_stepping_down: AtomicBool,
     /// Why the node stopped, once it has.
     pub(crate) stopped: watch::Sender<Option<String>>,
     /// Cancelled when the node stops, which closes its connections.
@@ -94,7 +94,7 @@ impl Inner {
             contact: Contact::new(),
             agreement: Mutex::default(),
             announced: Mutex::default(),
-            is_handing_over: AtomicBool::new(false),
+            is_stepping_down: AtomicBool::new(false),
             stopped: watch::Sender::default(),
             stopping: CancellationToken::new(),
             tasks: Mutex::default(),
@@ -105,7 +105,7 @@ impl Inner {
 
     /// Spawns a task that is aborted when the node stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let handle = machine::spawn(task).abort_handle();
+        let handle = platform::spawn(task).abort_handle();
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(handle);
     }
 
@@ -124,7 +124,7 @@ impl Inner {
         if !self.is_stopping.swap(true, Ordering::AcqRel) {
             // Use a separate task, so that shutdown completes even if the caller is cancelled.
             let inner = Arc::clone(self);
-            machine::spawn(async move {
+            platform::spawn(async move {
                 inner.end().await;
                 inner.stopped.send_replace(Some(reason));
                 inner.abort_tasks();
@@ -145,7 +145,7 @@ impl Inner {
         *self.log.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let replica = Arc::clone(&self.replica);
         // Checkpoint the history to shorten the next replay, then close sled's files.
-        let closed = machine::blocking(move || {
+        let closed = platform::blocking(move || {
             let index = *replica.applied.borrow();
             // Never retry after a storage failure: the fsync could falsely succeed.
             let has_failed = replica.storage.has_failed();

@@ -1,0 +1,324 @@
+//! Creates a new cluster from an old one: restore from a backup, or forced recovery from one
+//! surviving node after a permanent loss of quorum.
+//!
+//! The new cluster has a new id, so it and any returning old nodes reject each other. With the same
+//! id, both could form a quorum. Its log indexes start far above those of the old cluster. Fencing
+//! tokens, node ids and worker ids are log indexes, and external systems may remember values that
+//! the old cluster issued after the restored state.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use openraft::RaftLogReader;
+use openraft::storage::RaftLogStorage;
+use quorate_model::command::PauseWorkflow;
+use quorate_model::{Entry, LogIndex, Request, State, UnixMs};
+
+use crate::error::OpenError;
+use crate::node::open::{FIRST_NODE_ID, blocking, identity_error, refused};
+use crate::platform;
+use crate::platform::cluster_id::ClusterId;
+use crate::platform::disk::{create_directory, sync_directory};
+use crate::replica::digests::Digests;
+use crate::replica::state_machine::Replica;
+use crate::store::identity::Identity;
+use crate::store::log_store::LogStore;
+use crate::store::snapshot::{SnapshotFile, SnapshotReader, SnapshotStore};
+use crate::store::wal::WalOptions;
+use crate::types::{LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership, Vote};
+
+/// An upper bound on a cluster's commit rate, given that each entry waits for an fsync.
+const ENTRIES_PER_SECOND_MAX: u64 = 10_000;
+
+/// A new cluster starts at a multiple of this index, after skipping one whole unused interval.
+const INDEX_GAP: u64 = 1_000_000;
+
+/// The folder in which a node is staged before it is moved into place.
+const STAGING_DIR: &str = "founding";
+
+/// The parts of a node, in the order they are moved. It cannot start until its identity is there.
+const PARTS: [&str; 3] = ["wal", "snapshots", "identity"];
+
+/// The cluster that a restore or recovery created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoredCluster {
+    /// The id of the new cluster.
+    pub cluster: ClusterId,
+    /// The last entry of the old cluster that it includes.
+    pub knows: LogIndex,
+    /// The index after which its own entries start.
+    pub begins: LogIndex,
+}
+
+/// A summary of a stopped node's log, for choosing the node to recover from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalData {
+    /// The id of the node.
+    pub node: u64,
+    /// The id of its cluster.
+    pub cluster: ClusterId,
+    /// The term of its last entry. The node with the highest term, and then the highest last
+    /// index, has the most complete log.
+    pub term: u64,
+    /// Its last entry.
+    pub last: LogIndex,
+    /// The last entry that it knows to be committed.
+    pub committed: LogIndex,
+}
+
+/// Restores a backup into `dir`, as the only node of a new cluster. With `paused_by`, all workflows
+/// are paused in that name.
+///
+/// # Errors
+///
+/// Fails if `dir` already holds a node, if the backup is incomplete, or on an I/O error.
+pub async fn restore(
+    backup: &Path,
+    dir: &Path,
+    paused_by: Option<String>,
+) -> Result<RestoredCluster, OpenError> {
+    if PARTS.iter().chain(&["history"]).any(|part| dir.join(part).exists()) {
+        let text = format!("{} already contains a node; choose an empty directory", dir.display());
+        return Err(OpenError::NotHere(text));
+    }
+    let path = backup.to_owned();
+    let opened = blocking(move || {
+        let unreadable = |error: io::Error| {
+            OpenError::Refused(format!("{} is not a complete backup: {error}", path.display()))
+        };
+        let mut reader = SnapshotFile::at(&path)
+            .and_then(|file| SnapshotReader::open(&file))
+            .map_err(unreadable)?;
+        let meta = reader.meta().map_err(unreadable)?;
+        let state = reader.state().map_err(unreadable)?;
+        Ok((meta, state, reader))
+    });
+    let (meta, mut state, reader) = opened.await?;
+    let pauses = paused_by.map(|by| pauses(&state, &by)).unwrap_or_default();
+    let seed = SeedState::new(&meta, &mut state, pauses, String::new());
+    let meta = seed.meta();
+    let write = move |store: &SnapshotStore| store.write_with_history(&meta, &state, reader);
+    let cluster = seed.stage(dir, write).await?;
+    move_into_place(dir)?;
+    Ok(seed.successor(cluster))
+}
+
+/// Summarizes the log of the stopped node in `dir`.
+///
+/// # Errors
+///
+/// Fails if `dir` has no node, if the node is running, or if its files fail the startup checks.
+pub async fn local_data(dir: &Path) -> Result<LocalData, OpenError> {
+    let dir = dir.to_owned();
+    blocking(move || open_log(&dir).map(|(identity, log)| LocalData::of(&identity, &log))).await
+}
+
+/// Makes the stopped node in `dir` the only node of a new cluster.
+///
+/// The whole log is applied, including entries not known to be committed, because another node may
+/// have acknowledged them to a client. The old files move to the folder that is returned.
+///
+/// # Errors
+///
+/// Fails if `dir` has no node, if the node is running, if its files fail the startup checks, or on
+/// an I/O error.
+pub async fn recover(dir: &Path) -> Result<(RestoredCluster, PathBuf), OpenError> {
+    let folder = dir.to_owned();
+    let (identity, mut log) = blocking(move || open_log(&folder)).await?;
+    let purged = log.get_log_state().await?.last_purged_log_id;
+    let (folder, storage) = (dir.to_owned(), identity.storage().clone());
+    // There are no peers to compare digests with.
+    let digests = Digests::new(u64::MAX, 0);
+    let replica = blocking(move || Replica::open(&folder, storage, purged, digests)).await?;
+    replay(&mut log, &replica).await?;
+
+    let (meta, mut state) = replica.copy();
+    let own = meta.last_membership.membership().get_node(&identity.node());
+    let address = own.map(|node| node.address.clone()).unwrap_or_default();
+    let seed = SeedState::new(&meta, &mut state, Vec::new(), address);
+    let (meta, begins) = (seed.meta(), LogIndex(seed.last.index));
+    let cluster = seed.stage(dir, move |store| store.write(&meta, &state).map(drop)).await?;
+    // Checkpoint only now, when no step can run out of space. If the old node had to resume after
+    // a failure, it would wrongly trust its history up to the new index.
+    blocking(move || {
+        let durable = replica.history.checkpoint(begins);
+        replica.history.close();
+        drop(log);
+        durable.map_err(|error| OpenError::Storage(error.to_string()))
+    })
+    .await?;
+    let aside = set_aside(dir)?;
+    move_into_place(dir)?;
+    // The lock is held until here, so that the node cannot start during the move.
+    drop(identity);
+    Ok((seed.successor(cluster), aside))
+}
+
+fn open_log(dir: &Path) -> Result<(Identity, LogStore), OpenError> {
+    let identity = Identity::open(dir).map_err(|error| identity_error(&error))?;
+    let no_node = || OpenError::NotHere(format!("no node data found in {}", dir.display()));
+    let identity = identity.ok_or_else(no_node)?;
+    let log = LogStore::open_as(&identity, WalOptions::default());
+    log.map(|log| (identity, log)).map_err(|error| refused(&error))
+}
+
+impl LocalData {
+    fn of(identity: &Identity, log: &LogStore) -> Self {
+        let (term, last) = log.last().unwrap_or_default();
+        Self {
+            node: identity.node(),
+            cluster: identity.cluster(),
+            term,
+            last: LogIndex(last),
+            committed: LogIndex(log.committed().max(log.purged()).unwrap_or_default()),
+        }
+    }
+}
+
+/// Applies the log entries that the state does not have yet.
+async fn replay(log: &mut LogStore, replica: &Replica) -> io::Result<()> {
+    loop {
+        let next = replica.last().map_or(0, |last| last.index + 1);
+        let entries = log.limited_get_log_entries(next, u64::MAX).await?;
+        if entries.is_empty() {
+            return Ok(());
+        }
+        for entry in entries {
+            replica.apply(entry)?;
+        }
+    }
+}
+
+fn pauses(state: &State, by: &str) -> Vec<Request> {
+    let pause = |workflow| {
+        let (by, reason) = (by.to_owned(), "restored from a backup".to_owned());
+        quorate_model::Command::PauseWorkflow(PauseWorkflow { workflow, by, reason }).into()
+    };
+    state.workflows().keys().cloned().map(pause).collect()
+}
+
+/// The log position and membership that a new cluster starts with.
+#[derive(Clone, Debug)]
+struct SeedState {
+    knows: LogIndex,
+    /// The log id of the initial state, above any index that the old cluster can have used.
+    last: LogId,
+    address: String,
+}
+
+impl SeedState {
+    /// Advances `state` to the new starting index by applying `requests` there.
+    fn new(
+        meta: &SnapshotMeta,
+        state: &mut State,
+        requests: Vec<Request>,
+        address: String,
+    ) -> Self {
+        let (term, knows) = meta.last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index));
+        let now = u64::try_from(platform::wall_clock().as_millis()).unwrap_or(u64::MAX);
+        let index = first_unused_index(knows, state.now(), UnixMs(now));
+        state.apply(LogIndex(index), Entry { proposed_at: state.now(), requests });
+        let last = LogId { leader_id: LeaderId { term, node_id: FIRST_NODE_ID }, index };
+        Self { knows: LogIndex(knows), last, address }
+    }
+
+    fn meta(&self) -> SnapshotMeta {
+        let founder = MemberNode { address: self.address.clone(), wants_vote: true };
+        let voters = vec![[FIRST_NODE_ID].into()];
+        let nodes = std::collections::BTreeMap::from([(FIRST_NODE_ID, founder)]);
+        let membership = Membership::new(voters, nodes).expect("the only voter is a member");
+        SnapshotMeta {
+            last_log_id: Some(self.last),
+            last_membership: StoredMembership::new(Some(self.last), membership),
+        }
+    }
+
+    /// Builds a node in the staging folder inside `dir`.
+    async fn stage(
+        &self,
+        dir: &Path,
+        write: impl FnOnce(&SnapshotStore) -> io::Result<()> + Send + 'static,
+    ) -> Result<ClusterId, OpenError> {
+        let staging = dir.join(STAGING_DIR);
+        let begun = blocking(move || {
+            if staging.exists() {
+                // Left over from an interrupted attempt.
+                fs::remove_dir_all(&staging)?;
+            }
+            let cluster = ClusterId::random()?;
+            let identity = Identity::create(&staging, cluster, FIRST_NODE_ID);
+            let identity = identity.map_err(|error| identity_error(&error))?;
+            let snapshots = SnapshotStore::open(&staging.join("snapshots"));
+            snapshots.and_then(|store| write(&store))?;
+            let log = LogStore::open_as(&identity, WalOptions::default());
+            Ok((identity, log.map_err(|error| refused(&error))?))
+        });
+        let (identity, mut log) = begun.await?;
+        // Act as if the node had stood for election, so that its next term is above every entry's.
+        let LeaderId { term, node_id } = self.last.leader_id;
+        let vote = Vote { leader_id: LeaderId { term: term + 1, node_id }, committed: false };
+        log.save_vote(&vote).await?;
+        log.purge(self.last).await?;
+        let cluster = identity.cluster();
+        // Dropping the last clone of the log waits for the disk.
+        blocking(move || {
+            drop((log, identity));
+            Ok(cluster)
+        })
+        .await
+    }
+
+    fn successor(&self, cluster: ClusterId) -> RestoredCluster {
+        RestoredCluster { cluster, knows: self.knows, begins: LogIndex(self.last.index) }
+    }
+}
+
+/// An index that the old cluster cannot have reached, even if it kept running after `at`.
+fn first_unused_index(last: u64, at: UnixMs, now: UnixMs) -> u64 {
+    // A state without entries has no timestamp.
+    let since = if at == UnixMs(0) { 0 } else { now.since(at).0 / 1_000 };
+    let last = last.saturating_add(since.saturating_mul(ENTRIES_PER_SECOND_MAX));
+    (last / INDEX_GAP).saturating_add(2).saturating_mul(INDEX_GAP)
+}
+
+/// Moves the node's files into a new subfolder of `dir`.
+fn set_aside(dir: &Path) -> io::Result<PathBuf> {
+    let aside = dir.join(format!("before-recovery-{}", platform::wall_clock().as_millis()));
+    create_directory(&aside)?;
+    // Move the identity first, so that a partly moved node cannot start.
+    let parts = PARTS.iter().rev().chain(&["peers"]);
+    for part in parts.filter(|part| dir.join(part).exists()) {
+        fs::rename(dir.join(part), aside.join(part))?;
+    }
+    sync_directory(&aside)?;
+    sync_directory(dir)?;
+    Ok(aside)
+}
+
+/// Moves the staged node into place.
+fn move_into_place(dir: &Path) -> io::Result<()> {
+    let staging = dir.join(STAGING_DIR);
+    for part in PARTS {
+        fs::rename(staging.join(part), dir.join(part))?;
+        sync_directory(dir)?;
+    }
+    fs::remove_dir_all(staging)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_indexes_start_above_any_that_the_old_cluster_can_have_used() {
+        let at = UnixMs(1_000_000);
+        assert_eq!(first_unused_index(5, at, at), 2_000_000);
+        assert_eq!(first_unused_index(999_999, at, UnixMs(0)), 2_000_000, "a clock that is behind");
+        assert_eq!(first_unused_index(1_000_000, at, at), 3_000_000);
+        let day = UnixMs(at.0 + 86_400_000);
+        assert_eq!(first_unused_index(5, at, day), 866_000_000);
+        assert_eq!(first_unused_index(5, UnixMs(0), day), 2_000_000, "nothing was ever proposed");
+        assert!(first_unused_index(u64::MAX, at, day) >= u64::MAX / 2);
+    }
+}

@@ -1,0 +1,85 @@
+//! The audit trail, keyed by record number, newest first.
+
+use quorate_model::Deed;
+
+use super::Record;
+use super::index::after;
+use super::trees::{pack, unpack};
+use crate::error::HistoryError;
+use crate::platform::kv::{ALL, Tree};
+
+/// Audit records retained; the oldest is dropped beyond this. About 200 MB, or 100 days at 10,000
+/// records a day.
+const DEEDS_KEPT_MAX: u64 = 1_000_000;
+
+/// Sorts newest first.
+pub(super) fn key(number: u64) -> [u8; 8] {
+    (!number).to_be_bytes()
+}
+
+pub(super) fn store(tree: &dyn Tree, record: &Deed) -> Result<(), HistoryError> {
+    tree.insert(&key(record.number), pack(record))?;
+    match record.number.checked_sub(DEEDS_KEPT_MAX) {
+        Some(first) => tree.remove(&key(first)),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn newest(
+    tree: &dyn Tree,
+    before: Option<u64>,
+) -> impl Iterator<Item = Result<Deed, HistoryError>> + use<> {
+    let range = before.map_or(ALL, |before| after(key(before)));
+    tree.range(range).map(|item| item.and_then(|(_, value)| unpack(&value)))
+}
+
+/// Converts a stored audit record for transfer to another node.
+pub(super) fn record(key: &[u8], value: Vec<u8>) -> Option<Record> {
+    Some(Record::Deed { number: !u64::from_be_bytes(key.try_into().ok()?), value })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::{Asker, Gist, Mark};
+
+    use std::sync::Arc;
+
+    use super::super::trees::Trees;
+    use super::*;
+    use crate::platform::kv::{SledStore, Store};
+
+    fn deed(number: u64) -> Deed {
+        let (mark, asker) = (Mark::default(), Asker::default());
+        Deed { number, mark, asker, gist: Gist::new("set", "pool", &"p") }
+    }
+
+    #[test]
+    fn replay_does_not_overwrite_stored_audit_records() {
+        let dir = tempfile::tempdir().unwrap();
+        let sled = Arc::new(SledStore::open(dir.path()).unwrap());
+        let before = Trees::open(sled.clone()).unwrap();
+        before.store_audit_record(&deed(1)).unwrap();
+        let after = Trees::open(sled).unwrap();
+        let other = Deed { gist: Gist::new("delete", "pool", &"p"), ..deed(1) };
+        after.store_audit_record(&other).unwrap();
+        after.store_audit_record(&deed(2)).unwrap();
+        let kept: Vec<Deed> = newest(&*after.deeds, None).map(Result::unwrap).collect();
+        assert_eq!(kept, [deed(2), deed(1)]);
+    }
+
+    #[test]
+    fn drops_oldest_audit_record_beyond_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let tree = SledStore::open(dir.path()).unwrap().tree("deeds").unwrap();
+        let numbers = |before| {
+            let found = newest(&*tree, before).map(|record| record.unwrap().number);
+            found.collect::<Vec<_>>()
+        };
+        for number in [1, 2, DEEDS_KEPT_MAX] {
+            store(&*tree, &deed(number)).unwrap();
+        }
+        assert_eq!(numbers(None), [DEEDS_KEPT_MAX, 2, 1]);
+        store(&*tree, &deed(DEEDS_KEPT_MAX + 1)).unwrap();
+        assert_eq!(numbers(Some(DEEDS_KEPT_MAX + 1)), [DEEDS_KEPT_MAX, 2]);
+    }
+}

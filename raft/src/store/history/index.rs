@@ -1,0 +1,250 @@
+//! Secondary indexes of the history: keys that sort newest first, and a merge over index ranges.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use quorate_model::plan::Finished;
+use quorate_model::workflow::DefinitionId;
+use quorate_model::{Course, DurationMs, Retired, Run, RunEnd, RunId, UnixMs};
+use uuid::Uuid;
+
+use super::trees::unpack;
+use super::{HistoryQuery, Record, Trees};
+use crate::error::HistoryError;
+use crate::platform::kv::{ALL, Pair, Range, Tree, scan};
+
+/// Length of a sort key: the creation time and the run id, both bitwise inverted.
+const PLACE_BYTES: usize = 24;
+
+/// Every way a run can end.
+const ENDS: [RunEnd; 4] = [RunEnd::Succeeded, RunEnd::Failed, RunEnd::Cancelled, RunEnd::TimedOut];
+
+/// Flag in the end byte of an awaited child run. Such runs are listed separately and pruned with
+/// their parent. Part of the on-disk format.
+const OF_CHILD: u8 = 0x80;
+
+/// A run's position in the indexes. Sorts newest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    place: [u8; PLACE_BYTES],
+    end: u8,
+}
+
+impl Position {
+    /// Returns `None` for an unfinished run, which is never archived.
+    pub(super) fn of_run(id: RunId, run: &Run) -> Option<Self> {
+        let of_child = if run.is_awaited() { OF_CHILD } else { 0 };
+        Some(Self { place: place(run.created.at, id), end: end_byte(run.end()?) | of_child })
+    }
+
+    pub(super) fn of(retired: &Retired) -> Option<Self> {
+        Self::of_run(retired.id, &retired.run)
+    }
+
+    pub(super) fn by_end(self) -> Vec<u8> {
+        [&[self.end][..], &self.place].concat()
+    }
+
+    pub(super) fn by_workflow(self, workflow: &str) -> Vec<u8> {
+        [workflow.as_bytes(), &[0, self.end], &self.place].concat()
+    }
+}
+
+/// The ids of the runs that match a query, newest first.
+pub(super) fn newest(
+    trees: &Trees,
+    query: &HistoryQuery,
+) -> Result<impl Iterator<Item = Result<RunId, HistoryError>> + use<>, HistoryError> {
+    let mut sources = Vec::new();
+    for prefix in prefixes(query) {
+        let tree = if query.workflows.is_empty() { &trees.by_end } else { &trees.by_workflow };
+        sources.push(Source::open(&**tree, prefix, query.before)?);
+    }
+    Ok(std::iter::from_fn(move || {
+        let next = sources.iter_mut().filter(|source| source.head.is_some());
+        let next = next.min_by_key(|source| source.head)?;
+        next.advance().transpose()
+    }))
+}
+
+/// Whether a run matches the query.
+pub(super) fn matches(query: &HistoryQuery, retired: &Retired) -> bool {
+    let HistoryQuery { before, workflows, ends, children, limit: _ } = query;
+    let run = &retired.run;
+    let named = |name: &String| name == run.workflow.as_str();
+    (workflows.is_empty() || workflows.iter().any(named))
+        && (*children || !run.is_awaited())
+        && (ends.is_empty() || run.end().is_some_and(|end| ends.contains(&end)))
+        && before.is_none_or(|(at, id)| (run.created.at, retired.id) < (at, id))
+}
+
+/// The key prefixes to merge. An index is sorted by time only within one run result.
+fn prefixes(query: &HistoryQuery) -> Vec<Vec<u8>> {
+    let ends: BTreeSet<u8> = if query.ends.is_empty() { &ENDS[..] } else { &query.ends }
+        .iter()
+        .copied()
+        .map(end_byte)
+        .flat_map(|end| [Some(end), query.children.then_some(end | OF_CHILD)])
+        .flatten()
+        .collect();
+    if query.workflows.is_empty() {
+        return ends.iter().map(|&end| vec![end]).collect();
+    }
+    let workflows: BTreeSet<&String> = query.workflows.iter().collect();
+    let prefix = |workflow: &&String, end: u8| [workflow.as_bytes(), &[0, end]].concat();
+    workflows.iter().flat_map(|name| ends.iter().map(move |&end| prefix(name, end))).collect()
+}
+
+/// A cursor over one index range.
+struct Source {
+    rest: Box<dyn Iterator<Item = Pair> + Send>,
+    head: Option<[u8; PLACE_BYTES]>,
+}
+
+impl Source {
+    fn open(
+        tree: &dyn Tree,
+        prefix: Vec<u8>,
+        before: Option<(UnixMs, RunId)>,
+    ) -> Result<Self, HistoryError> {
+        let mut last = prefix.clone();
+        last.extend_from_slice(&[u8::MAX; PLACE_BYTES]);
+        let mut first = prefix;
+        let rest = if let Some((at, id)) = before {
+            first.extend_from_slice(&place(at, id));
+            tree.range((Bound::Excluded(first), Bound::Included(last)))
+        } else {
+            tree.range((Bound::Included(first), Bound::Included(last)))
+        };
+        let mut source = Self { rest, head: None };
+        source.advance()?;
+        Ok(source)
+    }
+
+    /// Returns the current run id and reads the next key.
+    fn advance(&mut self) -> Result<Option<RunId>, HistoryError> {
+        let taken = self.head.take().map(|place| run_at(&place));
+        if let Some(item) = self.rest.next() {
+            let (key, _) = item?;
+            self.head = key.last_chunk::<PLACE_BYTES>().copied();
+        }
+        Ok(taken)
+    }
+}
+
+/// The value stored in `by_workflow`: the run's logical date and duration.
+pub(super) fn encode_summary(run: &Run) -> Vec<u8> {
+    let took = run.ended_at().unwrap_or_default().since(run.created.at);
+    [run.logical_time.0.to_be_bytes(), took.0.to_be_bytes()].concat()
+}
+
+/// Summarizes a workflow's runs created at or after `since`, excluding awaited child runs.
+pub(super) fn run_summaries(
+    trees: &Trees,
+    workflow: &str,
+    since: UnixMs,
+) -> Result<Vec<Course>, HistoryError> {
+    let mut summaries = Vec::new();
+    for end in ENDS {
+        for pair in scan(&*trees.by_workflow, &[workflow.as_bytes(), &[0, end_byte(end)]].concat())
+        {
+            let (key, value) = pair?;
+            let Some(place) = key.last_chunk::<PLACE_BYTES>() else { continue };
+            let (run, created_at) = (run_at(place), created_at(place));
+            if created_at < since {
+                break;
+            }
+            if let Some((logical_time, took)) = value.split_first_chunk()
+                && let Ok(took) = took.try_into()
+            {
+                let logical_time = UnixMs(u64::from_be_bytes(*logical_time));
+                let took = DurationMs(u64::from_be_bytes(took));
+                summaries.push(Course { run, created_at, logical_time, end, took });
+            } else if let Some(value) = trees.runs.get(&run_key(run))? {
+                // Older versions stored an empty index value.
+                summaries.extend(Course::of(run, &unpack(&value)?));
+            }
+        }
+    }
+    Ok(summaries)
+}
+
+/// Lists all runs except awaited child runs, for retention. Uses only index keys.
+pub(super) fn finished(trees: &Trees) -> impl Iterator<Item = Result<Finished, HistoryError>> {
+    trees.by_workflow.range(ALL).filter_map(|pair| match pair {
+        Ok((key, _)) => finished_at(&key).map(Ok),
+        Err(error) => Some(Err(error)),
+    })
+}
+
+fn finished_at(key: &[u8]) -> Option<Finished> {
+    let (head, place) = key.split_last_chunk::<PLACE_BYTES>()?;
+    // The name is followed by a zero byte and the end byte.
+    let (&end, head) = head.split_last()?;
+    if end & OF_CHILD != 0 {
+        return None;
+    }
+    let name = head.get(..head.len().checked_sub(1)?)?;
+    let workflow = std::str::from_utf8(name).ok()?.parse().ok()?;
+    Some(Finished { run: run_at(place), workflow, created_at: created_at(place) })
+}
+
+fn place(at: UnixMs, id: RunId) -> [u8; PLACE_BYTES] {
+    let mut place = [0; PLACE_BYTES];
+    place[..8].copy_from_slice(&(!at.0).to_be_bytes());
+    place[8..].copy_from_slice(&(!id.0.as_u128()).to_be_bytes());
+    place
+}
+
+fn created_at(place: &[u8; PLACE_BYTES]) -> UnixMs {
+    let mut at = [0; 8];
+    at.copy_from_slice(&place[..8]);
+    UnixMs(!u64::from_be_bytes(at))
+}
+
+fn run_at(place: &[u8; PLACE_BYTES]) -> RunId {
+    let mut id = [0; 16];
+    id.copy_from_slice(&place[8..]);
+    RunId(Uuid::from_u128(!u128::from_be_bytes(id)))
+}
+
+/// Part of the on-disk format: never change these values.
+fn end_byte(end: RunEnd) -> u8 {
+    match end {
+        RunEnd::Succeeded => 0,
+        RunEnd::Failed => 1,
+        RunEnd::Cancelled => 2,
+        RunEnd::TimedOut => 3,
+    }
+}
+
+pub(super) fn run_key(id: RunId) -> [u8; 16] {
+    *id.0.as_bytes()
+}
+
+pub(super) fn parse_run_key(key: &[u8]) -> Option<RunId> {
+    Some(RunId(Uuid::from_bytes(key.try_into().ok()?)))
+}
+
+pub(super) fn use_key(definition: DefinitionId, run: RunId) -> Vec<u8> {
+    [definition.0.to_be_bytes(), run_key(run)].concat()
+}
+
+pub(super) fn parse_use_key(key: &[u8]) -> Option<(DefinitionId, RunId)> {
+    let (definition, run) = key.split_first_chunk::<16>()?;
+    Some((DefinitionId(u128::from_be_bytes(*definition)), parse_run_key(run)?))
+}
+
+/// The range of all keys after `key`.
+pub(super) fn after(key: impl AsRef<[u8]>) -> Range {
+    (Bound::Excluded(key.as_ref().to_vec()), Bound::Unbounded)
+}
+
+pub(super) fn run_record(key: &[u8], value: &[u8]) -> Option<Record> {
+    Some(Record::Run { id: parse_run_key(key)?, value: value.to_vec() })
+}
+
+pub(super) fn definition_record(key: &[u8], value: &[u8]) -> Option<Record> {
+    let id = DefinitionId(u128::from_be_bytes(key.try_into().ok()?));
+    Some(Record::Definition { id, value: value.to_vec() })
+}

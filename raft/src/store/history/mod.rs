@@ -1,0 +1,328 @@
+//! The history: archived runs and audit records, stored in sled.
+//!
+//! Applying log entries adds and prunes records identically on every node. Writes are idempotent,
+//! so replaying the log repairs whatever a crash interrupted. Nothing is durable before a
+//! [checkpoint](History::checkpoint), and the log is retained until then.
+//!
+//! ```text
+//! runs         run id                              → format, Run
+//! definitions  definition id                       → format, Definition
+//! uses         definition id, run id               → (a definition is deleted with its last use)
+//! by_end       end, newest first, run id           → (awaited child runs have their own end byte)
+//! by_workflow  name, 0, end, newest first, run id  → logical date, duration
+//! deeds        number, newest first                → format, audit record
+//! meta         "durable"                           → log index up to which the history is complete
+//!              "missing"                           → lost runs must be fetched from a peer
+//! ```
+
+mod audit_log;
+mod index;
+mod transfer;
+mod trees;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use quorate_model::plan::Finished;
+use quorate_model::{Amendment, Course, Deed, LogIndex, Mark, Retired, RunEnd, RunId, UnixMs};
+
+use crate::error::HistoryError;
+use crate::platform;
+use index::{Position, run_key};
+use trees::Trees;
+
+pub(crate) use transfer::{Page, Record, RecordId};
+
+/// The most runs that [`History::list`] returns: the largest API page, plus one to detect a next
+/// page.
+pub const LIST_RUNS_MAX: usize = 1_001;
+
+const DURABLE: &[u8] = b"durable";
+const MISSING: &[u8] = b"missing";
+
+/// Which finished runs to list.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HistoryQuery {
+    /// Pagination cursor: only runs older than this `(created at, id)`.
+    pub before: Option<(UnixMs, RunId)>,
+    /// Only runs of these workflows. Empty means all.
+    pub workflows: Vec<String>,
+    /// Only runs with these results. Empty means all.
+    pub ends: Vec<RunEnd>,
+    /// Whether to include child runs that a task of another run waited for.
+    pub children: bool,
+    /// The maximum number of runs, capped at [`LIST_RUNS_MAX`].
+    pub limit: usize,
+}
+
+/// The archive of finished runs that have left the live state.
+#[derive(Debug)]
+pub struct History {
+    /// `None` once closed.
+    trees: RwLock<Option<Arc<Trees>>>,
+    /// Runs that have left the live state but are not in sled yet. Keeps them readable in between.
+    staged: Mutex<Vec<Retired>>,
+    /// During a repair from a peer, the runs pruned locally since it began.
+    ///
+    /// Also the lock for adding or removing runs. A run spans several keys, and cleanup must not
+    /// see a partial write.
+    refill: Mutex<Option<BTreeSet<RunId>>>,
+    /// The most recently read run and its encoded form. Viewing a run reads it once per log, and
+    /// large runs are slow to decode.
+    latest: Mutex<Option<(Vec<u8>, Retired)>>,
+}
+
+impl History {
+    /// Opens the history in `dir`, creating it if needed.
+    pub(crate) fn open(dir: &Path) -> Result<Self, HistoryError> {
+        // Sled often panics on corrupt files instead of returning an error.
+        let open = || Trees::open(platform::store(dir)?);
+        let opened = std::panic::catch_unwind(AssertUnwindSafe(open));
+        let trees = opened.unwrap_or_else(|_| Err(HistoryError("its files are corrupt".into())))?;
+        Ok(Self {
+            trees: RwLock::new(Some(Arc::new(trees))),
+            staged: Mutex::default(),
+            refill: Mutex::default(),
+            latest: Mutex::default(),
+        })
+    }
+
+    /// Opens the history in `dir`. If it is unreadable or incomplete up to `index`, moves it aside
+    /// and creates an empty one that is marked for repair.
+    pub(crate) fn open_or_set_aside(dir: &Path, index: LogIndex) -> Result<Self, HistoryError> {
+        let problem = match Self::open(dir) {
+            Ok(history) => match history.durable()? {
+                durable if durable >= index => return Ok(history),
+                durable => format!("it is complete only up to {durable}, expected {index}"),
+            },
+            Err(error) => error.0,
+        };
+        if dir.exists() {
+            let aside = set_aside(dir).map_err(|error| HistoryError(error.to_string()))?;
+            tracing::error!(
+                "the history of finished runs is unusable: {problem}; moved it to {} and \
+                 rebuilding it from the log and from another node, if there is one",
+                aside.display()
+            );
+        }
+        let history = Self::open(dir)?;
+        history.trees()?.meta.insert(MISSING, Vec::new())?;
+        Ok(history)
+    }
+
+    /// Returns an archived run, or `None` if the run is still live, pruned or unknown.
+    ///
+    /// # Errors
+    ///
+    /// If sled cannot be read.
+    pub fn get(&self, run: RunId) -> Result<Option<Retired>, HistoryError> {
+        let staged = self.staged().iter().find(|retired| retired.id == run).cloned();
+        if staged.is_some() {
+            return Ok(staged);
+        }
+        let trees = self.trees()?;
+        let Some(value) = trees.runs.get(&run_key(run))? else { return Ok(None) };
+        let latest = || self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((from, retired)) = &*latest()
+            && retired.id == run
+            && *from == value
+        {
+            return Ok(Some(retired.clone()));
+        }
+        let retired = trees.retired(run, &value, &mut BTreeMap::new())?;
+        *latest() = retired.clone().map(|retired| (value, retired));
+        Ok(retired)
+    }
+
+    /// Finished runs, newest first.
+    ///
+    /// # Errors
+    ///
+    /// If sled cannot be read.
+    pub fn list(&self, query: &HistoryQuery) -> Result<Vec<Retired>, HistoryError> {
+        let limit = query.limit.min(LIST_RUNS_MAX);
+        let staged: Vec<Retired> = self
+            .staged()
+            .iter()
+            .filter(|retired| index::matches(query, retired))
+            .cloned()
+            .collect();
+        let trees = self.trees()?;
+        let (mut found, mut definitions) = (Vec::new(), BTreeMap::new());
+        for id in index::newest(&trees, query)?.take(limit) {
+            let id = id?;
+            let Some(value) = trees.runs.get(&run_key(id))? else { continue };
+            found.extend(trees.retired(id, &value, &mut definitions)?);
+        }
+        found.extend(staged);
+        found.sort_by_key(Position::of);
+        found.dedup_by_key(|retired| retired.id);
+        found.truncate(limit);
+        Ok(found)
+    }
+
+    /// Summarizes a workflow's runs created at or after `since`, in no particular order. Excludes
+    /// awaited child runs. Reads only an index.
+    ///
+    /// # Errors
+    ///
+    /// If sled cannot be read.
+    pub fn run_summaries(
+        &self,
+        workflow: &str,
+        since: UnixMs,
+    ) -> Result<Vec<Course>, HistoryError> {
+        let query =
+            HistoryQuery { workflows: vec![workflow.to_owned()], ..HistoryQuery::default() };
+        let staged: Vec<Course> = self
+            .staged()
+            .iter()
+            .filter(|retired| index::matches(&query, retired) && retired.run.created.at >= since)
+            .filter_map(|retired| Course::of(retired.id, &retired.run))
+            .collect();
+        let mut summaries = index::run_summaries(&*self.trees()?, workflow, since)?;
+        summaries.retain(|summary| staged.iter().all(|staged| staged.run != summary.run));
+        summaries.extend(staged);
+        Ok(summaries)
+    }
+
+    /// Returns up to `limit` audit records, newest first, with numbers below `before` if given.
+    ///
+    /// # Errors
+    ///
+    /// If sled cannot be read.
+    pub fn audit_records(
+        &self,
+        before: Option<u64>,
+        limit: usize,
+    ) -> Result<Vec<Deed>, HistoryError> {
+        audit_log::newest(&*self.trees()?.deeds, before).take(limit).collect()
+    }
+
+    /// Lists every finished run, for retention. Scans a whole index, so keep it off the hot path.
+    ///
+    /// # Errors
+    ///
+    /// If sled cannot be read.
+    pub fn finished(&self) -> Result<Vec<Finished>, HistoryError> {
+        index::finished(&*self.trees()?).collect()
+    }
+
+    /// Expands `runs` with their awaited child runs, children before parents. Returns at most
+    /// `max`, because one run can have thousands of children.
+    ///
+    /// # Errors
+    ///
+    /// If sled cannot be read.
+    pub fn with_descendants(&self, runs: &[RunId], max: usize) -> Result<Vec<RunId>, HistoryError> {
+        let (trees, mut all) = (self.trees()?, Vec::new());
+        for &run in runs {
+            if all.len() >= max {
+                break;
+            }
+            trees.gather(run, max, &mut all)?;
+        }
+        Ok(all)
+    }
+
+    /// Buffers runs that leave the live state. Must be fast, because the state lock is held.
+    pub(crate) fn stage(&self, retired: &[Retired]) {
+        if !retired.is_empty() {
+            self.staged().extend_from_slice(retired);
+        }
+    }
+
+    /// Writes the staged runs to the store.
+    pub(crate) fn store_staged(&self) -> Result<(), HistoryError> {
+        let staged = self.staged().clone();
+        if staged.is_empty() {
+            return Ok(());
+        }
+        let (trees, _guard) = (self.trees()?, self.pruned());
+        for retired in &staged {
+            trees.store(retired)?;
+        }
+        self.staged().drain(..staged.len());
+        Ok(())
+    }
+
+    /// Stores audit records and drops those beyond the retention limit.
+    pub(crate) fn record(&self, deeds: &[Deed]) -> Result<(), HistoryError> {
+        let trees = self.trees()?;
+        deeds.iter().try_for_each(|record| trees.store_audit_record(record))
+    }
+
+    /// Applies amendments to archived runs. Unknown runs are ignored.
+    pub(crate) fn amend(&self, amended: &[(RunId, Amendment, Mark)]) -> Result<(), HistoryError> {
+        let trees = self.trees()?;
+        amended.iter().try_for_each(|(run, amendment, mark)| trees.amend(*run, amendment, *mark))
+    }
+
+    /// Deletes runs.
+    pub(crate) fn prune(&self, runs: &[RunId]) -> Result<(), HistoryError> {
+        let trees = self.trees()?;
+        let mut refill = self.pruned();
+        refill.iter_mut().for_each(|pruned| pruned.extend(runs));
+        runs.iter().try_for_each(|&run| trees.prune(run))
+    }
+
+    /// Syncs the store and records that the history is complete up to `index`.
+    pub(crate) fn checkpoint(&self, index: LogIndex) -> Result<(), HistoryError> {
+        let trees = self.trees()?;
+        let upto = index.max(self.durable()?);
+        trees.meta.insert(DURABLE, upto.0.to_be_bytes().to_vec())?;
+        trees.sync()
+    }
+
+    /// Preallocates disk space for upcoming writes.
+    pub(crate) fn secure_room(&self) {
+        // A closed history needs no space.
+        if let Ok(trees) = self.trees() {
+            trees.secure_room();
+        }
+    }
+
+    /// The log index up to which the history is complete and durable.
+    pub(crate) fn durable(&self) -> Result<LogIndex, HistoryError> {
+        let value = self.trees()?.meta.get(DURABLE)?;
+        let bytes = value.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
+        Ok(LogIndex(bytes.unwrap_or(0)))
+    }
+
+    /// Whether runs were lost that another node may have.
+    pub(crate) fn is_missing_runs(&self) -> Result<bool, HistoryError> {
+        self.trees()?.meta.contains(MISSING)
+    }
+
+    /// Closes the store. Every later call fails.
+    pub(crate) fn close(&self) {
+        *self.trees.write().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    fn trees(&self) -> Result<Arc<Trees>, HistoryError> {
+        let trees = self.trees.read().unwrap_or_else(PoisonError::into_inner);
+        trees.clone().ok_or_else(|| HistoryError("the node has stopped".into()))
+    }
+
+    fn pruned(&self) -> MutexGuard<'_, Option<BTreeSet<RunId>>> {
+        self.refill.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn staged(&self) -> MutexGuard<'_, Vec<Retired>> {
+        self.staged.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Renames a directory out of the way and returns its new path.
+fn set_aside(dir: &Path) -> io::Result<PathBuf> {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let mut aside = dir.as_os_str().to_owned();
+    aside.push(format!(".broken-{}", since.as_millis()));
+    let aside = PathBuf::from(aside);
+    std::fs::rename(dir, &aside)?;
+    Ok(aside)
+}

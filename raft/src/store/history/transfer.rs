@@ -1,0 +1,316 @@
+//! History transfer between nodes: complete with a snapshot, or page by page to repair a lost
+//! history.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use quorate_model::workflow::DefinitionId;
+use quorate_model::{LogIndex, Run, RunId};
+use serde::{Deserialize, Serialize};
+
+use super::index::{self, run_key};
+use super::{DURABLE, History, MISSING, audit_log, trees};
+use crate::codec;
+use crate::error::HistoryError;
+use crate::platform::kv::ALL;
+
+/// The largest record sent in a repair page. It must fit in one frame with the rest of the page.
+const RECORD_BYTES_MAX: usize = codec::FRAME_BYTES_MAX - 2 * 1024 * 1024;
+
+/// A run, definition or audit record in transfer, with its value as stored in sled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Record {
+    Run { id: RunId, value: Vec<u8> },
+    Definition { id: DefinitionId, value: Vec<u8> },
+    Deed { number: u64, value: Vec<u8> },
+}
+
+/// A cursor for [`History::page`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RecordId {
+    Run(RunId),
+    Definition(DefinitionId),
+    Deed(u64),
+}
+
+impl Record {
+    pub(crate) fn id(&self) -> RecordId {
+        match self {
+            Self::Run { id, .. } => RecordId::Run(*id),
+            Self::Definition { id, .. } => RecordId::Definition(*id),
+            Self::Deed { number, .. } => RecordId::Deed(*number),
+        }
+    }
+
+    /// Drops the value if it is too large for a frame. Only a snapshot can transfer such a run.
+    pub(crate) fn fit_to_frame(self) -> Self {
+        match self {
+            Self::Run { id, value } if value.len() > RECORD_BYTES_MAX => {
+                tracing::warn!(
+                    run = %id,
+                    bytes = value.len(),
+                    "run is too large to send for history repair"
+                );
+                Self::Run { id, value: Vec::new() }
+            }
+            Self::Run { .. } | Self::Definition { .. } | Self::Deed { .. } => self,
+        }
+    }
+
+    /// Decodes the record if it is a run.
+    pub(crate) fn run(&self) -> Result<Option<(RunId, Run)>, HistoryError> {
+        match self {
+            Self::Run { id, value } => trees::unpack(value).map(|run| Some((*id, run))),
+            Self::Definition { .. } | Self::Deed { .. } => Ok(None),
+        }
+    }
+
+    fn value(&self) -> &[u8] {
+        match self {
+            Self::Run { value, .. } | Self::Definition { value, .. } | Self::Deed { value, .. } => {
+                value
+            }
+        }
+    }
+}
+
+/// A page of history records, in transfer order.
+#[derive(Debug)]
+pub(crate) struct Page {
+    /// Empty after the last page.
+    pub(crate) records: Vec<Record>,
+    /// The source was itself missing runs, so the transfer may be incomplete.
+    pub(crate) has_gaps: bool,
+}
+
+impl History {
+    /// Exports about `bytes_max` bytes of records after the cursor. The page is empty at the end.
+    ///
+    /// Runs come first, so that each run's definition follows it even if runs are added
+    /// concurrently.
+    pub(crate) fn page(
+        &self,
+        after: Option<RecordId>,
+        bytes_max: usize,
+    ) -> Result<Page, HistoryError> {
+        let (trees, had_gaps) = (self.trees()?, self.is_missing_runs()?);
+        let (runs, definitions, deeds) = match after {
+            None => (Some(ALL), Some(ALL), ALL),
+            Some(RecordId::Run(id)) => (Some(index::after(run_key(id))), Some(ALL), ALL),
+            Some(RecordId::Definition(id)) => (None, Some(index::after(id.0.to_be_bytes())), ALL),
+            Some(RecordId::Deed(number)) => (None, None, index::after(audit_log::key(number))),
+        };
+        let runs = runs.into_iter().flat_map(|range| trees.runs.range(range));
+        let runs = runs.map(|item| item.map(|(key, value)| index::run_record(&key, &value)));
+        let definitions = definitions.into_iter().flat_map(|range| trees.definitions.range(range));
+        let definitions =
+            definitions.map(|item| item.map(|(key, value)| index::definition_record(&key, &value)));
+        let deeds = trees.deeds.range(deeds);
+        let deeds = deeds.map(|item| item.map(|(key, value)| audit_log::record(&key, value)));
+        let mut bytes = 0;
+        let mut page = Vec::new();
+        for record in runs.chain(definitions).chain(deeds) {
+            let Some(record) = record? else { continue };
+            bytes += record.value().len();
+            page.push(record);
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        // Check again: a snapshot installation may have started or finished in the meantime.
+        Ok(Page { records: page, has_gaps: had_gaps || self.is_missing_runs()? })
+    }
+
+    /// Replaces the history with the export of a node that had applied at least `index`. Skips runs
+    /// that are `live` at `index`, because the log will archive them.
+    pub(crate) fn replace(
+        &self,
+        records: impl FnMut() -> io::Result<Option<Record>>,
+        live: &BTreeSet<RunId>,
+        index: LogIndex,
+    ) -> Result<(), HistoryError> {
+        let (trees, mut refill) = (self.trees()?, self.pruned());
+        *refill = None;
+        // Until this finishes, neither a peer nor a restart may treat the history as complete.
+        trees.meta.insert(MISSING, Vec::new())?;
+        trees.meta.remove(DURABLE)?;
+        trees.sync()?;
+        self.staged().clear();
+        trees.clear()?;
+        self.import(records, live)?;
+        trees.meta.remove(MISSING)?;
+        self.checkpoint(index)
+    }
+
+    /// Like [`replace`](Self::replace), for an export from a node that has lost runs. Keeps the
+    /// local records, which may be the last copy, and marks this history as incomplete too.
+    pub(crate) fn merge(
+        &self,
+        records: impl FnMut() -> io::Result<Option<Record>>,
+        live: &BTreeSet<RunId>,
+        index: LogIndex,
+    ) -> Result<(), HistoryError> {
+        let mut refill = self.pruned();
+        // Abort any repair in progress: it covers less than is missing now.
+        *refill = None;
+        self.trees()?.meta.insert(MISSING, Vec::new())?;
+        self.import(records, live)?;
+        self.checkpoint(index)
+    }
+
+    fn import(
+        &self,
+        mut records: impl FnMut() -> io::Result<Option<Record>>,
+        live: &BTreeSet<RunId>,
+    ) -> Result<(), HistoryError> {
+        let trees = self.trees()?;
+        while let Some(record) = records().map_err(|error| HistoryError(error.to_string()))? {
+            trees.import(record, live)?;
+        }
+        trees.drop_undefined_runs()
+    }
+
+    /// Starts a repair if runs are missing, and returns whether it did. The peer must have applied
+    /// at least as much as this node. All three repair methods block while a snapshot is being
+    /// installed.
+    pub(crate) fn begin_repair(&self) -> Result<bool, HistoryError> {
+        let mut refill = self.pruned();
+        *refill = self.is_missing_runs()?.then(BTreeSet::new);
+        Ok(refill.is_some())
+    }
+
+    /// Imports a peer's records, except runs that are `live` here or were pruned since the repair
+    /// began. Returns `false` if a snapshot has aborted the repair.
+    pub(crate) fn repair(
+        &self,
+        records: Vec<Record>,
+        live: &BTreeSet<RunId>,
+    ) -> Result<bool, HistoryError> {
+        let (trees, refill) = (self.trees()?, self.pruned());
+        let Some(pruned) = &*refill else { return Ok(false) };
+        for record in records {
+            let is_pruned = matches!(&record, Record::Run { id, .. } if pruned.contains(id));
+            if !is_pruned {
+                trees.import(record, live)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Ends a repair and marks the history complete. Returns `false` if a snapshot has aborted it.
+    pub(crate) fn end_repair(&self) -> Result<bool, HistoryError> {
+        let (trees, mut refill) = (self.trees()?, self.pruned());
+        if refill.take().is_none() {
+            return Ok(false);
+        }
+        trees.drop_undefined_runs()?;
+        trees.meta.remove(MISSING)?;
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+    use std::time::Duration;
+
+    use quorate_model::command::{AdvanceClock, StartRun, WorkflowSource};
+    use quorate_model::workflow::{Action, Definition, TaskDefinition};
+    use quorate_model::{Command, Entry, Retired, State, UnixMs};
+    use tempfile::TempDir;
+
+    use super::*;
+
+    const RUN: RunId = RunId(uuid::Uuid::from_u128(1));
+    const INDEX: LogIndex = LogIndex(2);
+    const NONE: &BTreeSet<RunId> = &BTreeSet::new();
+
+    /// Much longer than an unblocked thread needs.
+    const HEAD_START: Duration = Duration::from_millis(200);
+
+    fn retired() -> Vec<Retired> {
+        let task = TaskDefinition::new("a".parse().unwrap(), Action::Noop);
+        let definition = Definition { tasks: vec![task], ..Definition::default() };
+        let source = WorkflowSource::Inline { name: "w".parse().unwrap(), definition };
+        let entry = |at, command: Command| Entry {
+            proposed_at: UnixMs(at),
+            requests: vec![command.into()],
+        };
+        let mut state = State::default();
+        state.apply(LogIndex(1), entry(1, Command::StartRun(Box::new(StartRun::new(RUN, source)))));
+        state.apply(INDEX, entry(60_000, Command::AdvanceClock(AdvanceClock {}))).retired
+    }
+
+    /// A lost history whose repair has begun.
+    fn refilling() -> (History, TempDir) {
+        let dir = tempfile::tempdir().unwrap();
+        let history = History::open_or_set_aside(&dir.path().join("history"), INDEX).unwrap();
+        assert!(history.begin_repair().unwrap());
+        (history, dir)
+    }
+
+    /// One run, and then its definition.
+    fn records() -> Vec<Record> {
+        let (history, _dir) = refilling();
+        history.stage(&retired());
+        history.store_staged().unwrap();
+        let records = history.page(None, usize::MAX).unwrap().records;
+        assert!(matches!(records[..], [Record::Run { .. }, Record::Definition { .. }]));
+        records
+    }
+
+    /// Replaces the history, calling `meanwhile` between the run and its definition.
+    fn replace(history: &History, mut meanwhile: impl FnMut()) {
+        let mut records = records().into_iter();
+        let next = || {
+            if records.len() == 1 {
+                meanwhile();
+            }
+            Ok(records.next())
+        };
+        history.replace(next, NONE, INDEX).unwrap();
+    }
+
+    #[test]
+    fn ending_repair_does_not_drop_runs_of_incoming_snapshot() {
+        let (history, _dir) = refilling();
+        thread::scope(|scope| {
+            replace(&history, || {
+                scope.spawn(|| history.end_repair().unwrap());
+                thread::sleep(HEAD_START);
+            });
+        });
+        assert!(history.get(RUN).unwrap().is_some());
+    }
+
+    #[test]
+    fn partly_installed_snapshot_is_exported_as_incomplete() {
+        let (history, _dir) = refilling();
+        history.end_repair().unwrap();
+        replace(&history, || assert!(history.page(None, usize::MAX).unwrap().has_gaps));
+        assert!(!history.page(None, usize::MAX).unwrap().has_gaps);
+    }
+
+    #[test]
+    fn repair_aborted_by_snapshot_does_not_restore_pruned_runs() {
+        let (history, _dir) = refilling();
+        replace(&history, || ());
+        history.prune(&[RUN]).unwrap();
+        assert!(!history.repair(records(), NONE).unwrap());
+        assert_eq!(history.get(RUN).unwrap(), None);
+        assert!(!history.begin_repair().unwrap(), "nothing is missing");
+    }
+
+    #[test]
+    fn storing_a_run_waits_for_repair_cleanup() {
+        let (history, _dir) = refilling();
+        history.stage(&retired());
+        thread::scope(|scope| {
+            let _guard = history.pruned();
+            scope.spawn(|| history.store_staged().unwrap());
+            thread::sleep(HEAD_START);
+            assert_eq!(history.page(None, usize::MAX).unwrap().records, []);
+        });
+        assert_eq!(history.page(None, usize::MAX).unwrap().records, records());
+    }
+}

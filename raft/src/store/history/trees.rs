@@ -1,0 +1,250 @@
+//! The history's trees, and the order of writes that keeps them consistent after a crash.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use quorate_model::workflow::{Definition, DefinitionId};
+use quorate_model::{Amendment, Deed, FormatVersion, Mark, Retired, Run, RunId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::index::{self, Position, run_key};
+use super::{Record, audit_log};
+use crate::codec;
+use crate::error::HistoryError;
+use crate::platform::kv::{ALL, Store, Tree, scan};
+
+#[derive(Debug)]
+pub(super) struct Trees {
+    store: Arc<dyn Store>,
+    pub(super) runs: Box<dyn Tree>,
+    pub(super) definitions: Box<dyn Tree>,
+    pub(super) uses: Box<dyn Tree>,
+    pub(super) by_end: Box<dyn Tree>,
+    pub(super) by_workflow: Box<dyn Tree>,
+    pub(super) deeds: Box<dyn Tree>,
+    pub(super) meta: Box<dyn Tree>,
+    /// The number of the newest audit record when the store was opened.
+    last_audit_number: u64,
+}
+
+impl Trees {
+    pub(super) fn open(store: Arc<dyn Store>) -> Result<Self, HistoryError> {
+        let deeds = store.tree("deeds")?;
+        let last_audit_number = audit_log::newest(&*deeds, None).next().transpose()?;
+        Ok(Self {
+            runs: store.tree("runs")?,
+            definitions: store.tree("definitions")?,
+            uses: store.tree("uses")?,
+            by_end: store.tree("by_end")?,
+            by_workflow: store.tree("by_workflow")?,
+            deeds,
+            meta: store.tree("meta")?,
+            last_audit_number: last_audit_number.map_or(0, |record| record.number),
+            store,
+        })
+    }
+
+    /// Writes a run unless it is already stored, since a restart replays all runs after the last
+    /// snapshot. The `by_workflow` key is written last, so its presence implies a complete write.
+    pub(super) fn store(&self, retired: &Retired) -> Result<(), HistoryError> {
+        let Retired { id, run, definition } = retired;
+        if let Some(position) = Position::of(retired)
+            && self.by_workflow.contains(&position.by_workflow(run.workflow.as_str()))?
+        {
+            return Ok(());
+        }
+        let definition_key = run.definition.0.to_be_bytes();
+        if !self.definitions.contains(&definition_key)? {
+            self.definitions.insert(&definition_key, pack(&**definition))?;
+        }
+        self.insert_run(*id, run, pack(&**run))
+    }
+
+    /// Writes an audit record unless it is already stored.
+    pub(super) fn store_audit_record(&self, record: &Deed) -> Result<(), HistoryError> {
+        if record.number <= self.last_audit_number {
+            Ok(())
+        } else {
+            audit_log::store(&*self.deeds, record)
+        }
+    }
+
+    /// Writes the run before its index entries, so that every listed run can be read.
+    fn insert_run(&self, id: RunId, run: &Run, value: Vec<u8>) -> Result<(), HistoryError> {
+        let Some(position) = Position::of_run(id, run) else { return Ok(()) };
+        self.uses.insert(&index::use_key(run.definition, id), Vec::new())?;
+        self.runs.insert(&run_key(id), value)?;
+        self.by_end.insert(&position.by_end(), Vec::new())?;
+        let by_workflow = position.by_workflow(run.workflow.as_str());
+        self.by_workflow.insert(&by_workflow, index::encode_summary(run))?;
+        Ok(())
+    }
+
+    /// Amends a stored run. Amendments never change indexed fields.
+    pub(super) fn amend(
+        &self,
+        id: RunId,
+        amendment: &Amendment,
+        mark: Mark,
+    ) -> Result<(), HistoryError> {
+        let Some(value) = self.runs.get(&run_key(id))? else { return Ok(()) };
+        let mut run: Run = unpack(&value)?;
+        run.amend(amendment, mark);
+        self.runs.insert(&run_key(id), pack(&run))
+    }
+
+    /// Deletes the run after its index entries, so that an interrupted prune can be repeated.
+    pub(super) fn prune(&self, id: RunId) -> Result<(), HistoryError> {
+        let Some(run) = self.run(id)? else { return Ok(()) };
+        // Awaited child runs are pruned recursively. Retention normally prunes them first, in
+        // bounded batches.
+        for child in run.tasks.iter().flat_map(|task| &task.children) {
+            if self.run(child.run)?.is_some_and(|found| found.is_awaited()) {
+                self.prune(child.run)?;
+            }
+        }
+        if let Some(position) = Position::of_run(id, &run) {
+            self.by_end.remove(&position.by_end())?;
+            self.by_workflow.remove(&position.by_workflow(run.workflow.as_str()))?;
+        }
+        self.uses.remove(&index::use_key(run.definition, id))?;
+        let definition = run.definition.0.to_be_bytes();
+        if scan(&*self.uses, &definition).next().transpose()?.is_none() {
+            self.definitions.remove(&definition)?;
+        }
+        self.runs.remove(&run_key(id))?;
+        Ok(())
+    }
+
+    fn run(&self, id: RunId) -> Result<Option<Run>, HistoryError> {
+        self.runs.get(&run_key(id))?.map(|value| unpack(&value)).transpose()
+    }
+
+    /// Appends a run after its awaited child runs, until `all` holds `max` ids.
+    pub(super) fn gather(
+        &self,
+        id: RunId,
+        max: usize,
+        all: &mut Vec<RunId>,
+    ) -> Result<(), HistoryError> {
+        let Some(run) = self.run(id)? else { return Ok(()) };
+        for child in run.tasks.iter().flat_map(|task| &task.children) {
+            if all.len() >= max {
+                return Ok(());
+            }
+            if self.run(child.run)?.is_some_and(|found| found.is_awaited()) {
+                self.gather(child.run, max, all)?;
+            }
+        }
+        if all.len() < max {
+            all.push(id);
+        }
+        Ok(())
+    }
+
+    pub(super) fn import(
+        &self,
+        record: Record,
+        live: &BTreeSet<RunId>,
+    ) -> Result<(), HistoryError> {
+        match record {
+            Record::Run { id, value } if live.contains(&id) || value.is_empty() => Ok(()),
+            Record::Run { id, value } => {
+                let run: Run = unpack(&value)?;
+                self.insert_run(id, &run, value)
+            }
+            Record::Definition { id, value } => {
+                unpack::<Definition>(&value)?;
+                self.definitions.insert(&id.0.to_be_bytes(), value)?;
+                Ok(())
+            }
+            Record::Deed { number, value } => {
+                unpack::<Deed>(&value)?;
+                self.deeds.insert(&audit_log::key(number), value)
+            }
+        }
+    }
+
+    /// Drops runs without a definition, which were pruned during the export. Also drops definitions
+    /// that no archived run uses.
+    pub(super) fn drop_undefined_runs(&self) -> Result<(), HistoryError> {
+        let mut used = BTreeSet::new();
+        for item in self.uses.range(ALL) {
+            let (key, _) = item?;
+            let Some((definition, run)) = index::parse_use_key(&key) else { continue };
+            if self.definitions.contains(&definition.0.to_be_bytes())? {
+                used.insert(definition);
+            } else {
+                self.prune(run)?;
+            }
+        }
+        for item in self.definitions.range(ALL) {
+            let (key, _) = item?;
+            let id = key.as_slice().try_into().map(|id| DefinitionId(u128::from_be_bytes(id)));
+            if !id.is_ok_and(|id| used.contains(&id)) {
+                self.definitions.remove(&key)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn secure_room(&self) {
+        self.store.secure_room();
+    }
+
+    pub(super) fn sync(&self) -> Result<(), HistoryError> {
+        self.store.sync()
+    }
+
+    pub(super) fn clear(&self) -> Result<(), HistoryError> {
+        let lists = [&self.by_end, &self.by_workflow, &self.uses];
+        let values = [&self.runs, &self.definitions, &self.deeds];
+        lists.into_iter().chain(values).try_for_each(|tree| tree.clear())
+    }
+
+    /// Decodes a run and loads its definition. `known` caches definitions across calls.
+    pub(super) fn retired(
+        &self,
+        id: RunId,
+        value: &[u8],
+        known: &mut BTreeMap<DefinitionId, Arc<Definition>>,
+    ) -> Result<Option<Retired>, HistoryError> {
+        let run: Run = unpack(value)?;
+        let definition = if let Some(found) = known.get(&run.definition) {
+            Arc::clone(found)
+        } else {
+            let found = self.definitions.get(&run.definition.0.to_be_bytes())?;
+            // The definition is missing only while the run is being pruned.
+            let Some(found) = found else { return Ok(None) };
+            let found = Arc::new(unpack(&found)?);
+            known.insert(run.definition, Arc::clone(&found));
+            found
+        };
+        Ok(Some(Retired { id, run: Arc::new(run), definition }))
+    }
+}
+
+/// Encodes a value after a format byte. The format is the oldest that can hold the value, so the
+/// history stays readable for the previous release until the cluster uses something new.
+pub(super) fn pack<T: Serialize>(value: &T) -> Vec<u8> {
+    let (format, mut bytes) = codec::encode_oldest(FormatVersion::V1, value);
+    bytes.insert(0, format.0);
+    bytes
+}
+
+pub(super) fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HistoryError> {
+    let Some((&format, mut body)) = bytes.split_first() else {
+        return Err(HistoryError("empty value".into()));
+    };
+    let format = FormatVersion(format);
+    if !format.is_supported() {
+        return Err(HistoryError(format!(
+            "unsupported value format {format}: written by a newer version"
+        )));
+    }
+    let length = body.len() as u64;
+    format
+        .scope(|| codec::decode_from(&mut body, length))
+        .map_err(|error| HistoryError(error.to_string()))
+}

@@ -1,0 +1,289 @@
+//! Rollback detection: each node remembers how far its peers had got.
+//!
+//! A data directory restored from an old copy is self-consistent, so its node cannot know that it
+//! has lost votes and acknowledged entries. Members therefore exchange their start count and log
+//! position on every connection and then once a minute, and each stores the latest values durably.
+//! Two things reveal an old copy:
+//!
+//! - Each start has a number and a random mark. A restarted copy uses a number that peers have
+//!   already seen pass, or that they know with a different mark.
+//! - A node that resumes without a restart, as from a virtual machine snapshot, has a log that ends
+//!   before an index that it reported earlier.
+//!
+//! The peer sends back what it remembers, and the node verifies the conflict and stops. Until
+//! then, no peer sends it a vote request or any other request.
+//!
+//! A node learns of its removal in the same way, because it never receives the removing entry.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use crate::platform;
+use crate::platform::disk::{Directory, Disk};
+use crate::store::health::{LogBounds, Storage, is_full};
+use crate::store::identity::{Identity, IdentityError, REJOIN_ADVICE, replace_file, seal};
+
+const FILE: &str = "peers";
+const HEAD: &str = "quorate peers 1";
+
+/// The progress that a node is known to have reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PeerWatermark {
+    /// How many times the node had started.
+    pub(crate) incarnation: u64,
+    /// The random value that identifies that start.
+    pub(crate) mark: u64,
+    /// An index that was committed and durable on the node, or 0.
+    pub(crate) floor: u64,
+}
+
+/// A node's report of its own progress, sent in the handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PeerClaim {
+    pub(crate) node: u64,
+    pub(crate) past: PeerWatermark,
+    /// The last durable index on the node, or 0.
+    pub(crate) last: u64,
+}
+
+impl PeerWatermark {
+    /// Describes how the claim `now` contradicts this watermark, if it does.
+    fn conflict_with(&self, now: &PeerClaim) -> Option<String> {
+        let Self { incarnation, mark, floor } = *self;
+        let start = now.past.incarnation;
+        if start < incarnation || (start == incarnation && now.past.mark != mark) {
+            return Some(format!(
+                "the cluster has seen start number {incarnation} of this node, which conflicts \
+                 with this start, number {start}"
+            ));
+        }
+        let last = now.last;
+        let is_short = last < floor;
+        is_short.then(|| {
+            format!("the node acknowledged entries up to {floor}, but its log ends at {last}")
+        })
+    }
+}
+
+/// The watermarks of the other nodes, and the values for this node's own claim.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    node: u64,
+    incarnation: u64,
+    mark: u64,
+    disk: Directory,
+    storage: Storage,
+    known: Mutex<BTreeMap<u64, PeerWatermark>>,
+}
+
+impl Peers {
+    /// Reads the peers file. The node's log must already be open.
+    pub(crate) fn open(identity: &Identity) -> Result<Self, IdentityError> {
+        let path = identity.dir().join(FILE);
+        let failed = |source| IdentityError::Io { action: "reading", path, source };
+        let read = Directory::open(identity.dir()).and_then(|disk| Ok((read(&disk)?, disk)));
+        let (known, disk) = read.map_err(failed)?;
+        Ok(Self {
+            node: identity.node(),
+            incarnation: identity.incarnation(),
+            mark: platform::random(),
+            disk,
+            storage: identity.storage().clone(),
+            known: Mutex::new(known),
+        })
+    }
+
+    /// The id of this node.
+    pub(crate) fn node(&self) -> u64 {
+        self.node
+    }
+
+    /// This node's current claim.
+    pub(crate) fn claim(&self) -> PeerClaim {
+        let Self { node, incarnation, mark, .. } = *self;
+        let LogBounds { floor, last } = self.storage.log_bounds();
+        PeerClaim { node, past: PeerWatermark { incarnation, mark, floor }, last }
+    }
+
+    /// Durably records a peer's claim. If the claim contradicts the stored watermark, records
+    /// nothing and returns that watermark.
+    pub(crate) async fn record_claim(
+        self: &Arc<Self>,
+        claim: PeerClaim,
+    ) -> Result<(), PeerWatermark> {
+        let peers = Arc::clone(self);
+        // `blocking` fails only on a panic or at runtime shutdown.
+        platform::blocking(move || peers.note(&claim)).await.unwrap_or(Err(claim.past))
+    }
+
+    fn note(&self, claim: &PeerClaim) -> Result<(), PeerWatermark> {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = known.get(&claim.node).copied();
+        if let Some(past) = before
+            && let Some(conflict) = past.conflict_with(claim)
+        {
+            tracing::error!(
+                node = claim.node,
+                conflict,
+                "peer has lost data that it had acknowledged"
+            );
+            return Err(past);
+        }
+        let floor = claim.past.floor.max(before.map_or(0, |past| past.floor));
+        let past = PeerWatermark { floor, ..claim.past };
+        if known.insert(claim.node, past) != Some(past) {
+            self.write(&known);
+        }
+        Ok(())
+    }
+
+    fn write(&self, known: &BTreeMap<u64, PeerWatermark>) {
+        match replace_file(&self.disk, FILE, &render(known)) {
+            Err(error) if is_full(&error) => {
+                tracing::warn!(%error, "could not save the peers file");
+            }
+            // Any other failure stops the node.
+            written => drop(self.storage.fail_on_error("writing the peers file", written)),
+        }
+    }
+
+    /// The watermark of a node, with its floor set to an index that it acknowledged to this one.
+    pub(crate) fn watermark_of(&self, node: u64, acknowledged: u64) -> Option<PeerWatermark> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.get(&node).map(|past| PeerWatermark { floor: acknowledged, ..*past })
+    }
+
+    /// Checks a watermark that a peer has for this node. On a conflict this node stops: it has lost
+    /// acknowledged data, and must no longer vote or count towards a quorum.
+    pub(crate) fn check_own_watermark(&self, past: &PeerWatermark) {
+        // Use the current claim. The one that the peer saw may have been reordered in transit.
+        if let Some(conflict) = past.conflict_with(&self.claim()) {
+            self.storage.fail(|| {
+                format!("this data directory is an old copy: {conflict}; {REJOIN_ADVICE}")
+            });
+        }
+    }
+
+    /// Stops this node because it was removed from the cluster.
+    pub(crate) fn leave(&self) {
+        self.storage.fail(|| {
+            format!(
+                "node {} was permanently removed from its cluster; to rejoin as a new node, \
+                 start it with an empty data directory and --join",
+                self.node
+            )
+        });
+    }
+}
+
+fn read(disk: &Directory) -> io::Result<BTreeMap<u64, PeerWatermark>> {
+    let bytes = match disk.open(FILE).and_then(|file| file.read_all()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
+        read => read?,
+    };
+    let known = std::str::from_utf8(&bytes).ok().and_then(parse);
+    Ok(known.unwrap_or_else(|| {
+        // This is safe to lose, because the other nodes also track each other.
+        tracing::error!(
+            file = %disk.path(FILE).display(),
+            "corrupt peers file; rebuilding it as peers connect"
+        );
+        BTreeMap::new()
+    }))
+}
+
+/// The content of the file: one line per node.
+fn render(known: &BTreeMap<u64, PeerWatermark>) -> String {
+    let mut text = format!("{HEAD}\n");
+    for (node, PeerWatermark { incarnation, mark, floor }) in known {
+        writeln!(text, "{node} {incarnation} {mark:016x} {floor}")
+            .expect("writing to a String cannot fail");
+    }
+    seal(text)
+}
+
+fn parse(text: &str) -> Option<BTreeMap<u64, PeerWatermark>> {
+    let lines = text.lines().skip(1).take_while(|line| !line.starts_with("crc32c"));
+    let known = lines.map(|line| {
+        let mut fields = line.split(' ');
+        let node = fields.next()?.parse().ok()?;
+        let incarnation = fields.next()?.parse().ok()?;
+        let mark = u64::from_str_radix(fields.next()?, 16).ok()?;
+        let floor = fields.next()?.parse().ok()?;
+        Some((node, PeerWatermark { incarnation, mark, floor }))
+    });
+    let known = known.collect::<Option<BTreeMap<_, _>>>()?;
+    // Comparing the whole string checks the CRC.
+    (render(&known) == text).then_some(known)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WATERMARK: PeerWatermark = PeerWatermark { incarnation: 3, mark: 0xfeed, floor: 100 };
+    const NOW: PeerClaim = PeerClaim { node: 2, past: WATERMARK, last: 107 };
+
+    fn now(incarnation: u64, mark: u64, last: u64) -> PeerClaim {
+        PeerClaim { past: PeerWatermark { incarnation, mark, floor: 0 }, last, ..NOW }
+    }
+
+    #[test]
+    fn an_old_copy_is_detected_by_its_incarnation_or_its_log() {
+        assert_eq!(WATERMARK.conflict_with(&NOW), None);
+        assert_eq!(WATERMARK.conflict_with(&now(4, 1, 100)), None, "a normal restart");
+        assert!(WATERMARK.conflict_with(&now(2, 1, 500)).is_some(), "an earlier incarnation");
+        assert!(
+            WATERMARK.conflict_with(&now(3, 1, 500)).is_some(),
+            "a copy of the same incarnation"
+        );
+        assert!(
+            WATERMARK.conflict_with(&now(3, 0xfeed, 99)).is_some(),
+            "rolled back without a restart"
+        );
+        assert!(WATERMARK.conflict_with(&now(4, 1, 99)).is_some());
+    }
+
+    #[test]
+    fn watermarks_are_durable_and_survive_a_conflicting_claim() {
+        let dir = tempfile::tempdir().unwrap();
+        let identity =
+            Identity::create(dir.path(), crate::platform::cluster_id::ClusterId(1), 1).unwrap();
+        let peers = Peers::open(&identity).unwrap();
+        assert_eq!(peers.note(&NOW), Ok(()));
+        assert_eq!(peers.note(&now(2, 1, 500)), Err(WATERMARK));
+        let again = Peers::open(&identity).unwrap();
+        assert_eq!(again.note(&now(3, 1, 500)), Err(WATERMARK));
+        assert_eq!(again.note(&now(4, 1, 500)), Ok(()));
+        assert_eq!(
+            again.watermark_of(2, 120),
+            Some(PeerWatermark { incarnation: 4, mark: 1, floor: 120 })
+        );
+        assert_ne!(again.mark, peers.mark);
+    }
+
+    #[test]
+    fn a_node_stops_when_a_peer_shows_that_it_was_rolled_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let identity =
+            Identity::create(dir.path(), crate::platform::cluster_id::ClusterId(1), 1).unwrap();
+        let peers = Peers::open(&identity).unwrap();
+        peers.check_own_watermark(&peers.claim().past);
+        assert!(!peers.storage.has_failed());
+        peers.check_own_watermark(&WATERMARK);
+        assert!(peers.storage.cause().unwrap().contains("is an old copy"));
+    }
+
+    #[test]
+    fn keeps_the_format_of_released_files() {
+        let known = BTreeMap::from([(2, WATERMARK)]);
+        let text = "quorate peers 1\n2 3 000000000000feed 100\ncrc32c c46445de\n";
+        assert_eq!(render(&known), text);
+        assert_eq!(parse(text), Some(known));
+        assert_eq!(parse(&text.replace("100", "101")), None);
+    }
+}

@@ -1,0 +1,180 @@
+//! Backups: snapshots exported from the cluster.
+//!
+//! A backup has the same format as a snapshot sent to a peer. A peer also receives the log after
+//! the snapshot, which corrects a history that is behind or ahead of the state. No log follows a
+//! backup, so its history must end exactly where its state does.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_model::{FormatVersion, State, UnixMs};
+use serde::Serialize;
+
+use super::{
+    Head, HistoryCoverage, Section, SectionWriter, SnapshotFile, SnapshotReader, SnapshotStore,
+    emit_history,
+};
+use crate::codec;
+use crate::store::history::{History, Record};
+use crate::types::SnapshotMeta;
+
+/// A summary of a backup's contents.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Backup {
+    /// The index of the last included entry.
+    pub index: u64,
+    /// The term of that entry.
+    pub term: u64,
+    /// The log time at that entry. Not serialized, because callers format times themselves.
+    #[serde(skip)]
+    pub at: UnixMs,
+    /// The cluster's nodes and their addresses at that entry.
+    pub members: BTreeMap<u64, String>,
+    /// The number of workflows.
+    pub workflows: usize,
+    /// The number of unfinished runs.
+    pub runs_live: usize,
+    /// The number of finished runs.
+    pub runs_finished: u64,
+    /// Identifies the key that encrypts the secrets. The key itself is not in the backup.
+    pub secret_key: Option<String>,
+    /// The state hash, as reported by `GET /v1/cluster?hash=true`.
+    pub state_hash: String,
+    /// The size of the file.
+    pub bytes: u64,
+}
+
+/// Reads and verifies a whole backup and summarizes it. Blocks.
+///
+/// # Errors
+///
+/// If the file is unreadable, corrupt, or written by a newer version.
+pub fn inspect(file: &Path) -> io::Result<Backup> {
+    let mut reader = SnapshotReader::open(&SnapshotFile::at(file)?)?;
+    let state = reader.state()?;
+    let runs_live = state.runs().values().filter(|run| run.end().is_none()).count();
+    // Finished runs stay in the state for a while before they are archived.
+    let mut runs_finished = (state.runs().len() - runs_live) as u64;
+    while let Some(record) = reader.next_record()? {
+        runs_finished += u64::from(record.run().map_err(io::Error::other)?.is_some());
+    }
+    let (head, bytes) = (reader.head.clone(), reader.bytes);
+    reader.end()?;
+    let (term, index) = head.applied.map_or((0, 0), |place| (place.term, place.index));
+    Ok(Backup {
+        index,
+        term,
+        at: state.now(),
+        members: head.nodes.into_iter().map(|(id, node)| (id, node.address)).collect(),
+        workflows: state.workflows().len(),
+        runs_live,
+        runs_finished,
+        secret_key: state.secret_key().map(|key| key.to_string()),
+        state_hash: format!("{:016x}", state.hash()),
+        bytes,
+    })
+}
+
+/// The decoded contents of a backup.
+#[derive(Debug)]
+pub struct Unpacked {
+    /// The leader that wrote the last entry, and its term.
+    pub leader: (u64, u64),
+    /// The state after that entry.
+    pub state: State,
+    /// The archived runs.
+    pub history: History,
+}
+
+/// Decodes a backup, writing its history into `folder`, which must be empty. Blocks.
+///
+/// # Errors
+///
+/// If the file is unreadable or corrupt, or writing the history fails.
+pub fn unpack(file: &Path, folder: &Path) -> io::Result<Unpacked> {
+    let mut reader = SnapshotReader::open(&SnapshotFile::at(file)?)?;
+    let state = reader.state()?;
+    let history = History::open(folder).map_err(io::Error::other)?;
+    let live = state.runs().keys().copied().collect();
+    let replaced = history.replace(|| reader.next_record(), &live, state.applied());
+    replaced.map_err(io::Error::other)?;
+    let leader = reader.head.applied.map_or((0, 0), |place| (place.leader, place.term));
+    reader.end()?;
+    Ok(Unpacked { leader, state, history })
+}
+
+/// Streams a backup of `state`, described by `meta`, to `sink`. The history must contain every run
+/// archived up to that point. Blocks.
+pub(crate) fn write(
+    meta: &SnapshotMeta,
+    state: &State,
+    history: &History,
+    sink: &mut dyn FnMut(Bytes) -> io::Result<()>,
+) -> io::Result<()> {
+    let carried = HistoryCoverage::of(history)?;
+    let (head, format) = (Head::new(meta, state, carried), state.cluster_version());
+    sink(head.file_header().into())?;
+    let mut outgoing = Outgoing { sink, format, sections: 0 };
+    outgoing.push(&Section::Head(head))?;
+    let mut pieces = SectionWriter::new(Section::State, |section| outgoing.push(&section));
+    format.scope(|| codec::encode_into(state, &mut pieces))?;
+    pieces.finish()?;
+    let is_wanted = |record: &Record| is_archived_in(state, record);
+    emit_history(history, carried, is_wanted, |section| outgoing.push(&section))?;
+    outgoing.push(&Section::End(outgoing.sections))
+}
+
+/// Frames and counts the sections of a backup.
+struct Outgoing<'a> {
+    sink: &'a mut dyn FnMut(Bytes) -> io::Result<()>,
+    format: FormatVersion,
+    sections: u64,
+}
+
+impl Outgoing<'_> {
+    fn push(&mut self, section: &Section) -> io::Result<()> {
+        self.sections += 1;
+        let mut frame = Vec::new();
+        self.format.scope(|| codec::append_frame(&mut frame, section)).map_err(io::Error::other)?;
+        (self.sink)(frame.into())
+    }
+}
+
+/// Whether a record was already in the history as of `state`. The importer drops unused
+/// definitions.
+fn is_archived_in(state: &State, record: &Record) -> io::Result<bool> {
+    let Some((id, run)) = record.run().map_err(io::Error::other)? else { return Ok(true) };
+    Ok(run.created.index <= state.applied() && !state.runs().contains_key(&id))
+}
+
+impl SnapshotFile {
+    /// Opens a snapshot file at any path for reading.
+    pub(crate) fn at(path: &Path) -> io::Result<Self> {
+        let name = path.display().to_string();
+        Ok(Self { name, path: path.to_owned(), file: Arc::new(File::open(path)?) })
+    }
+}
+
+impl SnapshotStore {
+    /// Writes a snapshot of `state`, with the history of the backup that it was read from.
+    pub(crate) fn write_with_history(
+        &self,
+        meta: &SnapshotMeta,
+        state: &State,
+        mut backup: SnapshotReader,
+    ) -> io::Result<()> {
+        let mut incoming = self.begin("restored")?;
+        incoming.push(&Section::Head(Head::new(meta, state, HistoryCoverage::Whole)))?;
+        incoming.push_state(state)?;
+        while matches!(backup.section, Section::History(_)) {
+            incoming.push(&backup.section)?;
+            backup.advance()?;
+        }
+        backup.end()?;
+        incoming.end().map(drop)
+    }
+}

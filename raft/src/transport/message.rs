@@ -1,0 +1,69 @@
+//! Peer RPC requests and responses.
+
+use openraft::alias::VoteOf;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::store::peers::{PeerClaim, PeerWatermark};
+use crate::store::snapshot::Section;
+use crate::types::TypeConfig;
+
+/// A request to a peer.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) enum PeerRequest {
+    /// Identifies the caller. The first request on each connection.
+    Greet(PeerClaim),
+    /// A pipelined append, handled in order and answered with [`PeerResponse::Stream`].
+    Stream(AppendEntriesRequest<TypeConfig>),
+    /// A standalone append, used for heartbeats.
+    Append(AppendEntriesRequest<TypeConfig>),
+    Vote(VoteRequest<TypeConfig>),
+    PreVote(VoteRequest<TypeConfig>),
+    TransferLeader(TransferLeaderRequest<TypeConfig>),
+    /// A snapshot section, sent in order. The last is answered once the snapshot is installed.
+    Snapshot(VoteOf<TypeConfig>, Section),
+    /// Reports that the receiver has lost data: the sender recorded this watermark for it. Has no
+    /// response.
+    Forgot(PeerWatermark),
+    /// A liveness check while the peer installs a snapshot.
+    Ping,
+}
+
+impl PeerRequest {
+    /// Whether a node with a full disk refuses this request: it would store data or become leader.
+    pub(crate) fn needs_space(&self, node: u64) -> bool {
+        match self {
+            Self::Stream(request) | Self::Append(request) => !request.entries.is_empty(),
+            Self::Snapshot(..) => true,
+            Self::TransferLeader(request) => *request.to_node_id() == node,
+            // A vote needs only a few bytes, which are still available.
+            Self::Greet(_) | Self::Vote(_) | Self::PreVote(_) | Self::Forgot(_) | Self::Ping => {
+                false
+            }
+        }
+    }
+}
+
+/// A response from a peer.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) enum PeerResponse {
+    /// The responder's claim, or its watermark for the caller if the caller's claim contradicts it.
+    Greeted(Result<PeerClaim, PeerWatermark>),
+    Stream(StreamAppendResult<TypeConfig>),
+    Append(AppendEntriesResponse<TypeConfig>),
+    Vote(VoteResponse<TypeConfig>),
+    TransferLeader(TransferLeaderResponse<TypeConfig>),
+    /// Ready for the next snapshot section.
+    More,
+    Installed(SnapshotResponse<TypeConfig>),
+    /// The request failed for the given reason.
+    Failed(String),
+    /// Like `Greeted`, but the caller is not a member as of this committed entry.
+    GreetedAbsent(PeerClaim, u64),
+    Pong,
+}
