@@ -1,4 +1,4 @@
-//! Alerts reach whom they are for, whoever dies on the way.
+//! Alert delivery when nodes fail.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -10,14 +10,14 @@ use crate::harness::wait::until;
 use crate::harness::{Cluster, Options, Request};
 use crate::site::{Asked, Site, ok};
 
-/// The leader is killed between the sending of a message and the record of it; then so many nodes
-/// that the one left can put nothing into the log.
+/// Kills the leader after it sends an alert but before it records the delivery. Then kills enough
+/// nodes that the last one cannot write to the log.
 #[test]
-fn what_is_to_be_told_outlives_the_leader_and_the_quorum() {
+fn alerts_are_delivered_after_leader_and_quorum_loss() {
     let is_first = AtomicBool::new(true);
     let site = Site::start(move |_| {
         if is_first.swap(false, Ordering::Relaxed) {
-            // It has the message, and whoever sent it never hears so.
+            // Receive the first alert, but never respond.
             thread::park();
         }
         ok("")
@@ -27,15 +27,15 @@ fn what_is_to_be_told_outlives_the_leader_and_the_quorum() {
     let mut cluster = Cluster::start(3, &options);
     let channel = json!({"kind": "webhook", "options": {"url": site.url("/")}, "every": "0s"});
     let put = Request::new("PUT", "/v1/channels/ops").json(&channel);
-    assert!(cluster.client.ask(&put).is_ok());
+    assert!(cluster.client.request(&put).is_ok());
     let text = "name: told\nalerts: [{when: success, to: ops}]\ntasks: [{id: a, noop: true}]\n";
-    let run = cluster.client.ask(&Request::post("/v1/runs").yaml(text)).json()["id"].clone();
+    let run = cluster.client.request(&Request::post("/v1/runs").yaml(text)).json()["id"].clone();
 
-    until(SOON, "it is told", || (site.count("POST", "/") == 1).then_some(()));
+    until(SOON, "the alert arrives", || (site.count("POST", "/") == 1).then_some(()));
     let leader = cluster.await_leader();
     cluster.nodes[leader].kill();
-    let next = cluster.await_leader_but(leader);
-    let channel = until(SOON, "it is taken", || {
+    let next = cluster.await_leader_other_than(leader);
+    let channel = until(SOON, "the delivery is recorded", || {
         let channel = cluster.client.get("/v1/channels/ops");
         (channel["sent"] == 1).then_some(channel)
     });
@@ -45,22 +45,22 @@ fn what_is_to_be_told_outlives_the_leader_and_the_quorum() {
         (&run["alerts"][0]["event"], &run["alerts"][0]["pending"]),
         (&json!("success"), &json!(false))
     );
-    let told = |event: &str| {
-        let mut asked = site.asked();
-        asked.retain(|asked| body(asked)["alerts"][0]["event"] == event);
-        asked
+    let alerts_of = |event: &str| {
+        let mut requests = site.asked();
+        requests.retain(|request| body(request)["alerts"][0]["event"] == event);
+        requests
     };
-    let asked = told("success");
-    assert_eq!(asked.len(), 2, "{asked:?}");
-    assert_eq!(key(&asked[0]), key(&asked[1]));
-    assert_eq!(body(&asked[0])["alerts"][0]["run"], body(&asked[1])["alerts"][0]["run"]);
+    let requests = alerts_of("success");
+    assert_eq!(requests.len(), 2, "{requests:?}");
+    assert_eq!(key(&requests[0]), key(&requests[1]));
+    assert_eq!(body(&requests[0])["alerts"][0]["run"], body(&requests[1])["alerts"][0]["run"]);
 
-    until(SOON, "the dead node is missed", || told("node_lost").pop());
+    until(SOON, "the node_lost alert arrives", || alerts_of("node_lost").pop());
     cluster.nodes[leader].restart();
-    until(SOON, "it is back", || told("node_back").pop());
+    until(SOON, "the node_back alert arrives", || alerts_of("node_back").pop());
     cluster.nodes[leader].kill();
     cluster.nodes[next].kill();
-    let last = until(SOON, "the last node tells", || told("no_quorum").pop());
+    let last = until(SOON, "the no_quorum alert arrives", || alerts_of("no_quorum").pop());
     assert!(key(&last).contains("no_quorum"), "{last:?}");
 }
 
@@ -69,5 +69,5 @@ fn key(asked: &Asked) -> &str {
 }
 
 fn body(asked: &Asked) -> Value {
-    serde_json::from_str(&asked.body).expect("a letter is JSON")
+    serde_json::from_str(&asked.body).expect("the alert payload is JSON")
 }

@@ -1,4 +1,4 @@
-//! Whatever is sent to a node: a clear answer, nothing lost, no node down.
+//! Invalid input gets a clear error, loses no data and crashes no node.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -11,12 +11,12 @@ use crate::harness::client::Workflow;
 use crate::harness::{Cluster, Options, Request, Response, SOON, until};
 use crate::judge::SubmitOutcome;
 use crate::tasks::SHORT;
-use crate::verdict::assert_right;
+use crate::verdict::assert_history_valid;
 
-/// How long a connection may stay open after nonsense.
+/// How long a connection may stay open after invalid input.
 const HANG_UP: Duration = Duration::from_secs(15);
 
-/// Sends what must be refused; the answer says what is wrong, for programs and for people.
+/// Sends a request and asserts that it is rejected with an error code and a detail message.
 #[track_caller]
 fn refused(cluster: &Cluster, request: &Request, status: u16, code: &str) -> Response {
     let response = cluster.nodes[0].send(request).expect("the node answers");
@@ -27,13 +27,13 @@ fn refused(cluster: &Cluster, request: &Request, status: u16, code: &str) -> Res
     response
 }
 
-/// The node still knows what it knew, and still works.
+/// Asserts that an earlier run and a new run both succeed.
 #[track_caller]
 fn assert_unharmed(cluster: &Cluster, before: &str) {
     assert_eq!(cluster.client.await_end(before), "succeeded");
     let after = cluster.client.submit(SHORT);
     assert_eq!(cluster.client.await_end(&after), "succeeded");
-    assert_right(cluster, vec![]);
+    assert_history_valid(cluster, vec![]);
 }
 
 fn yaml(text: &str) -> Request {
@@ -41,7 +41,7 @@ fn yaml(text: &str) -> Request {
 }
 
 #[test]
-fn a_bad_document_is_refused_with_the_place_and_the_way_out() {
+fn invalid_workflow_is_rejected_with_position_and_fix() {
     let cluster = Cluster::start(1, &Options::default());
     let before = cluster.client.submit(SHORT);
 
@@ -55,9 +55,10 @@ fn a_bad_document_is_refused_with_the_place_and_the_way_out() {
         "name: a\ntasks:\n  - {id: a, run: x, needs: [b]}\n  - {id: b, run: x, needs: [a]}\n";
     let cycle = refused(&cluster, &yaml(cycle), 422, "validation");
     assert!(cycle.text().contains("a -> b -> a"), "{}", cycle.text());
-    let nobody = "name: a\ntasks:\n  - {id: first, run: x}\n  - {id: b, run: x, needs: [frist]}\n";
-    let nobody = refused(&cluster, &yaml(nobody), 422, "validation");
-    assert!(nobody.text().contains("first"), "{}", nobody.text());
+    let misspelled =
+        "name: a\ntasks:\n  - {id: first, run: x}\n  - {id: b, run: x, needs: [frist]}\n";
+    let misspelled = refused(&cluster, &yaml(misspelled), 422, "validation");
+    assert!(misspelled.text().contains("first"), "{}", misspelled.text());
     let twice = "name: a\ntasks:\n  - {id: a, run: x}\n  - {id: a, run: x}\n";
     refused(&cluster, &yaml(twice), 422, "validation");
     let deep = format!("name: a\ntasks: {}{}", "[".repeat(5_000), "]".repeat(5_000));
@@ -71,37 +72,37 @@ fn a_bad_document_is_refused_with_the_place_and_the_way_out() {
 }
 
 #[test]
-fn a_dag_at_the_limit_is_taken_and_one_past_it_refused() {
+fn dag_at_the_task_limit_is_accepted_and_larger_is_rejected() {
     let cluster = Cluster::start(1, &Options { workers: false, ..Options::default() });
     let tasks = |count: usize| {
         let lines = (0..count).map(|task| format!("  - {{id: t{task}, run: 'true'}}\n"));
         format!("name: large\ntasks:\n{}", lines.collect::<String>())
     };
-    let patience = Duration::from_secs(30);
-    let over = refused(&cluster, &yaml(&tasks(10_001)).patience(patience), 422, "validation");
+    let timeout = Duration::from_secs(30);
+    let over = refused(&cluster, &yaml(&tasks(10_001)).timeout(timeout), 422, "validation");
     assert!(over.text().contains("10000") || over.text().contains("10,000"), "{}", over.text());
     let taken =
-        cluster.nodes[0].send(&yaml(&tasks(10_000)).patience(patience)).expect("it answers");
+        cluster.nodes[0].send(&yaml(&tasks(10_000)).timeout(timeout)).expect("the node answers");
     assert_eq!(taken.status, 201, "{}", taken.text());
     let run = taken.json()["id"].as_str().expect("a run has an id").to_owned();
     let cancelled =
-        cluster.client.ask(&Request::post(format!("/v1/runs/{run}/cancel")).json(&json!({})));
+        cluster.client.request(&Request::post(format!("/v1/runs/{run}/cancel")).json(&json!({})));
     assert!(cancelled.is_ok(), "{}", cancelled.text());
     assert_eq!(cluster.client.await_end(&run), "cancelled");
 }
 
 #[test]
-fn a_body_too_large_is_refused() {
+fn oversized_body_is_rejected() {
     let cluster = Cluster::start(1, &Options::default());
     let before = cluster.client.submit(SHORT);
     let large = format!("name: a\ndescription: '{}'\nrun: x\n", "x".repeat(5 * 1024 * 1024));
-    let answer = refused(&cluster, &yaml(&large), 413, "body-too-large");
-    assert!(answer.text().contains("4 MiB"), "the limit is named: {}", answer.text());
+    let response = refused(&cluster, &yaml(&large), 413, "body-too-large");
+    assert!(response.text().contains("4 MiB"), "the limit is named: {}", response.text());
     assert_unharmed(&cluster, &before);
 }
 
 #[test]
-fn unknown_words_are_refused_not_passed_over() {
+fn unknown_parameters_routes_and_fields_are_rejected() {
     let cluster = Cluster::start(1, &Options::default());
     let before = cluster.client.submit(SHORT);
     for path in ["/v1/runs?stat=failed", "/v1/cluster?foo=1", "/v1/workflows?limt=3"] {
@@ -127,31 +128,30 @@ fn unknown_words_are_refused_not_passed_over() {
     assert_unharmed(&cluster, &before);
 }
 
-/// One key stands for one request.
 #[test]
-fn a_key_used_for_something_else_is_refused() {
+fn idempotency_key_reused_for_another_request_is_rejected() {
     let cluster = Cluster::start(1, &Options::default());
     let before = cluster.client.submit(SHORT);
     let (one, other) = (cluster.client.workflow(SHORT), cluster.client.workflow(SHORT));
     let key = "the same key";
-    let said = |workflow: &Workflow| {
+    let request = |workflow: &Workflow| {
         Request::post("/v1/runs").header("idempotency-key", key).yaml(workflow.text())
     };
-    let taken = cluster.nodes[0].send(&said(&one)).expect("the node answers");
+    let taken = cluster.nodes[0].send(&request(&one)).expect("the node answers");
     assert_eq!(taken.status, 201, "{}", taken.text());
     let run = taken.json()["id"].as_str().expect("a run has an id").to_owned();
-    cluster.client.remember(one.name.clone(), SubmitOutcome::Acknowledged(run.clone()));
-    let again = cluster.nodes[0].send(&said(&one)).expect("the node answers");
+    cluster.client.record_submit(one.name.clone(), SubmitOutcome::Acknowledged(run.clone()));
+    let again = cluster.nodes[0].send(&request(&one)).expect("the node answers");
     assert_eq!((again.status, again.json()["id"].as_str()), (201, Some(run.as_str())));
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
-    refused(&cluster, &said(&other), 422, "idempotency-key-reused");
-    cluster.client.remember(other.name, SubmitOutcome::Refused);
+    refused(&cluster, &request(&other), 422, "idempotency-key-reused");
+    cluster.client.record_submit(other.name, SubmitOutcome::Refused);
     assert_eq!(cluster.client.await_end(&run), "succeeded");
     assert_unharmed(&cluster, &before);
 }
 
 #[test]
-fn garbage_on_the_port_ends_its_own_connection_only() {
+fn garbage_on_the_port_closes_only_that_connection() {
     let cluster = Cluster::start(3, &Options::default());
     let before = cluster.client.submit(SHORT);
     let magic = b"QUORATE1";
@@ -171,36 +171,36 @@ fn garbage_on_the_port_ends_its_own_connection_only() {
     let http = b"GET /v1/cluster HTTP/9.9\r\n\r\n".to_vec();
     let part = magic[..5].to_vec();
     let all = [&noise, &huge, &wrong_sum, &nonsense, &half, &http, &part];
-    // All at once: a node waits some seconds for more of what looks like a beginning.
+    // Send in parallel, because a node waits several seconds for the rest of a partial message.
     thread::scope(|scope| {
         for node in &cluster.nodes {
             all.iter().for_each(|bytes| drop(scope.spawn(|| hangs_up(node.address(), bytes))));
         }
     });
     for node in 0..3 {
-        assert!(cluster.view(node).is_some(), "node{node} is there");
+        assert!(cluster.view(node).is_some(), "node{node} does not respond");
     }
     assert_unharmed(&cluster, &before);
 }
 
-/// Sends bytes and closes its side; the node must close the other in time.
+/// Sends bytes and closes the write side. The node must close the connection in time.
 #[track_caller]
 fn hangs_up(address: std::net::SocketAddr, bytes: &[u8]) {
     let mut stream = TcpStream::connect(address).expect("the node accepts");
     stream.set_read_timeout(Some(HANG_UP)).expect("a socket has timeouts");
-    // It may hang up before it has heard everything.
+    // The node may close the connection before it has read everything.
     drop(stream.write_all(bytes));
     drop(stream.shutdown(Shutdown::Write));
-    let mut answer = Vec::new();
-    match stream.read_to_end(&mut answer) {
+    let mut response = Vec::new();
+    match stream.read_to_end(&mut response) {
         Ok(_) => {}
         Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "{error}"),
     }
 }
 
-/// A node of another cluster stands where one of ours was.
+/// A node of another cluster takes over the address of one of ours.
 #[test]
-fn a_node_of_another_cluster_is_neither_heard_nor_harmed() {
+fn node_of_another_cluster_is_ignored_and_unharmed() {
     let mut ours = Cluster::start(3, &Options::default());
     let theirs = Cluster::start(1, &Options::default());
     let (mine, their) = (ours.client.submit(SHORT), theirs.client.submit(SHORT));
@@ -214,17 +214,17 @@ fn a_node_of_another_cluster_is_neither_heard_nor_harmed() {
     theirs.nodes[0].kill();
     theirs.nodes[0].setup.listen = place;
     theirs.nodes[0].restart();
-    theirs.client.knows(place);
-    // Ours goes on with two of three, and says nothing to the stranger that it would take.
+    theirs.client.add_address(place);
+    // Our cluster continues with two of three nodes, and the foreign node accepts nothing from it.
     let more = ours.client.workflow(SHORT);
-    let answer = ours.nodes[0].send(&more.request()).expect("the node answers");
-    assert!(answer.is_ok(), "{}", answer.text());
-    let view = until(SOON, "the stranger leads its own", || {
+    let response = ours.nodes[0].send(&more.request()).expect("the node answers");
+    assert!(response.is_ok(), "{}", response.text());
+    let view = until(SOON, "the foreign node leads its own cluster", || {
         theirs.view(0).filter(|view| view["leader"] == view["node"])
     });
     assert_eq!(view["members"].as_array().map(Vec::len), Some(1), "{view:#}");
     let kept =
-        theirs.nodes[0].send(&Request::get(format!("/v1/runs/{their}"))).expect("it answers");
+        theirs.nodes[0].send(&Request::get(format!("/v1/runs/{their}"))).expect("the node answers");
     assert!(kept.is_ok(), "{}", kept.text());
     drop(theirs);
     ours.nodes[2].restart();

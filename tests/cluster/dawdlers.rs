@@ -1,4 +1,4 @@
-//! Clients that take their time, and all the connections there are.
+//! Slow clients that use up all of a node's connections.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -9,63 +9,67 @@ use std::time::Duration;
 use crate::harness::cluster::folder;
 use crate::harness::{Cluster, Gate, Options, Request, skip};
 
-/// Connections that a node has at once, as `src/server.rs` says.
+/// A node's connection limit. Must match the server's.
 const CONNECTIONS_MAX: usize = 8_192;
 
-/// How long the head of a request may take there.
+/// The server's timeout for request headers.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// What a busy machine may add to that.
+/// Extra time for a busy machine.
 const MARGIN: Duration = Duration::from_secs(20);
 
-/// Descriptors for all these connections, and for what else goes on in this process.
+/// File descriptors for these connections and for the other tests in this process.
 const FILES: usize = 2 * CONNECTIONS_MAX;
 
-/// Whether this process, and the nodes that it starts, may have as many connections.
-fn may_open_enough() -> bool {
+/// Raises the open file limit of this process and its children. Returns whether that worked.
+fn raise_file_limit() -> bool {
     let (process, limit) = (std::process::id().to_string(), format!("--nofile={FILES}:"));
     let raised = Command::new("prlimit").args(["--pid", &process, &limit]).output();
     raised.is_ok_and(|raised| raised.status.success())
 }
 
-/// Says the beginning of a request, and no more.
-fn begin(node: SocketAddr, text: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(node).expect("the system accepts");
-    stream.write_all(text.as_bytes()).expect("it is sent");
+/// Sends only the start of a request.
+fn send_partial(node: SocketAddr, text: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(node).expect("the connection is accepted");
+    stream.write_all(text.as_bytes()).expect("the request is sent");
     stream
 }
 
-/// What the node says before it hangs up.
-fn until_it_hangs_up(mut stream: TcpStream, limit: Duration) -> String {
-    stream.set_read_timeout(Some(limit + MARGIN)).expect("it is more than nothing");
-    let mut said = Vec::new();
-    stream.read_to_end(&mut said).expect("it hangs up in time");
-    String::from_utf8_lossy(&said).into_owned()
+/// Reads until the node closes the connection.
+fn read_until_closed(mut stream: TcpStream, limit: Duration) -> String {
+    stream.set_read_timeout(Some(limit + MARGIN)).expect("the timeout is not zero");
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).expect("the node closes the connection in time");
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[test]
-fn who_takes_too_long_is_hung_up_on_and_the_node_goes_on() {
-    if !may_open_enough() {
-        return skip("this process may not have 16,384 open files");
+fn slow_clients_are_disconnected_and_node_keeps_serving() {
+    if !raise_file_limit() {
+        return skip("cannot raise the open file limit to 16,384");
     }
     let options = Options { workers: false, ..Options::default() };
     let cluster = Cluster::start_in(Gate::idle(), folder(), 1, &options);
     let node = cluster.nodes[0].address();
     let head = format!("POST /v1/runs HTTP/1.1\r\nhost: {node}\r\ncontent-length: 100\r\n\r\n");
-    let body = begin(node, &(head + "run:"));
-    let body = thread::spawn(move || until_it_hangs_up(body, quorate_api::BODY_TIME_MAX));
+    let body = send_partial(node, &(head + "run:"));
+    let body = thread::spawn(move || read_until_closed(body, quorate_api::BODY_TIME_MAX));
 
-    let heads: Vec<TcpStream> =
-        (0..CONNECTIONS_MAX).map(|_| begin(node, "GET /v1/version HTTP/1.1\r\nhost:")).collect();
+    let heads: Vec<TcpStream> = (0..CONNECTIONS_MAX)
+        .map(|_| send_partial(node, "GET /v1/version HTTP/1.1\r\nhost:"))
+        .collect();
     let version = Request::get("/v1/version");
-    assert!(version.clone().patience(Duration::from_secs(2)).send(node).is_err(), "all are taken");
-    let answer = version.patience(HEAD_TIME_MAX + MARGIN).send(node).expect("there is room again");
+    assert!(
+        version.clone().timeout(Duration::from_secs(2)).send(node).is_err(),
+        "the node is full"
+    );
+    let answer = version.timeout(HEAD_TIME_MAX + MARGIN).send(node).expect("a slot is freed");
     assert!(answer.is_ok(), "{}", answer.text());
     for head in heads {
-        until_it_hangs_up(head, HEAD_TIME_MAX);
+        read_until_closed(head, HEAD_TIME_MAX);
     }
 
-    let said = body.join().expect("it is answered");
-    assert!(said.contains("body-timeout"), "{said}");
+    let response = body.join().expect("the request thread does not panic");
+    assert!(response.contains("body-timeout"), "{response}");
     assert!(cluster.nodes[0].send(&Request::get("/v1/runs")).is_ok_and(|answer| answer.is_ok()));
 }

@@ -1,4 +1,4 @@
-//! Disks that break. The node stops at the first failure, says so, and has said nothing since.
+//! Disk errors: a node logs the first failure, acknowledges nothing more, and exits.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,17 +8,17 @@ use std::thread;
 
 use crate::harness::wait::within;
 use crate::harness::{Cluster, Options, SOON, skip, until};
-use crate::load::{StopOnDrop, submit_on};
+use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::SHORT;
-use crate::verdict::{assert_right, seen};
+use crate::verdict::{assert_history_valid, seen};
 
-/// What a node whose storage failed exits with: see `quorate help exit-codes`.
+/// Exit code of a node whose storage failed. See `quorate help exit-codes`.
 const STORAGE_FAILED: i32 = 10;
 
-/// Submits before each failure: without work in flight it shows nothing.
+/// Submits before each failure. A failure without work in flight would prove nothing.
 const SUBMITS_BETWEEN: usize = 5;
 
-/// A process whose syncs go through `strace`, one of which it has fail.
+/// Traces a process's fsyncs with `strace` and makes one of them fail.
 #[derive(Debug)]
 struct Tracer {
     strace: Child,
@@ -26,7 +26,7 @@ struct Tracer {
 }
 
 impl Tracer {
-    /// Has the `number`-th of the calls named fail from now on, and no other.
+    /// Makes only the `number`-th `call` from now fail.
     fn fail(pid: u32, call: &str, number: usize, log: PathBuf) -> Result<Self, String> {
         let strace = Command::new("strace")
             .args(["-f", "-qq", "-y", "-e", "trace=fsync,fdatasync,sync_file_range"])
@@ -49,7 +49,7 @@ impl Tracer {
         if attached == Some(true) { Ok(tracer) } else { Err("strace cannot trace here".into()) }
     }
 
-    /// What was called after the call that failed, once the process is gone.
+    /// Waits for the process to exit and returns the calls made after the failed one.
     fn after_the_failure(mut self) -> Vec<String> {
         drop(self.strace.wait());
         let text = fs::read_to_string(&self.log).unwrap_or_default();
@@ -67,27 +67,27 @@ impl Drop for Tracer {
     }
 }
 
-/// Breaks the disk of the leader under load, at the `number`-th sync of its log.
+/// Fails the `number`-th fsync of the leader's log under load.
 fn break_leader(cluster: &mut Cluster, number: usize) -> Result<(), String> {
     let acknowledged = || cluster.client.acknowledged().len();
     let enough = acknowledged() + SUBMITS_BETWEEN;
     until(SOON, "submits are acknowledged", || (acknowledged() >= enough).then_some(()));
     let victim = cluster.await_leader();
-    let pid = cluster.nodes[victim].pid().expect("it runs");
+    let pid = cluster.nodes[victim].pid().expect("the process is running");
     let log = cluster.folder().join(format!("strace{number}"));
     let before = cluster.nodes[victim].log().len();
     let tracer = Tracer::fail(pid, "fdatasync", number, log)?;
-    let status = cluster.nodes[victim].exited(SOON).expect("the node stops by itself");
+    let status = cluster.nodes[victim].exited(SOON).expect("the node exits");
     assert_eq!(status.code(), Some(STORAGE_FAILED), "{status}");
-    let said = cluster.nodes[victim].log().split_off(before);
-    assert!(said.contains(": storage failed") && said.contains("wal failed"), "{said}");
+    let message = cluster.nodes[victim].log().split_off(before);
+    assert!(message.contains(": storage failed") && message.contains("wal failed"), "{message}");
 
     let after = tracer.after_the_failure();
     let is_retry = |line: &&String| line.contains("sync(") && line.contains(".wal");
     let synced: Vec<&String> = after.iter().filter(is_retry).collect();
-    assert!(synced.is_empty(), "a failed sync is not tried again: {synced:?}");
+    assert!(synced.is_empty(), "a failed fsync must not be retried: {synced:?}");
 
-    let leader = cluster.await_leader_but(victim);
+    let leader = cluster.await_leader_other_than(victim);
     assert_ne!(leader, victim);
     cluster.nodes[victim].restart();
     cluster.await_voters(3);
@@ -95,14 +95,14 @@ fn break_leader(cluster: &mut Cluster, number: usize) -> Result<(), String> {
 }
 
 #[test]
-fn a_node_whose_sync_fails_stops_and_is_not_missed() {
+fn node_exits_on_failed_fsync_and_cluster_continues() {
     let mut cluster = Cluster::start(3, &Options { workers: false, ..Options::default() });
     cluster.start_worker("far", &["--slots", "4"]);
     let client = cluster.client.clone();
     let stop = AtomicBool::new(false);
     let broken = thread::scope(|scope| {
         for _ in 0..3 {
-            scope.spawn(|| submit_on(&client, || SHORT.to_owned(), &stop));
+            scope.spawn(|| submit_until_stopped(&client, || SHORT.to_owned(), &stop));
         }
         let _stopping = StopOnDrop(&stop);
         [1, 2, 7].into_iter().try_for_each(|number| break_leader(&mut cluster, number))
@@ -110,33 +110,39 @@ fn a_node_whose_sync_fails_stops_and_is_not_missed() {
     if let Err(reason) = broken {
         return skip(&reason);
     }
-    cluster.await_quiet();
+    cluster.await_all_runs();
     let submits = seen("runs", client.acknowledged().len(), 3 * SUBMITS_BETWEEN);
-    assert_right(&cluster, vec![submits]);
+    assert_history_valid(&cluster, vec![submits]);
 }
 
-/// A single node has nobody to go on for it: it must not answer that it did what it could not
-/// make durable.
+/// A single node has no peer to take over. It must not acknowledge a write that is not durable.
 #[test]
-fn a_single_node_whose_sync_fails_acknowledges_nothing_more() {
+fn single_node_acknowledges_nothing_after_failed_fsync() {
     let mut cluster = Cluster::start(1, &Options::default());
     assert_eq!(cluster.client.await_end(&cluster.client.submit(SHORT)), "succeeded");
-    let pid = cluster.nodes[0].pid().expect("it runs");
+    let pid = cluster.nodes[0].pid().expect("the process is running");
     let log = cluster.folder().join("strace");
     let _tracer = match Tracer::fail(pid, "fdatasync", 1, log) {
         Ok(tracer) => tracer,
         Err(reason) => return skip(&reason),
     };
     let address = cluster.nodes[0].address();
-    let answer = cluster.client.submit_once(address, SHORT);
-    assert!(!answer.is_ok_and(|answer| answer.is_ok()), "it was not durable");
-    let status = cluster.nodes[0].exited(SOON).expect("the node stops by itself");
+    let response = cluster.client.submit_once(address, SHORT);
+    assert!(
+        !response.is_ok_and(|response| response.is_ok()),
+        "acknowledged a write that was not durable"
+    );
+    let status = cluster.nodes[0].exited(SOON).expect("the node exits");
     assert_eq!(status.code(), Some(STORAGE_FAILED), "{status}");
     cluster.nodes[0].restart();
     cluster.await_voters(1);
-    until(SOON, "it goes on", || {
-        cluster.client.submit_once(address, SHORT).is_ok_and(|answer| answer.is_ok()).then_some(())
+    until(SOON, "the node accepts submits again", || {
+        cluster
+            .client
+            .submit_once(address, SHORT)
+            .is_ok_and(|response| response.is_ok())
+            .then_some(())
     });
-    cluster.await_quiet();
-    assert_right(&cluster, vec![]);
+    cluster.await_all_runs();
+    assert_history_valid(&cluster, vec![]);
 }

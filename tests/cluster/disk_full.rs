@@ -1,5 +1,4 @@
-//! Disks that run full. Nothing is lost by that, nobody exits, and room is all that it takes to
-//! go on.
+//! Full disks: no data is lost, no node exits, and freeing space is enough to recover.
 
 use std::fs;
 use std::io::Write as _;
@@ -11,33 +10,33 @@ use std::time::Duration;
 use crate::harness::cluster::folder;
 use crate::harness::disk::Disk;
 use crate::harness::{Cluster, Gate, Options, Request, Response, SOON, skip, until};
-use crate::load::{StopOnDrop, submit_on};
+use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::{LONG_THEN_NEXT, SHORT};
-use crate::verdict::{assert_right, seen};
+use crate::verdict::{assert_history_valid, seen};
 
-/// Left on a disk of 200 MB so that it is low, but not full. The node's reserve counts as well.
+/// Free space that makes a 200 MB disk low but not full. The node's reserve also counts.
 const LOW_BYTES_LEFT: u64 = 36 << 20;
 
 /// Runs before and after each change.
 const RUNS: usize = 5;
 
 /// Nodes with a disk each.
-struct Site {
+struct DiskCluster {
     cluster: Cluster,
     disks: Vec<Disk>,
     _place: tempfile::TempDir,
 }
 
-impl Site {
-    /// Starts so many nodes, and a worker on none of the disks. Without disks there is nothing to
-    /// be shown.
+impl DiskCluster {
+    /// Starts `count` nodes and a standalone worker that uses none of their disks. Skips the test
+    /// if disks are unavailable.
     fn start(count: usize) -> Option<Self> {
-        let mut site = Self::start_with(count, false)?;
-        site.cluster.start_worker("far", &["--slots", "4"]);
-        Some(site)
+        let mut testbed = Self::start_with(count, false)?;
+        testbed.cluster.start_worker("far", &["--slots", "4"]);
+        Some(testbed)
     }
 
-    /// The same where the nodes are workers, each on its disk, and nobody else is.
+    /// Starts only the nodes, which run tasks if `workers` is set.
     fn start_with(count: usize, workers: bool) -> Option<Self> {
         let place = folder();
         let disk = |number| Disk::create(place.path(), &format!("disk{number}"));
@@ -54,12 +53,12 @@ impl Site {
         Some(Self { cluster, disks, _place: place })
     }
 
-    /// Leaves so many bytes on the disk of a node; answers what is to be removed to undo that.
+    /// Fills a node's disk up to `bytes_left`. Returns the file to remove to free the space.
     fn fill(&self, node: usize, bytes_left: u64) -> PathBuf {
         let path = self.disks[node].folder().join("ballast");
-        let mut rest = left(self.disks[node].folder()).saturating_sub(bytes_left);
-        let mut file = fs::File::create(&path).expect("a disk takes files");
-        // Small pieces at the end: the last blocks are had by them only.
+        let mut rest = free_bytes(self.disks[node].folder()).saturating_sub(bytes_left);
+        let mut file = fs::File::create(&path).expect("the disk is writable");
+        // Finish with small chunks to take the last blocks.
         for piece in [1 << 20, 4 << 10] {
             let bytes = vec![1; piece];
             while rest >= piece as u64 && file.write_all(&bytes).is_ok() {
@@ -69,11 +68,11 @@ impl Site {
         path
     }
 
-    /// Fills the disk of a node to the last byte, and what it gives up of its reserve as well.
+    /// Fills a node's disk completely, including the reserve that the node releases.
     fn fill_up(&self, node: usize) -> PathBuf {
         let path = self.fill(node, 0);
         self.await_storage(node, "full");
-        let mut file = fs::OpenOptions::new().append(true).open(&path).expect("it is there");
+        let mut file = fs::OpenOptions::new().append(true).open(&path).expect("the file exists");
         while file.write_all(&[1; 4 << 10]).is_ok() {}
         path
     }
@@ -85,7 +84,7 @@ impl Site {
         });
     }
 
-    /// Asks a node itself.
+    /// Sends a GET to one specific node.
     #[track_caller]
     fn get(&self, node: usize, path: &str) -> Response {
         let response = self.cluster.nodes[node].send(&Request::get(path));
@@ -94,7 +93,7 @@ impl Site {
         response
     }
 
-    /// Asks a node itself for new work, which it must refuse for want of room.
+    /// Asserts that a node rejects a submit because its disk is full.
     #[track_caller]
     fn assert_refused(&self, node: usize) {
         let to = self.cluster.nodes[node].address();
@@ -103,12 +102,12 @@ impl Site {
         assert_eq!(refused.header("retry-after"), Some("10"));
         assert!(
             refused.text().contains("free disk space"),
-            "it names a way out: {}",
+            "the error names the fix: {}",
             refused.text()
         );
     }
 
-    /// How many runs a node shows that is asked itself.
+    /// The number of runs that one specific node lists.
     #[track_caller]
     fn runs_seen(&self, node: usize) -> usize {
         let runs = self.get(node, "/v1/runs").json();
@@ -122,141 +121,143 @@ impl Site {
         runs.iter().for_each(|run| assert_eq!(client.await_end(run), "succeeded"));
     }
 
-    /// How much a node has applied.
+    /// A node's applied index.
     fn applied(&self, node: usize) -> u64 {
         let view = until(SOON, "the node answers", || self.cluster.view(node));
-        view["applied_index"].as_u64().expect("it is a number")
+        view["applied_index"].as_u64().expect("a number")
     }
 }
 
-/// What an ordinary user can still have of a file system, in bytes.
-fn left(folder: &Path) -> u64 {
+/// The bytes available to an unprivileged user on a file system.
+fn free_bytes(folder: &Path) -> u64 {
     let output = std::process::Command::new("stat")
         .args(["--file-system", "--format=%a %S"])
         .arg(folder)
         .output()
-        .expect("there is stat");
+        .expect("stat runs");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     text.split_whitespace().map(|n| n.parse::<u64>().expect("stat prints numbers")).product()
 }
 
-fn make_room(ballast: &Path) {
-    fs::remove_file(ballast).expect("it is there");
+fn free_space(ballast: &Path) {
+    fs::remove_file(ballast).expect("the file exists");
 }
 
 #[test]
-fn new_work_is_refused_before_a_disk_is_full_and_what_runs_is_completed() {
-    let Some(site) = Site::start(1) else { return };
-    let client = &site.cluster.client;
+fn low_disk_rejects_new_runs_and_finishes_active_ones() {
+    let Some(testbed) = DiskCluster::start(1) else { return };
+    let client = &testbed.cluster.client;
     let (held, doomed) = (client.submit(LONG_THEN_NEXT), client.submit(LONG_THEN_NEXT));
-    site.cluster.await_start(&held, "long");
-    site.cluster.await_start(&doomed, "long");
-    let ballast = site.fill(0, LOW_BYTES_LEFT);
-    site.await_storage(0, "low");
-    site.assert_refused(0);
-    let metrics = site.get(0, "/metrics").text();
+    testbed.cluster.await_start(&held, "long");
+    testbed.cluster.await_start(&doomed, "long");
+    let ballast = testbed.fill(0, LOW_BYTES_LEFT);
+    testbed.await_storage(0, "low");
+    testbed.assert_refused(0);
+    let metrics = testbed.get(0, "/metrics").text();
     assert!(metrics.contains("quorate_storage_state 1.0"), "{metrics}");
     assert!(metrics.contains("quorate_log_sync_seconds_count "), "{metrics}");
 
     let cancel = Request::post(format!("/v1/runs/{doomed}/cancel"));
-    assert!(client.try_ask(&cancel, SOON).expect("a cancel passes").is_ok());
+    assert!(client.try_request(&cancel, SOON).expect("a cancel is accepted").is_ok());
     assert_eq!(client.await_end(&doomed), "cancelled");
-    site.cluster.ledger.release("go");
-    assert_eq!(client.await_end(&held), "succeeded", "reports and assignments pass");
+    testbed.cluster.ledger.release("go");
+    assert_eq!(client.await_end(&held), "succeeded", "reports and assignments are accepted");
 
-    make_room(&ballast);
-    site.await_storage(0, "ok");
-    site.run_some();
-    assert_right(&site.cluster, vec![]);
+    free_space(&ballast);
+    testbed.await_storage(0, "ok");
+    testbed.run_some();
+    assert_history_valid(&testbed.cluster, vec![]);
 }
 
 #[test]
-fn a_leader_without_room_steps_aside_answers_reads_and_comes_back() {
-    let Some(site) = Site::start(3) else { return };
-    site.run_some();
-    let old = site.cluster.await_leader();
-    let ballast = site.fill_up(old);
-    let new = site.cluster.await_leader_but(old);
-    site.run_some();
-    let behind = site.applied(old);
-    assert!(behind < site.applied(new), "what it cannot store it does not acknowledge");
-    assert_eq!(site.runs_seen(old), 2 * RUNS, "the leader answers what it cannot know");
-    let stale = site.get(old, "/v1/runs?stale=true").json();
-    assert_eq!(stale["items"].as_array().map(Vec::len), Some(RUNS), "what it has itself");
+fn leader_with_full_disk_steps_down_serves_reads_and_recovers() {
+    let Some(testbed) = DiskCluster::start(3) else { return };
+    testbed.run_some();
+    let old = testbed.cluster.await_leader();
+    let ballast = testbed.fill_up(old);
+    let new = testbed.cluster.await_leader_other_than(old);
+    testbed.run_some();
+    let behind = testbed.applied(old);
+    assert!(behind < testbed.applied(new), "the node must not acknowledge entries it cannot store");
+    assert_eq!(testbed.runs_seen(old), 2 * RUNS, "reads are forwarded to the leader");
+    let stale = testbed.get(old, "/v1/runs?stale=true").json();
+    assert_eq!(stale["items"].as_array().map(Vec::len), Some(RUNS), "stale reads use local state");
 
-    make_room(&ballast);
-    until(SOON, "the node catches up", || (site.applied(old) >= site.applied(new)).then_some(()));
-    site.run_some();
-    let submits = seen("runs", site.cluster.client.acknowledged().len(), 3 * RUNS);
-    assert_right(&site.cluster, vec![submits]);
-}
-
-#[test]
-fn a_follower_without_room_takes_nobody_down_not_even_itself() {
-    let Some(mut site) = Site::start(3) else { return };
-    let leader = site.cluster.await_leader();
-    let follower = (leader + 1) % 3;
-    let ballast = site.fill_up(follower);
-    site.run_some();
-    assert_eq!(site.cluster.leader(), Some(leader), "nobody is disturbed");
-    // It does not start without any, and then not for long.
-    site.cluster.nodes[follower].kill();
-    let making_room = thread::spawn(move || {
-        thread::sleep(Duration::from_secs(1));
-        make_room(&ballast);
-    });
-    site.cluster.nodes[follower].restart();
-    making_room.join().expect("there was something to remove");
-    assert!(site.cluster.nodes[follower].log().contains("cannot start: the disk is full"));
+    free_space(&ballast);
     until(SOON, "the node catches up", || {
-        (site.applied(follower) >= site.applied(leader)).then_some(())
+        (testbed.applied(old) >= testbed.applied(new)).then_some(())
     });
-    assert_right(&site.cluster, vec![]);
+    testbed.run_some();
+    let submits = seen("runs", testbed.cluster.client.acknowledged().len(), 3 * RUNS);
+    assert_history_valid(&testbed.cluster, vec![submits]);
 }
 
 #[test]
-fn a_single_node_without_room_answers_reads_refuses_writes_and_comes_back() {
-    let Some(mut site) = Site::start(1) else { return };
-    site.run_some();
+fn follower_with_full_disk_disrupts_no_node() {
+    let Some(mut testbed) = DiskCluster::start(3) else { return };
+    let leader = testbed.cluster.await_leader();
+    let follower = (leader + 1) % 3;
+    let ballast = testbed.fill_up(follower);
+    testbed.run_some();
+    assert_eq!(testbed.cluster.leader(), Some(leader), "the leader is unchanged");
+    // With no free space the node cannot start, but it starts as soon as space is freed.
+    testbed.cluster.nodes[follower].kill();
+    let freeing = thread::spawn(move || {
+        thread::sleep(Duration::from_secs(1));
+        free_space(&ballast);
+    });
+    testbed.cluster.nodes[follower].restart();
+    freeing.join().expect("the space is freed");
+    assert!(testbed.cluster.nodes[follower].log().contains("cannot start: the disk is full"));
+    until(SOON, "the node catches up", || {
+        (testbed.applied(follower) >= testbed.applied(leader)).then_some(())
+    });
+    assert_history_valid(&testbed.cluster, vec![]);
+}
+
+#[test]
+fn single_node_with_full_disk_serves_reads_rejects_writes_and_recovers() {
+    let Some(mut testbed) = DiskCluster::start(1) else { return };
+    testbed.run_some();
     for restart in [false, true] {
-        // With what the reserve leaves, it starts again as well.
-        let ballast = if restart { site.fill(0, 0) } else { site.fill_up(0) };
+        // The released reserve is also enough for a restart.
+        let ballast = if restart { testbed.fill(0, 0) } else { testbed.fill_up(0) };
         if restart {
-            site.await_storage(0, "full");
-            site.cluster.nodes[0].kill();
-            site.cluster.nodes[0].restart();
-            site.await_storage(0, "full");
-            site.cluster.await_voters(1);
+            testbed.await_storage(0, "full");
+            testbed.cluster.nodes[0].kill();
+            testbed.cluster.nodes[0].restart();
+            testbed.await_storage(0, "full");
+            testbed.cluster.await_voters(1);
         }
-        site.assert_refused(0);
-        assert!(site.runs_seen(0) >= RUNS);
-        make_room(&ballast);
-        site.await_storage(0, "ok");
-        site.run_some();
+        testbed.assert_refused(0);
+        assert!(testbed.runs_seen(0) >= RUNS);
+        free_space(&ballast);
+        testbed.await_storage(0, "ok");
+        testbed.run_some();
     }
-    assert_right(&site.cluster, vec![]);
+    assert_history_valid(&testbed.cluster, vec![]);
 }
 
-/// What runs on a worker whose disk is full is reported from memory; what does not run yet goes
-/// to others, and to it again once there is room.
+/// A worker with a full disk reports its running tasks from memory. New tasks go to other workers
+/// until space is freed.
 #[test]
-fn a_worker_without_room_reports_what_runs_and_begins_nothing() {
-    let Some(site) = Site::start_with(3, true) else { return };
-    let client = &site.cluster.client;
-    let leader = site.cluster.await_leader();
+fn worker_with_full_disk_reports_running_tasks_and_starts_none() {
+    let Some(testbed) = DiskCluster::start_with(3, true) else { return };
+    let client = &testbed.cluster.client;
+    let leader = testbed.cluster.await_leader();
     let held = until(SOON, "a follower's worker has a task", || {
         let run = client.submit(LONG_THEN_NEXT);
-        site.cluster.await_start(&run, "long");
-        (site.cluster.worker_of(&run, "long") != leader).then_some(run)
+        testbed.cluster.await_start(&run, "long");
+        (testbed.cluster.worker_of(&run, "long") != leader).then_some(run)
     });
-    let full = site.cluster.worker_of(&held, "long");
-    let ballast = site.fill_up(full);
-    until(SOON, "its worker knows", || {
-        let metrics = site.get(full, "/metrics").text();
+    let full = testbed.cluster.worker_of(&held, "long");
+    let ballast = testbed.fill_up(full);
+    until(SOON, "the worker detects the full disk", || {
+        let metrics = testbed.get(full, "/metrics").text();
         metrics.contains("quorate_worker_disk_full 1.0").then_some(())
     });
     let of_full = client.task(&held, "long")["worker"].clone();
-    let is_its = |run: &String| {
+    let ran_on_full = |run: &String| {
         client.get(&format!("/v1/runs/{run}/tasks/short/attempts/1"))["worker"] == of_full
     };
     let submit_some = || -> Vec<String> {
@@ -264,40 +265,41 @@ fn a_worker_without_room_reports_what_runs_and_begins_nothing() {
         runs.iter().for_each(|run| assert_eq!(client.await_end(run), "succeeded"));
         runs
     };
-    assert!(!submit_some().iter().any(is_its), "it is given nothing");
-    site.cluster.ledger.release("go");
+    assert!(!submit_some().iter().any(ran_on_full), "the full worker gets no tasks");
+    testbed.cluster.ledger.release("go");
     assert_eq!(client.await_end(&held), "succeeded", "{}", client.explain(&held));
-    assert_eq!(site.cluster.ledger.starts(&held, "long"), 1);
+    assert_eq!(testbed.cluster.ledger.starts(&held, "long"), 1);
 
-    make_room(&ballast);
-    until(SOON, "it is given work again", || submit_some().iter().any(is_its).then_some(()));
-    site.cluster.await_quiet();
-    assert_right(&site.cluster, vec![]);
+    free_space(&ballast);
+    until(SOON, "the worker gets tasks again", || {
+        submit_some().iter().any(ran_on_full).then_some(())
+    });
+    testbed.cluster.await_all_runs();
+    assert_history_valid(&testbed.cluster, vec![]);
 }
 
-/// A disk that fills up under load, to the last byte and in no time: nobody gets to hold
-/// anything back before.
+/// The disk fills completely and too fast for the node to reject new work first.
 #[test]
-fn a_disk_that_fills_up_under_load_loses_nothing_of_what_was_acknowledged() {
-    let Some(site) = Site::start(3) else { return };
+fn disk_filling_under_load_loses_no_acknowledged_run() {
+    let Some(testbed) = DiskCluster::start(3) else { return };
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                submit_on(&site.cluster.client, || SHORT.to_owned(), &stop);
+                submit_until_stopped(&testbed.cluster.client, || SHORT.to_owned(), &stop);
             });
         }
         let _stopping = StopOnDrop(&stop);
         for _ in 0..3 {
-            let victim = site.cluster.await_leader();
-            let ballast = site.fill_up(victim);
-            site.cluster.await_leader_but(victim);
-            make_room(&ballast);
-            site.await_storage(victim, "ok");
+            let victim = testbed.cluster.await_leader();
+            let ballast = testbed.fill_up(victim);
+            testbed.cluster.await_leader_other_than(victim);
+            free_space(&ballast);
+            testbed.await_storage(victim, "ok");
         }
     });
-    site.cluster.await_quiet();
-    site.cluster.await_voters(3);
-    let submits = seen("runs", site.cluster.client.acknowledged().len(), 20);
-    assert_right(&site.cluster, vec![submits]);
+    testbed.cluster.await_all_runs();
+    testbed.cluster.await_voters(3);
+    let submits = seen("runs", testbed.cluster.client.acknowledged().len(), 20);
+    assert_history_valid(&testbed.cluster, vec![submits]);
 }

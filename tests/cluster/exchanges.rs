@@ -1,4 +1,4 @@
-//! What every route answers on a real node.
+//! Checks the response of every API route on a real node.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -13,22 +13,23 @@ use crate::exchange::{Answer, Ask, Play, Step};
 use crate::harness::{Cluster, Options, Request, SOON, skip, until};
 use crate::tasks::SHORT;
 
-/// HMAC-SHA256 of the one body that is signed, `{"id": 7}`, with the value that HOOK has there.
+/// HMAC-SHA256 of the only signed body, `{"id": 7}`, keyed with the secret `HOOK`.
 const SIGNATURE: &str = "sha256=4e0c1698f03003b2d6a7f5fda3271ba990f4c9a431d9a8e5b904992e21ee1578";
 
-/// Where one key does not bring the same answer twice: to who is refused before the log, to who
-/// changes nothing, and to who is told a text that nobody keeps.
+/// Routes that do not replay a response for an idempotency key: the request is rejected before the
+/// log, changes nothing, or returns a secret that is not stored.
 const NOT_KEPT: [&str; 3] =
     ["/v1/workflows/one/triggers/main", "/v1/workflows/validate", "/v1/tokens"];
 
-fn answer(node: SocketAddr, ask: &Ask, key: Option<&str>) -> Answer {
+fn send(node: SocketAddr, ask: &Ask, key: Option<&str>) -> Answer {
     if ask.target == "/v1/events" {
         return first_event(node);
     }
     let method = ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter();
-    let method = method.into_iter().find(|known| *known == ask.method).expect("it is a method");
+    let method =
+        method.into_iter().find(|known| *known == ask.method).expect("a known HTTP method");
     let request = Request::new(method, ask.target.clone());
-    let request = request.header("content-type", "application/json").patience(SOON);
+    let request = request.header("content-type", "application/json").timeout(SOON);
     let request = match key {
         Some(key) => request.header("idempotency-key", key),
         None => request,
@@ -40,18 +41,18 @@ fn answer(node: SocketAddr, ask: &Ask, key: Option<&str>) -> Answer {
     Answer { status: response.status, headers: response.headers, body: response.body }
 }
 
-/// The stream has no end.
+/// Reads only the first event, because the stream never ends.
 fn first_event(node: SocketAddr) -> Answer {
-    let mut stream = TcpStream::connect(node).expect("it listens");
-    stream.set_read_timeout(Some(SOON)).expect("it is more than nothing");
-    write!(stream, "GET /v1/events HTTP/1.1\r\nhost: {node}\r\n\r\n").expect("it reads");
+    let mut stream = TcpStream::connect(node).expect("the node listens");
+    stream.set_read_timeout(Some(SOON)).expect("the timeout is not zero");
+    write!(stream, "GET /v1/events HTTP/1.1\r\nhost: {node}\r\n\r\n").expect("the request is sent");
     let mut read = String::new();
     while !read.split_once("event: ").is_some_and(|(_, event)| event.contains("\n\n")) {
         let mut page = [0; 4096];
-        let length = stream.read(&mut page).expect("something comes");
+        let length = stream.read(&mut page).expect("the stream is readable");
         read.push_str(&String::from_utf8_lossy(&page[..length]));
     }
-    // Without the sizes of the chunks that it comes in.
+    // Drop the chunk size lines.
     let body = read.split_once("\r\n\r\n").map_or("", |(_, body)| body);
     let lines = body.lines().filter(|line| line.contains(": ") || line.is_empty());
     let body = lines.map(|line| format!("{line}\n")).collect::<String>();
@@ -69,7 +70,7 @@ fn act(cluster: &mut Cluster, words: &[String]) {
         ["lose", "a", "worker"] => {
             cluster.start_worker("lost", &[]);
             cluster.workers[0].power_off();
-            until(SOON, "its lease ends", || {
+            until(SOON, "the worker's lease expires", || {
                 let workers = cluster.client.list("/v1/workers");
                 workers.iter().any(|worker| worker["state"] == "gone").then_some(())
             });
@@ -78,15 +79,15 @@ fn act(cluster: &mut Cluster, words: &[String]) {
             cluster.add_node(&Options::default(), &[]);
             cluster.await_voters(2);
         }
-        _ => panic!("nobody knows how to {words:?}"),
+        _ => panic!("unknown action {words:?}"),
     }
 }
 
-/// A node that can seal secrets, by a key in this folder.
+/// Starts a node that encrypts secrets with a key in `home`.
 fn node_with_keys(home: &TempDir) -> Cluster {
     let keys = home.path().join("secret.keys");
     let mut make = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let made = make.args(["secret", "new-key"]).arg(&keys).output().expect("it runs");
+    let made = make.args(["secret", "new-key"]).arg(&keys).output().expect("quorate runs");
     assert!(made.status.success());
     let keys = keys.to_string_lossy().into_owned();
     let env = vec![("QUORATE_SECRET_KEYS".to_owned(), keys)];
@@ -98,34 +99,34 @@ fn node_with_keys(home: &TempDir) -> Cluster {
 }
 
 #[test]
-fn every_route_of_a_node_answers_as_written_down() {
+fn every_route_matches_the_golden_file() {
     let home = tempfile::tempdir().expect("a folder can be made");
     let mut cluster = node_with_keys(&home);
     let (node, mut play) = (cluster.nodes[0].address(), Play::default());
     for line in Play::lines() {
         match play.step(line) {
             Step::Act(words) => act(&mut cluster, &words),
-            Step::Ask(ask) => play.note(&ask, &answer(node, &ask, None)),
+            Step::Ask(ask) => play.note(&ask, &send(node, &ask, None)),
         }
     }
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/exchanges.golden");
     play.compare(&golden);
 }
 
-/// What an answer says, but for the name of the request.
-fn said(answer: &Answer) -> (u16, Value) {
-    let mut body = serde_json::from_slice(&answer.body).unwrap_or_default();
+/// The status and body of a response, without the request id.
+fn status_and_body(response: &Answer) -> (u16, Value) {
+    let mut body = serde_json::from_slice(&response.body).unwrap_or_default();
     if let Value::Object(fields) = &mut body {
         fields.remove("request_id");
     }
-    (answer.status, body)
+    (response.status, body)
 }
 
 #[test]
-fn every_post_that_comes_twice_with_one_key_is_answered_alike() {
+fn every_post_repeated_with_one_key_is_replayed() {
     let home = tempfile::tempdir().expect("a folder can be made");
     let mut cluster = node_with_keys(&home);
-    let (node, mut play, mut wrong) = (cluster.nodes[0].address(), Play::default(), Vec::new());
+    let (node, mut play, mut failures) = (cluster.nodes[0].address(), Play::default(), Vec::new());
     for (number, line) in Play::lines().enumerate() {
         let ask = match play.step(line) {
             Step::Act(words) => {
@@ -136,47 +137,55 @@ fn every_post_that_comes_twice_with_one_key_is_answered_alike() {
         };
         let is_kept = ask.method == "POST" && !NOT_KEPT.contains(&ask.target.as_str());
         let key = is_kept.then(|| format!("request {number}"));
-        let first = answer(node, &ask, key.as_deref());
+        let first = send(node, &ask, key.as_deref());
         if is_kept {
-            let again = answer(node, &ask, key.as_deref());
-            let is_replayed = |answer: &Answer| {
-                answer.headers.iter().any(|(name, _)| name == "idempotency-replayed")
+            let again = send(node, &ask, key.as_deref());
+            let is_replayed = |response: &Answer| {
+                response.headers.iter().any(|(name, _)| name == "idempotency-replayed")
             };
-            if said(&first) != said(&again) || is_replayed(&first) || !is_replayed(&again) {
-                wrong.push(format!("{line}: {:?}, then {:?}", said(&first), said(&again)));
+            if status_and_body(&first) != status_and_body(&again)
+                || is_replayed(&first)
+                || !is_replayed(&again)
+            {
+                failures.push(format!(
+                    "{line}: {:?}, then {:?}",
+                    status_and_body(&first),
+                    status_and_body(&again)
+                ));
             }
         }
         play.note(&ask, &first);
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// More streams than a node takes are refused, with the time to ask again; all else goes on.
+/// Streams beyond the limit are rejected with `Retry-After`, and other requests still work.
 #[test]
-fn a_node_with_all_its_streams_taken_says_when_to_come_back() {
-    // Each is a file here and one there, which has the limits of this process.
+fn streams_beyond_the_limit_are_rejected_with_retry_after() {
+    // Each stream needs a descriptor here and in the node, which inherits this process's limit.
     let raise = "prlimit --pid $PPID --nofile=$(ulimit -Hn):";
     let raised = Command::new("sh").args(["-c", raise]).status();
     if !raised.is_ok_and(|status| status.success()) {
-        return skip("a process may not have as many files open as a node has streams");
+        return skip("cannot raise the open file limit to the stream limit");
     }
     let cluster = Cluster::start(1, &Options::default());
     let node = cluster.nodes[0].address();
     let open = || {
-        let mut stream = TcpStream::connect(node).expect("it listens");
-        stream.set_read_timeout(Some(SOON)).expect("it is more than nothing");
-        write!(stream, "GET /v1/events HTTP/1.1\r\nhost: {node}\r\n\r\n").expect("it reads");
+        let mut stream = TcpStream::connect(node).expect("the node listens");
+        stream.set_read_timeout(Some(SOON)).expect("the timeout is not zero");
+        write!(stream, "GET /v1/events HTTP/1.1\r\nhost: {node}\r\n\r\n")
+            .expect("the request is sent");
         let mut status = [0; "HTTP/1.1 200".len()];
-        stream.read_exact(&mut status).expect("it answers");
+        stream.read_exact(&mut status).expect("the node answers");
         (status.ends_with(b"200"), stream)
     };
     let mut streams: Vec<_> = (0..STREAMS_MAX).map(|_| open()).collect();
     assert!(streams.iter().all(|(is_open, _)| *is_open));
-    let refused = Request::get("/v1/events").send(node).expect("it answers");
+    let refused = Request::get("/v1/events").send(node).expect("the node answers");
     assert_eq!((refused.status, refused.code().as_str()), (429, "too-many-streams"));
     assert_eq!(refused.header("retry-after"), Some("1"));
     let run = cluster.client.submit(SHORT);
     assert_eq!(cluster.client.await_end(&run), "succeeded");
     streams.pop();
-    until(SOON, "there is room for one", || open().0.then_some(()));
+    until(SOON, "a new stream is accepted", || open().0.then_some(()));
 }

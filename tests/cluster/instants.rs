@@ -1,5 +1,4 @@
-//! J7: every instant of every schedule comes to one decision, by the word of a program that shares
-//! no code with this one.
+//! J7: every scheduled time is decided exactly once, as checked by an independent implementation.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,23 +14,23 @@ use crate::harness::cluster::folder;
 use crate::harness::seed::Seed;
 use crate::harness::{Cluster, Gate, Options, Request, SOON, skip, until};
 
-/// The judge. Needs croniter.
-const JUDGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/judge/instants.py");
+/// The checker. Needs croniter.
+const JUDGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/judge/scheduled_times.py");
 
-/// Where the clocks begin: before those of most zones are put on, from March to the end of April.
+/// The initial time, before most zones change their clocks in March and April.
 const BEGIN: &str = "2027-03-09T12:00:00Z";
 
 const SCHEDULES: usize = 24;
 
-/// Times that everything is down, and for how many hours at the most: not so long in all that the
-/// first runs are forgotten.
+/// The number of full outages and their maximum length. The total stays below the retention period
+/// of the first runs.
 const GAPS: usize = 6;
 const GAP_HOURS_MAX: usize = 9 * 24;
 
-/// How much longer it may be, until a schedule comes: not until next March.
+/// How far an outage may be extended to reach a scheduled time. Rules out next March.
 const GAP_MORE: DurationMs = DurationMs(2 * 24 * 3_600_000);
 
-/// How long before an instant the nodes are there again: with a leader, or nearly.
+/// How long before a scheduled time the nodes restart. This is about one election.
 const AHEAD: DurationMs = DurationMs(2_500);
 
 const ZONES: [&str; 7] = [
@@ -60,51 +59,51 @@ const CATCH_UPS: [(&str, usize); 4] = [("none", 1), ("last", 1), ("all", 3), ("a
 const CLOCK_CHANGES: [&[&str]; 7] =
     [&[], &[], &["skip"], &["shift", "both"], &["first"], &["last"], &["skip", "both"]];
 
-/// Short, for each is waited for before the clocks are put on again.
+/// Short, because the test waits out the jitter before each clock jump.
 const JITTERS: [&str; 4] = ["0s", "0s", "4s", "12s"];
 const JITTER_MAX: DurationMs = DurationMs(12_000);
 
 const CALENDARS: [&str; 3] = ["office", "early", "late"];
 
-/// A schedule begins or ends within so many days, if it says when.
+/// A schedule's `start` or `end` falls within this many days.
 const WINDOW_DAYS: usize = 40;
 
-/// Clocks that can be put on, a cluster that goes by them, and what was done to its schedules.
-struct World {
+/// A cluster with adjustable clocks, and the record of its schedules.
+struct Testbed {
     seed: Seed,
     clocks: Clocks,
     /// How far the clocks are ahead.
     ahead: DurationMs,
     cluster: Cluster,
     gaps: Vec<[Time; 2]>,
-    schedules: BTreeMap<String, Story>,
+    schedules: BTreeMap<String, ScheduleRecord>,
 }
 
-/// What was done to a schedule, and what it said at times.
+/// The changes made to a schedule and the decisions it reported.
 #[derive(Default)]
-struct Story {
+struct ScheduleRecord {
     versions: Vec<Value>,
     pauses: Vec<[Time; 2]>,
     paused_at: Option<Time>,
     ticks: BTreeMap<String, Value>,
 }
 
-impl World {
+impl Testbed {
     fn new(clocks: Clocks, place: tempfile::TempDir, seed: Seed) -> Self {
-        let begin: Time = BEGIN.parse().expect("it is a time");
+        let begin: Time = BEGIN.parse().expect("a timestamp");
         let ahead = whole_seconds(begin.0.since(real_time()));
         let options = Options { workers: false, env: clocks.env(), ..Options::default() };
         set(&clocks, ahead);
         let cluster = Cluster::start_in(Gate::one(), place, 3, &options);
-        for (name, days) in calendars().as_object().expect("it has some") {
+        for (name, days) in calendars().as_object().expect("a JSON object") {
             let put = Request::new("PUT", format!("/v1/calendars/{name}")).json(days);
-            assert!(cluster.client.ask(&put).is_ok());
+            assert!(cluster.client.request(&put).is_ok());
         }
         let (gaps, schedules) = (Vec::new(), BTreeMap::new());
         Self { seed, clocks, ahead, cluster, gaps, schedules }
     }
 
-    /// What the clocks of the nodes show.
+    /// The current time on the nodes' clocks.
     fn now(&self) -> Time {
         Time(real_time().after(self.ahead))
     }
@@ -113,8 +112,8 @@ impl World {
         all[self.seed.below(all.len())]
     }
 
-    /// What a file may say of a schedule.
-    fn draw(&mut self) -> Value {
+    /// Generates a random schedule definition.
+    fn random_schedule(&mut self) -> Value {
         let [minute, hour, day] = [&MINUTES[..], &HOURS, &DAYS].map(|all| self.one_of(all));
         let mut schedule = json!({
             "cron": format!("{minute} {hour} {day}"), "timezone": self.one_of(&ZONES),
@@ -123,12 +122,12 @@ impl World {
         if let Some(calendar) = CALENDARS.get(self.seed.below(1 + CALENDARS.len())) {
             schedule["calendar"] = json!(calendar);
         }
-        let begin: Time = BEGIN.parse().expect("it is a time");
+        let begin: Time = BEGIN.parse().expect("a timestamp");
         let days = 1 + self.seed.below(WINDOW_DAYS);
         let point = Time(begin.0.after(DurationMs(days as u64 * 24 * 3_600_000))).to_string();
-        // A day, or a time of it.
+        // Either a date or a date and time.
         let point = &point[..self.one_of(&["2027-03-09".len(), "2027-03-09T12:00".len()])];
-        // Never both, as there may be nothing between them.
+        // Never set both, because the range could be empty.
         match self.seed.below(6) {
             0 => schedule["start"] = json!(point),
             1 => schedule["end"] = json!(point),
@@ -137,54 +136,53 @@ impl World {
         schedule
     }
 
-    /// Puts a workflow with another schedule than it had.
+    /// Creates or updates a workflow with a new random schedule.
     fn put(&mut self, name: &str) {
-        let (schedule, (mode, limit)) = (self.draw(), self.one_of(&CATCH_UPS));
+        let (schedule, (mode, limit)) = (self.random_schedule(), self.one_of(&CATCH_UPS));
         let text = json!({
             "schedule": schedule, "catchup": {"mode": mode, "limit": limit},
             "tasks": [{"id": "nothing", "noop": true}],
         });
         let put = Request::new("PUT", format!("/v1/workflows/{name}")).yaml(text.to_string());
-        let answer = self.cluster.client.ask(&put);
-        assert!(answer.is_ok(), "{}", answer.text());
+        let response = self.cluster.client.request(&put);
+        assert!(response.is_ok(), "{}", response.text());
         let now = self.now();
         let mut version = schedule;
         (version["at"], version["mode"], version["limit"]) =
             (json!(now), json!(mode), json!(limit));
-        let story = self.schedules.entry(name.to_owned()).or_default();
-        story.versions.push(version);
+        let entry = self.schedules.entry(name.to_owned()).or_default();
+        entry.versions.push(version);
     }
 
-    /// Pauses a schedule, or has it go on.
-    fn turn(&mut self, name: &str) {
-        let story = self.schedules.get_mut(name).expect("it was put");
-        let verb = if story.paused_at.is_some() { "resume" } else { "pause" };
-        let ask = Request::post(format!("/v1/schedules/{name}/{verb}")).json(&json!({}));
-        assert!(self.cluster.client.ask(&ask).is_ok());
+    /// Pauses or resumes a schedule.
+    fn toggle_pause(&mut self, name: &str) {
+        let entry = self.schedules.get_mut(name).expect("the schedule exists");
+        let verb = if entry.paused_at.is_some() { "resume" } else { "pause" };
+        let request = Request::post(format!("/v1/schedules/{name}/{verb}")).json(&json!({}));
+        assert!(self.cluster.client.request(&request).is_ok());
         let now = Time(real_time().after(self.ahead));
-        match story.paused_at.take() {
-            Some(from) => story.pauses.push([from, now]),
-            None => story.paused_at = Some(now),
+        match entry.paused_at.take() {
+            Some(from) => entry.pauses.push([from, now]),
+            None => entry.paused_at = Some(now),
         }
     }
 
-    /// Does something to some of the schedules.
-    fn meddle(&mut self) {
+    /// Updates, pauses or resumes random schedules.
+    fn change_schedules(&mut self) {
         let names: Vec<String> = self.schedules.keys().cloned().collect();
         for name in names {
             match self.seed.below(6) {
                 0 => self.put(&name),
-                1 | 2 => self.turn(&name),
+                1 | 2 => self.toggle_pause(&name),
                 _ => {}
             }
         }
     }
 
-    /// Has everything be down until shortly before some schedule comes, and the leader that is
-    /// there then be killed.
-    fn leap(&mut self) {
-        // What came shortly before a schedule was resumed may be put off still.
-        self.settle(self.now());
+    /// Simulates a full outage that ends just before a scheduled time, then kills the new leader.
+    fn outage(&mut self) {
+        // Jitter may still delay a time that was due just before a schedule was resumed.
+        self.await_decisions(self.now());
         let begun = self.now();
         let hours = 1 + self.seed.below(GAP_HOURS_MAX);
         let least = begun.0.after(DurationMs(hours as u64 * 3_600_000));
@@ -194,72 +192,71 @@ impl World {
             let next = time(&self.cluster.client.get(&next)["items"].get(0)?["at"]);
             (next.0.since(least) < GAP_MORE).then_some(next)
         });
-        let next = next.expect("one of them comes soon");
+        let next = next.expect("a schedule is due soon");
         self.cluster.nodes.iter_mut().for_each(|node| node.kill());
         self.ahead = whole_seconds(DurationMs(next.0.since(real_time()).0 - AHEAD.0));
         set(&self.clocks, self.ahead);
-        // Two of them decide what has gone by, while the third is still on its way.
+        // Two nodes may decide the missed times while the third is still starting.
         self.gaps.push([begun, self.now()]);
         self.cluster.nodes.iter_mut().for_each(|node| node.restart());
         let leader = self.cluster.await_leader();
         self.cluster.nodes[leader].kill();
-        self.settle(next);
+        self.await_decisions(next);
         self.cluster.nodes[leader].restart();
     }
 
-    /// Waits until all is decided up to then, and notes what it came to.
-    fn settle(&mut self, upto: Time) {
+    /// Waits until every scheduled time up to `upto` is decided, and records the decisions.
+    fn await_decisions(&mut self, upto: Time) {
         let client = &self.cluster.client;
-        until(SOON, "every instant is decided", || {
+        until(SOON, "every scheduled time is decided", || {
             let now = self.now();
             let schedules = client.list("/v1/schedules");
-            let mut going = schedules.iter().filter(|view| view["state"] == "active");
-            let is_through = |view: &Value| {
-                // What is left out is not said to come, and is decided as well.
+            let mut active = schedules.iter().filter(|view| view["state"] == "active");
+            let is_caught_up = |view: &Value| {
+                // Times that a calendar excludes do not appear in `next`, but are also decided.
                 let backlog = format!("/v1/schedules/{}/backlog", view["id"].as_str()?);
                 let is_ahead = view.get("next").is_none_or(|next| time(&next["at"]) > now);
                 (is_ahead && client.get(&backlog)["items"] == json!([])).then_some(())
             };
-            (now > upto && going.all(|view| is_through(view).is_some())).then_some(())
+            (now > upto && active.all(|view| is_caught_up(view).is_some())).then_some(())
         });
-        for (name, story) in &mut self.schedules {
+        for (name, entry) in &mut self.schedules {
             let page = self.cluster.client.get(&format!("/v1/schedules/{name}/history"));
-            let ticks = page["items"].as_array().expect("it is a list");
+            let ticks = page["items"].as_array().expect("a JSON array");
             let by_instant = |tick: &Value| (tick["at"]["at"].to_string(), tick.clone());
-            story.ticks.extend(ticks.iter().map(by_instant));
+            entry.ticks.extend(ticks.iter().map(by_instant));
         }
     }
 
-    /// All that the judge has to know.
+    /// Builds the checker's input.
     fn record(&mut self) -> Value {
         let names: Vec<String> = self.schedules.keys().cloned().collect();
         for name in &names {
             if self.schedules[name].paused_at.is_some() {
-                self.turn(name);
+                self.toggle_pause(name);
             }
         }
         let end = self.now();
-        // What a calendar leaves out is put off by jitter like all else, and nobody says that it is to
-        // come.
-        self.settle(Time(end.0.after(JITTER_MAX)));
+        // Jitter also delays times that a calendar excludes, and the API does not list them.
+        self.await_decisions(Time(end.0.after(JITTER_MAX)));
         let client = &self.cluster.client;
-        let schedules = self.schedules.iter().map(|(name, story)| {
+        let schedules = self.schedules.iter().map(|(name, entry)| {
             let runs = client.list(&format!("/v1/runs?workflow={name}"));
             let runs: Vec<&Value> = runs.iter().map(|run| &run["logical_time"]).collect();
             let view = client.get(&format!("/v1/schedules/{name}"));
-            let ticks: Vec<&Value> = story.ticks.values().collect();
-            let Story { versions, pauses, .. } = story;
-            let told = json!({
+            let ticks: Vec<&Value> = entry.ticks.values().collect();
+            let ScheduleRecord { versions, pauses, .. } = entry;
+            let json = json!({
                 "versions": versions, "pauses": pauses, "ticks": ticks, "runs": runs, "view": view,
             });
-            (name.clone(), told)
+            (name.clone(), json)
         });
         let schedules: serde_json::Map<String, Value> = schedules.collect();
         json!({"schedules": schedules, "calendars": calendars(), "gaps": self.gaps, "end": end})
     }
 }
 
-/// Which days are in, which are left out of those, and what becomes of a run then.
+/// Calendars with their included days, excluded days and shift policy.
 fn calendars() -> Value {
     json!({
         "office": {"include": ["MON-FRI"], "exclude": ["03-26", "2027-03-29"], "shift": "skip"},
@@ -270,10 +267,10 @@ fn calendars() -> Value {
     })
 }
 
-/// The clock that nobody has put on.
+/// The real wall clock.
 fn real_time() -> UnixMs {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    UnixMs(u64::try_from(now.as_millis()).expect("it is before the end of time"))
+    UnixMs(u64::try_from(now.as_millis()).expect("the time fits in u64"))
 }
 
 fn whole_seconds(span: DurationMs) -> DurationMs {
@@ -281,28 +278,28 @@ fn whole_seconds(span: DurationMs) -> DurationMs {
 }
 
 fn set(clocks: &Clocks, ahead: DurationMs) {
-    let seconds = i64::try_from(ahead.0 / 1_000).expect("it is some months");
+    let seconds = i64::try_from(ahead.0 / 1_000).expect("the offset fits in i64");
     for node in 0..3 {
         clocks.set(&format!("node{node}"), seconds).expect("the clock can be set");
     }
 }
 
 fn time(value: &Value) -> Time {
-    value.as_str().and_then(|text| text.parse().ok()).expect("it is a time")
+    value.as_str().and_then(|text| text.parse().ok()).expect("a timestamp")
 }
 
-/// Has a record judged.
+/// Runs the checker on a record.
 fn judge(record: &Value, place: &Path) -> Output {
     let file = place.join("record.json");
-    std::fs::write(&file, record.to_string()).expect("it can be written");
-    Command::new("python3").arg(JUDGE).arg(file).output().expect("there is Python")
+    std::fs::write(&file, record.to_string()).expect("the file can be written");
+    Command::new("python3").arg(JUDGE).arg(file).output().expect("python3 runs")
 }
 
 #[test]
-fn every_instant_comes_to_what_another_program_expects() {
+fn decisions_match_an_independent_implementation() {
     let imports = Command::new("python3").args(["-c", "import croniter"]).output();
     if !imports.is_ok_and(|done| done.status.success()) {
-        return skip("python3 has no croniter; python3 -m pip install croniter gets it");
+        return skip("croniter is missing; install it with python3 -m pip install croniter");
     }
     let place = folder();
     let clocks = match Clocks::create(place.path()) {
@@ -311,29 +308,32 @@ fn every_instant_comes_to_what_another_program_expects() {
     };
     let seed = Seed::choose();
     let repeat = seed.repeat();
-    let mut world = World::new(clocks, place, seed);
+    let mut testbed = Testbed::new(clocks, place, seed);
     for number in 0..SCHEDULES {
-        world.put(&format!("s{number}"));
+        testbed.put(&format!("s{number}"));
     }
     for _ in 0..GAPS {
-        world.leap();
-        world.meddle();
+        testbed.outage();
+        testbed.change_schedules();
     }
-    let mut record = world.record();
+    let mut record = testbed.record();
 
-    let place = world.cluster.folder();
+    let place = testbed.cluster.folder();
     let verdict = judge(&record, place);
-    let said = String::from_utf8_lossy(&verdict.stdout);
+    let stdout = String::from_utf8_lossy(&verdict.stdout);
     assert!(
         verdict.status.success(),
-        "J7: {repeat}\n{said}{}",
+        "J7: {repeat}\n{stdout}{}",
         String::from_utf8_lossy(&verdict.stderr)
     );
-    assert!(!format!(" {said}").contains(" 0 "), "not all of it has happened: {repeat}, {said}");
-    let schedules = record["schedules"].as_object_mut().expect("it has some");
-    let fired = |story: &Value| story["runs"].as_array().is_some_and(|runs| !runs.is_empty());
-    schedules.retain(|_, story| fired(story));
-    let story = schedules.values_mut().next().expect("one has fired");
-    let lost = story["ticks"].as_array_mut().and_then(Vec::pop);
-    assert!(lost.is_some() && !judge(&record, place).status.success(), "the judge sees nothing");
+    assert!(!format!(" {stdout}").contains(" 0 "), "an outcome never occurred: {repeat}, {stdout}");
+    let schedules = record["schedules"].as_object_mut().expect("a JSON object");
+    let fired = |entry: &Value| entry["runs"].as_array().is_some_and(|runs| !runs.is_empty());
+    schedules.retain(|_, entry| fired(entry));
+    let entry = schedules.values_mut().next().expect("a schedule has fired");
+    let lost = entry["ticks"].as_array_mut().and_then(Vec::pop);
+    assert!(
+        lost.is_some() && !judge(&record, place).status.success(),
+        "the checker missed a removed decision"
+    );
 }

@@ -1,9 +1,9 @@
-//! The proof by real processes of the built binary.
+//! End-to-end tests that run real processes of the built binary.
 //!
-//! One test binary for all of it, so that it is linked once. A module is a subject; a test is
-//! a claim. `harness` starts, kills, freezes and cuts off; `judge` says whether what came of it
-//! was right. Tests that need more than a plain machine offers say so, and fail instead where
-//! `QUORATE_TESTS_COMPULSORY` is set.
+//! All modules share one test binary so that it is linked only once. `harness` starts, kills,
+//! freezes and partitions processes; `judge` checks the resulting history. A test that needs more
+//! than a plain machine offers is skipped with a reason, or fails if `QUORATE_TESTS_COMPULSORY` is
+//! set.
 
 mod alerts;
 mod bad_data;
@@ -12,7 +12,7 @@ mod bad_input;
 mod book;
 mod chaos;
 mod conformance;
-mod dawdlers;
+mod deposed_leader;
 mod disk_error;
 mod disk_full;
 #[path = "../api/exchange.rs"]
@@ -20,20 +20,20 @@ mod exchange;
 mod exchanges;
 mod failover;
 mod harness;
-mod instants;
+mod idempotency;
 mod judge;
 mod load;
 mod members;
 mod output;
 mod partition;
 mod power_cut;
-mod repeats;
 mod restart;
 mod runbooks;
+mod scheduled_times;
 mod schedules;
-mod seed_scenario;
 #[path = "../kinds/site.rs"]
 mod site;
+mod slow_clients;
 mod submit;
 mod tasks;
 mod verdict;

@@ -1,4 +1,4 @@
-//! Nodes come and go, and the work goes on.
+//! Membership changes and rolling restarts under load.
 
 use std::net::TcpListener;
 
@@ -7,11 +7,11 @@ use serde_json::Value;
 use crate::harness::node::Process;
 use crate::harness::{Cluster, Options, Request, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, SHORT, chain};
-use crate::verdict::assert_right;
+use crate::verdict::assert_history_valid;
 
-/// T14: every server is restarted, one after the other; the worker never left.
+/// T14: the servers restart in turn while a standalone worker keeps running.
 #[test]
-fn a_rolling_restart_begins_no_task_again() {
+fn rolling_restart_restarts_no_task() {
     let options = Options { lease: "6s", workers: false, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     cluster.start_worker("far", &["--slots", "8"]);
@@ -29,15 +29,15 @@ fn a_rolling_restart_begins_no_task_again() {
     for run in &runs {
         assert_eq!(cluster.client.await_end(run), "succeeded");
     }
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
     for run in cluster.runs() {
         assert!(run.tasks.values().all(|task| task.attempts.len() == 1), "{run:?}");
     }
 }
 
-/// T14, where the servers are the workers too: their tasks go on without them.
+/// T14 with servers that are also workers: their tasks keep running through the restart.
 #[test]
-fn an_upgrade_of_every_node_under_load_kills_nothing_and_runs_nothing_again() {
+fn rolling_upgrade_under_load_kills_and_reruns_no_task() {
     let options = Options { lease: "6s", slots: 6, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     let mut runs: Vec<_> = (0..6).map(|_| cluster.client.submit(LONG_THEN_NEXT)).collect();
@@ -53,93 +53,97 @@ fn an_upgrade_of_every_node_under_load_kills_nothing_and_runs_nothing_again() {
     for run in &runs {
         assert_eq!(cluster.client.await_end(run), "succeeded");
     }
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
     for run in cluster.runs() {
         assert!(run.tasks.values().all(|task| task.attempts.len() == 1), "{run:?}");
     }
 }
 
-/// Whether a node says of this one alone that it has been silent for a second.
-fn knows_silent(cluster: &Cluster, node: usize, id: u64) -> bool {
-    let Ok(told) = cluster.nodes[node].send(&Request::get("/v1/cluster/members")) else {
+/// Whether `node` reports member `id`, and no other, as silent for over a second.
+fn reports_silent(cluster: &Cluster, node: usize, id: u64) -> bool {
+    let Ok(members) = cluster.nodes[node].send(&Request::get("/v1/cluster/members")) else {
         return false;
     };
-    let told = told.json();
+    let members = members.json();
     let is_silent =
         |member: &&Value| member["last_contact_ms"].as_u64().is_none_or(|ms| ms > 1_000);
-    let silent = told["items"].as_array().into_iter().flatten().filter(is_silent);
+    let silent = members["items"].as_array().into_iter().flatten().filter(is_silent);
     silent.map(|member| member["id"].as_u64()).eq([Some(id)])
 }
 
-/// A node dies for good. It is removed, and a fresh one takes its place under an id of its own.
+/// A dead node is removed, and a new node takes its place with a new id.
 #[test]
-fn a_dead_node_is_replaced_by_a_fresh_one() {
+fn dead_node_is_replaced_by_a_new_one() {
     let mut cluster = Cluster::start(3, &Options::default());
     let before: Vec<String> = (0..10).map(|_| cluster.client.submit(SHORT)).collect();
     before.iter().for_each(|run| assert_eq!(cluster.client.await_end(run), "succeeded"));
-    let dead = (0..3).find(|&node| Some(node) != cluster.leader()).expect("one leads");
-    let id = cluster.view(dead).and_then(|view| view["node"].as_u64()).expect("it has an id");
+    let dead = (0..3).find(|&node| Some(node) != cluster.leader()).expect("a follower exists");
+    let id = cluster.view(dead).and_then(|view| view["node"].as_u64()).expect("the id is present");
     cluster.nodes[dead].power_off();
-    // Every node can say who is silent, though only the leader finds out.
-    until(SOON, "all know whom nobody hears", || {
+    // Only the leader tracks contact, but every node can report it.
+    until(SOON, "all nodes report the dead node as silent", || {
         (0..3)
             .filter(|&node| node != dead)
-            .all(|node| knows_silent(&cluster, node, id))
+            .all(|node| reports_silent(&cluster, node, id))
             .then_some(())
     });
     let home = cluster.nodes[dead].setup.home.clone();
-    std::fs::remove_dir_all(home).expect("a disk can be lost");
-    let removed = cluster.client.ask(&Request::new("DELETE", format!("/v1/cluster/members/{id}")));
+    std::fs::remove_dir_all(home).expect("the data can be removed");
+    let removed =
+        cluster.client.request(&Request::new("DELETE", format!("/v1/cluster/members/{id}")));
     assert!(removed.is_ok(), "{} {}", removed.status, removed.text());
 
-    // In the place of the dead one, and at its address.
+    // The new node reuses the dead node's address.
     let living = (0..3).find(|&node| node != dead).expect("two are left");
     let join = cluster.nodes[living].address().to_string();
     cluster.nodes[dead].setup.join(join);
     cluster.nodes[dead].restart();
     cluster.await_voters(3);
-    let fresh = cluster.view(dead).and_then(|view| view["node"].as_u64()).expect("it has an id");
+    let fresh =
+        cluster.view(dead).and_then(|view| view["node"].as_u64()).expect("the id is present");
     assert!(fresh > id, "node id {id} came back as {fresh}");
     for run in &before {
-        until(SOON, "the fresh node knows what was before it", || {
+        until(SOON, "the new node has the earlier runs", || {
             let found = cluster.nodes[dead].send(&Request::get(format!("/v1/runs/{run}"))).ok()?;
             found.is_ok().then_some(())
         });
     }
-    // It counts: with it, two of three are a quorum.
-    let other = (0..3).find(|&node| node != dead && node != living).expect("there are three");
+    // The new node votes: it forms a quorum with one other node.
+    let other =
+        (0..3).find(|&node| node != dead && node != living).expect("the cluster has three nodes");
     cluster.nodes[other].power_off();
     let after = cluster.client.submit(SHORT);
     assert_eq!(cluster.client.await_end(&after), "succeeded");
     cluster.nodes[other].restart();
     cluster.await_voters(3);
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
 }
 
-/// Told by the others, a node that was removed while it runs does not wait for them for ever.
+/// A running node learns from its peers that it was removed, instead of waiting forever.
 #[test]
-fn a_removed_node_stops_and_says_how_to_come_back() {
+fn removed_node_exits_and_explains_how_to_rejoin() {
     let mut cluster = Cluster::start(3, &Options::default());
     let removed = cluster.await_leader();
-    let id = cluster.view(removed).and_then(|view| view["node"].as_u64()).expect("it has an id");
+    let id =
+        cluster.view(removed).and_then(|view| view["node"].as_u64()).expect("the id is present");
     let remove = Request::new("DELETE", format!("/v1/cluster/members/{id}"));
-    let answer = cluster.client.ask(&remove);
-    assert!(answer.is_ok(), "{} {}", answer.status, answer.text());
-    let status = cluster.nodes[removed].exited(SOON).expect("it stops by itself");
+    let response = cluster.client.request(&remove);
+    assert!(response.is_ok(), "{} {}", response.status, response.text());
+    let status = cluster.nodes[removed].exited(SOON).expect("the node exits");
     assert!(!status.success(), "{status}");
-    let said = cluster.nodes[removed].log();
+    let log = cluster.nodes[removed].log();
     assert!(
-        said.contains(&format!("node {id} was permanently removed")) && said.contains("--join"),
-        "{said}"
+        log.contains(&format!("node {id} was permanently removed")) && log.contains("--join"),
+        "{log}"
     );
     cluster.await_voters(2);
     let run = cluster.client.submit(SHORT);
     assert_eq!(cluster.client.await_end(&run), "succeeded");
 }
 
-/// `quorate cluster add`, and then the node.
+/// `quorate cluster add` runs before the node starts.
 #[test]
-fn a_node_that_was_added_comes_under_the_id_that_was_told() {
+fn node_added_in_advance_joins_with_its_assigned_id() {
     let mut cluster = Cluster::start(1, &Options::default());
     let mut setup = cluster.nodes[0].setup.clone();
     let free = TcpListener::bind((setup.listen.ip(), 0)).and_then(|free| free.local_addr());
@@ -149,31 +153,31 @@ fn a_node_that_was_added_comes_under_the_id_that_was_told() {
     setup.join(cluster.nodes[0].address().to_string());
     let add = Request::post("/v1/cluster/members")
         .json(&serde_json::json!({"address": setup.listen.to_string()}));
-    let added = cluster.client.ask(&add);
+    let added = cluster.client.request(&add);
     assert!(added.is_ok(), "{} {}", added.status, added.text());
 
     cluster.nodes.push(Process::start(setup));
     cluster.await_voters(2);
-    let view = cluster.view(1).expect("it answers");
+    let view = cluster.view(1).expect("the node answers");
     assert_eq!(view["node"], added.json()["node"]);
-    assert_eq!(view["members"].as_array().map(Vec::len), Some(2), "nobody else is waited for");
+    assert_eq!(view["members"].as_array().map(Vec::len), Some(2), "no extra member was added");
 }
 
 #[test]
-fn a_learner_answers_like_any_other_and_votes_once_somebody_says_so() {
+fn learner_serves_reads_and_votes_after_promotion() {
     let options = Options::default();
     let mut cluster = Cluster::start(2, &options);
     let run = cluster.client.submit(SHORT);
     assert_eq!(cluster.client.await_end(&run), "succeeded");
     cluster.add_node(&options, &["--learner"]);
-    until(SOON, "the learner knows what was before it", || {
+    until(SOON, "the learner has the earlier run", || {
         let found = cluster.nodes[2].send(&Request::get(format!("/v1/runs/{run}")));
         found.is_ok_and(|found| found.is_ok()).then_some(())
     });
     assert!(cluster.sees_voters(0, 2), "{:?}", cluster.view(0));
-    let id = cluster.view(2).and_then(|view| view["node"].as_u64()).expect("it has an id");
+    let id = cluster.view(2).and_then(|view| view["node"].as_u64()).expect("the id is present");
     let promote = Request::post(format!("/v1/cluster/members/{id}/promote"));
-    let promoted = cluster.client.ask(&promote);
+    let promoted = cluster.client.request(&promote);
     assert!(promoted.is_ok(), "{} {}", promoted.status, promoted.text());
     cluster.await_voters(3);
 }

@@ -1,4 +1,4 @@
-//! T38: what a task wrote outlives the worker that ran it.
+//! T38: a task's logs and artifacts outlive the worker that ran it.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -22,7 +22,7 @@ const TASKS: &str = "
 ";
 
 #[test]
-fn what_a_task_wrote_is_read_from_every_node_after_its_worker_has_died() {
+fn logs_and_artifacts_are_readable_from_every_node_after_worker_dies() {
     let options = Options { workers: false, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     cluster.start_worker("far", &[]);
@@ -31,7 +31,7 @@ fn what_a_task_wrote_is_read_from_every_node_after_its_worker_has_died() {
     let copies = |node: usize| cluster.nodes[node].setup.home.join("copies").join(&run);
     let is_copied = || {
         let files = |node| std::fs::read_dir(copies(node)).into_iter().flatten().count();
-        // That of the one task, and the note about the other.
+        // The first task's copy, and the marker that the second task has no output.
         (0..3).any(|node| files(node) == 2).then_some(())
     };
     until(SOON, "another node has a copy", is_copied);
@@ -50,38 +50,39 @@ fn what_a_task_wrote_is_read_from_every_node_after_its_worker_has_died() {
         assert_eq!(get("artifacts/report.txt"), "report\n");
     }
 
-    // What nobody has any more is said to be lost, once its worker is.
+    // With no copy left, the log is reported as lost once its worker is gone.
     (0..3).for_each(|node| drop(std::fs::remove_dir_all(copies(node))));
     let log = Request::get(format!("/v1/runs/{run}/tasks/talks/attempts/1/log"));
-    let said = until(SOON, "the worker is given up", || {
+    let message = until(SOON, "the worker is declared gone", || {
         let response = cluster.nodes[0].send(&log).expect("the node answers");
         (response.status == 404).then(|| response.text())
     });
-    assert!(said.contains("is gone, and no reachable node has a copy"), "{said}");
+    assert!(message.contains("is gone, and no reachable node has a copy"), "{message}");
 }
 
-/// Follows a log through a node: the lines as they come, until there are no more.
+/// Follows a log through a node and streams its lines.
 fn follow(node: SocketAddr, path: &str) -> Receiver<String> {
-    let mut stream = TcpStream::connect(node).expect("it listens");
-    stream.set_read_timeout(Some(SOON)).expect("it is more than nothing");
-    // Of this version an answer comes as it is, without chunks.
-    write!(stream, "GET {path}?follow=true HTTP/1.0\r\nhost: {node}\r\n\r\n").expect("it reads");
+    let mut stream = TcpStream::connect(node).expect("the node listens");
+    stream.set_read_timeout(Some(SOON)).expect("the timeout is not zero");
+    // HTTP/1.0 responses are not chunked.
+    write!(stream, "GET {path}?follow=true HTTP/1.0\r\nhost: {node}\r\n\r\n")
+        .expect("the request is sent");
     let (sender, lines) = mpsc::channel();
     thread::spawn(move || {
         let lines = BufReader::new(stream).lines().map_while(Result::ok);
-        // Whoever listened may have failed.
+        // The receiver is gone if the test has failed.
         lines.skip_while(|line| !line.is_empty()).skip(1).for_each(|line| drop(sender.send(line)));
     });
     lines
 }
 
 #[test]
-fn a_log_is_followed_live_through_every_node() {
+fn log_can_be_followed_through_every_node() {
     let mut cluster = Cluster::start(3, &Options { workers: false, ..Options::default() });
     cluster.start_worker("far", &[]);
     let script = "echo first; until [ -e $PROOF/go ]; do sleep 0.05; done; echo last";
     let run = cluster.client.submit(&format!("  - {{id: talks, run: '{script}'}}\n"));
-    until(SOON, "it runs", || {
+    until(SOON, "the task is running", || {
         (cluster.client.task(&run, "talks")["state"] == "running").then_some(())
     });
     let path = format!("/v1/runs/{run}/tasks/talks/attempts/1/log");
@@ -92,19 +93,19 @@ fn a_log_is_followed_live_through_every_node() {
     assert_eq!(cluster.client.task(&run, "talks")["state"], "running");
     cluster.ledger.release("go");
     for log in logs {
-        assert_eq!(log.iter().collect::<Vec<_>>(), ["last"], "and then it ends");
+        assert_eq!(log.iter().collect::<Vec<_>>(), ["last"], "the stream ends after the last line");
     }
 }
 
-/// A log of 1 GiB, and what a range of it may take.
+/// The size of a large log, and the time and memory allowed for reading a range of it.
 const LARGE_BYTES: u64 = 1 << 30;
 const RANGE_TIME_MAX: Duration = Duration::from_millis(50);
 const RANGE_MEMORY_KIB_MAX: u64 = 20 * 1024;
 
-/// Ranges that are read in each way.
+/// Requests per measurement.
 const RANGES: u64 = 40;
 
-/// The one log below a folder.
+/// Finds the only log under a directory.
 fn find_log(folder: &Path) -> Option<PathBuf> {
     let entries = fs::read_dir(folder).ok()?.flatten().map(|entry| entry.path());
     let (folders, files): (Vec<_>, Vec<_>) = entries.partition(|path| path.is_dir());
@@ -112,33 +113,35 @@ fn find_log(folder: &Path) -> Option<PathBuf> {
     files.into_iter().find(is_log).or_else(|| folders.iter().find_map(|folder| find_log(folder)))
 }
 
-/// The most memory that a process has had.
+/// The peak resident memory of a process.
 fn memory_kib_max(process: u32) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("it has memory");
+    let status =
+        fs::read_to_string(format!("/proc/{process}/status")).expect("the process is running");
+    let line =
+        status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("status has VmHWM");
     line.trim_end_matches("kB").trim().parse().expect("a number")
 }
 
 #[test]
-#[allow(clippy::print_stdout, reason = "how long it took is for people")]
-fn a_range_of_a_large_log_is_read_at_once_and_with_little_memory() {
+#[allow(clippy::print_stdout, reason = "reports the measured times")]
+fn large_log_range_is_read_quickly_with_little_memory() {
     let cluster = Cluster::start(1, &Options::default());
     let run = cluster.client.submit("  - {id: talks, run: echo hi}\n");
     assert_eq!(cluster.client.await_end(&run), "succeeded");
     let node = &cluster.nodes[0];
     let log = find_log(&node.setup.home.join("attempts").join(&run));
-    let log = log.or_else(|| find_log(&node.setup.home)).expect("it has printed something");
+    let log = log.or_else(|| find_log(&node.setup.home)).expect("the task has a log");
     let line =
         "2026-11-20T09:30:00.000Z stdout F a line of a task that prints more than it should\n";
     let block = line.repeat((1 << 20) / line.len());
-    let mut file = File::create(log).expect("it can be written");
+    let mut file = File::create(log).expect("the file can be written");
     for _ in 0..=LARGE_BYTES / block.len() as u64 {
-        file.write_all(block.as_bytes()).expect("there is room");
+        file.write_all(block.as_bytes()).expect("the disk has space");
     }
     drop(file);
 
     let path = format!("/v1/runs/{run}/tasks/talks/attempts/1/log");
-    let process = node.pid().expect("it runs");
+    let process = node.pid().expect("the process is running");
     let before = memory_kib_max(process);
     let measure = |what: &str, bytes: usize, request: &dyn Fn(u64) -> Request| {
         let mut times: Vec<Duration> = (0..RANGES)
@@ -152,7 +155,7 @@ fn a_range_of_a_large_log_is_read_at_once_and_with_little_memory() {
         times.sort();
         let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
         println!("{what} of {LARGE_BYTES} bytes: {median:?}, at worst {worst:?}");
-        // Of a machine that is busy with something else the worst says nothing.
+        // Check the median, because the worst case is noise on a busy machine.
         assert!(median < RANGE_TIME_MAX, "{what}: {median:?}");
     };
     measure("64 KiB", 64 * 1024, &|number| {

@@ -1,17 +1,17 @@
-//! Workers cut off from the cluster, alone or together with a leader that is none any more.
+//! Workers that are partitioned from the cluster, alone or together with a deposed leader.
 
 use crate::harness::network::Network;
 use crate::harness::{Cluster, Options, SOON, skip, until};
 use crate::judge::Mark;
-use crate::tasks::{LONG_THEN_NEXT, lasting_then_next};
-use crate::verdict::{assert_right, assert_right_with_losses};
+use crate::tasks::{LONG_THEN_NEXT, continue_then_next};
+use crate::verdict::{assert_history_valid, assert_history_valid_with_losses};
 
-/// Three nodes without workers and two workers, each on a host of its own.
+/// Starts three servers and two standalone workers, each on its own host.
 fn start() -> Option<Cluster> {
     start_with("pidns")
 }
 
-/// The same, where tasks are held together by `containment`, if that can be had.
+/// Like [`start`], with this containment mode if it is available.
 fn start_with(containment: &str) -> Option<Cluster> {
     let network = match Network::create(5) {
         Ok(network) => network,
@@ -28,30 +28,31 @@ fn start_with(containment: &str) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// The host of the worker that has a task.
+/// The host of the worker that runs a task.
 #[track_caller]
 fn host_of(cluster: &Cluster, run: &str, task: &str) -> u8 {
     let view = cluster.client.task(run, task);
     let workers = cluster.client.list("/v1/workers");
-    let found = workers.iter().find(|found| found["id"] == view["worker"]).expect("it is known");
+    let found =
+        workers.iter().find(|found| found["id"] == view["worker"]).expect("the worker is listed");
     let name = found["name"].as_str().and_then(|name| name.strip_prefix('w'));
-    name.and_then(|host| host.parse().ok()).expect("workers are called by their hosts")
+    name.and_then(|host| host.parse().ok()).expect("workers are named after their hosts")
 }
 
 fn cut(cluster: &Cluster, one: u8, others: &[u8]) {
-    let network = cluster.network.as_ref().expect("it has one");
+    let network = cluster.network.as_ref().expect("the cluster has a network");
     others.iter().for_each(|&other| network.cut(one, other));
 }
 
 fn heal(cluster: &Cluster, one: u8, others: &[u8]) {
-    let network = cluster.network.as_ref().expect("it has one");
+    let network = cluster.network.as_ref().expect("the cluster has a network");
     others.iter().for_each(|&other| network.heal(one, other));
 }
 
-/// The task was begun a second time; it ends, and the judge says whether the first was over.
+/// Waits for the second attempt and lets it finish. The judge checks later for an overlap.
 #[track_caller]
 fn finish(cluster: &Cluster, run: &str) {
-    until(SOON, "the task begins on the other worker", || {
+    until(SOON, "the task starts on the other worker", || {
         (cluster.ledger.starts(run, "long") >= 2).then_some(())
     });
     cluster.ledger.release("go");
@@ -59,17 +60,17 @@ fn finish(cluster: &Cluster, run: &str) {
     assert_eq!(cluster.ledger.starts(run, "next"), 1, "VIOLATION");
 }
 
-/// T6: the worker lives, its task lives, and nobody hears of it.
+/// T6: the worker and its task are alive, but cannot reach the cluster.
 #[test]
-fn a_worker_cut_off_ends_its_task_before_it_begins_elsewhere() {
-    // The two that the promise is made for.
+fn partitioned_worker_kills_its_task_before_it_restarts_elsewhere() {
+    // The guarantee applies to these two modes.
     for containment in ["pidns", "cgroup"] {
         let Some(cluster) = start_with(containment) else { return };
-        let workers = until(SOON, "both workers are there", || {
+        let workers = until(SOON, "both workers are registered", || {
             Some(cluster.client.list("/v1/workers")).filter(|workers| workers.len() == 2)
         });
         if workers.iter().any(|worker| worker["containment"] != containment) {
-            return skip(&format!("tasks cannot be held by {containment} here"));
+            return skip(&format!("{containment} containment is not available"));
         }
         let run = cluster.client.submit(LONG_THEN_NEXT);
         cluster.await_start(&run, "long");
@@ -82,54 +83,54 @@ fn a_worker_cut_off_ends_its_task_before_it_begins_elsewhere() {
             let live = workers.iter().filter(|worker| worker["state"] == "live").count();
             (live == 2).then_some(())
         });
-        assert_right_with_losses(&cluster, vec![], 1);
+        assert_history_valid_with_losses(&cluster, vec![], 1);
     }
 }
 
-/// `on_master_loss: continue`: the worker lives, its task lives, and everybody knows that nobody hears
-/// of it.
+/// `on_master_loss: continue`: the task keeps running on the partitioned worker, and the cluster
+/// reports it as stuck.
 #[test]
-fn a_task_that_goes_on_without_a_leader_begins_nowhere_else() {
+fn continue_task_on_partitioned_worker_is_not_reassigned() {
     let Some(cluster) = start() else { return };
-    let run = cluster.client.submit(&lasting_then_next());
+    let run = cluster.client.submit(&continue_then_next());
     cluster.await_start(&run, "long");
     let host = host_of(&cluster, &run, "long");
     cut(&cluster, host, &[0, 1, 2]);
-    let view = until(SOON, "the worker is missed", || {
+    let view = until(SOON, "the task is reported as stuck", || {
         let view = cluster.client.task(&run, "long");
         (view["stuck"] == true).then_some(view)
     });
     let waits_for = view["waits_for"].as_str().unwrap_or_default();
     assert!(waits_for.contains(&format!("worker w{host}, which is unreachable")), "{view}");
     assert_eq!((&view["state"], &view["attempts_begun"]), (&"running".into(), &1.into()));
-    // It ends there, and the result comes once it can.
+    // The task finishes during the partition, and its result is reported after the heal.
     cluster.ledger.release("go");
-    until(SOON, "it does its work", || {
+    until(SOON, "the task finishes its work", || {
         (cluster.ledger.count(Mark::Ended, &run, "long") == 1).then_some(())
     });
     assert_eq!(cluster.client.task(&run, "long")["state"], "running");
     heal(&cluster, host, &[0, 1, 2]);
     assert_eq!(cluster.client.await_end(&run), "succeeded");
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
 }
 
-/// A leader cut off together with the worker cannot keep it: it hears every renewal, and must
-/// grant none.
+/// A leader that is partitioned together with a worker receives its renewals, but must not grant
+/// them.
 #[test]
-fn a_leader_without_its_quorum_cannot_extend_a_lease() {
+fn leader_without_quorum_cannot_extend_a_lease() {
     let Some(cluster) = start() else { return };
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
     let worker = host_of(&cluster, &run, "long");
     let leader = cluster.await_leader();
-    let old = u8::try_from(leader).expect("there are three");
+    let old = u8::try_from(leader).expect("the cluster has three nodes");
     let others: Vec<u8> = (0..3).filter(|&host| host != old).collect();
     cut(&cluster, old, &others);
     cut(&cluster, worker, &others);
-    cluster.await_leader_but(leader);
+    cluster.await_leader_other_than(leader);
     finish(&cluster, &run);
     heal(&cluster, old, &others);
     heal(&cluster, worker, &others);
     cluster.await_voters(3);
-    assert_right_with_losses(&cluster, vec![], 1);
+    assert_history_valid_with_losses(&cluster, vec![], 1);
 }

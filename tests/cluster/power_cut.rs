@@ -1,7 +1,7 @@
-//! The power fails: what was acknowledged is on the disk, and nothing older than it comes back.
+//! Power loss: acknowledged writes are durable, and no node returns with older state.
 //!
-//! `kill -9` shows none of this, for the kernel still writes what the process left behind. See
-//! `harness::disk` for how a cut is made.
+//! `kill -9` cannot test this, because the kernel still flushes the process's writes. See
+//! `harness::disk` for how a power cut is simulated.
 
 use std::sync::atomic::AtomicBool;
 use std::thread;
@@ -10,29 +10,29 @@ use crate::harness::cluster::folder;
 use crate::harness::disk::Disk;
 use crate::harness::seed::Seed;
 use crate::harness::{Cluster, Gate, Options, Request, SOON, compulsory, skip, until};
-use crate::load::{StopOnDrop, submit_on};
+use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::task;
-use crate::verdict::{assert_right, seen};
+use crate::verdict::{assert_history_valid, seen};
 
 /// Clients that submit one run after the other.
 const CLIENTS: usize = 4;
 
-/// Acknowledged submits between two cuts, at least: without work in flight a cut shows nothing.
+/// Minimum acknowledged submits between cuts. A cut without work in flight would prove nothing.
 const SUBMITS_BETWEEN_CUTS: usize = 20;
 
 fn cuts() -> usize {
     if compulsory() { 10 } else { 3 }
 }
 
-/// Three disks in the folder of a test, or why not.
+/// Creates three disks in the test's directory.
 fn disks(folder: &std::path::Path) -> Result<Vec<Disk>, String> {
     (0..3).map(|number| Disk::create(folder, &format!("disk{number}"))).collect()
 }
 
-/// Cuts the power of some nodes again and again while others submit.
+/// Repeatedly cuts the power of some nodes while clients submit runs.
 fn lose_power(victims_of: impl Fn(&mut Seed) -> Vec<usize>) {
     let place = folder();
-    // Declared before the cluster: what is mounted goes after what uses it.
+    // Declared before the cluster so that the disks are unmounted after it stops.
     let disks = match disks(place.path()) {
         Ok(disks) => disks,
         Err(reason) => return skip(&reason),
@@ -45,7 +45,7 @@ fn lose_power(victims_of: impl Fn(&mut Seed) -> Vec<usize>) {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         for _ in 0..CLIENTS {
-            scope.spawn(|| submit_on(&client, || task("short", &[], 5), &stop));
+            scope.spawn(|| submit_until_stopped(&client, || task("short", &[], 5), &stop));
         }
         let _stopping = StopOnDrop(&stop);
         let mut checked = 0;
@@ -58,27 +58,27 @@ fn lose_power(victims_of: impl Fn(&mut Seed) -> Vec<usize>) {
             checked += cut(&mut cluster, &disks, &victims, checked);
         }
     });
-    cluster.await_quiet();
+    cluster.await_all_runs();
     let needed = cuts() * SUBMITS_BETWEEN_CUTS;
     let submits = seen("submits acknowledged", client.acknowledged().len(), needed);
-    assert_right(&cluster, vec![submits]);
+    assert_history_valid(&cluster, vec![submits]);
 }
 
-/// Cuts the power of some nodes, starts them again, and looks at whether they remember what was
-/// acknowledged, but for the first `checked`; answers how many that were.
+/// Cuts the power of some nodes, restarts them, and checks that they have every acknowledged run
+/// after the first `checked`. Returns the number of runs checked.
 #[track_caller]
 fn cut(cluster: &mut Cluster, disks: &[Disk], victims: &[usize], checked: usize) -> usize {
     let terms: Vec<u64> = victims.iter().map(|&node| term(cluster, node)).collect();
     victims.iter().for_each(|&node| cluster.nodes[node].freeze());
-    // Whatever was acknowledged by now must be on the disks as they are from here on.
+    // Everything acknowledged so far must already be durable.
     let acknowledged = cluster.client.acknowledged().split_off(checked);
     let frames: Vec<_> = victims
         .iter()
-        .map(|&node| disks[node].freeze_frame().expect("a frozen node does not write"))
+        .map(|&node| disks[node].snapshot().expect("a frozen node does not write"))
         .collect();
     for (&node, frame) in victims.iter().zip(&frames) {
         cluster.nodes[node].power_off();
-        until(SOON, "the disk can be taken out", || disks[node].restore(frame).ok());
+        until(SOON, "the disk can be restored", || disks[node].restore(frame).ok());
     }
     victims.iter().for_each(|&node| cluster.nodes[node].restart());
     cluster.await_voters(3);
@@ -86,7 +86,7 @@ fn cut(cluster: &mut Cluster, disks: &[Disk], victims: &[usize], checked: usize)
         let now = term(cluster, node);
         assert!(now >= before, "node{node} was in term {before} and came back in {now}");
         for run in &acknowledged {
-            // Asked of this very node, which catches up first.
+            // Query this specific node, which has to catch up first.
             until(SOON, &format!("node{node} has run {run}"), || {
                 let found =
                     cluster.nodes[node].send(&Request::get(format!("/v1/runs/{run}"))).ok()?;
@@ -107,11 +107,11 @@ fn term(cluster: &Cluster, node: usize) -> u64 {
 }
 
 #[test]
-fn a_node_that_loses_power_forgets_nothing() {
+fn node_power_loss_loses_no_acknowledged_run() {
     lose_power(|seed| vec![seed.below(3)]);
 }
 
 #[test]
-fn a_cluster_that_loses_power_forgets_nothing() {
+fn cluster_power_loss_loses_no_acknowledged_run() {
     lose_power(|_| vec![0, 1, 2]);
 }

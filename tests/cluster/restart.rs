@@ -1,19 +1,19 @@
-//! Nodes that die with tasks of their own, and come back.
+//! Nodes that die or freeze while running tasks, and then return.
 
 use std::time::{Duration, Instant};
 
 use crate::harness::seed::Seed;
 use crate::harness::{Cluster, Options, SOON, until};
-use crate::tasks::{LONG_THEN_NEXT, chain, failing, lasting_then_next};
-use crate::verdict::{assert_right, assert_right_with_losses};
+use crate::tasks::{LONG_THEN_NEXT, chain, continue_then_next, failing};
+use crate::verdict::{assert_history_valid, assert_history_valid_with_losses};
 
-/// How long a node may be gone that was leader and worker, until what it had begins elsewhere: an
-/// election, twice the lease of 2 s, and what a busy machine adds.
-const MISSED: Duration = Duration::from_secs(12);
+/// Time from the death of a node that is leader and worker until its task restarts elsewhere: an
+/// election, twice the 2 s lease, and a margin for a busy machine.
+const FAILOVER_MAX: Duration = Duration::from_secs(12);
 
-/// T12: all nodes are killed at once, and come back in any order.
+/// T12: all nodes are killed at once and restart in any order.
 #[test]
-fn a_cluster_killed_whole_goes_on_in_any_order() {
+fn cluster_recovers_from_full_outage_in_any_restart_order() {
     let mut seed = Seed::choose();
     let mut cluster = Cluster::start(3, &Options::default());
     cluster.start_worker("far", &["--slots", "4"]);
@@ -22,7 +22,7 @@ fn a_cluster_killed_whole_goes_on_in_any_order() {
         runs.extend((0..4).map(|_| cluster.client.submit(&chain(4, 15))));
         runs.push(cluster.client.submit(&failing("flaky", &[], 1, 2)));
         cluster.await_start(&runs[round * 5], "t0");
-        // The worker last in the first round, first in the others: it finds nobody there.
+        // The worker starts last in the first round. Later it starts first, with no server up.
         let mut order = seed.shuffled(&[0, 1, 2]);
         order.insert(if round == 0 { 3 } else { 0 }, 3);
         cluster.nodes.iter_mut().for_each(|node| node.power_off());
@@ -38,22 +38,22 @@ fn a_cluster_killed_whole_goes_on_in_any_order() {
     for run in &runs {
         assert_eq!(cluster.client.await_end(run), "succeeded", "{}", seed.repeat());
     }
-    assert_right_with_losses(&cluster, vec![], 1);
+    assert_history_valid_with_losses(&cluster, vec![], 1);
 }
 
-/// `on_master_loss: continue`: every node is killed, and stays so for longer than the lease. Their
-/// tasks go on, but for the one that says nothing.
+/// `on_master_loss: continue`: all nodes are down for longer than the lease. The task with this
+/// setting keeps running, and the task without it is killed.
 #[test]
-fn a_task_that_goes_on_without_a_leader_outlives_all_nodes() {
+fn continue_task_survives_the_loss_of_all_nodes() {
     let mut cluster = Cluster::start(3, &Options::default());
-    let [lasting, leased] = [&lasting_then_next(), LONG_THEN_NEXT].map(|workflow| {
+    let [lasting, leased] = [&continue_then_next(), LONG_THEN_NEXT].map(|workflow| {
         let run = cluster.client.submit(workflow);
         cluster.await_start(&run, "long");
         run
     });
     cluster.nodes.iter_mut().for_each(|node| node.kill());
-    // Both write a line at every beat.
-    until(SOON, "it goes on, and the other does not", || {
+    // Both tasks write heartbeats while they run.
+    until(SOON, "only the continue task is running", || {
         let lines = cluster.ledger.lines();
         (lines.iter().rev().take_while(|line| line.run != leased).count() > 30).then_some(())
     });
@@ -63,13 +63,13 @@ fn a_task_that_goes_on_without_a_leader_outlives_all_nodes() {
         assert_eq!(cluster.client.await_end(run), "succeeded");
         assert_eq!(cluster.ledger.starts(run, "long"), starts);
     }
-    assert_right_with_losses(&cluster, vec![], 1);
+    assert_history_valid_with_losses(&cluster, vec![], 1);
 }
 
-/// T15: a node dies, and is back at the same address before anybody has missed it. Its task
-/// notices nothing, and is not run again.
+/// T15: a node dies and restarts at the same address within its lease. Its task keeps running and
+/// is not restarted.
 #[test]
-fn a_node_that_is_back_within_its_lease_goes_on_with_its_task() {
+fn node_restarted_within_its_lease_keeps_its_task() {
     let options = Options { lease: "8s", ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     let run = cluster.client.submit(LONG_THEN_NEXT);
@@ -84,12 +84,12 @@ fn a_node_that_is_back_within_its_lease_goes_on_with_its_task() {
     assert_eq!(cluster.ledger.starts(&run, "long"), 1);
     assert!(cluster.nodes[holder].is_serving());
     cluster.await_voters(3);
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
 }
 
-/// T8: a node that is not heard for a while, though for less than its lease, keeps its task.
+/// T8: a node that is silent for less than its lease keeps its task.
 #[test]
-fn a_node_that_is_silent_for_less_than_its_lease_keeps_its_task() {
+fn node_silent_for_less_than_its_lease_keeps_its_task() {
     let options = Options { lease: "16s", ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     let run = cluster.client.submit(LONG_THEN_NEXT);
@@ -97,8 +97,8 @@ fn a_node_that_is_silent_for_less_than_its_lease_keeps_its_task() {
     let holder = cluster.worker_of(&run, "long");
     cluster.nodes[holder].freeze();
     let frozen = Instant::now();
-    // They come every 4 s, and 12 s after the last one tasks would be asked to stop.
-    until(SOON, "a renewal was not sent at all", || {
+    // Renewals are sent every 4 s, and tasks are stopped 12 s after the last one.
+    until(SOON, "a renewal was missed", || {
         (frozen.elapsed() > Duration::from_secs(6)).then_some(())
     });
     cluster.nodes[holder].thaw();
@@ -106,40 +106,41 @@ fn a_node_that_is_silent_for_less_than_its_lease_keeps_its_task() {
     assert_eq!(cluster.client.await_end(&run), "succeeded");
     assert_eq!(cluster.ledger.starts(&run, "long"), 1);
     cluster.await_voters(3);
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
 }
 
-/// T7, as far as it belongs here: a worker that never comes back takes its processes along,
-/// and its task begins elsewhere only after that.
+/// Part of T7: a dead worker's processes are killed before its task restarts elsewhere.
 #[test]
-fn a_task_begins_elsewhere_only_after_its_dead_worker_let_go() {
+fn task_restarts_elsewhere_only_after_dead_worker_lease_ends() {
     let mut cluster = Cluster::start(3, &Options::default());
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
     let holder = cluster.worker_of(&run, "long");
     cluster.nodes[holder].kill();
-    until(MISSED, "it begins elsewhere", || {
+    until(FAILOVER_MAX, "the task restarts elsewhere", || {
         (cluster.ledger.starts(&run, "long") > 1).then_some(())
     });
     cluster.ledger.release("go");
     assert_eq!(cluster.client.await_end(&run), "succeeded");
     cluster.nodes[holder].restart();
     cluster.await_voters(3);
-    assert_right_with_losses(&cluster, vec![], 1);
+    assert_history_valid_with_losses(&cluster, vec![], 1);
 }
 
-/// A worker that is frozen past its lease, and woken, finds its task given away.
+/// A worker that is frozen past its lease finds its task reassigned when it resumes.
 #[test]
-fn a_worker_that_wakes_up_after_its_lease_has_lost_its_task() {
+fn worker_frozen_past_its_lease_loses_its_task() {
     let mut cluster = Cluster::start(3, &Options::default());
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
     let holder = cluster.worker_of(&run, "long");
     cluster.nodes[holder].freeze();
-    until(SOON, "it begins elsewhere", || (cluster.ledger.starts(&run, "long") > 1).then_some(()));
+    until(SOON, "the task restarts elsewhere", || {
+        (cluster.ledger.starts(&run, "long") > 1).then_some(())
+    });
     cluster.nodes[holder].thaw();
     cluster.ledger.release("go");
     assert_eq!(cluster.client.await_end(&run), "succeeded");
     cluster.await_voters(3);
-    assert_right_with_losses(&cluster, vec![], 1);
+    assert_history_valid_with_losses(&cluster, vec![], 1);
 }

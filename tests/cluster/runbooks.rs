@@ -6,10 +6,10 @@ use std::process::Command;
 
 use crate::book::{blocks, filled};
 use crate::harness::cluster::own_address;
-use crate::harness::node::{Process, Setup, Verb};
+use crate::harness::node::{Process, Role, Setup};
 use crate::harness::{Cluster, Options, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, chain};
-use crate::verdict::assert_right;
+use crate::verdict::assert_history_valid;
 
 const OPERATIONS: &str = include_str!("../../docs/operations.md");
 
@@ -29,7 +29,7 @@ fn free(host: Ipv4Addr) -> String {
 }
 
 /// The setup of a node that `line` starts. Test settings go in the environment.
-fn typed(line: &str, name: &str, folder: &Path, options: &Options) -> Setup {
+fn setup_from_command(line: &str, name: &str, folder: &Path, options: &Options) -> Setup {
     std::fs::create_dir_all(folder).expect("the folder can be made");
     let slots = options.slots.to_string();
     let env = [
@@ -41,7 +41,7 @@ fn typed(line: &str, name: &str, folder: &Path, options: &Options) -> Setup {
     ];
     Setup {
         name: name.to_owned(),
-        verb: Verb::Typed,
+        role: Role::RawArgs,
         folder: folder.to_owned(),
         home: folder.join("data"),
         namespace: None,
@@ -54,20 +54,20 @@ fn typed(line: &str, name: &str, folder: &Path, options: &Options) -> Setup {
 impl Cluster {
     /// Runs a command that must succeed, and returns its stdout.
     #[track_caller]
-    fn types(&self, line: &str) -> String {
+    fn run_cli(&self, line: &str) -> String {
         let nodes = self.serving().into_iter().map(|node| self.nodes[node].address().to_string());
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         // There is no terminal for a confirmation prompt.
         command.args(line.split_whitespace().skip(1)).arg("--yes");
         command.env("QUORATE_ADDR", nodes.collect::<Vec<_>>().join(","));
-        let ran = command.output().expect("it runs");
+        let ran = command.output().expect("quorate runs");
         assert!(ran.status.success(), "{line}: {}", String::from_utf8_lossy(&ran.stderr));
         String::from_utf8_lossy(&ran.stdout).into_owned()
     }
 
     /// Adds a voter by following a runbook, which may first remove the node `removed`.
     #[track_caller]
-    fn gains(&mut self, name: &str, title: &str, own: &str, removed: &str) {
+    fn add_voter(&mut self, name: &str, title: &str, own: &str, removed: &str) {
         let (folder, options) = (self.folder().join(name), Options::default());
         let home = folder.join("data").display().to_string();
         let other = self.nodes[0].address().to_string();
@@ -80,21 +80,21 @@ impl Cluster {
         ];
         for line in runbook(title, &names) {
             if line.starts_with("quorate server ") {
-                let node = Process::start(typed(&line, name, &folder, &options));
-                self.client.knows(node.address());
+                let node = Process::start(setup_from_command(&line, name, &folder, &options));
+                self.client.add_address(node.address());
                 self.nodes.push(node);
             } else {
-                self.types(&line);
+                self.run_cli(&line);
             }
         }
         self.await_voters(self.nodes.len());
-        assert!(self.types("quorate cluster members").contains(own));
+        assert!(self.run_cli("quorate cluster members").contains(own));
     }
 
     /// The node id that CLI commands take.
     #[track_caller]
     fn id(&self, node: usize) -> String {
-        self.view(node).expect("it answers")["node"].to_string()
+        self.view(node).expect("the node answers")["node"].to_string()
     }
 }
 
@@ -106,14 +106,16 @@ fn runbooks_add_remove_and_replace_nodes_under_load() {
     cluster.await_start(&runs[0], "long");
     for name in ["second", "third", "fourth", "fifth"] {
         runs.extend((0..3).map(|_| cluster.client.submit(&chain(6, 20))));
-        cluster.gains(name, "Add a node", &free(own_address()), "");
+        cluster.add_voter(name, "Add a node", &free(own_address()), "");
     }
     for left in [4, 3] {
         runs.extend((0..3).map(|_| cluster.client.submit(&chain(6, 20))));
         // The leader can be removed like any other node.
         let leader = cluster.await_leader();
         let id = cluster.id(leader);
-        runbook("Remove a node", &[("ID", &id)]).iter().for_each(|line| drop(cluster.types(line)));
+        runbook("Remove a node", &[("ID", &id)])
+            .iter()
+            .for_each(|line| drop(cluster.run_cli(line)));
         assert!(cluster.nodes[leader].exited(SOON).is_some(), "node {id} stops by itself");
         drop(cluster.nodes.remove(leader));
         cluster.await_voters(left);
@@ -123,13 +125,13 @@ fn runbooks_add_remove_and_replace_nodes_under_load() {
     let id = cluster.id(dead);
     let mut dead = cluster.nodes.remove(dead);
     dead.power_off();
-    cluster.gains("sixth", "Replace a node", &dead.address().to_string(), &id);
+    cluster.add_voter("sixth", "Replace a node", &dead.address().to_string(), &id);
 
     cluster.ledger.release("go");
     for run in &runs {
         assert_eq!(cluster.client.await_end(run), "succeeded");
     }
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
 }
 
 /// Moves every node in turn. The last one advertises a host name instead of its listen address.
@@ -148,13 +150,13 @@ fn runbook_changes_node_addresses_without_restarting_tasks() {
         let known = own.replace("127.0.0.1", "localhost");
         let home = home.display().to_string();
         let lines = runbook("Change node addresses", &[("DIR", &home), ("OWN:PORT", &own)]);
-        let [start, look] = &lines[..] else { panic!("expected a start and a check: {lines:?}") };
+        let [start, check] = &lines[..] else { panic!("expected a start and a check: {lines:?}") };
         let start = format!("{start} --advertise {known}");
-        cluster.nodes[node].setup = typed(&start, &name, &folder, &options);
+        cluster.nodes[node].setup = setup_from_command(&start, &name, &folder, &options);
         cluster.nodes[node].restart();
-        cluster.client.knows(cluster.nodes[node].address());
+        cluster.client.add_address(cluster.nodes[node].address());
         until(SOON, "the other nodes know the new address", || {
-            cluster.types(look).contains(&known).then_some(())
+            cluster.run_cli(check).contains(&known).then_some(())
         });
         cluster.await_voters(3);
     }
@@ -165,5 +167,5 @@ fn runbook_changes_node_addresses_without_restarting_tasks() {
     for run in cluster.runs() {
         assert!(run.tasks.values().all(|task| task.attempts.len() == 1), "{run:?}");
     }
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
 }

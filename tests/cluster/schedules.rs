@@ -1,4 +1,4 @@
-//! What comes by itself comes once, whoever leads.
+//! Schedules and triggers fire exactly once across leader changes and clock faults.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,69 +17,70 @@ use crate::verify::log_of;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Leaders that are killed, each about when a run is due.
+/// How many leaders to kill, each at about the time a run is due.
 const KILLS: usize = 3;
 
-/// T16: a schedule is due every second, and the leader dies again and again.
+/// T16: a schedule fires every second while the leader is killed repeatedly.
 #[test]
-fn every_instant_starts_one_run_through_changes_of_leader() {
+fn each_scheduled_time_starts_one_run_across_failovers() {
     let mut cluster = Cluster::start(3, &Options::default());
     let text = "schedule: \"@every 1s\"\ntasks: [{id: nothing, noop: true}]\n";
     let put = Request::new("PUT", "/v1/workflows/beat").yaml(text);
-    assert!(cluster.client.ask(&put).is_ok());
+    assert!(cluster.client.request(&put).is_ok());
     let fired = |cluster: &Cluster| cluster.client.get("/v1/schedules/beat")["fired"].as_u64();
     for _ in 0..KILLS {
         let before = fired(&cluster);
         let leader = cluster.await_leader();
-        until(SOON, "it fires", || (fired(&cluster) > before).then_some(()));
+        until(SOON, "the schedule fires", || (fired(&cluster) > before).then_some(()));
         cluster.nodes[leader].kill();
-        cluster.await_leader_but(leader);
+        cluster.await_leader_other_than(leader);
         cluster.nodes[leader].restart();
         cluster.await_voters(3);
     }
     let pause = Request::post("/v1/schedules/beat/pause").json(&json!({}));
-    assert!(cluster.client.ask(&pause).is_ok());
+    assert!(cluster.client.request(&pause).is_ok());
 
     let schedule = cluster.client.get("/v1/schedules/beat");
     assert_eq!((&schedule["skipped"], &schedule["missed"]), (&json!(0), &json!(0)));
     let runs = cluster.client.list("/v1/runs?workflow=beat");
     let seconds: Vec<u64> = runs
         .iter()
-        .map(|run| run["logical_time"].as_str().expect("it is about an instant"))
-        .map(|at| at.parse::<Time>().expect("an instant").0.0 / 1_000)
+        .map(|run| run["logical_time"].as_str().expect("the run has a logical date"))
+        .map(|at| at.parse::<Time>().expect("a timestamp").0.0 / 1_000)
         .collect();
     let once: BTreeSet<u64> = seconds.iter().copied().collect();
-    assert_eq!(once.len(), seconds.len(), "twice: {seconds:?}");
+    assert_eq!(once.len(), seconds.len(), "duplicate runs: {seconds:?}");
     assert_eq!(schedule["fired"], json!(once.len()));
-    let (first, last) = (once.first().expect("it fired"), once.last().expect("it fired"));
-    assert_eq!(last - first + 1, once.len() as u64, "passed over: {once:?}");
+    let (first, last) = (once.first().expect("a run exists"), once.last().expect("a run exists"));
+    assert_eq!(last - first + 1, once.len() as u64, "missing runs: {once:?}");
     assert_eq!(log_of(&mut cluster.nodes[0])["instants"], schedule["fired"]);
 }
 
-/// How often nodes look for files.
+/// How often nodes poll for files.
 const POLL: Duration = Duration::from_secs(1);
 
-/// Files arrive where all nodes look for them, one before the leader dies and one after that.
+/// Files arrive in a directory that all nodes watch, just before and after the leader dies.
 #[test]
-fn a_file_that_every_node_sees_starts_one_run() {
+fn file_seen_by_every_node_starts_one_run() {
     let mut cluster = Cluster::start(3, &Options::default());
     let inbox = cluster.folder().join("inbox");
-    fs::create_dir(&inbox).expect("it is new");
+    fs::create_dir(&inbox).expect("the inbox can be created");
     let text = json!({
         "triggers": [{
-            "file": inbox.join("*.csv"), "poll": format!("{}s", POLL.as_secs()), "params": {"path": "${{ event.path }}"},
+            "file": inbox.join("*.csv"), "poll": format!("{}s", POLL.as_secs()),
+            "params": {"path": "${{ event.path }}"},
         }],
         "params": {"path": {"type": "string", "default": ""}},
         "tasks": [{"id": "nothing", "noop": true}],
     });
     let put = Request::new("PUT", "/v1/workflows/arrivals").yaml(text.to_string());
-    assert!(cluster.client.ask(&put).is_ok());
+    assert!(cluster.client.request(&put).is_ok());
     let mut files = BTreeSet::new();
     let mut arrives = |name: String| {
-        // At once as a whole: a file that grows is another one each time.
+        // Rename into place, because each size of a growing file counts as a new file.
         let (part, file) = (inbox.join(&name), inbox.join(format!("{name}.csv")));
-        fs::write(&part, &name).expect("it can be written");
-        fs::rename(&part, &file).expect("it can be renamed");
+        fs::write(&part, &name).expect("the file can be written");
+        fs::rename(&part, &file).expect("the file can be renamed");
         files.insert(file.to_string_lossy().into_owned());
     };
     for kill in 0..KILLS {
@@ -87,7 +88,7 @@ fn a_file_that_every_node_sees_starts_one_run() {
         arrives(format!("before-{kill}"));
         cluster.nodes[leader].kill();
         arrives(format!("after-{kill}"));
-        cluster.await_leader_but(leader);
+        cluster.await_leader_other_than(leader);
         cluster.nodes[leader].restart();
         cluster.await_voters(3);
     }
@@ -96,62 +97,66 @@ fn a_file_that_every_node_sees_starts_one_run() {
         let runs = cluster.client.list("/v1/runs?workflow=arrivals");
         (runs.len() >= files.len()).then_some(())
     });
-    // By then every node has looked again, those that had just started as well.
+    // Give every node time to poll again, including those that just restarted.
     thread::sleep(3 * POLL);
     let runs = cluster.client.list("/v1/runs?workflow=arrivals");
     let path = |run: &Value| {
-        let run = run["id"].as_str().expect("it has an id");
+        let run = run["id"].as_str().expect("the id is present");
         let run = cluster.client.get(&format!("/v1/runs/{run}"));
-        run["params"]["path"].as_str().expect("it was given").to_owned()
+        run["params"]["path"].as_str().expect("the run has a path").to_owned()
     };
     assert_eq!(runs.iter().map(path).collect::<BTreeSet<_>>(), files);
-    assert_eq!(runs.len(), files.len(), "one has begun twice: {runs:#?}");
+    assert_eq!(runs.len(), files.len(), "a file started two runs: {runs:#?}");
 }
 
-/// Something every second, something in an hour, and a nap that takes as long.
-struct Timed<'c> {
+/// A schedule that fires every second, one that fires in an hour, and a one-hour wait task.
+struct Timers<'c> {
     cluster: &'c Cluster,
-    nap: String,
+    wait_run: String,
 }
 
-impl<'c> Timed<'c> {
+impl<'c> Timers<'c> {
     fn put(cluster: &'c Cluster) -> Self {
-        let in_an_hour = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later") + HOUR;
+        let in_an_hour =
+            SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past the epoch")
+                + HOUR;
         let in_an_hour = Time(UnixMs(u64::try_from(in_an_hour.as_millis()).expect("a time")));
         for (name, schedule) in [("beat", json!("@every 1s")), ("later", json!({"at": in_an_hour}))]
         {
             let text = json!({"schedule": schedule, "tasks": [{"id": "nothing", "noop": true}]});
             let put = Request::new("PUT", format!("/v1/workflows/{name}")).yaml(text.to_string());
-            assert!(cluster.client.ask(&put).is_ok());
+            assert!(cluster.client.request(&put).is_ok());
         }
-        let nap = cluster.client.submit("  - {id: nap, wait: 1h}\n");
-        let timed = Self { cluster, nap };
-        until(SOON, "it waits", || timed.naps().then_some(()));
-        timed
+        let wait_run = cluster.client.submit("  - {id: nap, wait: 1h}\n");
+        let timers = Self { cluster, wait_run };
+        until(SOON, "the task is waiting", || timers.is_waiting().then_some(()));
+        timers
     }
 
     fn fired(&self, name: &str) -> u64 {
         let view = self.cluster.client.get(&format!("/v1/schedules/{name}"));
-        view["fired"].as_u64().expect("it is counted")
+        view["fired"].as_u64().expect("the counter is a number")
     }
 
-    fn naps(&self) -> bool {
-        self.cluster.client.task(&self.nap, "nap")["state"] == "waiting"
+    fn is_waiting(&self) -> bool {
+        self.cluster.client.task(&self.wait_run, "nap")["state"] == "waiting"
     }
 
-    /// What is due goes on, and nothing else has begun or ended.
-    fn assert_right(&self) {
+    /// Asserts that the frequent schedule keeps firing and that nothing happens early.
+    fn assert_on_time(&self) {
         let before = self.fired("beat");
-        until(SOON, "what is due goes on", || (self.fired("beat") > before + 2).then_some(()));
-        assert_eq!(self.fired("later"), 0, "it is early");
-        assert!(self.naps(), "an hour is not over");
+        until(SOON, "the schedule keeps firing", || {
+            (self.fired("beat") > before + 2).then_some(())
+        });
+        assert_eq!(self.fired("later"), 0, "the schedule fired early");
+        assert!(self.is_waiting(), "the wait ended early");
     }
 }
 
-/// The clock of the leader is put on by two hours. What is due then does not begin, what is due now
-/// goes on, and people are told, of the clock and of nothing else.
+/// The leader's clock jumps two hours forward. Nothing fires early, the frequent schedule keeps
+/// firing, and the only alert is about the clock.
 #[test]
-fn a_clock_that_leaps_makes_nothing_early_and_is_told_of() {
+fn clock_jump_fires_nothing_early_and_raises_an_alert() {
     let place = folder();
     let clocks = match Clocks::create(place.path()) {
         Ok(clocks) => clocks,
@@ -164,24 +169,26 @@ fn a_clock_that_leaps_makes_nothing_early_and_is_told_of() {
     let options = Options { workers: false, env, ..Options::default() };
     let cluster = Cluster::start_in(Gate::one(), place, 1, &options);
     let channel = json!({"kind": "webhook", "options": {"url": site.url("/")}, "every": "0s"});
-    assert!(cluster.client.ask(&Request::new("PUT", "/v1/channels/ops").json(&channel)).is_ok());
-    let timed = Timed::put(&cluster);
-    timed.assert_right();
+    assert!(
+        cluster.client.request(&Request::new("PUT", "/v1/channels/ops").json(&channel)).is_ok()
+    );
+    let timers = Timers::put(&cluster);
+    timers.assert_on_time();
 
     clocks.set("node0", 2 * 3_600).expect("the clock can be set");
-    until(SOON, "it is told", || (!site.asked().is_empty()).then_some(()));
-    timed.assert_right();
-    for asked in site.asked() {
-        let letter: Value = serde_json::from_str(&asked.body).expect("a letter is JSON");
-        let alerts = letter["alerts"].as_array().expect("there are some");
-        assert!(alerts.iter().all(|alert| alert["event"] == "clock"), "{letter}");
+    until(SOON, "the alert arrives", || (!site.asked().is_empty()).then_some(()));
+    timers.assert_on_time();
+    for request in site.asked() {
+        let payload: Value =
+            serde_json::from_str(&request.body).expect("the alert payload is JSON");
+        let alerts = payload["alerts"].as_array().expect("the payload has alerts");
+        assert!(alerts.iter().all(|alert| alert["event"] == "clock"), "{payload}");
     }
 }
 
-/// A node has had a wrong clock since before it began, so it cannot know by itself; and comes to
-/// lead.
+/// A node whose clock was wrong from the start cannot detect a jump. It then becomes leader.
 #[test]
-fn a_leader_whose_clock_was_always_wrong_makes_nothing_early() {
+fn leader_with_always_wrong_clock_fires_nothing_early() {
     let place = folder();
     let clocks = match Clocks::create(place.path()) {
         Ok(clocks) => clocks,
@@ -192,13 +199,13 @@ fn a_leader_whose_clock_was_always_wrong_makes_nothing_early() {
     }
     let options = Options { workers: false, env: clocks.env(), ..Options::default() };
     let cluster = Cluster::start_in(Gate::one(), place, 3, &options);
-    let timed = Timed::put(&cluster);
+    let timers = Timers::put(&cluster);
     let wrong = cluster.view(2).expect("the node answers")["node"].clone();
     let lead = Request::post("/v1/cluster/leader").json(&json!({"to": wrong}));
     until(SOON, "the node with the wrong clock leads", || {
-        let _ = cluster.client.ask(&lead);
+        let _ = cluster.client.request(&lead);
         (cluster.leader() == Some(2)).then_some(())
     });
-    timed.assert_right();
-    assert_eq!(cluster.leader(), Some(2), "it was it who did that");
+    timers.assert_on_time();
+    assert_eq!(cluster.leader(), Some(2), "the leader changed during the check");
 }

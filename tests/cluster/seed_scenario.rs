@@ -1,40 +1,41 @@
-//! What Quorate was begun for: a leader that does not know that it is none any more.
+//! Quorate's motivating scenario: a deposed leader that still believes it is leader.
 //!
-//! T1: cut off from its peers, but not from the worker. T2: frozen past an election, and woken.
+//! T1: the leader is partitioned from its peers but not from the worker. T2: the leader is frozen
+//! past an election and then resumed.
 
 use crate::harness::network::Network;
-use crate::harness::{Cluster, NoAnswer, Options, Request, Response, SOON, skip, until};
+use crate::harness::{Cluster, NoResponse, Options, Request, Response, SOON, skip, until};
 use crate::tasks::{LONG_THEN_NEXT, SHORT};
-use crate::verdict::{assert_right, seen};
+use crate::verdict::{assert_history_valid, seen};
 
-/// Nodes that do not run tasks, so that a task's worker is never the leader's own machine; and
-/// a lease that outlasts any election.
+/// The nodes run no tasks, so the worker is never on the leader's host. The lease outlasts any
+/// election.
 fn options() -> Options {
     Options { lease: "5s", workers: false, ..Options::default() }
 }
 
-/// What a node without a quorum may say to a write.
+/// Asserts that a node without a quorum did not acknowledge a write.
 #[track_caller]
-fn assert_powerless(answer: &Result<Response, NoAnswer>) {
+fn assert_not_acknowledged(answer: &Result<Response, NoResponse>) {
     match answer {
         Ok(response) => {
-            let said = (response.status, response.code());
+            let actual = (response.status, response.code());
             let allowed = [(503, "no-leader"), (504, "commit-unknown")];
             assert!(
-                allowed.iter().any(|(status, code)| said == (*status, (*code).to_owned())),
-                "{said:?}"
+                allowed.iter().any(|(status, code)| actual == (*status, (*code).to_owned())),
+                "{actual:?}"
             );
         }
-        Err(NoAnswer::Unknown(_)) => {}
-        Err(NoAnswer::NotReached(error)) => panic!("the client's own link was not cut: {error}"),
+        Err(NoResponse::Unknown(_)) => {}
+        Err(NoResponse::NotReached(error)) => panic!("the client's own link was not cut: {error}"),
     }
 }
 
-/// The entries that a node knows to be committed.
+/// A node's commit index.
 #[track_caller]
 fn committed(cluster: &Cluster, node: usize) -> u64 {
     let view = until(SOON, "the node answers", || cluster.view(node));
-    view["committed_index"].as_u64().expect("it is a number")
+    view["committed_index"].as_u64().expect("a number")
 }
 
 #[track_caller]
@@ -48,7 +49,7 @@ fn await_follows(cluster: &Cluster, node: usize) {
 }
 
 #[test]
-fn a_leader_cut_off_from_its_peers_but_not_from_the_worker_is_powerless() {
+fn leader_partitioned_from_peers_but_not_worker_commits_nothing() {
     let network = match Network::create(4) {
         Ok(network) => network,
         Err(reason) => return skip(&reason),
@@ -60,35 +61,35 @@ fn a_leader_cut_off_from_its_peers_but_not_from_the_worker_is_powerless() {
 
     let old = cluster.await_leader();
     let peers: Vec<u8> = (0..3).filter(|&host| usize::from(host) != old).collect();
-    let host = u8::try_from(old).expect("there are three");
-    let network = cluster.network.as_ref().expect("it has one");
+    let host = u8::try_from(old).expect("the cluster has three nodes");
+    let network = cluster.network.as_ref().expect("the cluster has a network");
     peers.iter().for_each(|&peer| network.cut(host, peer));
-    let new = cluster.await_leader_but(old);
+    let new = cluster.await_leader_other_than(old);
     let committed_before = committed(&cluster, old);
 
     let refused = cluster.client.submit_once(cluster.nodes[old].address(), SHORT);
-    assert_powerless(&refused);
+    assert_not_acknowledged(&refused);
     cluster.ledger.release("go");
-    until(SOON, "the next task has begun without the old leader", || {
+    until(SOON, "the next task starts without the old leader", || {
         (cluster.ledger.starts(&run, "next") > 0).then_some(())
     });
     until(SOON, "the run has ended", || {
         let found = cluster.nodes[new].send(&Request::get(format!("/v1/runs/{run}")));
         found.ok().filter(|found| found.is_ok() && found.json()["state"] == "succeeded")
     });
-    assert_powerless(&cluster.client.submit_once(cluster.nodes[old].address(), SHORT));
+    assert_not_acknowledged(&cluster.client.submit_once(cluster.nodes[old].address(), SHORT));
     assert_eq!(committed(&cluster, old), committed_before, "the old leader recorded something");
 
-    let network = cluster.network.as_ref().expect("it has one");
+    let network = cluster.network.as_ref().expect("the cluster has a network");
     peers.iter().for_each(|&peer| network.heal(host, peer));
     await_follows(&cluster, old);
     assert_eq!(cluster.ledger.starts(&run, "long"), 1, "the long task outlived the change");
     assert_eq!(cluster.ledger.starts(&run, "next"), 1);
-    assert_right(&cluster, vec![seen("leader changes", usize::from(new != old), 1)]);
+    assert_history_valid(&cluster, vec![seen("leader changes", usize::from(new != old), 1)]);
 }
 
 #[test]
-fn a_leader_that_wakes_up_after_an_election_finds_itself_deposed() {
+fn leader_frozen_past_an_election_steps_down() {
     let mut cluster = Cluster::start(3, &options());
     cluster.start_worker("far", &[]);
     let run = cluster.client.submit(LONG_THEN_NEXT);
@@ -96,12 +97,12 @@ fn a_leader_that_wakes_up_after_an_election_finds_itself_deposed() {
 
     let old = cluster.await_leader();
     cluster.nodes[old].freeze();
-    let new = cluster.await_leader_but(old);
+    let new = cluster.await_leader_other_than(old);
     cluster.ledger.release("go");
     cluster.await_start(&run, "next");
     let address = cluster.nodes[old].address();
     cluster.nodes[old].thaw();
-    // Whatever it says, there is at most one run of it: the judge counts.
+    // Any response is allowed. The judge checks that it creates at most one run.
     drop(cluster.client.submit_once(address, SHORT));
     await_follows(&cluster, old);
 
@@ -110,5 +111,5 @@ fn a_leader_that_wakes_up_after_an_election_finds_itself_deposed() {
     }
     assert_eq!(cluster.ledger.starts(&run, "long"), 1, "the long task outlived the change");
     assert_eq!(cluster.ledger.starts(&run, "next"), 1);
-    assert_right(&cluster, vec![seen("leader changes", usize::from(new != old), 1)]);
+    assert_history_valid(&cluster, vec![seen("leader changes", usize::from(new != old), 1)]);
 }

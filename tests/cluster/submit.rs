@@ -1,4 +1,4 @@
-//! A submit is one run, however often it is said.
+//! Submitting runs: idempotency, concurrency limits, failure propagation and retries.
 
 use std::thread;
 
@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::harness::{Cluster, Options, Request};
 use crate::judge::SubmitOutcome;
 use crate::tasks::{SHORT, failing, task};
-use crate::verdict::assert_right;
+use crate::verdict::assert_history_valid;
 
 /// T18: the same request, under one key, to three nodes at once.
 #[test]
@@ -17,10 +17,11 @@ fn one_key_sent_to_three_nodes_at_once_starts_one_run() {
         let workflow = cluster.client.workflow(SHORT);
         let request = workflow.request();
         let ids: Vec<String> = thread::scope(|scope| {
-            let asked: Vec<_> =
+            let handles: Vec<_> =
                 cluster.nodes.iter().map(|node| scope.spawn(|| node.send(&request))).collect();
-            let answers = asked.into_iter().map(|asked| asked.join().expect("it does not panic"));
-            answers
+            let responses =
+                handles.into_iter().map(|handle| handle.join().expect("the thread does not panic"));
+            responses
                 .map(|answer| {
                     let response = answer.expect("a node answers");
                     assert!(response.is_ok(), "{} {}", response.status, response.text());
@@ -29,40 +30,44 @@ fn one_key_sent_to_three_nodes_at_once_starts_one_run() {
                 .collect()
         });
         assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
-        cluster.client.remember(workflow.name, SubmitOutcome::Acknowledged(ids[0].clone()));
+        cluster.client.record_submit(workflow.name, SubmitOutcome::Acknowledged(ids[0].clone()));
     }
     for run in cluster.client.acknowledged() {
         assert_eq!(cluster.client.await_end(&run), "succeeded");
     }
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
 }
 
-/// T19: runs of one workflow that are started through three nodes at once go one after another.
+/// T19: with a concurrency limit of 1, runs started through three nodes at once do not overlap.
 #[test]
-fn runs_that_begin_at_once_on_three_nodes_take_turns() {
+fn concurrency_limit_holds_for_runs_started_on_three_nodes() {
     let cluster = Cluster::start(3, &Options::default());
     let lock = cluster.folder().join("lock");
     let alone = format!("exec 9> {}; flock -n 9; sleep 0.05", lock.display());
     let text = format!("concurrency: 1\ntasks: [{{id: alone, run: '{alone}'}}]\n");
-    let put = cluster.client.ask(&Request::new("PUT", "/v1/workflows/turns").yaml(text));
+    let put = cluster.client.request(&Request::new("PUT", "/v1/workflows/turns").yaml(text));
     assert!(put.is_ok(), "{}", put.text());
     let start = Request::post("/v1/workflows/turns/runs").json(&json!({}));
     let runs: Vec<String> = thread::scope(|scope| {
-        let asked: Vec<_> = (0..12)
+        let handles: Vec<_> = (0..12)
             .map(|at| &cluster.nodes[at % 3])
             .map(|node| scope.spawn(|| node.send(&start).expect("a node answers")))
             .collect();
-        let answers = asked.into_iter().map(|asked| asked.join().expect("it does not panic"));
-        answers.map(|answer| answer.json()["id"].as_str().expect("it began").to_owned()).collect()
+        let responses =
+            handles.into_iter().map(|handle| handle.join().expect("the thread does not panic"));
+        responses
+            .map(|response| response.json()["id"].as_str().expect("a run has an id").to_owned())
+            .collect()
     });
     for run in &runs {
         assert_eq!(cluster.client.await_end(run), "succeeded", "{}", cluster.client.explain(run));
     }
 }
 
-/// T24: one branch of a diamond fails, in any order; with a task blocked in between.
+/// T24: one branch of a diamond fails, before or after the other finishes. A blocked task sits
+/// between the failure and the join.
 #[test]
-fn a_diamond_with_a_branch_that_fails_ends_failed_without_its_join() {
+fn diamond_with_failed_branch_fails_without_running_its_join() {
     let cluster = Cluster::start(1, &Options::default());
     for (left, right) in [(0, 30), (30, 0)] {
         let fails = "
@@ -86,16 +91,16 @@ fn a_diamond_with_a_branch_that_fails_ends_failed_without_its_join() {
         assert!(found["ended_at"].is_string(), "{found:#}");
         let state = |task: &str| cluster.client.task(&run, task)["state"].clone();
         assert_eq!(state("fails"), "failed");
-        assert_eq!(state("works"), "succeeded", "a branch that works is not given up");
+        assert_eq!(state("works"), "succeeded", "the other branch still finishes");
         assert_eq!(state("blocked"), "upstream_failed");
         assert_eq!(state("join"), "upstream_failed");
         assert_eq!(cluster.ledger.starts(&run, "join"), 0);
     }
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
 }
 
 #[test]
-fn a_task_that_fails_is_retried_as_often_as_it_may() {
+fn failed_task_is_retried_up_to_its_limit() {
     let cluster = Cluster::start(1, &Options::default());
     let enough = cluster.client.submit(&failing("flaky", &[], 2, 2));
     let too_few = cluster.client.submit(&failing("flaky", &[], 2, 1));
@@ -103,5 +108,5 @@ fn a_task_that_fails_is_retried_as_often_as_it_may() {
     assert_eq!(cluster.client.await_end(&too_few), "failed");
     assert_eq!(cluster.ledger.starts(&enough, "flaky"), 3);
     assert_eq!(cluster.ledger.starts(&too_few, "flaky"), 2);
-    assert_right(&cluster, vec![]);
+    assert_history_valid(&cluster, vec![]);
 }

@@ -1,6 +1,6 @@
-//! Tasks that keep the ledger, as lists for a workflow file.
+//! YAML task lists whose tasks write to the ledger.
 
-/// A task that works until the test releases it by `go`, and one after it.
+/// A task that runs until the test releases `go`, and its successor.
 pub(crate) const LONG_THEN_NEXT: &str = "
   - id: long
     run: |
@@ -13,12 +13,12 @@ pub(crate) const LONG_THEN_NEXT: &str = "
       began; ended
 ";
 
-/// The same, whose first task goes on without a leader.
-pub(crate) fn lasting_then_next() -> String {
+/// [`LONG_THEN_NEXT`] with a first task that keeps running without a leader.
+pub(crate) fn continue_then_next() -> String {
     LONG_THEN_NEXT.replacen("    run:", "    on_master_loss: continue\n    run:", 1)
 }
 
-/// One that is done at once.
+/// A task that finishes immediately.
 pub(crate) const SHORT: &str = "
   - id: short
     run: |
@@ -40,7 +40,7 @@ pub(crate) fn task(id: &str, needs: &[&str], beats: usize) -> String {
     )
 }
 
-/// A task that fails so often before it succeeds, and is retried.
+/// A task that fails `failures` times before it succeeds, with `retries` retries.
 pub(crate) fn failing(id: &str, needs: &[&str], failures: u32, retries: u32) -> String {
     let needs = needs.join(", ");
     format!(
@@ -55,7 +55,7 @@ pub(crate) fn failing(id: &str, needs: &[&str], failures: u32, retries: u32) -> 
     )
 }
 
-/// So many short tasks, each after the one before.
+/// A chain of `length` short tasks.
 pub(crate) fn chain(length: usize, beats: usize) -> String {
     let id = |position: usize| format!("t{position}");
     (0..length)

@@ -1,22 +1,27 @@
-//! How tests end: with a verdict.
+//! Assertions that run the judge at the end of a test.
 
 use crate::harness::Cluster;
 use crate::judge::{Coverage, Verdict, judge};
 
-/// Something that must have been seen so often.
+/// A coverage requirement: `what` must be seen at least `needed` times.
 pub(crate) fn seen(what: &str, seen: usize, needed: usize) -> Coverage {
     Coverage { what: what.to_owned(), seen, needed }
 }
 
-/// Judges all that is known of a cluster's runs, which must have ended. Unknown is no pass.
+/// Asserts that the judge passes the history. All runs must have finished. An inconclusive verdict
+/// fails the test.
 #[track_caller]
-pub(crate) fn assert_right(cluster: &Cluster, coverage: Vec<Coverage>) {
-    assert_right_with_losses(cluster, coverage, 0);
+pub(crate) fn assert_history_valid(cluster: &Cluster, coverage: Vec<Coverage>) {
+    assert_history_valid_with_losses(cluster, coverage, 0);
 }
 
-/// The same, where so many attempts at least must have been lost with their workers.
+/// Like [`assert_history_valid`], and requires at least `needed` lost attempts.
 #[track_caller]
-pub(crate) fn assert_right_with_losses(cluster: &Cluster, coverage: Vec<Coverage>, needed: usize) {
+pub(crate) fn assert_history_valid_with_losses(
+    cluster: &Cluster,
+    coverage: Vec<Coverage>,
+    needed: usize,
+) {
     let mut history = cluster.history();
     history.coverage = coverage;
     history.coverage.push(seen("attempts lost with their workers", history.losses(), needed));

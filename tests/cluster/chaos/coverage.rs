@@ -1,95 +1,99 @@
-//! J13: what must have been seen for a pass to mean anything.
+//! J13: the coverage that a chaos run needs for a pass to be meaningful.
 
 use std::time::Duration;
 
-use super::deed::{Deed, Outcome, tally};
-use super::plan::{Fault, Part, Planned, Who};
+use super::fault_record::{FaultRecord, Outcome, tally};
+use super::plan::{Fault, Part, Planned, Target};
 use super::{CALM, CLIENTS, NODES};
 use crate::harness::Cluster;
 use crate::judge::{Coverage, History};
 use crate::verdict::seen;
-use crate::verify::Proofs;
+use crate::verify::VerifyResults;
 
-/// Attempts that must begin in a calm second.
+/// Attempts that must start per fault-free second.
 const STARTS_PER_CALM_SECOND: usize = 2;
 
-/// Leaders that were hit, for one term to be seen: a node can be hit in the moment before it
-/// leads, and a term can be over before anybody asks.
+/// Leader faults per expected new term. A node can be hit just before it becomes leader, and a term
+/// can end before a watcher sees it.
 const HITS_PER_TERM: usize = 3;
 
-/// Terms of which the last says nothing new.
+/// No more than this many terms are required.
 const TERMS_ENOUGH: usize = 4;
 
-/// Attempts that were lost with their workers, of which one at least must have come back to say
-/// how it ended.
-const LOSSES_PER_LATE_WORD: usize = 20;
+/// After this many lost attempts, at least one stale result must have been reported.
+const LOSSES_PER_STALE_RESULT: usize = 20;
 
-/// Who is away for so long lacks more than the logs of the others have, where those are short.
+/// With frequent snapshots, a node that is down this long falls behind the others' logs.
 const AWAY: Duration = Duration::from_secs(10);
 
-/// What was seen besides the history.
+/// Measurements that are not part of the history.
 #[derive(Debug)]
-pub(super) struct Sights {
-    /// How long there were faults.
+pub(super) struct Measurements {
+    /// Duration of the fault phase.
     pub(super) lasted: Duration,
-    /// Attempts that began in the calm before and after.
+    /// Attempts started in the fault-free periods before and after.
     pub(super) calm: [usize; 2],
-    /// Terms in which a node said that it led.
+    /// Terms in which a node reported itself as leader.
     pub(super) terms: usize,
-    /// How many snapshots nodes were sent, where logs are short.
+    /// Snapshots installed, if snapshots are enabled.
     pub(super) snapshots: Option<usize>,
-    pub(super) proofs: Proofs,
+    pub(super) proofs: VerifyResults,
 }
 
-/// How many snapshots the nodes say that they were sent.
+/// Counts the installed snapshots in the nodes' logs.
 pub(super) fn snapshots_installed(cluster: &Cluster) -> usize {
     cluster.nodes.iter().map(|node| node.log().matches("snapshot installed").count()).sum()
 }
 
-/// What was seen, and how much of it is needed.
-pub(super) fn coverage(history: &History, deeds: &[Deed], sights: &Sights) -> Vec<Coverage> {
-    let Sights { lasted, calm: [before, after], terms, snapshots, proofs } = sights;
-    let of = |column: usize| tally(deeds).values().map(|counts| counts[column]).sum::<usize>();
+/// Pairs each observed count with its required minimum.
+pub(super) fn coverage(
+    history: &History,
+    records: &[FaultRecord],
+    measurements: &Measurements,
+) -> Vec<Coverage> {
+    let Measurements { lasted, calm: [before, after], terms, snapshots, proofs } = measurements;
+    let of = |column: usize| tally(records).values().map(|counts| counts[column]).sum::<usize>();
     let seconds = whole_seconds(*lasted);
     let starts = STARTS_PER_CALM_SECOND * whole_seconds(CALM);
     let fired = history.beat.as_ref().map_or(0, |beat| beat.runs.len());
-    let done = || deeds.iter().filter(|deed| deed.outcome == Outcome::Installed);
-    // Twice may hit a worker that has nothing to do.
-    let bereft = done().filter(|deed| deed.planned.fault.takes_tasks()).count() > 2;
-    let hits = done().filter(|deed| deed.hit_leader && deed.planned.fault.unseats()).count();
+    let done = || records.iter().filter(|record| record.outcome == Outcome::Installed);
+    // Two such faults might both hit an idle worker.
+    let expects_losses = done().filter(|record| record.planned.fault.kills_tasks()).count() > 2;
+    let hits =
+        done().filter(|record| record.hit_leader && record.planned.fault.ends_leadership()).count();
     let mut coverage = vec![
-        // One that could not be had here is no fault of the test; one that may not have bitten is.
+        // Skipped faults do not count against the test, but indeterminate ones do.
         seen("faults installed of those not skipped", of(0), (of(0) + of(2)).div_ceil(2)),
         seen("faults installed", of(0), (seconds / 15).max(1)),
         seen("starts before the first fault", *before, starts),
         seen("starts after the last fault", *after, starts),
         seen("runs", history.runs.len(), CLIENTS),
         seen("runs of a schedule", fired, seconds / 20),
-        seen("looks at tasks", history.observations.len(), 50),
-        seen("reads that must not be old", history.accesses.len(), 20),
-        seen("attempts lost with their workers", history.losses(), usize::from(bereft)),
+        seen("task observations", history.observations.len(), 50),
+        seen("linearizable reads", history.accesses.len(), 20),
+        seen("attempts lost with their workers", history.losses(), usize::from(expects_losses)),
         seen("terms with a leader", *terms, (1 + hits / HITS_PER_TERM).min(TERMS_ENOUGH)),
-        seen("proofs by verify", proofs.proven, NODES + 1),
+        seen("successful verify checks", proofs.passed, NODES + 1),
     ];
     if let Some(snapshots) = snapshots {
         let needed = done().any(needs_a_snapshot);
         coverage.push(seen("snapshots sent to nodes", *snapshots, usize::from(needed)));
     } else {
-        // The log is whole, so all that ever was refused is in it.
+        // The log is complete, so it contains every rejected command.
         let superseded = usize::try_from(proofs.superseded).unwrap_or(usize::MAX);
-        let needed = history.losses() / LOSSES_PER_LATE_WORD;
-        coverage.push(seen("late words refused", superseded, needed.min(1)));
+        let needed = history.losses() / LOSSES_PER_STALE_RESULT;
+        coverage.push(seen("stale results rejected", superseded, needed.min(1)));
     }
     coverage
 }
 
-/// Whether a node came back, or came anew, when the others had long gone on.
-fn needs_a_snapshot(deed: &Deed) -> bool {
-    let Planned { fault, lasts } = deed.planned;
+/// Whether a node returned or was replaced after the others had moved far ahead.
+fn needs_a_snapshot(record: &FaultRecord) -> bool {
+    let Planned { fault, lasts } = record.planned;
     let is_away =
-        matches!(fault, Fault::Pause(Who::Node(_) | Who::Leader, Part::Agent | Part::Synced));
-    // Early on everything is still in the log.
-    deed.at > AWAY && (matches!(fault, Fault::Replace(_)) || is_away && lasts > AWAY)
+        matches!(fault, Fault::Pause(Target::Node(_) | Target::Leader, Part::Agent | Part::Synced));
+    // Early in the test, the log has not been compacted yet.
+    record.at > AWAY && (matches!(fault, Fault::Replace(_)) || is_away && lasts > AWAY)
 }
 
 fn whole_seconds(span: Duration) -> usize {

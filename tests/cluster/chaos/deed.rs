@@ -1,4 +1,4 @@
-//! What was done, and what came of it.
+//! Records of injected faults and their outcomes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,40 +6,40 @@ use std::time::Duration;
 
 use super::plan::{Fault, Kind, Planned};
 
-/// What came of a fault.
+/// Whether a fault took effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It was done, for certain.
+    /// The fault took effect.
     Installed,
-    /// It was not done, for certain, and why.
+    /// The fault was not injected, for this reason.
     Skipped(String),
-    /// It was tried; whether it bit is not known.
+    /// The fault was attempted, but may have had no effect.
     Indeterminate(String),
 }
 
-/// A fault as it was carried out.
+/// The record of one fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Deed {
-    /// Since the nemesis began.
+pub(super) struct FaultRecord {
+    /// Time since the nemesis started.
     pub(super) at: Duration,
     pub(super) planned: Planned,
     pub(super) outcome: Outcome,
-    /// Whether the node that led was hit.
+    /// Whether the fault hit the leader.
     pub(super) hit_leader: bool,
 }
 
-impl Deed {
-    /// Whether a node may have believed since then that it is later than it is.
-    pub(super) fn put_a_clock_on(&self) -> bool {
+impl FaultRecord {
+    /// Whether the fault may have moved a node's clock forward.
+    pub(super) fn moved_clock_forward(&self) -> bool {
         matches!(self.planned.fault, Fault::ClockJump(_, 1.., _))
             && !matches!(self.outcome, Outcome::Skipped(_))
     }
 }
 
-impl fmt::Display for Deed {
+impl fmt::Display for FaultRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Planned { fault, lasts } = self.planned;
-        let leader = if self.hit_leader { " (it led)" } else { "" };
+        let leader = if self.hit_leader { " (leader)" } else { "" };
         write!(f, "{:>7.2} {fault} for {lasts:.1?}{leader}: ", self.at.as_secs_f64())?;
         match &self.outcome {
             Outcome::Installed => f.write_str("installed"),
@@ -50,15 +50,15 @@ impl fmt::Display for Deed {
 }
 
 /// How many faults of each kind were installed, skipped and indeterminate.
-pub(super) fn tally(deeds: &[Deed]) -> BTreeMap<Kind, [usize; 3]> {
+pub(super) fn tally(records: &[FaultRecord]) -> BTreeMap<Kind, [usize; 3]> {
     let mut tally: BTreeMap<Kind, [usize; 3]> = BTreeMap::new();
-    for deed in deeds {
-        let column = match deed.outcome {
+    for record in records {
+        let column = match record.outcome {
             Outcome::Installed => 0,
             Outcome::Skipped(_) => 1,
             Outcome::Indeterminate(_) => 2,
         };
-        tally.entry(deed.planned.fault.kind()).or_default()[column] += 1;
+        tally.entry(record.planned.fault.kind()).or_default()[column] += 1;
     }
     tally
 }

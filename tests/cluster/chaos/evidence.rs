@@ -1,26 +1,26 @@
-//! What is kept of a run: for whoever wants to see for themselves, and for a better judge.
+//! Saves the artifacts of a chaos run, for inspection and for checking again with newer rules.
 
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{Story, timeline};
+use super::{ChaosRun, timeline};
 use crate::harness::Cluster;
 use crate::judge::History;
 
-/// Where to keep it; for `scripts/chaos`.
+/// The output directory. Set by `scripts/chaos`.
 const FOLDER: &str = "QUORATE_TESTS_CHAOS_EVIDENCE";
 
-/// A folder for it.
+/// The output directory.
 #[derive(Debug)]
 pub(super) struct Evidence(PathBuf);
 
 impl Evidence {
-    /// The one that is asked for, or else one that each run writes over.
+    /// Uses the configured directory, or a default one that each run overwrites.
     pub(super) fn create() -> Self {
         let usual = || {
             let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("chaos");
-            // There is none before the first run.
+            // The directory does not exist before the first run.
             drop(fs::remove_dir_all(&folder));
             folder
         };
@@ -29,26 +29,26 @@ impl Evidence {
         Self(folder)
     }
 
-    pub(super) fn keep_logs(&self, cluster: &Cluster) {
+    pub(super) fn save_logs(&self, cluster: &Cluster) {
         for process in cluster.nodes.iter().chain(&cluster.workers) {
-            self.keep(&format!("{}.log", process.setup.name), &process.log());
+            self.save(&format!("{}.log", process.setup.name), &process.log());
         }
     }
 
-    pub(super) fn keep_verdict(&self, line: &str) {
-        self.keep("verdict", line);
+    pub(super) fn save_verdict(&self, line: &str) {
+        self.save("verdict", line);
     }
 
-    pub(super) fn keep_story(&self, story: &Story) {
-        self.keep_verdict(&story.line());
-        self.keep("report", &story.tell());
-        self.keep("timeline.svg", &timeline::draw(story));
-        let json = serde_json::to_string(&story.history).expect("a history can be written");
-        let kept = read_history(&self.keep("history.json", &json));
-        assert!(kept == story.history, "what is kept is not what was judged");
+    pub(super) fn save_result(&self, result: &ChaosRun) {
+        self.save_verdict(&result.line());
+        self.save("report", &result.report());
+        self.save("timeline.svg", &timeline::draw(result));
+        let json = serde_json::to_string(&result.history).expect("a history can be written");
+        let kept = read_history(&self.save("history.json", &json));
+        assert!(kept == result.history, "the saved history differs from the checked one");
     }
 
-    fn keep(&self, name: &str, text: &str) -> PathBuf {
+    fn save(&self, name: &str, text: &str) -> PathBuf {
         let file = self.0.join(name);
         fs::write(&file, text).expect("evidence can be written");
         file
@@ -61,8 +61,8 @@ impl fmt::Display for Evidence {
     }
 }
 
-/// The history that was kept in a file.
+/// Reads a saved history.
 pub(super) fn read_history(file: &Path) -> History {
     let read = fs::read(file).and_then(|json| Ok(serde_json::from_slice(&json)?));
-    read.unwrap_or_else(|error| panic!("{} is no history of a run: {error}", file.display()))
+    read.unwrap_or_else(|error| panic!("{} is not a chaos history: {error}", file.display()))
 }

@@ -1,10 +1,10 @@
-//! Faults, composed from a seed, under load; and the judge looks at all that came of it.
+//! The chaos test: injects seeded random faults under load, then checks the history.
 //!
-//! `scripts/chaos` runs the same for longer; the seed it prints repeats its choices.
+//! `scripts/chaos` runs it for longer and prints the seed that reproduces its choices.
 
 mod coverage;
-mod deed;
 mod evidence;
+mod fault_record;
 mod nemesis;
 mod plan;
 mod shape;
@@ -29,80 +29,79 @@ use crate::harness::network::Network;
 use crate::harness::node::Process;
 use crate::harness::seed::Seed;
 use crate::harness::{Cluster, Gate, Options, Request, compulsory, skip};
-use crate::judge::{ALONE, Beat, Coverage, History, Mark, Verdict, judge};
+use crate::judge::{ALONE, Coverage, History, Mark, ScheduleHistory, Verdict, judge};
 use crate::load::StopOnDrop;
-use crate::verify::{Proofs, verify};
-use coverage::{Sights, coverage, snapshots_installed};
-use deed::{Deed, tally};
+use crate::verify::{VerifyResults, verify};
+use coverage::{Measurements, coverage, snapshots_installed};
 use evidence::Evidence;
+use fault_record::{FaultRecord, tally};
 use nemesis::Nemesis;
 use plan::{Choice, Kind, Plan};
 pub(crate) use tools::Clocks;
-use workload::{CLIENTS, Metronome, Seen, WATCHERS, watch, work};
+use workload::{CLIENTS, Observations, PeriodicSchedule, WATCHERS, watch, work};
 
-/// How long to go on, in seconds; for `scripts/chaos`.
+/// Duration of the fault phase in seconds. Set by `scripts/chaos`.
 const SECONDS: &str = "QUORATE_TESTS_CHAOS_SECONDS";
 
-/// The kinds of faults to choose from, with commas; for `scripts/chaos`.
+/// Comma-separated fault kinds to choose from. Set by `scripts/chaos`.
 const FAULTS: &str = "QUORATE_TESTS_CHAOS_FAULTS";
 
-/// What is tested, for the verdict; for `scripts/chaos`.
+/// The commit under test, shown in the verdict. Set by `scripts/chaos`.
 const COMMIT: &str = "QUORATE_TESTS_CHAOS_COMMIT";
 
-/// The history of an earlier run, to be judged in place of a new one; for `scripts/chaos`.
+/// A saved history to check instead of running a new test. Set by `scripts/chaos`.
 const HISTORY: &str = "QUORATE_TESTS_CHAOS_HISTORY";
 
-/// Nodes with a vote.
+/// Voters.
 const NODES: usize = 3;
 
-/// Workers without one.
+/// Standalone workers.
 const WORKERS: usize = 2;
 
-/// Before the first fault and after the last, work goes on undisturbed for so long, and
-/// must.
+/// Fault-free period before the first fault and after the last. Work must progress in both.
 const CALM: Duration = Duration::from_secs(3);
 
-/// In every other test nodes take snapshots so often that one that was away needs one: after so
-/// many entries. In the others the log is whole in the end, and can be replayed from the beginning.
+/// Half of the test runs take a snapshot after this many entries, so that a lagging node needs one.
+/// The others keep the whole log, which can then be replayed from the start.
 const SNAPSHOT_AFTER: &str = "100";
 
-/// What was done, and what is known after it.
+/// The injected faults and the result of one chaos run.
 #[derive(Debug)]
-struct Story {
+struct ChaosRun {
     seed: Seed,
     lasted: Duration,
-    deeds: Vec<Deed>,
-    /// From when their times count.
+    records: Vec<FaultRecord>,
+    /// The time that fault offsets are relative to.
     faults_began: SystemTime,
     history: History,
     verdict: Verdict,
 }
 
-/// The choices of a test: those of the environment, or its own.
-fn given<T>(name: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
+/// Parses an optional setting from the environment.
+fn env_setting<T>(name: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
     let text = std::env::var(name).ok()?;
     Some(read(&text).unwrap_or_else(|| panic!("{name} cannot be {text:?}")))
 }
 
-/// Disks for the nodes, or none and why: the faults that need them are skipped then.
+/// Creates a disk per node. If that fails, the faults that need disks are skipped.
 fn disks(place: &Path) -> Result<Vec<Disk>, String> {
     (0..NODES).map(|number| Disk::create(place, &format!("disk{number}"))).collect()
 }
 
-/// Where it is played. What is mounted goes after what uses it.
-struct Stage {
+/// The cluster and its environment. The disks are dropped after the cluster that uses them.
+struct Testbed {
     cluster: Cluster,
-    metronome: Metronome,
+    schedule: PeriodicSchedule,
     clocks: Result<Clocks, String>,
     disks: Vec<Disk>,
-    /// Whether nodes that were away are sent snapshots.
+    /// Whether lagging nodes are sent snapshots.
     has_snapshots: bool,
     _place: TempDir,
 }
 
-impl Stage {
+impl Testbed {
     #[track_caller]
-    fn set(network: Network, has_snapshots: bool) -> Self {
+    fn start(network: Network, has_snapshots: bool) -> Self {
         let place = folder();
         let disks = disks(place.path()).unwrap_or_default();
         let clocks = Clocks::create(place.path());
@@ -118,25 +117,30 @@ impl Stage {
             cluster.start_worker(&format!("w{worker}"), &["--slots", "4"]);
         }
         let slot = Request::new("PUT", format!("/v1/pools/{ALONE}")).json(&json!({"slots": 1}));
-        assert!(cluster.client.ask(&slot).is_ok());
-        let metronome = Metronome::start(&cluster);
-        Self { cluster, metronome, clocks, disks, has_snapshots, _place: place }
+        assert!(cluster.client.request(&slot).is_ok());
+        let schedule = PeriodicSchedule::start(&cluster);
+        Self { cluster, schedule, clocks, disks, has_snapshots, _place: place }
     }
 
-    /// All that is known after the last fault. Stops the cluster.
+    /// Collects the history after the last fault, and stops the cluster.
     #[track_caller]
-    fn clear(&mut self, deeds: &[Deed], looks: Seen) -> (History, Proofs) {
-        let Self { cluster, metronome, .. } = self;
-        let due_to = metronome.stop(cluster);
-        // Whatever goes on for ever is for the judge.
-        cluster.comes_to_rest();
+    fn finish(
+        &mut self,
+        records: &[FaultRecord],
+        observed: Observations,
+    ) -> (History, VerifyResults) {
+        let Self { cluster, schedule, .. } = self;
+        let due_to = schedule.stop(cluster);
+        // The judge reports any run that never finishes.
+        cluster.runs_drain();
         let mut history = cluster.history();
-        let clocks = deeds.iter().any(Deed::put_a_clock_on);
-        history.beat = Some(Beat { may_pass: clocks, ..metronome.told(cluster, due_to) });
-        (history.observations, history.accesses) = (looks.tasks, looks.accesses);
+        let clocks = records.iter().any(FaultRecord::moved_clock_forward);
+        history.beat =
+            Some(ScheduleHistory { may_pass: clocks, ..schedule.history(cluster, due_to) });
+        (history.observations, history.accesses) = (observed.tasks, observed.accesses);
         if clocks {
-            // Entries bear the time of the leader, and no later one goes back: once a clock was
-            // put forward, the log may be ahead of the ledger.
+            // Entries carry the leader's time, which never goes backwards. After a forward clock
+            // jump, the log may be ahead of the ledger.
             let tasks = history.runs.iter_mut().flat_map(|run| run.tasks.values_mut());
             tasks.flat_map(|task| &mut task.attempts).for_each(|attempt| attempt.assigned_ms = 0);
         }
@@ -144,82 +148,90 @@ impl Stage {
     }
 }
 
-/// Harms a cluster at work, heals it, waits until all is done, and judges.
+/// Injects faults under load, heals the cluster, waits for all runs and checks the history.
 #[track_caller]
-fn play(
+fn run_chaos(
     network: Network,
     seed: &Seed,
     lasts: Duration,
     kinds: &[Choice],
     evidence: &Evidence,
-) -> Story {
-    let (began, mut chance) = (Instant::now(), seed.clone());
-    let mut stage = Stage::set(network, chance.below(2) == 0);
-    let cluster = &mut stage.cluster;
+) -> ChaosRun {
+    let (began, mut rng) = (Instant::now(), seed.clone());
+    let mut testbed = Testbed::start(network, rng.below(2) == 0);
+    let cluster = &mut testbed.cluster;
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(Process::address).collect();
     let (client, stop) = (cluster.client.clone(), AtomicBool::new(false));
     let mut plan = Plan::new(seed.clone(), kinds, NODES, WORKERS);
-    let (deeds, faults_began, mut wrongs, calm, looks) = thread::scope(|scope| {
+    let (records, faults_began, mut wrongs, calm, observed) = thread::scope(|scope| {
         let (client, stop) = (&client, &stop);
-        let mut another = || Seed::new(chance.below(1 << 30) as u64);
+        let mut another = || Seed::new(rng.below(1 << 30) as u64);
         let workers: Vec<_> = (0..CLIENTS)
             .map(|_| (another(), began))
-            .map(|(chance, began)| scope.spawn(move || work(client, chance, began, stop)))
+            .map(|(rng, began)| scope.spawn(move || work(client, rng, began, stop)))
             .collect();
         let nodes = &addresses;
         let watchers: Vec<_> = (0..WATCHERS)
             .map(|_| (another(), began))
-            .map(|(chance, began)| scope.spawn(move || watch(client, nodes, chance, began, stop)))
+            .map(|(rng, began)| scope.spawn(move || watch(client, nodes, rng, began, stop)))
             .collect();
         let stopping = StopOnDrop(stop);
         let before = calm(cluster);
         let (faults_began, until) = (SystemTime::now(), Instant::now() + lasts);
-        let clocks = stage.clocks.as_ref().map_err(Clone::clone);
-        let mut nemesis = Nemesis::new(cluster, &stage.disks, clocks, chance);
+        let clocks = testbed.clocks.as_ref().map_err(Clone::clone);
+        let mut nemesis = Nemesis::new(cluster, &testbed.disks, clocks, rng);
         while Instant::now() < until {
-            nemesis.play(&plan.next());
+            nemesis.run_round(&plan.next());
         }
-        let (deeds, wrongs) = nemesis.finish();
+        let (records, wrongs) = nemesis.finish();
         let heals = cluster.heals(NODES);
-        evidence.keep_logs(cluster);
+        evidence.save_logs(cluster);
         if !heals {
             give_up(seed, evidence, "the cluster does not heal");
         }
         let after = calm(cluster);
         drop(stopping);
-        let looks = watchers.into_iter().map(|one| one.join().expect("a watcher does not panic"));
-        let mut looks = looks.fold(Seen::default(), Seen::and);
+        let observed =
+            watchers.into_iter().map(|one| one.join().expect("a watcher does not panic"));
+        let mut observed = observed.fold(Observations::default(), Observations::merge);
         for worker in workers {
-            looks.accesses.extend(worker.join().expect("a client does not panic"));
+            observed.accesses.extend(worker.join().expect("a client does not panic"));
         }
-        (deeds, faults_began, wrongs, [before, after], looks)
+        (records, faults_began, wrongs, [before, after], observed)
     });
 
-    let terms = looks.terms.len();
-    // Who heals and then does not tell what it did is no better than who does not heal.
-    let cleared = panic::catch_unwind(AssertUnwindSafe(|| stage.clear(&deeds, looks)));
-    evidence.keep_logs(&stage.cluster);
-    let Ok((mut history, mut proofs)) = cleared else {
-        give_up(seed, evidence, "the cluster has healed, and does not tell what it did");
+    let terms = observed.terms.len();
+    // A cluster that heals but cannot report its history is also a violation.
+    let finished = panic::catch_unwind(AssertUnwindSafe(|| testbed.finish(&records, observed)));
+    evidence.save_logs(&testbed.cluster);
+    let Ok((mut history, mut proofs)) = finished else {
+        give_up(seed, evidence, "the cluster healed, but its history cannot be read");
     };
-    wrongs.append(&mut proofs.refuted);
+    wrongs.append(&mut proofs.failures);
     history.wrongs = wrongs;
-    let snapshots = stage.has_snapshots.then(|| snapshots_installed(&stage.cluster));
-    let sights = Sights { lasted: lasts, calm, terms, snapshots, proofs };
-    history.coverage = coverage(&history, &deeds, &sights);
+    let snapshots = testbed.has_snapshots.then(|| snapshots_installed(&testbed.cluster));
+    let measurements = Measurements { lasted: lasts, calm, terms, snapshots, proofs };
+    history.coverage = coverage(&history, &records, &measurements);
     let verdict = judge(&history);
-    Story { seed: seed.clone(), lasted: began.elapsed(), deeds, faults_began, history, verdict }
+    ChaosRun {
+        seed: seed.clone(),
+        lasted: began.elapsed(),
+        records,
+        faults_began,
+        history,
+        verdict,
+    }
 }
 
-/// Ends with a violation that no judge has to look for.
+/// Fails with a violation that needs no history check.
 #[track_caller]
 fn give_up(seed: &Seed, evidence: &Evidence, what: &str) -> ! {
     let line = format!("VIOLATION (1): {}: {what}", seed.repeat());
-    evidence.keep_verdict(&line);
+    evidence.save_verdict(&line);
     panic!("{line}");
 }
 
-/// Lets the cluster work in peace; answers how many attempts began.
+/// Lets the cluster work without faults and returns how many attempts started.
 fn calm(cluster: &Cluster) -> usize {
     let starts = || cluster.ledger.lines().iter().filter(|line| line.mark == Mark::Began).count();
     let before = starts();
@@ -227,13 +239,14 @@ fn calm(cluster: &Cluster) -> usize {
     starts() - before
 }
 
-impl Story {
-    /// Everything that a person wants to know, the verdict last and on one line.
-    fn tell(&self) -> String {
-        let mut lines: Vec<String> = self.deeds.iter().map(ToString::to_string).collect();
-        for (kind, [installed, skipped, unclear]) in tally(&self.deeds) {
+impl ChaosRun {
+    /// The full report, with the one-line verdict last.
+    fn report(&self) -> String {
+        let mut lines: Vec<String> = self.records.iter().map(ToString::to_string).collect();
+        for (kind, [installed, skipped, indeterminate]) in tally(&self.records) {
             lines.push(format!(
-                "{:<12} {installed:>3} installed {skipped:>3} skipped {unclear:>3} indeterminate",
+                "{:<12} {installed:>3} installed {skipped:>3} skipped {indeterminate:>3} \
+                 indeterminate",
                 kind.word()
             ));
         }
@@ -249,7 +262,7 @@ impl Story {
 
     /// The verdict with its counts.
     fn line(&self) -> String {
-        let installed: Vec<String> = tally(&self.deeds)
+        let installed: Vec<String> = tally(&self.records)
             .into_iter()
             .map(|(kind, [installed, ..])| format!("{installed} {}", kind.word()))
             .collect();
@@ -263,7 +276,7 @@ impl Story {
     }
 }
 
-/// The verdict on `what` in a word, and how much there was to judge.
+/// One line with the verdict on `what` and the size of the history.
 fn summary(verdict: &Verdict, what: &str, history: &History) -> String {
     let word = match verdict {
         Verdict::Pass => "pass".to_owned(),
@@ -276,24 +289,25 @@ fn summary(verdict: &Verdict, what: &str, history: &History) -> String {
 }
 
 #[test]
-fn faults_composed_at_random_lose_and_double_nothing() {
+fn random_faults_lose_and_duplicate_nothing() {
     let evidence = Evidence::create();
     if let Ok(file) = std::env::var(HISTORY) {
         let history = evidence::read_history(file.as_ref());
         let verdict = judge(&history);
-        evidence.keep_verdict(&summary(&verdict, &file, &history));
+        evidence.save_verdict(&summary(&verdict, &file, &history));
         return assert!(verdict == Verdict::Pass, "{verdict}");
     }
-    let network = match Network::create(u8::try_from(NODES + WORKERS).expect("they are few")) {
-        Ok(network) => network,
-        Err(reason) => return skip(&reason),
-    };
+    let network =
+        match Network::create(u8::try_from(NODES + WORKERS).expect("the host count fits in u8")) {
+            Ok(network) => network,
+            Err(reason) => return skip(&reason),
+        };
     let seed = Seed::choose();
-    let seconds = given(SECONDS, |text| text.parse().ok());
+    let seconds = env_setting(SECONDS, |text| text.parse().ok());
     let seconds = seconds.unwrap_or_else(|| if compulsory() { 90 } else { 25 });
-    let kinds = given(FAULTS, Kind::list).unwrap_or_else(Kind::all);
-    let story = play(network, &seed, Duration::from_secs(seconds), &kinds, &evidence);
-    drop(std::io::Write::write_all(&mut std::io::stderr(), story.tell().as_bytes()));
-    evidence.keep_story(&story);
-    assert_eq!(story.verdict, Verdict::Pass, "{}\n{evidence}", story.line());
+    let kinds = env_setting(FAULTS, Kind::list).unwrap_or_else(Kind::all);
+    let result = run_chaos(network, &seed, Duration::from_secs(seconds), &kinds, &evidence);
+    drop(std::io::Write::write_all(&mut std::io::stderr(), result.report().as_bytes()));
+    evidence.save_result(&result);
+    assert_eq!(result.verdict, Verdict::Pass, "{}\n{evidence}", result.line());
 }

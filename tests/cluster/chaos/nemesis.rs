@@ -1,7 +1,6 @@
-//! Carries out what was planned, and says of each fault whether it came about.
+//! The nemesis: injects the planned faults and records whether each took effect.
 //!
-//! The nemesis knows no more than a person at the machines would: which processes it started,
-//! and what they say of themselves.
+//! It knows only what an operator would: which processes it started and what they report.
 
 mod pause;
 
@@ -9,9 +8,9 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::deed::{Deed, Outcome};
-use super::plan::{Fault, Round, Who};
-use super::tools::{Clocks, Glutton, Limit, Tracer};
+use super::fault_record::{FaultRecord, Outcome};
+use super::plan::{Fault, Round, Target};
+use super::tools::{Clocks, Limit, MemoryHog, Tracer};
 use super::undo::Undo;
 use crate::harness::disk::Disk;
 use crate::harness::network::{Network, processes_in};
@@ -21,94 +20,94 @@ use crate::harness::switch::Link;
 use crate::harness::wait::within;
 use crate::harness::{Cluster, Request, SOON};
 
-/// Between two looks at what is under way.
+/// How often to check the active faults.
 const STEP: Duration = Duration::from_millis(20);
 
-/// What a node whose storage failed exits with: see `quorate help exit-codes`.
+/// Exit code of a node whose storage failed. See `quorate help exit-codes`.
 const STORAGE_FAILED: i32 = 10;
 
-/// How long a node whose disk has failed may live on.
+/// How soon a node must exit after its disk fails.
 const FAIL_STOP: Duration = Duration::from_secs(5);
 
-/// A fault under way.
+/// An active fault.
 #[derive(Debug)]
 struct Ongoing {
-    deed: usize,
+    record: usize,
     until: Instant,
     undo: Undo,
-    /// When links are next cut or healed, for one that comes and goes.
+    /// The next toggle time and the period of a flapping fault.
     flap: Option<(Instant, Duration)>,
 }
 
-/// A fault that could not be begun.
-struct NotDone(Outcome);
+/// A fault that was skipped or may have had no effect.
+struct NotInjected(Outcome);
 
-impl NotDone {
+impl NotInjected {
     fn skipped(why: impl Into<String>) -> Self {
         Self(Outcome::Skipped(why.into()))
     }
 
-    fn unclear(why: impl Into<String>) -> Self {
+    fn indeterminate(why: impl Into<String>) -> Self {
         Self(Outcome::Indeterminate(why.into()))
     }
 }
 
-/// What makes the trouble.
+/// The fault injector.
 #[derive(Debug)]
 pub(super) struct Nemesis<'a> {
     cluster: &'a mut Cluster,
     disks: &'a [Disk],
     clocks: Result<&'a Clocks, String>,
-    chance: Seed,
+    rng: Seed,
     began: Instant,
-    /// Hosts that something is done to now.
+    /// Hosts with an active fault.
     busy: BTreeSet<usize>,
     cuts: BTreeSet<(u8, u8)>,
     weather: Link,
-    deeds: Vec<Deed>,
-    /// What a node did that it must not do under a fault.
-    wrongs: Vec<String>,
-    /// Workers that were on hosts of which nothing is left.
-    buried: Vec<String>,
+    records: Vec<FaultRecord>,
+    /// Violations observed while injecting faults.
+    violations: Vec<String>,
+    /// Workers whose hosts were wiped.
+    dead_workers: Vec<String>,
 }
 
 impl<'a> Nemesis<'a> {
-    /// A nemesis of a cluster whose nodes lie on `disks`, if there are any.
+    /// `disks` holds the nodes' data, and is empty if disks are unavailable.
     pub(super) fn new(
         cluster: &'a mut Cluster,
         disks: &'a [Disk],
         clocks: Result<&'a Clocks, String>,
-        chance: Seed,
+        rng: Seed,
     ) -> Self {
         Self {
             cluster,
             disks,
             clocks,
-            chance,
+            rng,
             began: Instant::now(),
             busy: BTreeSet::new(),
             cuts: BTreeSet::new(),
             weather: Link::default(),
-            deeds: Vec::new(),
-            wrongs: Vec::new(),
-            buried: Vec::new(),
+            records: Vec::new(),
+            violations: Vec::new(),
+            dead_workers: Vec::new(),
         }
     }
 
-    /// Carries out a round, and leaves the cluster alone for a while.
-    pub(super) fn play(&mut self, round: &Round) {
+    /// Injects one round of faults, then lets the cluster rest.
+    pub(super) fn run_round(&mut self, round: &Round) {
         let mut ongoing: Vec<Ongoing> = Vec::new();
         for planned in &round.faults {
             let at = self.began.elapsed();
             let (begun, hit_leader) = self.begin(&planned.fault);
             let (outcome, undo) = match begun {
                 Ok(undo) => (Outcome::Installed, undo),
-                Err(NotDone(outcome)) => (outcome, Undo::Nothing),
+                Err(NotInjected(outcome)) => (outcome, Undo::Nothing),
             };
-            self.deeds.push(Deed { at, planned: *planned, outcome, hit_leader });
+            self.records.push(FaultRecord { at, planned: *planned, outcome, hit_leader });
             let flap = planned.fault.period().map(|period| (Instant::now() + period, period));
-            let (deed, until) = (self.deeds.len() - 1, Instant::now() + planned.lasts);
-            ongoing.push(Ongoing { deed, until, undo, flap });
+            let (record, until) = (self.records.len() - 1, Instant::now() + planned.lasts);
+            ongoing.push(Ongoing { record, until, undo, flap });
         }
         while let Some(next) = ongoing.iter().map(|one| one.until).min() {
             self.flap(&mut ongoing);
@@ -118,52 +117,52 @@ impl<'a> Nemesis<'a> {
             }
             let (over, still) = ongoing.into_iter().partition(|one| one.until <= next);
             ongoing = still;
-            for Ongoing { deed, undo, .. } in over {
-                if let Err(NotDone(outcome)) = self.end(undo) {
-                    self.deeds[deed].outcome = outcome;
+            for Ongoing { record, undo, .. } in over {
+                if let Err(NotInjected(outcome)) = self.end(undo) {
+                    self.records[record].outcome = outcome;
                 }
             }
         }
         self.busy.clear();
         thread::sleep(round.rest);
-        self.find_the_fallen();
+        self.check_unexpected_exits();
     }
 
-    /// Whoever ended by itself, though nothing was wrong with its disk, must not have.
-    fn find_the_fallen(&mut self) {
+    /// Records a violation for each process that exited without a disk fault, and restarts it.
+    fn check_unexpected_exits(&mut self) {
         for host in 0..self.hosts() {
             if let Some(status) = self.process(host).exited(Duration::ZERO) {
                 let tail = self.process(host).log_tail();
-                self.wrongs.push(format!("a process ended by itself: {status}\n{tail}"));
+                self.violations.push(format!("a process exited unexpectedly: {status}\n{tail}"));
                 self.start(&[host]);
             }
         }
     }
 
-    /// Ends whatever may still be wrong; answers what was done, and what nodes did wrong.
-    pub(super) fn finish(mut self) -> (Vec<Deed>, Vec<String>) {
-        let buried = std::mem::take(&mut self.buried);
+    /// Ends all faults. Returns the fault records and the violations.
+    pub(super) fn finish(mut self) -> (Vec<FaultRecord>, Vec<String>) {
+        let dead_workers = std::mem::take(&mut self.dead_workers);
         self.cuts.clear();
         self.weather = Link::default();
-        self.draw_links();
-        self.find_the_fallen();
+        self.apply_links();
+        self.check_unexpected_exits();
         let down: Vec<usize> = (0..self.hosts()).filter(|&at| !self.process(at).is_up()).collect();
         self.start(&down);
-        buried.iter().for_each(|worker| self.forget(worker));
-        (self.deeds, self.wrongs)
+        dead_workers.iter().for_each(|worker| self.forget(worker));
+        (self.records, self.violations)
     }
 
-    /// Has a worker forgotten that will never come back: what goes on without a leader waits for it
-    /// else.
+    /// Deletes a worker that will never return. Otherwise its `on_master_loss: continue` tasks
+    /// would wait for it forever.
     fn forget(&mut self, worker: &str) {
         let request = Request::new("DELETE", format!("/v1/workers/{worker}"));
         let forgotten = within(SOON, || {
-            // Not before its lease has ended.
-            let answer = self.cluster.client.try_ask(&request, SOON).ok()?;
-            (answer.is_ok() || answer.status == 404).then_some(())
+            // The delete is refused until the worker's lease has expired.
+            let response = self.cluster.client.try_request(&request, SOON).ok()?;
+            (response.is_ok() || response.status == 404).then_some(())
         });
         if forgotten.is_none() {
-            self.wrongs.push(format!("the worker {worker} is gone, and cannot be forgotten"));
+            self.violations.push(format!("dead worker {worker} cannot be deleted"));
         }
     }
 
@@ -179,35 +178,35 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// The host of whoever's turn it is, which nothing else is done to; whether it leads.
-    fn victim(&mut self, who: Who) -> Result<(usize, bool), NotDone> {
+    /// Resolves a target to a host without an active fault. Also returns whether it is the leader.
+    fn victim(&mut self, target: Target) -> Result<(usize, bool), NotInjected> {
         let leader = self.cluster.leader();
-        let host = match who {
-            Who::Leader => leader.unwrap_or_else(|| self.chance.below(self.cluster.nodes.len())),
-            Who::Node(node) => node,
-            Who::Worker(worker) => self.cluster.nodes.len() + worker,
+        let host = match target {
+            Target::Leader => leader.unwrap_or_else(|| self.rng.below(self.cluster.nodes.len())),
+            Target::Node(node) => node,
+            Target::Worker(worker) => self.cluster.nodes.len() + worker,
         };
         if !self.busy.insert(host) {
-            return Err(NotDone::skipped("something else is done to its victim"));
+            return Err(NotInjected::skipped("the target already has a fault"));
         }
         Ok((host, leader == Some(host)))
     }
 
-    fn begin(&mut self, fault: &Fault) -> (Result<Undo, NotDone>, bool) {
-        let who = match *fault {
-            Fault::Kill(who)
-            | Fault::KillHost(who)
-            | Fault::Pause(who, _)
-            | Fault::Cut(who, ..)
-            | Fault::PowerCut(who)
-            | Fault::SyncError(who, _)
-            | Fault::DiskGone(who)
-            | Fault::SlowSync(who, _)
-            | Fault::DiskFull(who)
-            | Fault::ClockJump(who, ..)
-            | Fault::CpuQuota(who, _)
-            | Fault::MemoryFull(who, _) => who,
-            Fault::Replace(node) => Who::Node(node),
+    fn begin(&mut self, fault: &Fault) -> (Result<Undo, NotInjected>, bool) {
+        let target = match *fault {
+            Fault::Kill(target)
+            | Fault::KillHost(target)
+            | Fault::Pause(target, _)
+            | Fault::Cut(target, ..)
+            | Fault::PowerCut(target)
+            | Fault::SyncError(target, _)
+            | Fault::DiskGone(target)
+            | Fault::SlowSync(target, _)
+            | Fault::DiskFull(target)
+            | Fault::ClockJump(target, ..)
+            | Fault::CpuQuota(target, _)
+            | Fault::MemoryFull(target, _) => target,
+            Fault::Replace(node) => Target::Node(node),
             Fault::Transfer => return (self.transfer(), true),
             Fault::RollingRestart => return (self.restart_all(), true),
             Fault::KillAll => return (self.kill_all(), true),
@@ -217,18 +216,18 @@ impl<'a> Nemesis<'a> {
             }
             Fault::Weather(link) => {
                 self.weather = link;
-                let harmed = self.frames_harmed();
-                self.draw_links();
-                return (Ok(Undo::Clear(harmed)), false);
+                let affected = self.frames_affected();
+                self.apply_links();
+                return (Ok(Undo::ClearLinkFaults(affected)), false);
             }
         };
-        match self.victim(who) {
-            Ok((host, leads)) => (self.harm(fault, host), leads),
+        match self.victim(target) {
+            Ok((host, leads)) => (self.inject(fault, host), leads),
             Err(not_done) => (Err(not_done), false),
         }
     }
 
-    fn harm(&mut self, fault: &Fault, host: usize) -> Result<Undo, NotDone> {
+    fn inject(&mut self, fault: &Fault, host: usize) -> Result<Undo, NotInjected> {
         match *fault {
             Fault::Kill(_) => {
                 self.process(host).kill();
@@ -246,9 +245,9 @@ impl<'a> Nemesis<'a> {
                     number(self.hosts()),
                 );
                 self.cuts.extend(&links);
-                let harmed = self.frames_harmed();
-                self.draw_links();
-                Ok(Undo::Join(links, harmed))
+                let affected = self.frames_affected();
+                self.apply_links();
+                Ok(Undo::Heal(links, affected))
             }
             Fault::PowerCut(_) => self.cut_power(&[host]),
             Fault::SyncError(_, nth) => {
@@ -257,28 +256,31 @@ impl<'a> Nemesis<'a> {
             }
             Fault::SlowSync(_, delay) => {
                 let how = format!("delay_enter={}", delay.as_micros());
-                Ok(Undo::Hasten(self.trace(host, &how)?))
+                Ok(Undo::StopSyncDelay(self.trace(host, &how)?))
             }
             Fault::DiskGone(_) => {
-                self.disk(host)?.pull().map_err(|error| NotDone::skipped(error.to_string()))?;
+                self.disk(host)?.pull().map_err(|error| NotInjected::skipped(error.to_string()))?;
                 Ok(Undo::Replug(host))
             }
             Fault::DiskFull(_) => {
                 let ballast = self.disk(host)?.fill();
-                Ok(Undo::Empty(host, ballast.map_err(|error| NotDone::unclear(error.to_string()))?))
+                Ok(Undo::FreeSpace(
+                    host,
+                    ballast.map_err(|error| NotInjected::indeterminate(error.to_string()))?,
+                ))
             }
             Fault::ClockJump(_, seconds, _) => {
                 self.set_clock(host, seconds)?;
-                Ok(Undo::SetRight(host, true, seconds))
+                Ok(Undo::ResetClock(host, true, seconds))
             }
             Fault::CpuQuota(_, percent) => {
                 let processes = self.processes(host);
-                Limit::cpu(&processes, percent).map(Undo::Lift).map_err(NotDone::skipped)
+                Limit::cpu(&processes, percent).map(Undo::Lift).map_err(NotInjected::skipped)
             }
             Fault::MemoryFull(_, mib) => {
                 let processes = self.processes(host);
-                let glutton = Limit::memory(&processes, mib).and_then(Glutton::start);
-                glutton.map(|glutton| Undo::Feed(host, glutton)).map_err(NotDone::skipped)
+                let hog = Limit::memory(&processes, mib).and_then(MemoryHog::start);
+                hog.map(|hog| Undo::StopMemoryHog(host, hog)).map_err(NotInjected::skipped)
             }
             Fault::Replace(_) => self.replace(host),
             Fault::KillAll
@@ -289,11 +291,11 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    fn end(&mut self, undo: Undo) -> Result<(), NotDone> {
+    fn end(&mut self, undo: Undo) -> Result<(), NotInjected> {
         match undo {
             Undo::Nothing => Ok(()),
-            // It is, once it is dropped.
-            Undo::Lift(_limit) => Ok(()),
+            // Dropping the limit removes it.
+            Undo::RemoveLimit(_limit) => Ok(()),
             Undo::Start(hosts) => {
                 self.start(&hosts);
                 Ok(())
@@ -303,40 +305,44 @@ impl<'a> Nemesis<'a> {
                 Ok(())
             }
             Undo::Continue(processes) => {
-                // Those that were killed meanwhile are no loss.
+                // Some may have been killed in the meantime, which is fine.
                 signal("CONT", &processes);
                 Ok(())
             }
-            Undo::Join(links, harmed) => {
+            Undo::Heal(links, affected) => {
                 self.cuts.retain(|link| !links.contains(link));
-                self.draw_links();
-                self.has_harmed_since(harmed)
+                self.apply_links();
+                self.check_frames_affected(affected)
             }
-            Undo::Clear(harmed) => {
+            Undo::ClearLinkFaults(affected) => {
                 self.weather = Link::default();
-                self.draw_links();
-                self.has_harmed_since(harmed)
+                self.apply_links();
+                self.check_frames_affected(affected)
             }
             Undo::AfterSyncError(host, tracer) => self.after_sync_error(host, &tracer),
-            Undo::Hasten(tracer) => match tracer.hits() {
-                0 => Err(NotDone::unclear("nothing was synced meanwhile")),
+            Undo::StopSyncDelay(tracer) => match tracer.hits() {
+                0 => Err(NotInjected::indeterminate("no fsync happened during the fault")),
                 _ => Ok(()),
             },
             Undo::Replug(host) => self.replug(host),
-            Undo::Empty(host, ballast) => {
+            Undo::FreeSpace(host, ballast) => {
                 let emptied = std::fs::remove_file(ballast);
                 self.reap(host);
                 self.start_if_down(host);
-                emptied.map_err(|error| NotDone::unclear(error.to_string()))
+                emptied.map_err(|error| NotInjected::indeterminate(error.to_string()))
             }
-            Undo::SetRight(host, ..) => self.set_clock(host, 0),
-            Undo::Feed(host, mut glutton) => {
-                let killed = glutton.is_killed();
-                drop(glutton);
+            Undo::ResetClock(host, ..) => self.set_clock(host, 0),
+            Undo::StopMemoryHog(host, mut hog) => {
+                let killed = hog.is_killed();
+                drop(hog);
                 self.reap(host);
                 let is_up = self.process(host).is_up();
                 self.start_if_down(host);
-                if killed || !is_up { Ok(()) } else { Err(NotDone::unclear("there was enough")) }
+                if killed || !is_up {
+                    Ok(())
+                } else {
+                    Err(NotInjected::indeterminate("no process was killed"))
+                }
             }
         }
     }
@@ -348,36 +354,36 @@ impl<'a> Nemesis<'a> {
                 continue;
             };
             *next += *period;
-            if let Undo::Join(links, _) = undo {
+            if let Undo::Heal(links, _) = undo {
                 match links.is_subset(&self.cuts) {
                     true => self.cuts.retain(|link| !links.contains(link)),
                     false => self.cuts.extend(&*links),
                 }
-                self.draw_links();
+                self.apply_links();
             }
-            if let Undo::SetRight(host, is_off, seconds) = undo {
+            if let Undo::ResetClock(host, is_off, seconds) = undo {
                 *is_off = !*is_off;
-                // It could be set before.
+                // Setting this clock has already succeeded once.
                 let _ = self.set_clock(*host, if *is_off { *seconds } else { 0 });
             }
         }
     }
 
-    /// Frames that did not arrive as they were sent.
-    fn frames_harmed(&self) -> usize {
+    /// Counts the frames that were dropped, delayed, duplicated or reset.
+    fn frames_affected(&self) -> usize {
         let traffic = self.cluster.network.as_ref().map(Network::traffic).unwrap_or_default();
-        traffic.dropped + traffic.delayed + traffic.doubled + traffic.reset
+        traffic.dropped + traffic.delayed + traffic.duplicated + traffic.reset
     }
 
-    fn has_harmed_since(&self, before: usize) -> Result<(), NotDone> {
-        match self.frames_harmed() {
+    fn check_frames_affected(&self, before: usize) -> Result<(), NotInjected> {
+        match self.frames_affected() {
             now if now > before => Ok(()),
-            _ => Err(NotDone::unclear("nothing was sent there meanwhile")),
+            _ => Err(NotInjected::indeterminate("no traffic used the link during the fault")),
         }
     }
 
-    /// Applies cuts and weather to the switch. Clients are spared the weather.
-    fn draw_links(&self) {
+    /// Applies partitions and link faults to the switch. Clients are affected only by partitions.
+    fn apply_links(&self) {
         let Some(network) = &self.cluster.network else { return };
         for from in 0..=network.tester() {
             for to in 0..=network.tester() {
@@ -392,8 +398,8 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    fn disk(&self, host: usize) -> Result<&'a Disk, NotDone> {
-        self.disks.get(host).ok_or_else(|| NotDone::skipped("it has no disk of its own"))
+    fn disk(&self, host: usize) -> Result<&'a Disk, NotInjected> {
+        self.disks.get(host).ok_or_else(|| NotInjected::skipped("the host has no separate disk"))
     }
 
     fn processes(&mut self, host: usize) -> Vec<u32> {
@@ -401,86 +407,96 @@ impl<'a> Nemesis<'a> {
         namespace.map(|namespace| processes_in(&namespace)).unwrap_or_default()
     }
 
-    fn kill_all(&mut self) -> Result<Undo, NotDone> {
+    fn kill_all(&mut self) -> Result<Undo, NotInjected> {
         let all: Vec<usize> = (0..self.hosts()).collect();
         all.iter().for_each(|&host| self.process(host).kill());
-        Ok(Undo::Start(self.chance.shuffled(&all)))
+        Ok(Undo::Start(self.rng.shuffled(&all)))
     }
 
-    /// Leaves of the disks what had been synced, and of the hosts nothing.
-    fn cut_power(&mut self, hosts: &[usize]) -> Result<Undo, NotDone> {
+    /// Kills everything on the hosts and discards their unsynced data.
+    fn cut_power(&mut self, hosts: &[usize]) -> Result<Undo, NotInjected> {
         let disks = hosts.iter().map(|&host| self.disk(host)).collect::<Result<Vec<_>, _>>()?;
         hosts.iter().for_each(|&host| self.process(host).freeze());
-        let frames: Result<Vec<_>, _> = disks.iter().map(|disk| disk.freeze_frame()).collect();
+        let frames: Result<Vec<_>, _> = disks.iter().map(|disk| disk.snapshot()).collect();
         let frames = match frames {
             Ok(frames) => frames,
             Err(why) => {
                 hosts.iter().for_each(|&host| self.process(host).thaw());
-                return Err(NotDone::skipped(why));
+                return Err(NotInjected::skipped(why));
             }
         };
         for ((&host, disk), frame) in hosts.iter().zip(disks).zip(&frames) {
             self.process(host).power_off();
             let restored = within(SOON, || disk.restore(frame).ok());
-            assert!(restored.is_some(), "the disk of host {host} can be taken out");
+            assert!(restored.is_some(), "cannot restore the disk of host {host}");
         }
         Ok(Undo::Start(hosts.to_vec()))
     }
 
-    fn trace(&mut self, host: usize, how: &str) -> Result<Tracer, NotDone> {
+    fn trace(&mut self, host: usize, how: &str) -> Result<Tracer, NotInjected> {
         let folder = self.cluster.folder().to_owned();
-        let pid = self.process(host).pid().ok_or_else(|| NotDone::skipped("it is down"))?;
-        Tracer::attach(pid, how, &folder).map_err(NotDone::skipped)
+        let pid =
+            self.process(host).pid().ok_or_else(|| NotInjected::skipped("the process is down"))?;
+        Tracer::attach(pid, how, &folder).map_err(NotInjected::skipped)
     }
 
-    /// A failed sync must have ended the node.
-    fn after_sync_error(&mut self, host: usize, tracer: &Tracer) -> Result<(), NotDone> {
+    /// Checks that the node exited after a failed fsync.
+    fn after_sync_error(&mut self, host: usize, tracer: &Tracer) -> Result<(), NotInjected> {
         let hit = within(FAIL_STOP, || (tracer.hits() > 0).then_some(())).is_some();
         let ended = self.process(host).exited(if hit { FAIL_STOP } else { Duration::ZERO });
         let code = ended.and_then(|status| status.code());
         if hit && code != Some(STORAGE_FAILED) {
             let name = &self.process(host).setup.name.clone();
-            self.wrongs.push(format!("I16: a sync of {name} failed, and it exited with {code:?}"));
+            self.violations
+                .push(format!("I16: a sync of {name} failed, and it exited with {code:?}"));
         }
         self.process(host).kill();
         self.start(&[host]);
-        if hit { Ok(()) } else { Err(NotDone::unclear("nothing was synced meanwhile")) }
+        if hit {
+            Ok(())
+        } else {
+            Err(NotInjected::indeterminate("no fsync happened during the fault"))
+        }
     }
 
-    fn replug(&mut self, host: usize) -> Result<(), NotDone> {
+    fn replug(&mut self, host: usize) -> Result<(), NotInjected> {
         let ended = self.process(host).exited(FAIL_STOP).is_some();
         self.process(host).power_off();
         let disk = self.disk(host)?;
         let mounted = within(SOON, || disk.replug().ok());
-        assert!(mounted.is_some(), "the disk of host {host} can be plugged in again");
+        assert!(mounted.is_some(), "cannot remount the disk of host {host}");
         self.start(&[host]);
-        // One that was cut off from all work has nothing to write.
-        if ended { Ok(()) } else { Err(NotDone::unclear("it wrote nothing meanwhile")) }
-    }
-
-    fn set_clock(&mut self, host: usize, seconds: i64) -> Result<(), NotDone> {
-        let name = self.process(host).setup.name.clone();
-        let clocks = self.clocks.clone().map_err(NotDone::skipped)?;
-        clocks.set(&name, seconds).map_err(|error| NotDone::skipped(error.to_string()))
-    }
-
-    fn transfer(&mut self) -> Result<Undo, NotDone> {
-        let request = Request::post("/v1/cluster/leader").json(&serde_json::json!({}));
-        match self.cluster.client.try_ask(&request, SOON) {
-            Ok(answer) if answer.is_ok() => Ok(Undo::Nothing),
-            Ok(answer) => Err(NotDone::skipped(answer.text())),
-            Err(last) => Err(NotDone::unclear(last)),
+        // A node that is partitioned from all work has nothing to write.
+        if ended {
+            Ok(())
+        } else {
+            Err(NotInjected::indeterminate("no write happened during the fault"))
         }
     }
 
-    fn restart_all(&mut self) -> Result<Undo, NotDone> {
+    fn set_clock(&mut self, host: usize, seconds: i64) -> Result<(), NotInjected> {
+        let name = self.process(host).setup.name.clone();
+        let clocks = self.clocks.clone().map_err(NotInjected::skipped)?;
+        clocks.set(&name, seconds).map_err(|error| NotInjected::skipped(error.to_string()))
+    }
+
+    fn transfer(&mut self) -> Result<Undo, NotInjected> {
+        let request = Request::post("/v1/cluster/leader").json(&serde_json::json!({}));
+        match self.cluster.client.try_request(&request, SOON) {
+            Ok(response) if response.is_ok() => Ok(Undo::Nothing),
+            Ok(response) => Err(NotInjected::skipped(response.text())),
+            Err(last) => Err(NotInjected::indeterminate(last)),
+        }
+    }
+
+    fn restart_all(&mut self) -> Result<Undo, NotInjected> {
         for host in 0..self.cluster.nodes.len() {
             if !self.process(host).is_up() {
-                return Err(NotDone::skipped("a node is down"));
+                return Err(NotInjected::skipped("a node is down"));
             }
             let name = self.process(host).setup.name.clone();
             if self.process(host).try_terminate().is_none() {
-                self.wrongs.push(format!("{name} does not stop when it is asked to"));
+                self.violations.push(format!("{name} did not exit on SIGTERM"));
             }
             self.start(&[host]);
             let voters = self.cluster.nodes.len();
@@ -489,31 +505,32 @@ impl<'a> Nemesis<'a> {
         Ok(Undo::Nothing)
     }
 
-    /// Removes a node for good and starts a fresh one in its place.
-    fn replace(&mut self, host: usize) -> Result<Undo, NotDone> {
+    /// Removes a node permanently and starts a new one in its place.
+    fn replace(&mut self, host: usize) -> Result<Undo, NotInjected> {
         let view = self.cluster.view(host);
         let id = view.and_then(|view| view["node"].as_u64());
-        let id = id.ok_or_else(|| NotDone::skipped("it does not say who it is"))?;
+        let id = id.ok_or_else(|| NotInjected::skipped("the node did not report its id"))?;
         let living = (0..self.cluster.nodes.len())
             .find(|&node| node != host && self.cluster.view(node).is_some())
-            .ok_or_else(|| NotDone::skipped("nobody else answers"))?;
+            .ok_or_else(|| NotInjected::skipped("no other node responds"))?;
         let request = Request::new("DELETE", format!("/v1/cluster/members/{id}"));
-        match self.cluster.client.try_ask(&request, SOON) {
-            // Asked again after an answer that got lost, there is no such member any more.
-            Ok(answer) if answer.is_ok() || answer.status == 404 => {}
-            Ok(answer) => return Err(NotDone::skipped(answer.text())),
-            Err(last) => return Err(NotDone::unclear(last)),
+        match self.cluster.client.try_request(&request, SOON) {
+            // A retry after a lost response finds that the member is already gone.
+            Ok(response) if response.is_ok() || response.status == 404 => {}
+            Ok(response) => return Err(NotInjected::skipped(response.text())),
+            Err(last) => return Err(NotInjected::indeterminate(last)),
         }
         let join = self.process(living).address().to_string();
         let name = self.process(host).setup.name.clone();
-        let workers = self.cluster.client.try_ask(&Request::get("/v1/workers"), SOON);
-        let workers = workers.map_err(NotDone::unclear)?.json()["items"].take();
+        let workers = self.cluster.client.try_request(&Request::get("/v1/workers"), SOON);
+        let workers = workers.map_err(NotInjected::indeterminate)?.json()["items"].take();
         let of_host = workers.as_array().into_iter().flatten().filter(|one| one["name"] == *name);
-        self.buried.extend(of_host.map(|one| one["id"].to_string()));
+        self.dead_workers.extend(of_host.map(|one| one["id"].to_string()));
         let process = self.process(host);
         process.power_off();
         let home = process.setup.home.clone();
-        std::fs::remove_dir_all(&home).map_err(|error| NotDone::unclear(error.to_string()))?;
+        std::fs::remove_dir_all(&home)
+            .map_err(|error| NotInjected::indeterminate(error.to_string()))?;
         process.setup.join(join);
         self.start(&[host]);
         let voters = self.cluster.nodes.len();
@@ -521,7 +538,7 @@ impl<'a> Nemesis<'a> {
         Ok(Undo::Nothing)
     }
 
-    /// Notices whether a process has ended by itself.
+    /// Reaps the process if it has exited.
     fn reap(&mut self, host: usize) {
         let _ = self.process(host).exited(Duration::ZERO);
     }
@@ -532,12 +549,12 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Starts processes. One that does not come back is wrong, whatever was done to it.
+    /// Starts processes. A failed start is a violation after any fault.
     fn start(&mut self, hosts: &[usize]) {
         for &host in hosts {
-            if let Err(said) = self.process(host).try_restart() {
+            if let Err(output) = self.process(host).try_restart() {
                 let name = self.process(host).setup.name.clone();
-                self.wrongs.push(format!("{name} does not come back: {said}"));
+                self.violations.push(format!("{name} did not restart: {output}"));
             }
         }
     }

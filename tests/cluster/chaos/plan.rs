@@ -1,4 +1,4 @@
-//! What is to be done to a cluster, chosen from a seed: a pure function, so that a seed repeats it.
+//! Plans faults as a pure function of a seed, so that the seed reproduces the plan.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use super::shape::Shape;
 use crate::harness::seed::Seed;
 use crate::harness::switch::Link;
 
-/// Whose turn it is. A role is looked up when the fault begins.
+/// The target of a fault, resolved when the fault starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Who {
-    /// The node that leads then.
+pub(super) enum Target {
+    /// The current leader.
     Leader,
     /// A node, by position.
     Node(usize),
-    /// A worker without a vote, by position.
+    /// A standalone worker, by position.
     Worker(usize),
 }
 
@@ -23,57 +23,57 @@ pub(super) enum Who {
 pub(super) enum Part {
     /// The server or worker itself.
     Agent,
-    /// The same, when it has just synced something and has yet to say so.
+    /// The server or worker, right after an fsync and before it acknowledges the write.
     Synced,
-    /// The process that holds its tasks.
+    /// The keeper, which supervises the tasks.
     Keeper,
     /// One of its tasks.
     Task,
 }
 
-/// Something that is done to a cluster.
+/// A fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// SIGKILL to one, which is started again after a while. Its tasks wait for it.
-    Kill(Who),
-    /// SIGKILL to all that runs on its host.
-    KillHost(Who),
+    /// SIGKILL to one process, which restarts later. Its tasks survive.
+    Kill(Target),
+    /// SIGKILL to every process on the host.
+    KillHost(Target),
     /// SIGKILL to all nodes and workers.
     KillAll,
     /// SIGSTOP, then SIGCONT.
-    Pause(Who, Part),
-    /// Links are cut; with a period, on and off again.
-    Cut(Who, Shape, Option<Duration>),
+    Pause(Target, Part),
+    /// A partition, which flaps if it has a period.
+    Cut(Target, Shape, Option<Duration>),
     /// All links are late, lossy or slow.
     Weather(Link),
-    /// The power of one node's disk fails.
-    PowerCut(Who),
-    /// The power of all nodes fails.
+    /// One node loses power.
+    PowerCut(Target),
+    /// All nodes lose power.
     PowerCutAll,
-    /// A sync fails, the n-th from now.
-    SyncError(Who, u32),
-    /// The disk goes away under a node.
-    DiskGone(Who),
-    /// Every sync takes so long.
-    SlowSync(Who, Duration),
-    /// No room is left.
-    DiskFull(Who),
-    /// The wall clock is off by so many seconds; with a period, on and off again.
-    ClockJump(Who, i64, Option<Duration>),
-    /// It gets this part of a core, in percent.
-    CpuQuota(Who, u32),
-    /// Something on its host takes all memory, once there are so many MiB for more.
-    MemoryFull(Who, u32),
-    /// A node is removed for good, and a fresh one takes its place.
+    /// The n-th fsync from now fails.
+    SyncError(Target, u32),
+    /// A node's disk is unplugged.
+    DiskGone(Target),
+    /// Every fsync is delayed by this long.
+    SlowSync(Target, Duration),
+    /// A node's disk is full.
+    DiskFull(Target),
+    /// The wall clock is skewed by this many seconds. The skew flaps if it has a period.
+    ClockJump(Target, i64, Option<Duration>),
+    /// The host is limited to this percentage of a core.
+    CpuQuota(Target, u32),
+    /// The host is limited to this many more MiB, and another process uses them all.
+    MemoryFull(Target, u32),
+    /// A node is removed permanently and replaced by a new one.
     Replace(usize),
-    /// The leader hands over.
+    /// Leadership is transferred.
     Transfer,
-    /// Every node is stopped and started, one after the other.
+    /// Every node is restarted in turn.
     RollingRestart,
 }
 
 impl Fault {
-    /// One word, for counts and for choosing.
+    /// The category used for counting and selecting faults.
     pub(super) fn kind(&self) -> Kind {
         match self {
             Self::Kill(_) | Self::KillHost(_) => Kind::Kill,
@@ -94,7 +94,7 @@ impl Fault {
         }
     }
 
-    /// How often it comes and goes, if it does.
+    /// The period of a flapping fault.
     pub(super) fn period(&self) -> Option<Duration> {
         if let Self::Cut(_, _, period) | Self::ClockJump(_, _, period) = self {
             return *period;
@@ -102,13 +102,13 @@ impl Fault {
         None
     }
 
-    /// Whether it takes tasks away from a worker for longer than a keeper waits.
-    pub(super) fn takes_tasks(&self) -> bool {
+    /// Whether the fault kills a worker's running tasks.
+    pub(super) fn kills_tasks(&self) -> bool {
         matches!(self, Self::KillHost(_) | Self::PowerCut(_) | Self::PowerCutAll)
     }
 
-    /// Whether a node that leads cannot go on leading.
-    pub(super) fn unseats(&self) -> bool {
+    /// Whether the fault always ends the target's leadership.
+    pub(super) fn ends_leadership(&self) -> bool {
         match self {
             Self::Kill(_)
             | Self::KillHost(_)
@@ -131,9 +131,8 @@ impl Fault {
         }
     }
 
-    /// Whether nothing else may be done at the same time: it needs the cluster to be well, or
-    /// touches every node.
-    fn wants_to_be_alone(&self) -> bool {
+    /// Whether the fault must run alone, because it needs a healthy cluster or affects every node.
+    fn is_exclusive(&self) -> bool {
         matches!(self, Self::KillAll | Self::PowerCutAll | Self::Replace(_) | Self::RollingRestart)
     }
 }
@@ -144,7 +143,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The kinds of faults, as counted.
+/// The categories of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Kill,
@@ -165,8 +164,8 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Every kind, each as often as it is to be chosen.
-    const MENU: &[(Self, &str, usize)] = &[
+    /// Every kind with its name and default weight.
+    const WEIGHTS: &[(Self, &str, usize)] = &[
         (Self::Kill, "kill", 6),
         (Self::KillAll, "kill-all", 1),
         (Self::Pause, "pause", 4),
@@ -184,52 +183,51 @@ impl Kind {
         (Self::Restart, "restart", 1),
     ];
 
-    /// As it is written on a command line.
+    /// The name used on the command line.
     pub(super) fn word(self) -> &'static str {
-        let found = Self::MENU.iter().find(|(kind, ..)| *kind == self);
+        let found = Self::WEIGHTS.iter().find(|(kind, ..)| *kind == self);
         found.map_or("", |(_, word, _)| word)
     }
 
-    /// The kinds in a list with commas, each with how often it is to be chosen, if `:` and a
-    /// number say so; none if one of them is none.
+    /// Parses a comma-separated list of `KIND[:WEIGHT]`. Returns `None` if any item is invalid.
     pub(super) fn list(text: &str) -> Option<Vec<Choice>> {
         let choice = |item: &str| {
-            let (word, often) = item.split_once(':').map_or((item, None), |(w, n)| (w, Some(n)));
-            let (kind, _, usual) = Self::MENU.iter().find(|(_, name, _)| *name == word)?;
-            let often = often.map_or(Some(*usual), |often| often.parse().ok())?;
-            (often > 0).then_some(Choice { kind: *kind, often })
+            let (word, weight) = item.split_once(':').map_or((item, None), |(w, n)| (w, Some(n)));
+            let (kind, _, usual) = Self::WEIGHTS.iter().find(|(_, name, _)| *name == word)?;
+            let weight = weight.map_or(Some(*usual), |weight| weight.parse().ok())?;
+            (weight > 0).then_some(Choice { kind: *kind, weight })
         };
         text.split(',').map(choice).collect()
     }
 
-    /// All of them.
+    /// Every kind with its default weight.
     pub(super) fn all() -> Vec<Choice> {
-        Self::MENU.iter().map(|&(kind, _, often)| Choice { kind, often }).collect()
+        Self::WEIGHTS.iter().map(|&(kind, _, weight)| Choice { kind, weight }).collect()
     }
 }
 
-/// A kind that may be chosen, and how often against the others.
+/// A fault kind and its relative weight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Choice {
     pub(super) kind: Kind,
-    pub(super) often: usize,
+    pub(super) weight: usize,
 }
 
-/// A fault, and for how long.
+/// A fault and its duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Planned {
     pub(super) fault: Fault,
     pub(super) lasts: Duration,
 }
 
-/// Faults that begin together, and how long the cluster is left alone afterwards.
+/// Faults that start together, and the rest period after them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Round {
     pub(super) faults: Vec<Planned>,
     pub(super) rest: Duration,
 }
 
-/// Chooses rounds, one after the other.
+/// Generates rounds of faults.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     seed: Seed,
@@ -242,20 +240,20 @@ pub(super) struct Plan {
 impl Plan {
     /// A plan for a cluster of that size, with faults of these kinds only.
     pub(super) fn new(seed: Seed, choices: &[Choice], nodes: usize, workers: usize) -> Self {
-        let repeated = |choice: &Choice| std::iter::repeat_n(choice.kind, choice.often);
+        let repeated = |choice: &Choice| std::iter::repeat_n(choice.kind, choice.weight);
         let menu = choices.iter().flat_map(repeated).collect();
         Self { seed, menu, nodes, workers, rounds: 0 }
     }
 
-    /// One to three faults, at most one of a kind and one for a victim.
+    /// Picks one to three faults, at most one of each kind.
     pub(super) fn next(&mut self) -> Round {
         self.rounds += 1;
         let count = 1 + [0, 0, 1, 1, 2][self.seed.below(5)];
         let mut faults: Vec<Planned> = Vec::new();
         for _ in 0..count {
             let fault = self.fault();
-            let alone = faults.iter().any(|planned| planned.fault.wants_to_be_alone())
-                || fault.wants_to_be_alone() && !faults.is_empty();
+            let alone = faults.iter().any(|planned| planned.fault.is_exclusive())
+                || fault.is_exclusive() && !faults.is_empty();
             let again = faults.iter().any(|planned| planned.fault.kind() == fault.kind());
             if !alone && !again {
                 let lasts = self.lasts(&fault);
@@ -269,13 +267,13 @@ impl Plan {
     fn fault(&mut self) -> Fault {
         match self.menu[self.seed.below(self.menu.len())] {
             Kind::Kill => match self.seed.below(3) {
-                0 => Fault::KillHost(self.anyone()),
-                _ => Fault::Kill(self.anyone()),
+                0 => Fault::KillHost(self.any_target()),
+                _ => Fault::Kill(self.any_target()),
             },
             Kind::KillAll => Fault::KillAll,
             Kind::Pause => {
                 let part = [Part::Agent, Part::Synced, Part::Agent, Part::Keeper, Part::Task];
-                Fault::Pause(self.anyone(), part[self.seed.below(part.len())])
+                Fault::Pause(self.any_target(), part[self.seed.below(part.len())])
             }
             Kind::Partition => self.cut(),
             Kind::Weather => self.weather(),
@@ -291,43 +289,43 @@ impl Plan {
             Kind::DiskFull => Fault::DiskFull(self.node()),
             Kind::Clock => {
                 let seconds = [3_600, -3_600, 60, -60, 86_400][self.seed.below(5)];
-                // A process looks at it once a second.
+                // A process rereads its clock offset once a second.
                 let period = (self.seed.below(2) == 0).then(|| self.span(1_000, 2_000));
                 Fault::ClockJump(self.node(), seconds, period)
             }
-            Kind::CpuQuota => Fault::CpuQuota(self.anyone(), [5, 10, 20][self.seed.below(3)]),
-            // Where there is little, the kernel kills the server; where there is much, the other.
-            Kind::Memory => Fault::MemoryFull(self.anyone(), [16, 64, 512][self.seed.below(3)]),
+            Kind::CpuQuota => Fault::CpuQuota(self.any_target(), [5, 10, 20][self.seed.below(3)]),
+            // With a small limit the OOM killer picks the server, and with a large one the hog.
+            Kind::Memory => Fault::MemoryFull(self.any_target(), [16, 64, 512][self.seed.below(3)]),
             Kind::Replace => Fault::Replace(self.seed.below(self.nodes)),
             Kind::Transfer => Fault::Transfer,
             Kind::Restart => Fault::RollingRestart,
         }
     }
 
-    /// Every third at least is a leader: chance alone can pass it by.
-    fn node(&mut self) -> Who {
+    /// Targets the leader in every third round, because random choice alone could miss it.
+    fn node(&mut self) -> Target {
         match self.rounds % 3 {
-            1 => Who::Leader,
-            _ => Who::Node(self.seed.below(self.nodes)),
+            1 => Target::Leader,
+            _ => Target::Node(self.seed.below(self.nodes)),
         }
     }
 
-    fn anyone(&mut self) -> Who {
+    fn any_target(&mut self) -> Target {
         if self.workers > 0 && self.seed.below(4) == 0 {
-            Who::Worker(self.seed.below(self.workers))
+            Target::Worker(self.seed.below(self.workers))
         } else {
             self.node()
         }
     }
 
     fn cut(&mut self) -> Fault {
-        let who = self.anyone();
-        let shape = match who {
-            Who::Worker(_) => Shape::OF_A_WORKER[self.seed.below(Shape::OF_A_WORKER.len())],
-            Who::Leader | Who::Node(_) => Shape::ALL[self.seed.below(Shape::ALL.len())],
+        let target = self.any_target();
+        let shape = match target {
+            Target::Worker(_) => Shape::OF_A_WORKER[self.seed.below(Shape::OF_A_WORKER.len())],
+            Target::Leader | Target::Node(_) => Shape::ALL[self.seed.below(Shape::ALL.len())],
         };
         let period = (self.seed.below(4) == 0).then(|| self.span(300, 3_000));
-        Fault::Cut(who, shape, period)
+        Fault::Cut(target, shape, period)
     }
 
     fn weather(&mut self) -> Fault {
@@ -335,7 +333,7 @@ impl Plan {
         let delay = self.span(5, 400);
         Fault::Weather(match self.seed.below(5) {
             0 => Link { delay, ..fair },
-            1 => Link { delay: delay / 4, jitter: delay, doubled: 50, ..fair },
+            1 => Link { delay: delay / 4, jitter: delay, duplicated: 50, ..fair },
             2 => Link { lost: 50 + self.per_mille(350), ..fair },
             3 => Link { reset: 2 + self.per_mille(100), ..fair },
             _ => Link { rate: Some(8_000 + 100 * self.per_mille(500)), ..fair },
@@ -346,8 +344,7 @@ impl Plan {
         u32::try_from(self.seed.below(end)).unwrap_or(0)
     }
 
-    /// A span of this many milliseconds, with as many short ones as long ones: what is special
-    /// about a length is its order of magnitude.
+    /// Picks a log-uniform duration, because its order of magnitude is what matters.
     fn span(&mut self, from_ms: u32, to_ms: u32) -> Duration {
         let share = self.seed.below(1_000) as f64 / 1_000.0;
         let (from, to) = (f64::from(from_ms).ln(), f64::from(to_ms).ln());
@@ -388,13 +385,13 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_repeats_its_plan() {
+    fn same_seed_gives_same_plan() {
         assert_eq!(rounds(7, 50), rounds(7, 50));
         assert_ne!(rounds(7, 50), rounds(8, 50));
     }
 
     #[test]
-    fn every_kind_comes_up_and_none_twice_at_once() {
+    fn every_kind_occurs_and_at_most_once_per_round() {
         let rounds = rounds(1, 300);
         let all = || rounds.iter().flat_map(|round| &round.faults);
         let kinds: BTreeSet<Kind> = all().map(|planned| planned.fault.kind()).collect();
@@ -409,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_can_be_chosen_by_their_words() {
+    fn kinds_are_selected_by_name_and_weight() {
         let words: Vec<&str> = Kind::all().iter().map(|choice| choice.kind.word()).collect();
         assert_eq!(Kind::list(&words.join(",")), Some(Kind::all()));
         assert_eq!(Kind::list("kill,flood"), None);

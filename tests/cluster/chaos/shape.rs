@@ -1,35 +1,35 @@
-//! The shapes of cuts: who no longer reaches whom.
+//! The shapes of network partitions.
 
 use std::collections::BTreeSet;
 
-/// Who no longer reaches whom.
+/// Which links a partition cuts around its target host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// Nobody reaches it, nor it anybody; only clients do.
+    /// The target is isolated from all hosts, but not from clients.
     Alone,
-    /// What it sends does not arrive.
+    /// Frames from the target are dropped.
     Mute,
-    /// What is sent to it does not arrive.
+    /// Frames to the target are dropped.
     Deaf,
-    /// It and one more node on this side, the rest on the other.
+    /// The target and one other host are split from the rest.
     Minority,
-    /// The others are two halves, and it alone reaches both.
+    /// The other hosts are split in two halves, and only the target reaches both.
     Bridge,
-    /// Each reaches its two neighbours only.
+    /// Each host reaches only its two neighbours.
     Ring,
-    /// It and the workers without a vote do not reach each other.
+    /// The target is split from the standalone workers.
     FromWorkers,
-    /// Its peers are cut off, the workers and clients are not: a leader that nobody else hears.
+    /// The target is split from the other nodes, but not from workers or clients.
     FromPeers,
-    /// Clients do not reach it.
+    /// The target is split from the clients.
     FromClients,
 }
 
-/// A link, from one host to another.
-pub(super) type Way = (u8, u8);
+/// A directed link between two hosts.
+pub(super) type DirectedLink = (u8, u8);
 
 impl Shape {
-    /// Those that a worker without a vote can be in the middle of.
+    /// The shapes that can target a standalone worker.
     pub(super) const OF_A_WORKER: &[Self] = &[Self::Alone, Self::Mute, Self::Deaf];
 
     /// Every shape.
@@ -45,27 +45,27 @@ impl Shape {
         Self::FromClients,
     ];
 
-    /// The links that a cut of this shape around a host takes away. Of the `hosts`, the first
-    /// are the `nodes`, the others workers; clients are behind the last.
-    pub(super) fn links(self, it: u8, nodes: u8, hosts: u8) -> BTreeSet<Way> {
+    /// The links that this shape cuts. Of the `hosts`, the first `nodes` are nodes and the rest are
+    /// workers. The clients are host number `hosts`.
+    pub(super) fn links(self, target: u8, nodes: u8, hosts: u8) -> BTreeSet<DirectedLink> {
         let clients = hosts;
         let ally = hosts - 1;
         let pairs = (0..=hosts).flat_map(|from| (0..=hosts).map(move |to| (from, to)));
-        let gone = |(from, to): Way| {
+        let gone = |(from, to): DirectedLink| {
             let either = |side: &dyn Fn(u8) -> bool| side(from) != side(to);
-            let other = if from == it { to } else { from };
-            let ends_at_it = from == it || to == it;
+            let other = if from == target { to } else { from };
+            let touches_target = from == target || to == target;
             let within = from < hosts && to < hosts;
             match self {
-                Self::Alone => ends_at_it && within,
-                Self::Mute => from == it && within,
-                Self::Deaf => to == it && within,
-                Self::Minority => within && either(&|host| host == it || host == ally),
-                Self::Bridge => within && !ends_at_it && from % 2 != to % 2,
+                Self::Alone => touches_target && within,
+                Self::Mute => from == target && within,
+                Self::Deaf => to == target && within,
+                Self::Minority => within && either(&|host| host == target || host == ally),
+                Self::Bridge => within && !touches_target && from % 2 != to % 2,
                 Self::Ring => within && (from + 1) % hosts != to && (to + 1) % hosts != from,
-                Self::FromWorkers => ends_at_it && within && other >= nodes,
-                Self::FromPeers => ends_at_it && within && other < nodes,
-                Self::FromClients => ends_at_it && other == clients,
+                Self::FromWorkers => touches_target && within && other >= nodes,
+                Self::FromPeers => touches_target && within && other < nodes,
+                Self::FromClients => touches_target && other == clients,
             }
         };
         pairs.filter(|&(from, to)| from != to && gone((from, to))).collect()
@@ -77,12 +77,12 @@ mod tests {
     use super::*;
 
     /// Three nodes, two workers, and the clients as number 5.
-    fn links(shape: Shape) -> BTreeSet<Way> {
+    fn links(shape: Shape) -> BTreeSet<DirectedLink> {
         shape.links(1, 3, 5)
     }
 
     #[test]
-    fn only_some_shapes_have_a_direction() {
+    fn only_mute_and_deaf_are_asymmetric() {
         for &shape in Shape::ALL {
             let links = links(shape);
             let both = links.iter().all(|&(from, to)| links.contains(&(to, from)));
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_cut_off_by_their_own_shape_alone() {
+    fn only_from_clients_cuts_off_clients() {
         for &shape in Shape::ALL {
             let touched = links(shape).iter().any(|&(from, to)| from == 5 || to == 5);
             assert_eq!(touched, shape == Shape::FromClients, "{shape:?}");
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_are_as_their_names_say() {
+    fn shapes_cut_the_expected_links() {
         let reaches = |shape, from, to| !links(shape).contains(&(from, to));
         assert!(!reaches(Shape::Mute, 1, 0) && reaches(Shape::Mute, 0, 1));
         assert!(!reaches(Shape::Deaf, 0, 1) && reaches(Shape::Deaf, 1, 0));

@@ -1,53 +1,53 @@
-//! A run as a picture: its faults, the instants of its schedule, and what lived on each worker.
+//! Draws a chaos run as a timeline of faults, scheduled times and the attempts on each worker.
 //!
-//! Attempts are drawn from the first line that they wrote to the last, not by what the cluster says.
+//! An attempt spans its first to its last ledger line, regardless of what the cluster recorded.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::Story;
-use super::deed::Outcome;
-use crate::judge::{Beat, History};
+use super::ChaosRun;
+use super::fault_record::Outcome;
+use crate::judge::{History, ScheduleHistory};
 
-/// In pixels: a second, the height of a row, and the room for labels.
+/// In pixels: the width of a second, the height of a row, and the margins for labels.
 const SECOND: f64 = 12.0;
 const ROW: usize = 8;
 const LEFT: f64 = 150.0;
 const TOP: usize = 76;
 
-/// Between two marks on the axis, in seconds.
+/// Seconds between axis marks.
 const MARK_EVERY: usize = 10;
 
 const STYLE: &str = "svg { background: white; font: 12px sans-serif } line { stroke: #ddd } \
     rect { fill: #999 } .fault { fill: #e69f00 } .succeeded { fill: #009e73 } .lost { fill: #d0021b }";
 
 const LEGEND: &str = r#"<tspan class="fault">fault</tspan> ·
-    <tspan class="succeeded">attempt that succeeded, instant with its run</tspan> ·
-    <tspan class="lost">attempt lost with its worker, instant without a run or with two</tspan> ·
-    grey: any other end"#;
+    <tspan class="succeeded">attempt that succeeded, scheduled time with one run</tspan> ·
+    <tspan class="lost">attempt lost with its worker, scheduled time with no run or two</tspan> ·
+    grey: any other outcome"#;
 
-/// Something that lasted.
+/// An interval on the timeline.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Bar {
     /// Since the Unix epoch.
     span: [Duration; 2],
     class: String,
-    /// For whoever points at it.
+    /// The tooltip.
     title: String,
 }
 
-/// Bars by the label that they stand behind.
+/// Bars grouped by label.
 type Lanes = BTreeMap<String, Vec<Bar>>;
 
-/// As SVG.
-pub(super) fn draw(story: &Story) -> String {
-    let Story { history, lasted, .. } = story;
+/// Renders the timeline as SVG.
+pub(super) fn draw(result: &ChaosRun) -> String {
+    let ChaosRun { history, lasted, .. } = result;
     let first = Duration::from_micros(history.ledger.first().map_or(0, |line| line.at_us));
     let x = |at: Duration| LEFT + at.saturating_sub(first).as_secs_f64() * SECOND;
     let width = x(first + *lasted).ceil();
-    let schedule = history.beat.iter().map(|beat| ("schedule".to_owned(), instants(beat)));
+    let schedule = history.beat.iter().map(|beat| ("schedule".to_owned(), scheduled_times(beat)));
     let (mut shapes, mut y) = (Vec::new(), TOP);
-    for (label, bars) in faults(story).into_iter().chain(schedule).chain(attempts(history)) {
+    for (label, bars) in faults(result).into_iter().chain(schedule).chain(attempts(history)) {
         shapes.push(format!(r#"<text x="8" y="{}">{label:.20}</text>"#, y + ROW));
         for row in rows(bars) {
             shapes.extend(row.iter().map(|bar| bar.draw(bar.span.map(x), y)));
@@ -60,7 +60,7 @@ pub(super) fn draw(story: &Story) -> String {
         format!(r#"<line x1="{x}" x2="{x}" y1="{top}" y2="{y}"/><text x="{x}" y="{top}">{second} s</text>"#)
     });
     let shapes = marks.chain(shapes).collect::<Vec<_>>().join("\n");
-    let verdict = escaped(&story.line());
+    let verdict = escaped(&result.line());
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{y}"><style>{STYLE}</style>
 <text x="8" y="20">{verdict}</text><text x="8" y="40">{LEGEND}</text>
@@ -80,19 +80,19 @@ impl Bar {
     }
 }
 
-fn faults(story: &Story) -> Lanes {
-    let began = story.faults_began.duration_since(UNIX_EPOCH).unwrap_or_default();
+fn faults(result: &ChaosRun) -> Lanes {
+    let began = result.faults_began.duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut lanes = Lanes::new();
-    for deed in story.deeds.iter().filter(|deed| deed.outcome == Outcome::Installed) {
-        let span = [began + deed.at, began + deed.at + deed.planned.lasts];
-        let bar = Bar { span, class: "fault".to_owned(), title: deed.to_string() };
-        lanes.entry(deed.planned.fault.kind().word().to_owned()).or_default().push(bar);
+    for record in result.records.iter().filter(|record| record.outcome == Outcome::Installed) {
+        let span = [began + record.at, began + record.at + record.planned.lasts];
+        let bar = Bar { span, class: "fault".to_owned(), title: record.to_string() };
+        lanes.entry(record.planned.fault.kind().word().to_owned()).or_default().push(bar);
     }
     lanes
 }
 
-fn instants(beat: &Beat) -> Vec<Bar> {
-    let every = usize::try_from(beat.every).expect("it is some seconds");
+fn scheduled_times(beat: &ScheduleHistory) -> Vec<Bar> {
+    let every = usize::try_from(beat.every).expect("the interval fits in usize");
     let bar = |instant| {
         let runs = beat.runs.values().filter(|&&of| of == instant).count();
         let class = if runs == 1 { "succeeded" } else { "lost" }.to_owned();
@@ -121,7 +121,7 @@ fn attempts(history: &History) -> Lanes {
     lanes
 }
 
-/// As few as it takes for no bar to hide another.
+/// Packs bars into as few rows as possible without overlap.
 fn rows(mut bars: Vec<Bar>) -> Vec<Vec<Bar>> {
     bars.sort();
     let mut rows: Vec<Vec<Bar>> = Vec::new();

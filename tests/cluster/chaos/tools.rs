@@ -1,4 +1,4 @@
-//! What faults are made with, where the kernel of a plain machine does not do it by itself.
+//! Fault injection tools built on strace, libfaketime and cgroups.
 
 use std::fs;
 use std::io;
@@ -11,13 +11,13 @@ use std::time::Duration;
 use crate::harness::node::signal;
 use crate::harness::wait::within;
 
-/// How long `strace` may take until it has hold of a process, or has let go of it.
+/// How long `strace` may take to attach or detach.
 const STRACE: Duration = Duration::from_secs(10);
 
-/// Files and groups made so far; part of their names.
+/// Counts the files and cgroups created, to give each a unique name.
 static MADE: AtomicU32 = AtomicU32::new(0);
 
-/// A process whose system calls are tampered with, as long as this lives.
+/// Injects faults into a process's system calls until dropped.
 #[derive(Debug)]
 pub(super) struct Tracer {
     strace: Child,
@@ -25,11 +25,11 @@ pub(super) struct Tracer {
 }
 
 impl Tracer {
-    /// Tampers with the syncs of a process: `how` is what `strace --inject` takes.
+    /// Injects faults into a process's fsyncs. `how` uses the syntax of `strace --inject`.
     ///
     /// # Errors
     ///
-    /// If that cannot be had here, and why.
+    /// Returns the reason if `strace` cannot attach.
     pub(super) fn attach(pid: u32, how: &str, folder: &Path) -> Result<Self, String> {
         let log = folder.join(format!("strace{}", MADE.fetch_add(1, Ordering::Relaxed)));
         let syncs = "fdatasync,fsync,sync_file_range";
@@ -57,7 +57,7 @@ impl Tracer {
         }
     }
 
-    /// How many calls were tampered with so far.
+    /// How many calls have been affected.
     pub(super) fn hits(&self) -> usize {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         let marks = ["(INJECTED)", "(DELAYED)", "stopped by"];
@@ -67,7 +67,7 @@ impl Tracer {
 
 impl Drop for Tracer {
     fn drop(&mut self) {
-        // Asked to end it lets go first; killed, it would leave the process stopped.
+        // On SIGTERM strace detaches first. SIGKILL would leave the traced process stopped.
         if self.strace.try_wait().is_ok_and(|status| status.is_none()) {
             signal("TERM", &[self.strace.id()]);
         }
@@ -77,13 +77,13 @@ impl Drop for Tracer {
     }
 }
 
-/// The library that lies about the time, as Debian installs it.
+/// The paths where Debian installs libfaketime.
 const FAKETIME: [&str; 2] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketime.so.1",
 ];
 
-/// Wall clocks that can be put forward and back, one for each process.
+/// Adjustable wall clocks, one per process.
 #[derive(Debug)]
 pub(crate) struct Clocks {
     library: &'static str,
@@ -91,11 +91,11 @@ pub(crate) struct Clocks {
 }
 
 impl Clocks {
-    /// Prepares them in `folder`.
+    /// Creates the clock files' directory in `folder`.
     ///
     /// # Errors
     ///
-    /// If they cannot be had here, and why.
+    /// Fails if libfaketime is missing or the directory cannot be created.
     pub(crate) fn create(folder: &Path) -> Result<Self, String> {
         let library = FAKETIME.into_iter().find(|path| Path::new(path).exists());
         let library = library.ok_or("libfaketime (Debian: faketime) is not installed")?;
@@ -104,7 +104,7 @@ impl Clocks {
         Ok(clocks)
     }
 
-    /// What a process has to be started with; `{}` stands for its name.
+    /// The environment that a process needs. `{}` stands for the process name.
     pub(crate) fn env(&self) -> Vec<(String, String)> {
         let file = self.folder.join("{}").display().to_string();
         let pairs = [
@@ -118,16 +118,16 @@ impl Clocks {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
     }
 
-    /// Has the clock of a process be off by so many seconds.
+    /// Sets a process's clock offset in seconds.
     pub(crate) fn set(&self, process: &str, seconds: i64) -> io::Result<()> {
         fs::write(self.folder.join(process), format!("{seconds:+}\n"))
     }
 }
 
-/// How long a share of a core is measured.
+/// The period over which the CPU quota is enforced.
 const QUOTA_PERIOD_US: u32 = 50_000;
 
-/// A limit to what some processes have together. Lifted when this is dropped.
+/// A cgroup limit shared by some processes. Removed on drop.
 #[derive(Debug)]
 pub(super) struct Limit {
     root: PathBuf,
@@ -135,30 +135,29 @@ pub(super) struct Limit {
 }
 
 impl Limit {
-    /// Gives the processes, and what comes of them, so many percent of a core.
+    /// Limits the processes and their children to a percentage of one core.
     ///
     /// # Errors
     ///
-    /// If that cannot be had here, and why.
+    /// Returns the reason if the cgroup cannot be created.
     pub(super) fn cpu(processes: &[u32], percent: u32) -> Result<Self, String> {
         let (quota, period) = (QUOTA_PERIOD_US / 100 * percent, QUOTA_PERIOD_US.to_string());
         let old = [("cpu.cfs_period_us", period.clone()), ("cpu.cfs_quota_us", quota.to_string())];
         Self::set(processes, "cpu", &old, ("cpu.max", format!("{quota} {period}")))
     }
 
-    /// Gives them so many MiB beside what they have.
+    /// Limits the processes to `mib` MiB beyond their current usage.
     ///
     /// # Errors
     ///
-    /// If that cannot be had here, and why.
+    /// Returns the reason if the cgroup cannot be created.
     pub(super) fn memory(processes: &[u32], mib: u32) -> Result<Self, String> {
         let bytes = (u64::from(mib) << 20).to_string();
         let old = [("memory.limit_in_bytes", bytes.clone())];
         Self::set(processes, "memory", &old, ("memory.max", bytes))
     }
 
-    /// Makes a group with this setting, or with the `old` ones where there is a hierarchy for each
-    /// thing that is limited.
+    /// Creates a cgroup with the `new` setting on cgroup v2, or the `old` settings on cgroup v1.
     fn set(
         processes: &[u32],
         what: &str,
@@ -176,7 +175,7 @@ impl Limit {
         let write = |(file, value): &(&str, String)| fs::write(limit.group.join(file), value);
         let set = made.and_then(|()| settings.iter().try_for_each(write));
         set.map_err(|error| format!("no limits in {}: {error}", limit.root.display()))?;
-        // One that has gone meanwhile needs no limit.
+        // A process that has exited needs no limit.
         processes.iter().for_each(|&pid| move_to(&limit.group, pid));
         Ok(limit)
     }
@@ -194,26 +193,26 @@ impl Drop for Limit {
     }
 }
 
-/// One that has gone meanwhile needs no place.
+/// Ignores errors, because the process may have exited.
 fn move_to(group: &Path, pid: u32) {
     drop(fs::write(group.join("cgroup.procs"), pid.to_string()));
 }
 
-/// A process that takes more and more memory, within a limit, until the kernel kills somebody.
+/// A process that allocates memory inside a cgroup until the OOM killer runs.
 #[derive(Debug)]
-pub(super) struct Glutton {
+pub(super) struct MemoryHog {
     process: Child,
     _limit: Limit,
 }
 
-impl Glutton {
-    /// Has it begin.
+impl MemoryHog {
+    /// Starts the process.
     ///
     /// # Errors
     ///
-    /// If it cannot be started, and why.
+    /// Returns the reason if it cannot be started.
     pub(super) fn start(limit: Limit) -> Result<Self, String> {
-        // What has no end of a line is kept until there is one.
+        // `tail` buffers its input until a newline, which never comes.
         let script =
             format!("echo $$ > {}/cgroup.procs && exec tail /dev/zero", limit.group.display());
         let process = Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).spawn();
@@ -227,7 +226,7 @@ impl Glutton {
     }
 }
 
-impl Drop for Glutton {
+impl Drop for MemoryHog {
     fn drop(&mut self) {
         drop(self.process.kill());
         drop(self.process.wait());

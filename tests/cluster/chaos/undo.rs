@@ -1,9 +1,9 @@
-//! How faults end.
+//! The actions that end faults.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use super::tools::{Glutton, Limit, Tracer};
+use super::tools::{Limit, MemoryHog, Tracer};
 
 /// How to end a fault.
 #[derive(Debug)]
@@ -11,26 +11,26 @@ pub(super) enum Undo {
     Nothing,
     /// Start these hosts' processes again.
     Start(Vec<usize>),
-    /// SIGCONT to one that was stopped.
+    /// Send SIGCONT to a frozen server or worker.
     Thaw(usize),
-    /// SIGCONT to processes that are not ours.
+    /// Send SIGCONT to keeper or task processes.
     Continue(Vec<u32>),
-    /// Heal links. So many frames had been harmed before.
-    Join(BTreeSet<(u8, u8)>, usize),
-    /// Let the sun shine.
-    Clear(usize),
-    /// Look at what a failed sync did, and start the node again.
+    /// Heal these links. Holds the count of affected frames before the fault.
+    Heal(BTreeSet<(u8, u8)>, usize),
+    /// End the delay, loss or throttling on all links.
+    ClearLinkFaults(usize),
+    /// Check the effect of a failed fsync, and restart the node.
     AfterSyncError(usize, Tracer),
-    /// Stop making syncs slow.
-    Hasten(Tracer),
+    /// Stop delaying fsyncs.
+    StopSyncDelay(Tracer),
     /// Plug the disk in again, and start the node.
     Replug(usize),
-    /// Make room, and start the node if it went down.
-    Empty(usize, PathBuf),
-    /// Put a clock right. Whether it is off now, and by how many seconds.
-    SetRight(usize, bool, i64),
-    /// Give the CPU back.
-    Lift(Limit),
-    /// Have something take no more memory, and start what the kernel killed for it.
-    Feed(usize, Glutton),
+    /// Free the disk space, and restart the node if it exited.
+    FreeSpace(usize, PathBuf),
+    /// Reset a clock. Holds whether it is skewed now, and by how many seconds.
+    ResetClock(usize, bool, i64),
+    /// Remove the CPU limit.
+    RemoveLimit(Limit),
+    /// Stop the memory hog, and restart the process if the OOM killer hit it.
+    StopMemoryHog(usize, MemoryHog),
 }

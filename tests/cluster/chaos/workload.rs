@@ -1,5 +1,5 @@
-//! What the cluster has to do meanwhile: clients that submit all kinds of runs, some of which
-//! change their minds, a schedule that comes, and somebody who looks on.
+//! The chaos workload: clients that submit and sometimes cancel runs, a periodic schedule, and
+//! watchers that read task states.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,26 +14,26 @@ use crate::harness::client::Client;
 use crate::harness::seed::Seed;
 use crate::harness::wait::within;
 use crate::harness::{Cluster, Request, Response};
-use crate::judge::{ALONE, Access, Beat, Found, ONCE, Observation};
-use crate::load::submit_on;
+use crate::judge::{ALONE, Access, AccessResult, ONCE, Observation, ScheduleHistory};
+use crate::load::submit_until_stopped;
 use crate::tasks::{chain, failing, task};
 
-/// Clients that keep a run going each.
+/// Clients that each keep one run active.
 pub(super) const CLIENTS: usize = 6;
 
-/// Those who look on, each for itself.
+/// Independent watcher threads.
 pub(super) const WATCHERS: usize = 2;
 
-/// Recent runs that are looked at.
+/// How many recent runs the watchers read.
 const RECENT: usize = 20;
 
-/// How often whoever looks on asks who leads.
-const WHO_LEADS_EVERY: Duration = Duration::from_millis(200);
+/// How often a watcher checks which node is leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long a request of whoever looks on may take: it has better to do than to wait.
-const LOOK: Duration = Duration::from_millis(300);
+/// Timeout of a watcher's request. It is short so that one stuck node does not stall the watcher.
+const READ_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A task that leaves something behind when it ends, and one after it.
+/// A task that leaves a daemon behind, and its successor.
 const LEAVES_A_DAEMON: &str = "
   - id: first
     run: |
@@ -47,29 +47,29 @@ const LEAVES_A_DAEMON: &str = "
 ";
 
 /// A task that writes a megabyte.
-const TALKATIVE: &str = "
+const LARGE_OUTPUT: &str = "
   - id: talks
     run: |
       . \"$PROOF/ledger.sh\"
       began; head -c 1000000 /dev/zero | tr '\\0' x; ended
 ";
 
-/// A task that shares a slot with all like it.
+/// A task in the shared single-slot pool.
 fn alone(beats: usize) -> String {
     format!("{}    pool: {ALONE}\n", task(ALONE, &[], beats))
 }
 
-/// The same, which makes way for it.
-fn of_the_past(beats: usize) -> String {
+/// A preemptible task in the same pool.
+fn preemptible(beats: usize) -> String {
     format!("{}priority: -1000\n", alone(beats))
 }
 
-/// A task that has failed, and does not begin again, where nobody knows how it ended.
+/// A task that fails instead of restarting when its worker is lost.
 fn once(beats: usize) -> String {
     format!("{}    on_lost: fail\n", task(ONCE, &[], beats))
 }
 
-/// A task that goes on without a leader.
+/// A task that keeps running without a leader.
 fn lasting(beats: usize) -> String {
     format!("{}    on_master_loss: continue\n", task("lasting", &[], beats))
 }
@@ -82,86 +82,87 @@ fn wide() -> String {
     format!("{}{between}{}", task("first", &[], 0), task("join", &names, 0))
 }
 
-/// A workflow: a third of them a fan-out with a join and sometimes a task that fails at first, the
-/// rest chains, long tasks, large outputs and tasks that leave processes behind.
-fn workflow(chance: &mut Seed) -> String {
-    if chance.below(100) == 0 {
+/// Picks a workflow. About a third are fan-outs with a join and sometimes a retried task. The rest
+/// are chains, long tasks, large outputs and tasks that leave processes behind.
+fn workflow(rng: &mut Seed) -> String {
+    if rng.below(100) == 0 {
         return wide();
     }
-    match chance.below(10) {
-        0 | 1 => chain(3 + chance.below(4), chance.below(6)),
-        2 => task("long", &[], 50 << chance.below(4)),
+    match rng.below(10) {
+        0 | 1 => chain(3 + rng.below(4), rng.below(6)),
+        2 => task("long", &[], 50 << rng.below(4)),
         3 => LEAVES_A_DAEMON.to_owned(),
-        4 => TALKATIVE.to_owned(),
-        5 if chance.below(2) == 0 => of_the_past(20 << chance.below(3)),
-        5 => alone(chance.below(6)),
-        6 if chance.below(2) == 0 => lasting(50 << chance.below(4)),
-        6 => once(50 << chance.below(3)),
-        _ => fan_out(chance),
+        4 => LARGE_OUTPUT.to_owned(),
+        5 if rng.below(2) == 0 => preemptible(20 << rng.below(3)),
+        5 => alone(rng.below(6)),
+        6 if rng.below(2) == 0 => lasting(50 << rng.below(4)),
+        6 => once(50 << rng.below(3)),
+        _ => fan_out(rng),
     }
 }
 
-fn fan_out(chance: &mut Seed) -> String {
-    let mut tasks = vec![task("first", &[], chance.below(6))];
-    let width = 1 + chance.below(3);
+fn fan_out(rng: &mut Seed) -> String {
+    let mut tasks = vec![task("first", &[], rng.below(6))];
+    let width = 1 + rng.below(3);
     let branches: Vec<String> = (0..width).map(|branch| format!("branch{branch}")).collect();
     for branch in &branches {
-        tasks.push(match chance.below(4) {
+        tasks.push(match rng.below(4) {
             0 => failing(branch, &["first"], 1, 2),
-            _ => task(branch, &["first"], chance.below(10)),
+            _ => task(branch, &["first"], rng.below(10)),
         });
     }
     let branches: Vec<&str> = branches.iter().map(String::as_str).collect();
-    tasks.push(task("join", &branches, chance.below(6)));
+    tasks.push(task("join", &branches, rng.below(6)));
     tasks.concat()
 }
 
-/// Keeps a run going until told to stop, and now and then cancels somebody's: those are answered.
+/// Keeps one run active until stopped, and sometimes cancels the latest run. Returns the cancels.
 pub(super) fn work(
     client: &Client,
-    mut chance: Seed,
+    mut rng: Seed,
     began: Instant,
     stop: &AtomicBool,
 ) -> Vec<Access> {
-    let (mut whims, mut cancels) = (chance.clone(), Vec::new());
+    let (mut cancel_rng, mut cancels) = (rng.clone(), Vec::new());
     let next = || {
-        if whims.below(12) == 0
+        if cancel_rng.below(12) == 0
             && let Some(run) = client.acknowledged().last()
         {
-            let (request, asked) =
+            let (request, sent_at) =
                 (Request::post(format!("/v1/runs/{run}/cancel")), began.elapsed());
-            let answer = client.try_ask(&request, Duration::from_secs(2));
-            let index = answer.ok().filter(Response::is_ok).and_then(|answer| changed_by(&answer));
-            let (run, span) = (run.clone(), [asked, began.elapsed()]);
-            cancels.push(Access { run, span, found: Found::Cancelled(index) });
+            let response = client.try_request(&request, Duration::from_secs(2));
+            let index =
+                response.ok().filter(Response::is_ok).and_then(|response| log_index(&response));
+            let (run, span) = (run.clone(), [sent_at, began.elapsed()]);
+            cancels.push(Access { run, span, found: AccessResult::Cancelled(index) });
         }
-        workflow(&mut chance)
+        workflow(&mut rng)
     };
-    submit_on(client, next, stop);
+    submit_until_stopped(client, next, stop);
     cancels
 }
 
-/// The entry that an answer is about.
-fn changed_by(answer: &Response) -> Option<u64> {
-    answer.header("quorate-index")?.parse().ok()
+/// The log index that a response reflects.
+fn log_index(response: &Response) -> Option<u64> {
+    response.header("quorate-index")?.parse().ok()
 }
 
-/// A schedule that comes every other second, whatever happens.
+/// A schedule that fires every two seconds throughout the test.
 #[derive(Debug)]
-pub(super) struct Metronome {
+pub(super) struct PeriodicSchedule {
     workflow: String,
     first: u64,
 }
 
-impl Metronome {
-    /// From one instant to the next, in seconds.
+impl PeriodicSchedule {
+    /// The interval in seconds.
     const EVERY: u64 = 2;
 
-    /// Until the first, in seconds: the schedule must be there by then.
+    /// Seconds until the first scheduled time. The schedule must exist by then.
     const AHEAD: u64 = 20;
 
-    /// How long it may take to make up for what it has missed: a node that began with its clock put
-    /// back hears from the others within a minute that it is right now.
+    /// How long catch-up may take. A node that started with its clock set back learns from its
+    /// peers within a minute that the clock is correct again.
     const LATE_MAX: Duration = Duration::from_secs(90);
 
     #[track_caller]
@@ -172,22 +173,22 @@ impl Metronome {
         let schedule = json!({"cron": format!("*/{every} * * * * *"), "start": start});
         let text = format!("{}schedule: {schedule}\ncatchup: all\n", workflow.text());
         let put = Request::new("PUT", format!("/v1/workflows/{}", workflow.name)).yaml(text);
-        let put = cluster.client.ask(&put);
+        let put = cluster.client.request(&put);
         assert!(put.is_ok(), "{}", put.text());
         Self { workflow: workflow.name, first }
     }
 
-    /// Lets it come no more, once it has had time for the instants so far. Answers the last of them.
+    /// Waits for catch-up, pauses the schedule, and returns the last scheduled time that was due.
     #[track_caller]
     pub(super) fn stop(&self, cluster: &Cluster) -> u64 {
         let due_to = unix_seconds() / Self::EVERY * Self::EVERY;
-        // If it does not get there, that is for the judge.
+        // The judge reports a schedule that does not catch up.
         within(Self::LATE_MAX, || {
             let decided_to = seconds(&self.view(cluster)["decided_to"]);
             (due_to < self.first || due_to <= decided_to).then_some(())
         });
         let pause = Request::post(format!("/v1/schedules/{}/pause", self.workflow));
-        assert!(cluster.client.ask(&pause.json(&json!({}))).is_ok());
+        assert!(cluster.client.request(&pause.json(&json!({}))).is_ok());
         due_to
     }
 
@@ -196,17 +197,17 @@ impl Metronome {
         cluster.client.get(&format!("/v1/schedules/{}", self.workflow))
     }
 
-    /// What became of it.
+    /// Collects the schedule's decisions and runs.
     #[track_caller]
-    pub(super) fn told(&self, cluster: &Cluster, due_to: u64) -> Beat {
+    pub(super) fn history(&self, cluster: &Cluster, due_to: u64) -> ScheduleHistory {
         let view = self.view(cluster);
-        let count = |what: &str| view[what].as_u64().expect("it is counted");
+        let count = |what: &str| view[what].as_u64().expect("the counter is a number");
         let runs = cluster.client.list(&format!("/v1/runs?workflow={}", self.workflow));
         let run = |run: &Value| {
             let id = run["id"].as_str().expect("a run has an id").to_owned();
             (id, seconds(&run["logical_time"]))
         };
-        Beat {
+        ScheduleHistory {
             every: Self::EVERY,
             first: self.first,
             due_to,
@@ -220,29 +221,29 @@ impl Metronome {
 }
 
 fn unix_seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later").as_secs()
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past the epoch").as_secs()
 }
 
-/// A time of the API, in seconds since the Unix epoch.
+/// Converts an API timestamp to seconds since the Unix epoch.
 fn seconds(time: &Value) -> u64 {
     let time = time.as_str().and_then(|text| text.parse::<Time>().ok());
-    time.expect("it is a time").0.0 / 1_000
+    time.expect("a timestamp").0.0 / 1_000
 }
 
-/// What was seen by looking on.
+/// The observations of watchers.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
-    /// Tasks, as some node had them.
+pub(super) struct Observations {
+    /// Task states, as read from any node.
     pub(super) tasks: Vec<Observation>,
-    /// What those found who asked for no old state, and what they did.
+    /// Linearizable reads and cancels.
     pub(super) accesses: Vec<Access>,
-    /// Terms in which a node said that it leads, each once.
+    /// The distinct terms in which a node reported itself as leader.
     pub(super) terms: Vec<u64>,
 }
 
-impl Seen {
-    /// With what another has seen.
-    pub(super) fn and(mut self, mut other: Self) -> Self {
+impl Observations {
+    /// Merges another watcher's observations.
+    pub(super) fn merge(mut self, mut other: Self) -> Self {
         self.tasks.append(&mut other.tasks);
         self.accesses.append(&mut other.accesses);
         self.terms.append(&mut other.terms);
@@ -252,41 +253,41 @@ impl Seen {
     }
 }
 
-/// Looks at the tasks of recent runs through every node, at whatever it has applied.
+/// Reads the tasks of recent runs from random nodes, with both stale and linearizable reads.
 pub(super) fn watch(
     client: &Client,
     nodes: &[SocketAddr],
-    mut chance: Seed,
+    mut rng: Seed,
     began: Instant,
     stop: &AtomicBool,
-) -> Seen {
-    let mut seen = Seen::default();
-    let mut who_leads = Instant::now();
+) -> Observations {
+    let mut seen = Observations::default();
+    let mut last_leader_poll = Instant::now();
     while !stop.load(Ordering::Relaxed) {
         thread::sleep(Duration::from_millis(5));
-        let node = nodes[chance.below(nodes.len())];
-        if who_leads.elapsed() > WHO_LEADS_EVERY {
-            who_leads = Instant::now();
-            seen.terms.extend(nodes.iter().filter_map(|&node| leads(node)));
+        let node = nodes[rng.below(nodes.len())];
+        if last_leader_poll.elapsed() > LEADER_POLL_INTERVAL {
+            last_leader_poll = Instant::now();
+            seen.terms.extend(nodes.iter().filter_map(|&node| leader_term(node)));
         }
         let runs = client.acknowledged();
         let recent = &runs[runs.len().saturating_sub(RECENT)..];
         if recent.is_empty() {
             continue;
         }
-        let run = &recent[chance.below(recent.len())];
-        let is_old = chance.below(2) == 0;
-        let request = Request::get(format!("/v1/runs/{run}/tasks?stale={is_old}&limit=1000"));
-        let asked = began.elapsed();
-        let Ok(response) = request.patience(LOOK).send(node) else { continue };
-        let span = [asked, began.elapsed()];
-        let index = changed_by(&response).filter(|_| response.is_ok());
-        if !is_old && (response.is_ok() || response.status == 404) {
-            let found = index.map_or(Found::Nothing, Found::Read);
+        let run = &recent[rng.below(recent.len())];
+        let is_stale = rng.below(2) == 0;
+        let request = Request::get(format!("/v1/runs/{run}/tasks?stale={is_stale}&limit=1000"));
+        let sent_at = began.elapsed();
+        let Ok(response) = request.timeout(READ_TIMEOUT).send(node) else { continue };
+        let span = [sent_at, began.elapsed()];
+        let index = log_index(&response).filter(|_| response.is_ok());
+        if !is_stale && (response.is_ok() || response.status == 404) {
+            let found = index.map_or(AccessResult::Nothing, AccessResult::Read);
             seen.accesses.push(Access { run: run.clone(), span, found });
         }
         if response.is_ok() {
-            let index = index.expect("a run was changed by some entry");
+            let index = index.expect("the response has a log index");
             let items = response.json()["items"].take();
             let tasks = items.as_array().into_iter().flatten();
             seen.tasks.extend(tasks.map(|task| observed(index, run, task)));
@@ -295,10 +296,10 @@ pub(super) fn watch(
     seen
 }
 
-/// The term in which a node leads, if it says so.
-fn leads(node: SocketAddr) -> Option<u64> {
-    let answer = Request::get("/v1/cluster").patience(LOOK).send(node).ok()?;
-    let view = answer.is_ok().then(|| answer.json())?;
+/// The node's term, if it reports itself as leader.
+fn leader_term(node: SocketAddr) -> Option<u64> {
+    let response = Request::get("/v1/cluster").timeout(READ_TIMEOUT).send(node).ok()?;
+    let view = response.is_ok().then(|| response.json())?;
     (view["leader"].is_u64() && view["leader"] == view["node"]).then(|| view["term"].as_u64())?
 }
 

@@ -1,4 +1,4 @@
-//! Somebody who uses the cluster: asks one node after the other, and remembers what was said.
+//! A test client that fails over between nodes and records the outcome of each submit.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,31 +9,31 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::http::{NoAnswer, Request, Response};
+use super::http::{NoResponse, Request, Response};
 use super::wait::within;
 use crate::judge::{Submit, SubmitOutcome};
 
-/// How long anything may take that a healthy cluster does by itself. Generous: the machine may
-/// be busy with other tests, and a test that waits longer than it must costs nothing.
+/// Timeout for anything that a healthy cluster does on its own. It is generous because other tests
+/// may load the machine, and it costs nothing when the test passes.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 
-/// How long one node is waited for before the next one is asked.
-const NODE_PATIENCE: Duration = Duration::from_secs(2);
+/// How long to wait for one node before trying the next.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Between two looks at a run that goes on.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How often to poll an active run.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Submits so far; each has a name of its own.
+/// Counts submits, to give each a unique name.
 static SUBMITS: AtomicU64 = AtomicU64::new(0);
 
-/// A client. A clone shares what it remembers.
+/// Clones share the record of submits.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     addresses: Vec<SocketAddr>,
-    /// The node that answered last, and is asked first.
+    /// The node that responded last, which is tried first.
     first: Arc<AtomicUsize>,
     submits: Arc<Mutex<Vec<Submit>>>,
-    /// The folder of the ledger.
+    /// The ledger's directory.
     proof: PathBuf,
 }
 
@@ -42,14 +42,18 @@ impl Client {
         Self { addresses, first: Arc::default(), submits: Arc::default(), proof }
     }
 
-    /// Adds a node that came later.
-    pub(crate) fn knows(&mut self, address: SocketAddr) {
+    /// Adds a node to try.
+    pub(crate) fn add_address(&mut self, address: SocketAddr) {
         self.addresses.push(address);
     }
 
-    /// Sends a request to one node after the other until one of them answers it for good.
-    pub(crate) fn try_ask(&self, request: &Request, limit: Duration) -> Result<Response, String> {
-        let request = request.clone().patience(NODE_PATIENCE);
+    /// Tries each node in turn until one returns a response that is not retryable.
+    pub(crate) fn try_request(
+        &self,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Response, String> {
+        let request = request.clone().timeout(NODE_TIMEOUT);
         let mut last = String::new();
         let answered = within(limit, || {
             let first = self.first.load(Ordering::Relaxed);
@@ -76,22 +80,22 @@ impl Client {
         answered.ok_or(last)
     }
 
-    /// The same, where it must come to pass.
+    /// Like [`Self::try_request`], but panics on timeout.
     #[track_caller]
-    pub(crate) fn ask(&self, request: &Request) -> Response {
-        self.try_ask(request, SOON)
-            .unwrap_or_else(|last| panic!("nobody answered {request:?}; the last said: {last}"))
+    pub(crate) fn request(&self, request: &Request) -> Response {
+        self.try_request(request, SOON)
+            .unwrap_or_else(|last| panic!("no node answered {request:?}; last error: {last}"))
     }
 
-    /// What `path` shows now.
+    /// Fetches `path` as JSON.
     #[track_caller]
     pub(crate) fn get(&self, path: &str) -> Value {
-        let response = self.ask(&Request::get(path));
+        let response = self.request(&Request::get(path));
         assert!(response.is_ok(), "{path}: {} {}", response.status, response.text());
         response.json()
     }
 
-    /// All items of a list.
+    /// Fetches all pages of a list.
     #[track_caller]
     pub(crate) fn list(&self, path: &str) -> Vec<Value> {
         let (mut items, mut next) = (Vec::new(), String::new());
@@ -108,7 +112,7 @@ impl Client {
         }
     }
 
-    /// A workflow of tasks that keep the ledger, under a new name. `tasks` is a list in YAML.
+    /// Builds a uniquely named workflow whose tasks write the ledger. `tasks` is a YAML list.
     pub(crate) fn workflow(&self, tasks: &str) -> Workflow {
         let name = format!("s{}", SUBMITS.fetch_add(1, Ordering::Relaxed));
         let proof = self.proof.display().to_string();
@@ -116,39 +120,39 @@ impl Client {
         Workflow { name, text }
     }
 
-    /// Starts a run; repeats itself under the same key until it is acknowledged.
+    /// Starts a run, retrying with the same idempotency key until it is acknowledged.
     #[track_caller]
     pub(crate) fn submit(&self, tasks: &str) -> String {
         self.submit_within(tasks, SOON).expect("a submit is acknowledged in time")
     }
 
-    /// The same, where it may also stay unknown.
+    /// Like [`Self::submit`], but returns `None` if the outcome is still unknown after `limit`.
     #[track_caller]
     pub(crate) fn submit_within(&self, tasks: &str, limit: Duration) -> Option<String> {
         let workflow = self.workflow(tasks);
-        let response = self.try_ask(&workflow.request(), limit);
+        let response = self.try_request(&workflow.request(), limit);
         let run = response.ok().map(|response| started(&response));
         let outcome = run.clone().map_or(SubmitOutcome::Unknown, SubmitOutcome::Acknowledged);
-        self.remember(workflow.name, outcome);
+        self.record_submit(workflow.name, outcome);
         run
     }
 
-    /// Sends a submit to one node, once, and takes whatever comes of it.
-    pub(crate) fn submit_once(&self, to: SocketAddr, tasks: &str) -> Result<Response, NoAnswer> {
+    /// Sends a submit to one node without retrying, and records the outcome.
+    pub(crate) fn submit_once(&self, to: SocketAddr, tasks: &str) -> Result<Response, NoResponse> {
         let workflow = self.workflow(tasks);
         let answer = workflow.request().send(to);
         let outcome = match &answer {
             Ok(response) if response.is_ok() => SubmitOutcome::Acknowledged(started(response)),
             Ok(response) if response.status == 504 => SubmitOutcome::Unknown,
-            Ok(_) | Err(NoAnswer::NotReached(_)) => SubmitOutcome::Refused,
-            Err(NoAnswer::Unknown(_)) => SubmitOutcome::Unknown,
+            Ok(_) | Err(NoResponse::NotReached(_)) => SubmitOutcome::Refused,
+            Err(NoResponse::Unknown(_)) => SubmitOutcome::Unknown,
         };
-        self.remember(workflow.name, outcome);
+        self.record_submit(workflow.name, outcome);
         answer
     }
 
-    /// Notes what was heard of a submit.
-    pub(crate) fn remember(&self, name: String, outcome: SubmitOutcome) {
+    /// Records the outcome of a submit.
+    pub(crate) fn record_submit(&self, name: String, outcome: SubmitOutcome) {
         let mut submits = self.submits.lock().unwrap_or_else(PoisonError::into_inner);
         submits.push(Submit { name, outcome });
     }
@@ -167,19 +171,19 @@ impl Client {
         self.submits().into_iter().filter_map(run).collect()
     }
 
-    /// A run as it is now.
+    /// Fetches a run.
     #[track_caller]
     pub(crate) fn run(&self, run: &str) -> Value {
         self.get(&format!("/v1/runs/{run}"))
     }
 
-    /// A task of a run as it is now.
+    /// Fetches a task.
     #[track_caller]
     pub(crate) fn task(&self, run: &str, task: &str) -> Value {
         self.get(&format!("/v1/runs/{run}/tasks/{task}"))
     }
 
-    /// Waits until a run has ended; answers how.
+    /// Waits for a run to finish and returns its state.
     #[track_caller]
     pub(crate) fn await_end(&self, run: &str) -> String {
         let deadline = Instant::now() + SOON;
@@ -189,11 +193,11 @@ impl Client {
                 return found["state"].as_str().unwrap_or_default().to_owned();
             }
             assert!(Instant::now() < deadline, "run {run} has not ended: {}", self.explain(run));
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Everything that is known of a run, for a message.
+    /// Dumps the tasks of a run for a failure message.
     #[track_caller]
     pub(crate) fn explain(&self, run: &str) -> String {
         format!("{:#}", self.get(&format!("/v1/runs/{run}/tasks?limit=1000")))
@@ -206,7 +210,7 @@ fn started(response: &Response) -> String {
     response.json()["id"].as_str().expect("a run has an id").to_owned()
 }
 
-/// A workflow as text, under a name that no other has.
+/// A workflow file with a unique name.
 #[derive(Clone, Debug)]
 pub(crate) struct Workflow {
     /// Also the idempotency key of its submit.
@@ -215,12 +219,12 @@ pub(crate) struct Workflow {
 }
 
 impl Workflow {
-    /// Asks for a run of it.
+    /// The request that starts a run.
     pub(crate) fn request(&self) -> Request {
         Request::post("/v1/runs").header("idempotency-key", &self.name).yaml(&self.text)
     }
 
-    /// As it would stand in a file.
+    /// The YAML source.
     pub(crate) fn text(&self) -> &str {
         &self.text
     }

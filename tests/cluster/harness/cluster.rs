@@ -1,4 +1,4 @@
-//! Several nodes of one cluster, the ledger of their tasks, and a client that asks them.
+//! A test cluster: its nodes, the ledger that its tasks write, and a client.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use super::gate::Gate;
 use super::http::{Request, Response};
 use super::ledger::Ledger;
 use super::network::Network;
-use super::node::{Process, Setup, Verb};
+use super::node::{Process, Role, Setup};
 use super::wait::{until, within};
 
-/// How long a node is waited for that is asked what it sees: it answers from memory.
-const LOOK: Duration = Duration::from_secs(2);
+/// Timeout for a node's cluster status, which it serves from memory.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long none may end of the runs that go on, once nothing is done to the cluster any more.
+/// How long a cluster without faults may take to finish its next run.
 const QUIET: Duration = Duration::from_secs(90);
 
 /// How to set up a cluster.
@@ -33,9 +33,9 @@ pub(crate) struct Options {
     pub(crate) slots: u32,
     /// Whether the nodes run tasks.
     pub(crate) workers: bool,
-    /// The data folders of the nodes, where they are not in the test's own folder.
+    /// Data directories of the nodes, if they are outside the test's directory.
     pub(crate) homes: Vec<PathBuf>,
-    /// Variables of all processes; `{}` in a value stands for the name of the process.
+    /// Environment of all processes. `{}` in a value is replaced by the process name.
     pub(crate) env: Vec<(String, String)>,
 }
 
@@ -63,15 +63,14 @@ impl Options {
 /// A cluster of real processes. All of them are killed when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    /// By position; their ids may differ.
+    /// Indexed by position, which may differ from the node id.
     pub(crate) nodes: Vec<Process>,
-    /// Workers without a vote.
+    /// Standalone workers.
     pub(crate) workers: Vec<Process>,
-    /// What the tasks wrote.
+    /// The lines that the tasks wrote.
     pub(crate) ledger: Ledger,
-    /// Asks the nodes.
     pub(crate) client: Client,
-    /// The hosts, where each node has its own. Behind the processes, so that it goes after them.
+    /// Set if each node has its own host. Declared after the processes so that it is dropped last.
     pub(crate) network: Option<Network>,
     env: Vec<(String, String)>,
     folder: TempDir,
@@ -85,7 +84,7 @@ impl Cluster {
         Self::start_in(Gate::one(), folder(), count, options)
     }
 
-    /// The same with a gate and a folder of the test's choice.
+    /// Like [`Self::start`], with the given gate and directory.
     #[track_caller]
     pub(crate) fn start_in(gate: Gate, folder: TempDir, count: usize, options: &Options) -> Self {
         Self::start_nodes(gate, folder, None, count, options)
@@ -115,20 +114,20 @@ impl Cluster {
         for position in 0..count {
             let setup = cluster.setup(position, options);
             let node = Process::start(setup);
-            cluster.client.knows(node.address());
+            cluster.client.add_address(node.address());
             cluster.nodes.push(node);
         }
         cluster.await_voters(count);
         cluster
     }
 
-    /// Has one more node join, with these flags besides.
+    /// Joins one more node with these extra flags.
     #[track_caller]
     pub(crate) fn add_node(&mut self, options: &Options, flags: &[&str]) {
         let mut setup = self.setup(self.nodes.len(), options);
         setup.flags.extend(flags.iter().map(|&flag| flag.to_owned()));
         let node = Process::start(setup);
-        self.client.knows(node.address());
+        self.client.add_address(node.address());
         self.nodes.push(node);
     }
 
@@ -139,13 +138,13 @@ impl Cluster {
             flags.extend(["--join".to_owned(), first.address().to_string()]);
         }
         let home = options.homes.get(position).cloned();
-        self.place(name, Verb::Server, flags, home, position)
+        self.place(name, Role::Server, flags, home, position)
     }
 
     fn place(
         &self,
         name: String,
-        verb: Verb,
+        role: Role,
         mut flags: Vec<String>,
         home: Option<PathBuf>,
         host: usize,
@@ -161,10 +160,10 @@ impl Cluster {
         let (home, listen) = (home.unwrap_or_else(|| folder.join("data")), (address, 0).into());
         let env = self.env.iter().map(|(key, value)| (key.clone(), value.replace("{}", &name)));
         let env = env.collect();
-        Setup { name, verb, folder, home, namespace, flags, env, listen }
+        Setup { name, role, folder, home, namespace, flags, env, listen }
     }
 
-    /// Starts a worker without a vote, on a host of its own if there are hosts.
+    /// Starts a standalone worker, on its own host if the cluster has a network.
     #[track_caller]
     pub(crate) fn start_worker(&mut self, name: &str, flags: &[&str]) {
         let servers: Vec<String> =
@@ -172,7 +171,7 @@ impl Cluster {
         let mut all = vec!["--server".to_owned(), servers.join(",")];
         all.extend(flags.iter().map(|&flag| flag.to_owned()));
         let host = self.nodes.len() + self.workers.len();
-        let setup = self.place(name.to_owned(), Verb::Worker, all, None, host);
+        let setup = self.place(name.to_owned(), Role::Worker, all, None, host);
         self.workers.push(Process::start(setup));
         until(SOON, &format!("worker {name} is registered"), || {
             let workers = self.client.list("/v1/workers");
@@ -180,14 +179,14 @@ impl Cluster {
         });
     }
 
-    /// The folder of the test; gone when the cluster is.
+    /// The test's directory, which is removed with the cluster.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Asks one node about the cluster.
+    /// Fetches one node's view of the cluster.
     pub(crate) fn view(&self, node: usize) -> Option<Value> {
-        let request = Request::get("/v1/cluster").patience(LOOK);
+        let request = Request::get("/v1/cluster").timeout(READ_TIMEOUT);
         self.nodes[node].send(&request).ok().filter(Response::is_ok).map(|found| found.json())
     }
 
@@ -213,47 +212,47 @@ impl Cluster {
         (0..self.nodes.len()).filter(|&position| self.nodes[position].is_serving()).collect()
     }
 
-    /// The node that leads, if it says so itself and a majority of all nodes agrees, in the
-    /// newest term of any.
+    /// The node that reports itself as leader in the highest known term, if a majority agrees.
     pub(crate) fn leader(&self) -> Option<usize> {
         let views: Vec<(usize, Value)> =
             self.serving().into_iter().filter_map(|node| Some((node, self.view(node)?))).collect();
         let term = views.iter().filter_map(|(_, view)| view["term"].as_u64()).max()?;
         let in_term = || views.iter().filter(|(_, view)| view["term"] == term);
-        let (leader, its) = in_term().find(|(_, view)| view["leader"] == view["node"])?;
-        let followers = in_term().filter(|(_, view)| view["leader"] == its["leader"]).count();
+        let (leader, leader_view) = in_term().find(|(_, view)| view["leader"] == view["node"])?;
+        let followers =
+            in_term().filter(|(_, view)| view["leader"] == leader_view["leader"]).count();
         (followers * 2 > self.nodes.len()).then_some(*leader)
     }
 
     /// Waits for a leader.
     #[track_caller]
     pub(crate) fn await_leader(&self) -> usize {
-        until(SOON, "a node leads", || self.leader())
+        until(SOON, "a leader is elected", || self.leader())
     }
 
-    /// Waits for a leader other than one that is dead, frozen or cut off.
+    /// Waits for a leader other than `old`.
     #[track_caller]
-    pub(crate) fn await_leader_but(&self, old: usize) -> usize {
-        until(SOON, "another node leads", || self.leader().filter(|&leader| leader != old))
+    pub(crate) fn await_leader_other_than(&self, old: usize) -> usize {
+        until(SOON, "a new leader is elected", || self.leader().filter(|&leader| leader != old))
     }
 
-    /// Waits until an attempt at a task has begun, by the ledger.
+    /// Waits until the ledger shows that an attempt of the task has started.
     #[track_caller]
     pub(crate) fn await_start(&self, run: &str, task: &str) {
-        until(SOON, &format!("{task} of {run} has begun"), || {
+        until(SOON, &format!("{task} of {run} has started"), || {
             (self.ledger.starts(run, task) > 0).then_some(())
         });
     }
 
-    /// Waits until no run is left that has not ended.
+    /// Waits until all runs have finished.
     #[track_caller]
-    pub(crate) fn await_quiet(&self) {
-        assert!(self.comes_to_rest(), "for {QUIET:?} no run has ended, though some go on");
+    pub(crate) fn await_all_runs(&self) {
+        assert!(self.runs_drain(), "no active run finished within {QUIET:?}");
     }
 
-    /// Waits until every run has ended, for as long as one does now and then: a slow machine is no
-    /// fault of the cluster. Answers whether they all did.
-    pub(crate) fn comes_to_rest(&self) -> bool {
+    /// Waits until all runs have finished, and returns whether they did. Keeps waiting while there
+    /// is progress, so that a slow machine does not fail the test.
+    pub(crate) fn runs_drain(&self) -> bool {
         let mut left = usize::MAX;
         while left > 0 {
             let fewer = within(QUIET, || {
@@ -266,21 +265,22 @@ impl Cluster {
         true
     }
 
-    /// Whether every node sees `count` voters and a leader before long.
+    /// Waits until every node sees `count` voters and a leader. Returns `false` on timeout.
     pub(crate) fn heals(&self, count: usize) -> bool {
         let all = || self.serving().into_iter().all(|node| self.sees_voters(node, count));
         within(QUIET, || all().then_some(())).is_some()
     }
 
-    /// The position of the node whose worker has a task.
+    /// The position of the node whose worker runs a task.
     #[track_caller]
     pub(crate) fn worker_of(&self, run: &str, task: &str) -> usize {
         let view = self.client.task(run, task);
         let worker = &view["worker"];
         let workers = self.client.list("/v1/workers");
-        let found = workers.iter().find(|found| found["id"] == *worker).expect("it is known");
+        let found =
+            workers.iter().find(|found| found["id"] == *worker).expect("the worker is listed");
         let name = found["name"].as_str().expect("a worker has a name");
-        self.nodes.iter().position(|node| node.setup.name == name).expect("it is a node's worker")
+        self.nodes.iter().position(|node| node.setup.name == name).expect("the worker is on a node")
     }
 }
 
@@ -294,13 +294,13 @@ impl Drop for Cluster {
         for process in self.nodes.iter_mut().chain(&mut self.workers) {
             process.power_off();
         }
-        // Nothing of a test may outlive it, whatever it has proven about that.
+        // No process may outlive the test, even if the cluster failed to kill it.
         super::node::kill_all(&self.ledger.processes_left());
     }
 }
 
-/// An address on loopback that is a node's alone. Connections go out from 127.0.0.1, so that
-/// none can take the port of a node that is down for a moment.
+/// Returns a loopback address for one node's exclusive use. Outgoing connections use 127.0.0.1, so
+/// they cannot take the port of a node that is briefly down.
 pub(crate) fn own_address() -> Ipv4Addr {
     static GIVEN: AtomicU8 = AtomicU8::new(0);
     let [.., high, low] = std::process::id().to_be_bytes();
@@ -308,7 +308,7 @@ pub(crate) fn own_address() -> Ipv4Addr {
     Ipv4Addr::new(127, 1 + high % 200, low, last)
 }
 
-/// A folder for a test, gone when it is.
+/// Creates a temporary directory for a test.
 pub(crate) fn folder() -> TempDir {
     tempfile::Builder::new().prefix("quorate-test-").tempdir().expect("a folder can be made")
 }

@@ -1,7 +1,7 @@
-//! A disk that can lose its power: a file system in an image, mounted through a loop device.
+//! A disk that can lose power: a file system image mounted through a loop device.
 //!
-//! What a process has written lies in the page cache of that file system; what it has made
-//! durable lies in the image. A copy of the image is what a power cut would have left.
+//! Unsynced writes stay in that file system's page cache, and synced writes reach the image. A copy
+//! of the image is therefore what a power cut would leave.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -10,10 +10,10 @@ use std::process::Command;
 
 use super::sys;
 
-/// Room enough for a test; the image is sparse.
+/// Enough for any test. The image is sparse.
 const SIZE: &str = "200M";
 
-/// Tries to copy an image between two writes of the kernel.
+/// How often to try copying an image between two kernel writes.
 const COPIES_MAX: u32 = 50;
 
 /// A mounted image.
@@ -24,11 +24,11 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Makes an empty disk and mounts it in `folder`.
+    /// Creates an empty disk and mounts it in `folder`.
     ///
     /// # Errors
     ///
-    /// If that cannot be had here, and why.
+    /// Returns the reason if this machine cannot create one.
     pub(crate) fn create(folder: &Path, name: &str) -> Result<Self, String> {
         let (image, mount) = (folder.join(format!("{name}.img")), folder.join(name));
         fs::create_dir_all(&mount).map_err(|error| error.to_string())?;
@@ -40,70 +40,69 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Where its files are.
+    /// The mount point.
     pub(crate) fn folder(&self) -> &Path {
         &self.mount
     }
 
-    /// Remembers what a power cut at this instant would leave. Whoever writes to the disk must
-    /// be frozen.
+    /// Copies the image as a power cut would leave it now. All writers must be frozen.
     ///
     /// # Errors
     ///
-    /// If the kernel never paused in writing.
-    pub(crate) fn freeze_frame(&self) -> Result<PathBuf, String> {
-        let frame = self.image.with_extension("frame");
+    /// Fails if the kernel never stops writing.
+    pub(crate) fn snapshot(&self) -> Result<PathBuf, String> {
+        let image_copy = self.image.with_extension("frame");
         for _ in 0..COPIES_MAX {
-            run("cp", &["--sparse=always", text(&self.image), text(&frame)])?;
-            // Equal after the copy was complete: nothing was written while it was made.
-            if run("cmp", &["-s", text(&self.image), text(&frame)]).is_ok() {
-                return Ok(frame);
+            run("cp", &["--sparse=always", text(&self.image), text(&image_copy)])?;
+            // If both are equal afterwards, nothing was written during the copy.
+            if run("cmp", &["-s", text(&self.image), text(&image_copy)]).is_ok() {
+                return Ok(image_copy);
             }
         }
         Err("the image changes faster than it can be copied".to_owned())
     }
 
-    /// Puts the disk back to what a power cut had left. Nothing may use it any more.
+    /// Replaces the disk with a snapshot. The disk must not be in use.
     ///
     /// # Errors
     ///
     /// If it cannot be mounted.
-    pub(crate) fn restore(&self, frame: &Path) -> Result<(), String> {
+    pub(crate) fn restore(&self, image_copy: &Path) -> Result<(), String> {
         run("umount", &[text(&self.mount)])?;
-        fs::rename(frame, &self.image).map_err(|error| error.to_string())?;
+        fs::rename(image_copy, &self.image).map_err(|error| error.to_string())?;
         self.mount()
     }
 
-    /// Takes the disk away under whoever uses it: from here on everything that is written or
-    /// synced fails, and what was not synced is lost. [`replug`](Self::replug) brings it back.
+    /// Unplugs the disk while it is in use: every later write or fsync fails, and unsynced data is
+    /// lost. [`replug`](Self::replug) brings it back.
     ///
     /// # Errors
     ///
-    /// If the file system cannot do that.
+    /// Fails if the file system does not support shutdown.
     pub(crate) fn pull(&self) -> io::Result<()> {
         sys::shut_down(&fs::File::open(&self.mount)?)
     }
 
-    /// Mounts it anew, with what had been synced. Nothing may use it any more.
+    /// Remounts the disk with the data that was synced. The disk must not be in use.
     ///
     /// # Errors
     ///
     /// If it cannot be mounted.
     pub(crate) fn replug(&self) -> Result<(), String> {
-        // A copy: whoever runs in a mount namespace of its own may hold on to the one that is
-        // gone, and the same image would come up in the same state.
-        self.restore(&self.freeze_frame()?)
+        // Mount a copy: a process in another mount namespace may still hold the shut-down file
+        // system, and mounting the same image would reuse it.
+        self.restore(&self.snapshot()?)
     }
 
-    /// Fills it to the last byte, with a file that is to be removed.
+    /// Fills the disk completely and returns the file to remove to free the space.
     ///
     /// # Errors
     ///
-    /// If anything but the lack of room ends that.
+    /// Fails on any error other than a full disk.
     pub(crate) fn fill(&self) -> io::Result<PathBuf> {
         let path = self.mount.join("ballast");
         let mut file = fs::File::create(&path)?;
-        // Large pieces first: the last blocks are had by small ones.
+        // Write large chunks first, then small ones to take the last blocks.
         for piece in [1 << 20, 4 << 10] {
             let bytes = vec![1; piece];
             loop {
@@ -125,13 +124,13 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Lazily: a process that is just being killed may still use it.
+        // Unmount lazily, because a process that is being killed may still use the disk.
         drop(run("umount", &["-l", text(&self.mount)]));
     }
 }
 
 fn text(path: &Path) -> &str {
-    path.to_str().expect("paths of tests are plain text")
+    path.to_str().expect("test paths are UTF-8")
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
@@ -140,59 +139,63 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(format!("{program} {}: {said}", arguments.join(" ")))
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    Err(format!("{program} {}: {stderr}", arguments.join(" ")))
 }
 
-/// The method itself: without this, a power cut that loses nothing would prove nothing.
+/// Validates the harness: power cut tests prove nothing if a cut loses no data.
 #[test]
-fn a_power_cut_keeps_what_was_synced_and_loses_what_was_not() {
+fn power_cut_keeps_only_synced_data() {
     let folder = super::cluster::folder();
     let disk = match Disk::create(folder.path(), "disk") {
         Ok(disk) => disk,
         Err(reason) => return super::skip(&reason),
     };
     let (synced, written) = (disk.folder().join("synced"), disk.folder().join("written"));
-    fs::write(&synced, "kept").expect("a disk takes files");
-    let file = fs::File::open(&synced).expect("it is there");
+    fs::write(&synced, "kept").expect("the disk is writable");
+    let file = fs::File::open(&synced).expect("the file exists");
     file.sync_all().expect("a disk can be synced");
-    fs::File::open(disk.folder()).and_then(|dir| dir.sync_all()).expect("so can its folder");
-    fs::write(&written, "lost").expect("a disk takes files");
+    fs::File::open(disk.folder())
+        .and_then(|dir| dir.sync_all())
+        .expect("the directory can be synced");
+    fs::write(&written, "lost").expect("the disk is writable");
     drop(file);
-    let frame = disk.freeze_frame().expect("nobody writes");
-    disk.restore(&frame).expect("nobody uses it");
-    assert_eq!(fs::read_to_string(&synced).expect("what was synced is there"), "kept");
+    let image_copy = disk.snapshot().expect("the disk is idle");
+    disk.restore(&image_copy).expect("the disk is unused");
+    assert_eq!(fs::read_to_string(&synced).expect("the synced file exists"), "kept");
     assert_eq!(fs::read_to_string(&written).unwrap_or_default(), "");
 }
 
 #[test]
-fn a_disk_that_is_pulled_fails_every_sync_and_keeps_what_was_synced() {
+fn unplugged_disk_fails_fsync_and_keeps_synced_data() {
     let folder = super::cluster::folder();
     let disk = match Disk::create(folder.path(), "disk") {
         Ok(disk) => disk,
         Err(reason) => return super::skip(&reason),
     };
     let path = disk.folder().join("synced");
-    let mut file = fs::File::create(&path).expect("a disk takes files");
+    let mut file = fs::File::create(&path).expect("the disk is writable");
     file.write_all(b"kept").and_then(|()| file.sync_all()).expect("a disk can be synced");
-    fs::File::open(disk.folder()).and_then(|dir| dir.sync_all()).expect("so can its folder");
+    fs::File::open(disk.folder())
+        .and_then(|dir| dir.sync_all())
+        .expect("the directory can be synced");
     disk.pull().expect("ext4 can be taken down");
     assert!(file.write_all(b"more").and_then(|()| file.sync_all()).is_err());
     drop(file);
-    disk.replug().expect("nobody uses it");
-    assert_eq!(fs::read_to_string(&path).expect("it is there"), "kept");
+    disk.replug().expect("the disk is unused");
+    assert_eq!(fs::read_to_string(&path).expect("the file exists"), "kept");
 }
 
 #[test]
-fn a_disk_can_be_filled_and_emptied() {
+fn disk_can_be_filled_and_freed() {
     let folder = super::cluster::folder();
     let disk = match Disk::create(folder.path(), "disk") {
         Ok(disk) => disk,
         Err(reason) => return super::skip(&reason),
     };
-    let ballast = disk.fill().expect("it ends full");
+    let ballast = disk.fill().expect("the disk can be filled");
     let full = fs::write(disk.folder().join("one"), "byte");
-    assert_eq!(full.expect_err("there is no room").kind(), io::ErrorKind::StorageFull);
-    fs::remove_file(ballast).expect("it is there");
-    fs::write(disk.folder().join("one"), "byte").expect("there is room");
+    assert_eq!(full.expect_err("the disk is full").kind(), io::ErrorKind::StorageFull);
+    fs::remove_file(ballast).expect("the file exists");
+    fs::write(disk.folder().join("one"), "byte").expect("the disk has space");
 }

@@ -1,7 +1,7 @@
-//! How much of the machine tests take at once.
+//! Limits how many test clusters run at once.
 //!
-//! The test runner starts as many tests as there are cores. Each of these is several processes
-//! with timeouts of a few hundred milliseconds, which a machine that is overrun would miss.
+//! The test runner starts one test per core. Each test runs several processes with timeouts of a
+//! few hundred milliseconds, which an overloaded machine would miss.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
@@ -11,7 +11,7 @@ const CLUSTERS_MAX: usize = 2;
 static FREE: Mutex<usize> = Mutex::new(CLUSTERS_MAX);
 static FREED: Condvar = Condvar::new();
 
-/// Leave to use a part of the machine, until it is dropped.
+/// A permit to use a share of the machine. Released on drop.
 #[derive(Debug)]
 pub(crate) struct Gate {
     taken: usize,
@@ -23,7 +23,7 @@ impl Gate {
         Self::take(1)
     }
 
-    /// For what only waits, and so is in nobody's way.
+    /// Takes no share, for tests that mostly sleep.
     pub(crate) fn idle() -> Self {
         Self::take(0)
     }

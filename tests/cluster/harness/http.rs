@@ -1,4 +1,4 @@
-//! A client so small that nothing stands between a test and the bytes on the wire.
+//! A minimal HTTP client that gives tests full control over the bytes on the wire.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -6,26 +6,26 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// How long a test waits for an answer, unless it says otherwise: longer than the server's own
-/// limit of five seconds, so that what is heard is the server's word and not ours.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(8);
+/// The default request timeout. It exceeds the server's own five-second limit, so that tests see
+/// the server's timeout response.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// How long a connection may take on one machine.
+/// The connect timeout.
 const CONNECT: Duration = Duration::from_secs(1);
 
-/// What a server answered.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     /// The HTTP status.
     pub(crate) status: u16,
     /// Names in lower case.
     pub(crate) headers: Vec<(String, String)>,
-    /// As sent, but for the transfer encoding.
+    /// The body with the transfer encoding removed.
     pub(crate) body: Vec<u8>,
 }
 
 impl Response {
-    /// Whether the status is one of success.
+    /// Whether the status is 2xx.
     pub(crate) fn is_ok(&self) -> bool {
         (200..300).contains(&self.status)
     }
@@ -48,19 +48,19 @@ impl Response {
             .unwrap_or_else(|error| panic!("{} is not JSON: {error}: {}", self.status, self.text()))
     }
 
-    /// The code of a problem.
+    /// The error code of a problem response.
     pub(crate) fn code(&self) -> String {
         self.json()["code"].as_str().unwrap_or_default().to_owned()
     }
 }
 
-/// Why there is no answer. Tests tell the two apart; the rest is for messages.
+/// Why a request got no response. Tests match on the variant; the error is only for messages.
 #[derive(Debug)]
-#[expect(dead_code, reason = "shown by Debug, in the message of a test that fails")]
-pub(crate) enum NoAnswer {
-    /// The server was never reached: nothing has happened.
+#[expect(dead_code, reason = "printed through Debug when a test fails")]
+pub(crate) enum NoResponse {
+    /// The connection failed, so the request had no effect.
     NotReached(io::Error),
-    /// The request may have arrived: what has happened is not known.
+    /// The request may have arrived, so its outcome is unknown.
     Unknown(io::Error),
 }
 
@@ -71,13 +71,13 @@ pub(crate) struct Request {
     path: String,
     headers: Vec<(&'static str, String)>,
     body: Vec<u8>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Request {
     pub(crate) fn new(method: &'static str, path: impl Into<String>) -> Self {
         let (headers, body) = (Vec::new(), Vec::new());
-        Self { method, path: path.into(), headers, body, patience: PATIENCE }
+        Self { method, path: path.into(), headers, body, timeout: TIMEOUT }
     }
 
     pub(crate) fn get(path: impl Into<String>) -> Self {
@@ -106,22 +106,23 @@ impl Request {
         self
     }
 
-    /// How long to wait for the whole answer.
-    pub(crate) fn patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    /// Sets the timeout for the whole response.
+    pub(crate) fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
-    /// Sends it and waits for the answer.
-    pub(crate) fn send(&self, to: SocketAddr) -> Result<Response, NoAnswer> {
-        let mut stream = TcpStream::connect_timeout(&to, CONNECT).map_err(NoAnswer::NotReached)?;
-        self.exchange(&mut stream, to).map_err(NoAnswer::Unknown)
+    /// Sends the request and waits for the response.
+    pub(crate) fn send(&self, to: SocketAddr) -> Result<Response, NoResponse> {
+        let mut stream =
+            TcpStream::connect_timeout(&to, CONNECT).map_err(NoResponse::NotReached)?;
+        self.exchange(&mut stream, to).map_err(NoResponse::Unknown)
     }
 
     fn exchange(&self, stream: &mut TcpStream, to: SocketAddr) -> io::Result<Response> {
-        let until = Instant::now() + self.patience;
-        stream.set_write_timeout(Some(self.patience))?;
-        // A server that refuses a large body may answer and hang up before it has read it all.
+        let until = Instant::now() + self.timeout;
+        stream.set_write_timeout(Some(self.timeout))?;
+        // A server may reject a large body and close the connection before reading all of it.
         let written = self.write(stream, to);
         let mut answer = Vec::new();
         let mut page = vec![0; 64 * 1024];
@@ -160,16 +161,16 @@ impl Request {
     }
 }
 
-fn parse(answer: &[u8]) -> Option<Response> {
-    let end = answer.windows(4).position(|window| window == b"\r\n\r\n")?;
-    let head = String::from_utf8_lossy(&answer[..end]).into_owned();
+fn parse(response: &[u8]) -> Option<Response> {
+    let end = response.windows(4).position(|window| window == b"\r\n\r\n")?;
+    let head = String::from_utf8_lossy(&response[..end]).into_owned();
     let mut lines = head.split("\r\n");
     let status = lines.next()?.split(' ').nth(1)?.parse().ok()?;
     let headers: Vec<(String, String)> = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    let rest = &answer[end + 4..];
+    let rest = &response[end + 4..];
     let value = |wanted: &str| headers.iter().find(|(name, _)| name == wanted).map(|(_, v)| v);
     let body = if value("transfer-encoding").is_some_and(|coding| coding == "chunked") {
         unchunk(rest)?
@@ -196,15 +197,15 @@ fn unchunk(mut rest: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn reads_a_chunked_answer() {
+fn parses_chunked_response() {
     let answer =
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n1\r\nd\r\n0\r\n\r\n";
-    let response = parse(answer).expect("it is an answer");
+    let response = parse(answer).expect("the response is valid");
     assert_eq!((response.status, response.text().as_str()), (200, "abcd"));
 }
 
 #[test]
-fn takes_an_answer_that_breaks_off_for_none() {
+fn rejects_truncated_response() {
     assert!(parse(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc").is_none());
     assert!(parse(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n").is_none());
 }

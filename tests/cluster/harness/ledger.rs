@@ -1,7 +1,7 @@
-//! The tasks' own ledger: what they wrote down themselves, in a file that Quorate never reads.
+//! The ledger: a file that tasks write themselves and that Quorate never reads.
 //!
-//! Each line is one `write` to a file opened for appending, so lines never mix. All nodes of a
-//! test share the clock of one machine, so the order of the lines' times is the order of things.
+//! Each line is a single `write` to a file opened for appending, so lines never interleave. All
+//! nodes share one machine's clock, so the timestamps give the real order of events.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,11 +9,11 @@ use std::process::Command;
 
 use crate::judge::{Line, Mark};
 
-/// What the tasks source. bash reads the clock and writes the line by itself: a process started
-/// for either would take milliseconds, and could be killed in between.
+/// The script that tasks source. It uses only bash builtins to read the clock and write a line: a
+/// subprocess would take milliseconds and could be killed in between.
 const SCRIPT: &str = r#"
 exec {SILENCE}<>"$PROOF/silence"
-# Numbers of processes mean nothing outside of a namespace of them; a random one does.
+# PIDs are not unique across PID namespaces, so use a random id.
 ME=$SRANDOM
 note() {
     printf '%s %s %s %s %s %s %s\n' "$1" "${EPOCHREALTIME/[.,]/}" "$QUORATE_RUN_ID" \
@@ -22,15 +22,15 @@ note() {
 nap() { read -r -t "$1" -u "$SILENCE" || :; }
 began() { note S; }
 ended() { note E; }
-# Beats for so many times 20 ms.
+# Writes the given number of heartbeats, 20 ms apart.
 work() { local beat; for ((beat = 0; beat < $1; beat++)); do nap 0.02; note B; done; }
-# Leaves something behind that has a session of its own, and beats as long as it is let.
+# Starts a daemon in its own session that writes heartbeats until it is killed.
 daemon() { setsid bash -c '. "$PROOF/ledger.sh"; while :; do nap 0.02; note D; done' & }
-# Beats until a file appears: the test decides when.
+# Writes heartbeats until the test creates the given file.
 work_until() { until [ -e "$PROOF/$1" ]; do nap 0.02; note B; done; }
 "#;
 
-/// The folder that a test shares with its tasks.
+/// The directory that a test shares with its tasks.
 #[derive(Debug)]
 pub(crate) struct Ledger {
     folder: PathBuf,
@@ -43,18 +43,18 @@ impl Ledger {
         fs::write(folder.join("ledger.sh"), SCRIPT).expect("the script can be written");
         fs::write(folder.join("ledger"), "").expect("the ledger can be written");
         let silence = folder.join("silence");
-        // Nobody ever writes to it: reading from it with a time limit is a pause without a process.
+        // Nothing writes to this FIFO, so a read with a timeout sleeps without a subprocess.
         let made = Command::new("mkfifo").arg(&silence).status().expect("mkfifo runs");
-        assert!(made.success(), "{} can be made", silence.display());
+        assert!(made.success(), "cannot create {}", silence.display());
         Self { folder: folder.to_owned() }
     }
 
-    /// The folder, known to tasks as `$PROOF`.
+    /// The directory, which tasks see as `$PROOF`.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Lets go every task that works until `file` exists.
+    /// Releases every task that waits for `file`.
     pub(crate) fn release(&self, file: &str) {
         fs::write(self.folder.join(file), "").expect("the file can be written");
     }
@@ -65,18 +65,18 @@ impl Ledger {
         parse(&text)
     }
 
-    /// How often an attempt at `task` of `run` began.
+    /// How many attempts of `task` in `run` started.
     pub(crate) fn starts(&self, run: &str, task: &str) -> usize {
         self.count(Mark::Began, run, task)
     }
 
-    /// How many such lines attempts at `task` of `run` have written.
+    /// How many lines with `mark` the attempts of `task` in `run` wrote.
     pub(crate) fn count(&self, mark: Mark, run: &str, task: &str) -> usize {
-        let is_it = |line: &&Line| line.mark == mark && line.run == run && line.task == task;
-        self.lines().iter().filter(is_it).count()
+        let is_match = |line: &&Line| line.mark == mark && line.run == run && line.task == task;
+        self.lines().iter().filter(is_match).count()
     }
 
-    /// The processes that wrote, of those that still run.
+    /// The task processes that are still running.
     pub(crate) fn processes_left(&self) -> Vec<u32> {
         let marker = format!("PROOF={}", self.folder.display()).into_bytes();
         let numbers = fs::read_dir("/proc")
@@ -91,7 +91,7 @@ impl Ledger {
     }
 }
 
-/// Reads a ledger. A line that is no line is a violation of what the ledger itself promises.
+/// Parses a ledger. Panics on a malformed line, because writes are supposed to be atomic.
 fn parse(text: &str) -> Vec<Line> {
     text.lines()
         .map(|line| parse_line(line).unwrap_or_else(|| panic!("unreadable line: {line:?}")))

@@ -1,7 +1,7 @@
-//! Real processes of the built binary, and everything that can be done to them.
+//! Runs real processes of the built binary and injects faults into them.
 //!
-//! Nothing here knows how Quorate works inside: nodes are told things by flags, asked things by
-//! HTTP, and otherwise killed, frozen, cut off and deprived of their disks.
+//! The harness treats Quorate as a black box. It configures nodes with flags, queries them over
+//! HTTP, and kills, freezes or partitions them or removes their disks.
 
 pub(crate) mod client;
 pub(crate) mod cluster;
@@ -20,10 +20,10 @@ pub(crate) mod wait;
 pub(crate) use client::SOON;
 pub(crate) use cluster::{Cluster, Options};
 pub(crate) use gate::Gate;
-pub(crate) use http::{NoAnswer, Request, Response};
+pub(crate) use http::{NoResponse, Request, Response};
 pub(crate) use wait::until;
 
-/// Set where a test that cannot run must fail instead of saying why it is skipped.
+/// If set, a test that cannot run fails instead of being skipped.
 const COMPULSORY: &str = "QUORATE_TESTS_COMPULSORY";
 
 /// Whether every test must run, and at full length.
@@ -31,12 +31,12 @@ pub(crate) fn compulsory() -> bool {
     std::env::var_os(COMPULSORY).is_some_and(|value| !value.is_empty())
 }
 
-/// Says why a test is skipped; fails it where it must not be.
+/// Prints why a test is skipped, or fails it if tests are compulsory.
 #[track_caller]
 pub(crate) fn skip(reason: &str) {
-    assert!(!compulsory(), "cannot run here, and must: {reason}");
+    assert!(!compulsory(), "compulsory test cannot run here: {reason}");
     let name = std::thread::current().name().unwrap_or("a test").to_owned();
-    // Past the test runner, which keeps what a test that passes prints to itself.
+    // Write to stderr directly, because the test runner hides the output of passing tests.
     let line = format!("skipped {name}: {reason}\n");
     drop(std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()));
 }

@@ -1,7 +1,7 @@
-//! Hosts of their own: a network namespace each, on one switch of ours.
+//! Simulated hosts: one network namespace each, connected by a user-space switch.
 //!
-//! Needs `ip`, the device `/dev/net/tun` and the right to make namespaces. The test has a port
-//! of its own, so that its clients can be cut off like everybody else.
+//! Needs `ip`, `/dev/net/tun` and permission to create namespaces. The test process has its own
+//! switch port, so clients can be partitioned too.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
@@ -11,21 +11,21 @@ use super::seed::Seed;
 use super::switch::{Link, Switch, Traffic, mac};
 use super::sys;
 
-/// Addresses of one network: an eighth of what its process has.
+/// Addresses per network: an eighth of the process's subnet.
 const ADDRESSES: u8 = 32;
 
 /// Networks that one process can have at a time.
 const NETWORKS_MAX: u8 = 8;
 
-/// The numbers of those there are, a bit each. A number is part of names and addresses.
+/// Bitmap of the network numbers in use. The number is part of names and addresses.
 static TAKEN: Mutex<u8> = Mutex::new(0);
 
 /// Some hosts and their switch.
 #[derive(Debug)]
 pub(crate) struct Network {
-    /// Begins the names of everything made here. Names of cards have 15 characters at most.
+    /// Prefix of all names created here. Interface names are limited to 15 characters.
     prefix: String,
-    /// The first three numbers of every address.
+    /// The first three octets of every address.
     subnet: [u8; 3],
     number: u8,
     hosts: u8,
@@ -33,15 +33,15 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Makes `hosts` hosts on a switch; the first is number 0.
+    /// Creates `hosts` hosts on a switch, numbered from 0.
     ///
     /// # Errors
     ///
-    /// If that cannot be had here, and why.
+    /// Returns the reason if this machine cannot create them.
     pub(crate) fn create(hosts: u8) -> Result<Self, String> {
         let number = take_number()?;
         let process = std::process::id();
-        // Two processes side by side differ in their ids, and so in their addresses.
+        // Derive the subnet from the PID so that concurrent test processes do not collide.
         let [.., high, low] = process.to_be_bytes();
         let subnet = [10, 64 + high % 128, low];
         let prefix = format!("q{process}x{number}");
@@ -51,10 +51,10 @@ impl Network {
         Ok(network)
     }
 
-    /// Makes a host with a card, or the test's own card.
+    /// Creates a host with its interface, or the test's own interface.
     fn plug_in(&self, port: u8) -> Result<std::fs::File, String> {
         let name = self.card(port);
-        let card = sys::make_card(&name).map_err(|error| format!("/dev/net/tun: {error}"))?;
+        let card = sys::create_tap(&name).map_err(|error| format!("/dev/net/tun: {error}"))?;
         ip(&format!("link set {name} address {}", mac(usize::from(port))))?;
         if port == self.tester() {
             ip(&format!("addr add {}/27 dev {name}", self.address(port)))?;
@@ -74,50 +74,50 @@ impl Network {
         format!("{}p{port}", self.prefix)
     }
 
-    /// The namespace that a host is.
+    /// The network namespace of a host.
     pub(crate) fn namespace(&self, host: u8) -> String {
         format!("{}n{host}", self.prefix)
     }
 
-    /// Its address; the test reaches it from outside, too.
+    /// The address of a host, which the test process can also reach.
     pub(crate) fn address(&self, host: u8) -> Ipv4Addr {
         let [first, second, third] = self.subnet;
         Ipv4Addr::new(first, second, third, self.number * ADDRESSES + host + 1)
     }
 
-    /// The test itself, as if it were a host.
+    /// The host number of the test process.
     pub(crate) fn tester(&self) -> u8 {
         self.hosts
     }
 
-    /// Cuts two hosts off from each other, both ways.
+    /// Partitions two hosts from each other in both directions.
     pub(crate) fn cut(&self, one: u8, other: u8) {
         self.set(one, other, Link::CUT);
         self.set(other, one, Link::CUT);
     }
 
-    /// Lets them reach each other again.
+    /// Restores the link between two hosts.
     pub(crate) fn heal(&self, one: u8, other: u8) {
         self.set(one, other, Link::default());
         self.set(other, one, Link::default());
     }
 
-    /// Changes what happens to what one host sends to another.
+    /// Sets the faults of the link in one direction.
     pub(crate) fn set(&self, from: u8, to: u8, link: Link) {
         self.switch().set(usize::from(from), usize::from(to), link);
     }
 
-    /// Frames so far, and what became of them.
+    /// The frame counters.
     pub(crate) fn traffic(&self) -> Traffic {
         self.switch().traffic()
     }
 
     fn switch(&self) -> &Switch {
-        self.switch.as_ref().expect("it runs from the creation of the network on")
+        self.switch.as_ref().expect("the switch starts with the network")
     }
 }
 
-/// The processes that run on the host that a namespace is.
+/// The processes in a network namespace.
 pub(crate) fn processes_in(namespace: &str) -> Vec<u32> {
     let listed = Command::new("ip").args(["netns", "pids", namespace]).output();
     let text = listed.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
@@ -127,7 +127,7 @@ pub(crate) fn processes_in(namespace: &str) -> Vec<u32> {
 impl Drop for Network {
     fn drop(&mut self) {
         for host in 0..self.hosts {
-            // The card first: whoever reads from it is woken.
+            // Delete the interface first, which wakes its reader.
             drop(ip(&format!("-n {} link del eth0", self.namespace(host))));
             drop(ip(&format!("netns del {}", self.namespace(host))));
         }
@@ -140,7 +140,7 @@ fn take_number() -> Result<u8, String> {
     let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
     let free = (0..NETWORKS_MAX).find(|number| *taken & (1 << number) == 0);
     let number =
-        free.ok_or_else(|| format!("a process has {NETWORKS_MAX} networks at the most"))?;
+        free.ok_or_else(|| format!("a process can have at most {NETWORKS_MAX} networks"))?;
     *taken |= 1 << number;
     Ok(number)
 }
@@ -164,7 +164,7 @@ mod tests {
     use super::super::{skip, until};
     use super::*;
 
-    /// A process on a host that reaches another when told, by a single datagram.
+    /// A process on a host that sends data when it reads a line from stdin.
     #[derive(Debug)]
     struct Echo(Child);
 
@@ -175,7 +175,7 @@ mod tests {
         }
     }
 
-    /// Whether `from` reaches `to`: refused means reached, for nobody listens there.
+    /// Whether `from` reaches `to`. Nothing listens there, so a refused connection counts.
     fn reached(network: &Network, from: u8, to: u8) -> bool {
         let connect = format!("timeout 1 bash -c 'exec 3<>/dev/tcp/{}/9'", network.address(to));
         let namespace = network.namespace(from);
@@ -186,15 +186,15 @@ mod tests {
         output.status.code() != Some(124)
     }
 
-    /// Sends `count` datagrams from the first host to the test; answers those that came within
-    /// a second of quiet, with how long the first took.
+    /// Sends `count` datagrams from the first host to the test. Returns how many arrived before one
+    /// second of silence, and the latency of the first.
     fn datagrams(network: &Network, count: usize) -> (usize, Duration) {
         let here = network.address(network.tester());
-        // A port of its own: that of the last call can be held for a moment yet, by a process that
-        // another test was just starting.
+        // Use a new port each time: a process that another test is just spawning may briefly hold
+        // the previous one.
         let socket = UdpSocket::bind((here, 0)).expect("the test has an address there");
-        let port = socket.local_addr().expect("it is bound").port();
-        // Bash would connect first, and that says nothing on the wire.
+        let port = socket.local_addr().expect("the socket is bound").port();
+        // Bash connects the socket first, which sends no packet.
         let send = format!(
             "exec 3>/dev/udp/{here}/{port}; echo ready; read -r; \
              for ((n = 0; n < {count}; n++)); do printf '%s' \"$n\" >&3; done; read -r"
@@ -208,18 +208,18 @@ mod tests {
                 .expect("ip runs"),
         );
         let mut line = String::new();
-        let stdout = echo.0.stdout.take().expect("it is piped");
-        BufReader::new(stdout).read_line(&mut line).expect("it says when it is ready");
+        let stdout = echo.0.stdout.take().expect("the stream is piped");
+        BufReader::new(stdout).read_line(&mut line).expect("the sender reports that it is ready");
         let began = Instant::now();
-        let stdin = echo.0.stdin.as_mut().expect("it is piped");
-        std::io::Write::write_all(stdin, b"\n").expect("it listens");
-        socket.set_read_timeout(Some(Duration::from_secs(1))).expect("it is not zero");
-        let (mut came, mut first, mut buffer) = (0, Duration::MAX, [0; 16]);
+        let stdin = echo.0.stdin.as_mut().expect("the stream is piped");
+        std::io::Write::write_all(stdin, b"\n").expect("the sender reads stdin");
+        socket.set_read_timeout(Some(Duration::from_secs(1))).expect("the timeout is not zero");
+        let (mut received, mut first, mut buffer) = (0, Duration::MAX, [0; 16]);
         while socket.recv(&mut buffer).is_ok() {
             first = first.min(began.elapsed());
-            came += 1;
+            received += 1;
         }
-        (came, first)
+        (received, first)
     }
 
     fn create(hosts: u8) -> Option<Network> {
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_silent_and_heals() {
+    fn partition_drops_silently_and_heals() {
         let Some(network) = create(3) else { return };
         assert!(reached(&network, 0, 1) && reached(&network, 1, 0) && reached(&network, 0, 2));
         network.cut(0, 1);
@@ -238,15 +238,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_to_one_direction_spares_the_other() {
+    fn link_fault_affects_one_direction_only() {
         let Some(network) = create(1) else { return };
         let tester = network.tester();
-        // The addresses are known from here on, so that nothing but datagrams is on the way.
+        // Fill the ARP caches, so that only datagrams are sent from here on.
         until(Duration::from_secs(5), "the first datagram arrives", || {
             (datagrams(&network, 1).0 == 1).then_some(())
         });
         network.set(tester, 0, Link::CUT);
-        assert_eq!(datagrams(&network, 10).0, 10, "only the way back is cut");
+        assert_eq!(datagrams(&network, 10).0, 10, "only the reverse direction is cut");
         network.set(0, tester, Link::CUT);
         assert_eq!(datagrams(&network, 10).0, 0);
         network.heal(0, tester);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_delays_loses_and_doubles() {
+    fn link_delays_drops_and_duplicates_frames() {
         let Some(network) = create(1) else { return };
         let tester = network.tester();
         until(Duration::from_secs(5), "the first datagram arrives", || {
@@ -262,41 +262,41 @@ mod tests {
         });
         let delay = Duration::from_millis(150);
         network.set(0, tester, Link { delay, jitter: delay / 3, ..Link::default() });
-        let (came, first) = datagrams(&network, 10);
-        assert_eq!(came, 10);
+        let (received, first) = datagrams(&network, 10);
+        assert_eq!(received, 10);
         assert!((delay..4 * delay).contains(&first), "{first:?}");
-        network.set(0, tester, Link { doubled: 500, ..Link::default() });
-        let (came, _) = datagrams(&network, 100);
-        assert!((120..180).contains(&came), "{came} of 100, half of them doubled");
+        network.set(0, tester, Link { duplicated: 500, ..Link::default() });
+        let (received, _) = datagrams(&network, 100);
+        assert!((120..180).contains(&received), "{received} of 100 arrived with 50% duplication");
         network.set(0, tester, Link { lost: 500, ..Link::default() });
-        let (came, _) = datagrams(&network, 100);
-        assert!((20..80).contains(&came), "{came} of 100, half of them lost");
+        let (received, _) = datagrams(&network, 100);
+        assert!((20..80).contains(&received), "{received} of 100 arrived with 50% loss");
         let traffic = network.traffic();
-        assert!(traffic.delayed >= 10 && traffic.doubled >= 20 && traffic.dropped >= 20);
+        assert!(traffic.delayed >= 10 && traffic.duplicated >= 20 && traffic.dropped >= 20);
     }
 
     #[test]
-    fn a_link_ends_connections() {
+    fn link_resets_connections() {
         let Some(network) = create(1) else { return };
         let here = network.address(network.tester());
         let listener = TcpListener::bind((here, 0)).expect("the test has an address there");
-        let port = listener.local_addr().expect("it is bound").port();
-        let say =
+        let port = listener.local_addr().expect("the socket is bound").port();
+        let script =
             format!("exec 3<>/dev/tcp/{here}/{port}; echo one >&3; read -r; echo two >&3; read -r");
         let mut echo = Echo(
             Command::new("ip")
-                .args(["netns", "exec", &network.namespace(0), "bash", "-c", &say])
+                .args(["netns", "exec", &network.namespace(0), "bash", "-c", &script])
                 .stdin(Stdio::piped())
                 .spawn()
                 .expect("ip runs"),
         );
-        let (connection, _) = listener.accept().expect("it connects");
+        let (connection, _) = listener.accept().expect("the sender connects");
         let mut lines = BufReader::new(connection).lines();
         assert_eq!(lines.next().and_then(Result::ok).as_deref(), Some("one"));
         network.set(0, network.tester(), Link { reset: 1_000, ..Link::default() });
-        let stdin = echo.0.stdin.as_mut().expect("it is piped");
-        std::io::Write::write_all(stdin, b"\n").expect("it listens");
-        let ended = lines.next().expect("it says more").expect_err("it is cut short");
+        let stdin = echo.0.stdin.as_mut().expect("the stream is piped");
+        std::io::Write::write_all(stdin, b"\n").expect("the sender reads stdin");
+        let ended = lines.next().expect("the read returns").expect_err("the connection is reset");
         assert_eq!(ended.kind(), std::io::ErrorKind::ConnectionReset);
         assert!(network.traffic().reset >= 1);
     }

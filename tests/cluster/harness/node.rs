@@ -1,4 +1,4 @@
-//! One process of the built binary: a node, or a worker of its own.
+//! One process of the built binary: a server or a standalone worker.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufRead, BufReader};
@@ -9,56 +9,55 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
-use super::http::{NoAnswer, Request, Response};
+use super::http::{NoResponse, Request, Response};
 use super::network::processes_in;
 use super::wait::{until, within};
 
-/// How long a node may take until it listens: joining waits for an election at worst.
+/// How long a node may take to start listening. Joining may have to wait for an election.
 const START: Duration = Duration::from_secs(30);
 
-/// How long a node may take to stop when asked to.
+/// How long a graceful shutdown may take.
 const STOP: Duration = Duration::from_secs(20);
 
 /// Lines of a log that are shown when a test fails.
 const LOG_LINES_SHOWN: usize = 80;
 
-/// What a node prints once it serves.
+/// The line that a node prints when it is ready.
 const LISTENING: &str = "listening on http://";
 
-/// What a process is.
+/// The kind of process to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verb {
-    /// A node. It says when it listens.
+pub(crate) enum Role {
+    /// A server, which prints its address when it listens.
     Server,
-    /// A worker without a vote.
+    /// A standalone worker.
     Worker,
-    /// A node whose flags are a line that somebody has typed, and all there is.
-    Typed,
+    /// A server whose flags are the complete command line.
+    RawArgs,
 }
 
-/// How to start a process again and again.
+/// Everything needed to start and restart a process.
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
-    /// For people, and for the names of files.
+    /// Used in messages and file names.
     pub(crate) name: String,
-    /// What it is.
-    pub(crate) verb: Verb,
-    /// The folder with its log, in which it runs.
+    pub(crate) role: Role,
+    /// The working directory, which also holds the log.
     pub(crate) folder: PathBuf,
-    /// The folder with its data.
+    /// The data directory.
     pub(crate) home: PathBuf,
     /// The network namespace to start it in.
     pub(crate) namespace: Option<String>,
-    /// Flags but for `--data` and `--listen`.
+    /// Flags other than `--data` and `--listen`.
     pub(crate) flags: Vec<String>,
-    /// Variables on top of the test's own.
+    /// Extra environment variables.
     pub(crate) env: Vec<(String, String)>,
-    /// Port 0 of it is replaced by the one that was given at the first start.
+    /// Port 0 is replaced by the assigned port after the first start.
     pub(crate) listen: SocketAddr,
 }
 
 impl Setup {
-    /// Has it join the cluster of this node, should it start anew.
+    /// Sets the node to join through if the process starts with an empty data directory.
     pub(crate) fn join(&mut self, node: String) {
         match self.flags.iter().position(|flag| flag == "--join") {
             Some(at) => self.flags[at + 1] = node,
@@ -67,7 +66,7 @@ impl Setup {
     }
 }
 
-/// A process that can be killed, frozen, and started again on what it left behind.
+/// A process that can be killed, frozen and restarted on its old data.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) setup: Setup,
@@ -76,7 +75,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts it; a node, until it listens.
+    /// Starts the process. For a server, waits until it listens.
     #[track_caller]
     pub(crate) fn start(setup: Setup) -> Self {
         let mut process = Self { setup, child: None, frozen: false };
@@ -84,17 +83,17 @@ impl Process {
         process
     }
 
-    /// The same, if it will.
+    /// Like [`Self::start`], but does not panic.
     ///
     /// # Errors
     ///
-    /// With all that it said, if it won't.
+    /// Returns the process's log output if it does not start.
     pub(crate) fn try_start(setup: Setup) -> Result<Self, String> {
         let mut process = Self { setup, child: None, frozen: false };
         process.try_restart().map(|()| process)
     }
 
-    /// Starts it again, on the same data and at the same address.
+    /// Restarts the process with the same data and address.
     #[track_caller]
     pub(crate) fn restart(&mut self) {
         if let Err(reason) = self.try_restart() {
@@ -102,57 +101,56 @@ impl Process {
         }
     }
 
-    /// Starts it again, if it will.
+    /// Like [`Self::restart`], but does not panic.
     ///
     /// # Errors
     ///
-    /// With all that it said, if it won't.
+    /// Returns the process's log output if it does not start.
     pub(crate) fn try_restart(&mut self) -> Result<(), String> {
         self.kill();
-        let said_before = self.log().len();
+        let log_start = self.log().len();
         let spawned = command(&self.setup).spawn();
         let child = self.child.insert(spawned.map_err(|error| error.to_string())?);
-        if self.setup.verb == Verb::Worker {
+        if self.setup.role == Role::Worker {
             return Ok(());
         }
         match lines_of(child).recv_timeout(START) {
             Ok(line) => {
                 let address =
                     line.strip_prefix(LISTENING).and_then(|rest| rest.trim().parse().ok());
-                self.setup.listen = address.ok_or_else(|| format!("it printed {line:?}"))?;
+                self.setup.listen =
+                    address.ok_or_else(|| format!("unexpected output: {line:?}"))?;
                 Ok(())
             }
             Err(_) => match self.exited(STOP) {
                 Some(status) => {
-                    let said = self.log().split_off(said_before);
-                    Err(format!("{status}: {said}"))
+                    let output = self.log().split_off(log_start);
+                    Err(format!("{status}: {output}"))
                 }
-                None => Err("it neither listens nor exits".to_owned()),
+                None => Err("the process neither listens nor exits".to_owned()),
             },
         }
     }
 
-    /// Where it listens.
     pub(crate) fn address(&self) -> SocketAddr {
         self.setup.listen
     }
 
-    /// Whether it was started, and not killed since.
+    /// Whether the process was started and has not been killed since.
     pub(crate) fn is_up(&self) -> bool {
         self.child.is_some()
     }
 
-    /// Whether it runs and answers at all.
+    /// Whether the process is up and not frozen.
     pub(crate) fn is_serving(&self) -> bool {
         self.is_up() && !self.frozen
     }
 
-    /// Sends it a request.
-    pub(crate) fn send(&self, request: &Request) -> Result<Response, NoAnswer> {
+    pub(crate) fn send(&self, request: &Request) -> Result<Response, NoResponse> {
         request.send(self.address())
     }
 
-    /// SIGKILL, at once and without a word; waits until the kernel is done with it.
+    /// Sends SIGKILL and reaps the process.
     pub(crate) fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             drop(child.kill());
@@ -161,14 +159,14 @@ impl Process {
         self.frozen = false;
     }
 
-    /// SIGKILL for it and all that came of it: the machine is off.
+    /// Sends SIGKILL to the process and all its descendants, as if the machine lost power.
     pub(crate) fn power_off(&mut self) {
         let processes = self.child.as_ref().map(|child| descendants(child.id()));
         self.kill();
         kill_all(&processes.unwrap_or_default());
         if let Some(namespace) = &self.setup.namespace {
-            // Whatever has left its family is still on its host.
-            until(STOP, "nothing runs on a host without power", || {
+            // Orphaned processes are no longer descendants, but are still in the namespace.
+            until(STOP, "all processes on the host are gone", || {
                 let left = processes_in(namespace);
                 kill_all(&left);
                 left.is_empty().then_some(())
@@ -176,36 +174,35 @@ impl Process {
         }
     }
 
-    /// Its process, while it runs.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// SIGTERM; waits until it has gone.
+    /// Sends SIGTERM and waits for the process to exit.
     #[track_caller]
     pub(crate) fn terminate(&mut self) -> ExitStatus {
-        self.try_terminate().expect("a node stops when it is asked to")
+        self.try_terminate().expect("the node exits on SIGTERM")
     }
 
-    /// The same, if it will.
+    /// Like [`Self::terminate`], but returns `None` on timeout.
     pub(crate) fn try_terminate(&mut self) -> Option<ExitStatus> {
         self.signal("TERM");
         self.exited(STOP)
     }
 
-    /// SIGSTOP: it goes on existing, and does nothing.
+    /// Sends SIGSTOP.
     pub(crate) fn freeze(&mut self) {
         self.signal("STOP");
         self.frozen = true;
     }
 
-    /// SIGCONT: it goes on, and does not know that time has passed.
+    /// Sends SIGCONT.
     pub(crate) fn thaw(&mut self) {
         self.signal("CONT");
         self.frozen = false;
     }
 
-    /// Waits until it has exited by itself.
+    /// Waits up to `limit` for the process to exit on its own.
     pub(crate) fn exited(&mut self, limit: Duration) -> Option<ExitStatus> {
         let child = self.child.as_mut()?;
         let status = within(limit, || child.try_wait().expect("a child can be waited for"))?;
@@ -215,16 +212,15 @@ impl Process {
 
     #[track_caller]
     fn signal(&self, signal: &str) {
-        let pid = self.child.as_ref().expect("it runs").id();
-        assert!(self::signal(signal, &[pid]), "{} can be signalled", self.setup.name);
+        let pid = self.child.as_ref().expect("the process is running").id();
+        assert!(self::signal(signal, &[pid]), "cannot signal {}", self.setup.name);
     }
 
-    /// The whole of its log.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(log_file(&self.setup)).unwrap_or_default()
     }
 
-    /// The end of its log, to be shown when a test fails.
+    /// The end of the log, shown when a test fails.
     pub(crate) fn log_tail(&self) -> String {
         let log = self.log();
         let lines: Vec<&str> = log.lines().collect();
@@ -252,7 +248,7 @@ fn command(setup: &Setup) -> Command {
     let mut command = match &setup.namespace {
         None => Command::new(binary),
         Some(namespace) => {
-            // Not `ip netns exec`: it mounts a /sys of its own, which has no control groups.
+            // `ip netns exec` would mount its own /sys, which has no cgroups.
             let mut command = Command::new("nsenter");
             command.arg(format!("--net=/var/run/netns/{namespace}")).arg(binary);
             command
@@ -264,14 +260,14 @@ fn command(setup: &Setup) -> Command {
         }
     }
     let level = std::env::var("QUORATE_TESTS_LOG").unwrap_or_else(|_| "info".to_owned());
-    match setup.verb {
-        Verb::Server => {
-            // Some listen in a network of their own, which is no loopback.
+    match setup.role {
+        Role::Server => {
+            // Some nodes listen on a non-loopback address in a test network.
             command.args(["server", "--no-tokens", "--insecure"]);
             command.args(["--listen", &setup.listen.to_string()]).arg("--data").arg(&setup.home)
         }
-        Verb::Worker => command.args(["worker", "--data"]).arg(&setup.home),
-        Verb::Typed => &mut command,
+        Role::Worker => command.args(["worker", "--data"]).arg(&setup.home),
+        Role::RawArgs => &mut command,
     };
     command.args(&setup.flags);
     command.env("QUORATE_LOG", level).env("NO_COLOR", "1");
@@ -281,7 +277,7 @@ fn command(setup: &Setup) -> Command {
     command
 }
 
-/// Everything that has come of a process, itself not included.
+/// All descendants of a process, excluding the process itself.
 fn descendants(root: u32) -> Vec<u32> {
     let parents: Vec<(u32, u32)> = fs::read_dir("/proc")
         .expect("/proc is mounted")
@@ -307,9 +303,9 @@ pub(super) fn kill_all(processes: &[u32]) {
     signal("KILL", processes);
 }
 
-/// Sends a signal to processes; whether all of them were there to get it.
+/// Sends a signal to processes and returns whether all of them received it.
 pub(crate) fn signal(signal: &str, processes: &[u32]) -> bool {
-    // The shell's own `kill`: there need not be a program of that name.
+    // Use the shell builtin, because a `kill` program may not be installed.
     let script = ["-c", "kill -s \"$0\" \"$@\" 2>/dev/null", signal].map(str::to_owned);
     let pids = processes.iter().map(u32::to_string);
     processes.is_empty()
@@ -319,13 +315,13 @@ pub(crate) fn signal(signal: &str, processes: &[u32]) -> bool {
             .is_ok_and(|s| s.success())
 }
 
-/// The lines that a child prints. Read to the end, so that it never waits for a reader.
+/// Streams a child's stdout lines. Reads to the end so that the child never blocks on the pipe.
 fn lines_of(child: &mut Child) -> Receiver<String> {
     let stdout = child.stdout.take().expect("its output is piped");
     let (sender, lines) = mpsc::channel();
     thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-            // Nobody listens any more once the first line has come.
+            // The receiver is dropped after the first line.
             drop(sender.send(line));
         }
     });

@@ -1,4 +1,4 @@
-//! What the cluster recorded, as the judge wants to have it.
+//! Collects the cluster's records into a [`History`] for the judge.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use super::http::Request;
 use super::wait::{until, within};
 use crate::judge::{Attempt, Digest, History, Run, Task};
 
-/// How long processes may take to be gone after the last run has ended.
+/// How long task processes may take to exit after the last run has finished.
 const GONE: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// All that is known at the end. Waits until the nodes stand at the same entry.
+    /// Collects the final history. Waits until all nodes have applied the same entry.
     #[track_caller]
     pub(crate) fn history(&self) -> History {
         let left = within(GONE, || self.ledger.processes_left().is_empty().then_some(()));
@@ -38,7 +38,7 @@ impl Cluster {
         }
     }
 
-    /// Every run there is, with its tasks.
+    /// All runs with their tasks.
     #[track_caller]
     pub(crate) fn runs(&self) -> Vec<Run> {
         let runs = self.client.list("/v1/runs");
@@ -52,7 +52,7 @@ impl Cluster {
             .collect()
     }
 
-    /// The hashes of all nodes' states after one and the same entry.
+    /// Collects state hashes until all nodes report one for the same entry.
     #[track_caller]
     pub(crate) fn digests(&self) -> Vec<Digest> {
         let serving = self.serving();
@@ -88,7 +88,7 @@ fn task(view: &Value) -> Task {
     let needs = view["needs"].as_array().into_iter().flatten().map(text).collect();
     let rule = view["trigger_rule"].as_str().unwrap_or_default();
     let state = text(&view["state"]);
-    // One that ended without an attempt did so by the entry of another's end.
+    // A task that finished without an attempt was ended by another task's entry.
     let ended_index = match attempts.last() {
         Some(last) => last.ended_index,
         None => (state != "waiting" && state != "queued").then_some(0),
@@ -105,7 +105,7 @@ fn task(view: &Value) -> Task {
 
 fn attempt(view: &Value) -> Attempt {
     let assigned: Timestamp =
-        text(&view["assigned_at"]).parse().expect("an attempt was assigned at some time");
+        text(&view["assigned_at"]).parse().expect("assigned_at is a timestamp");
     Attempt {
         number: view["attempt"].as_u64().and_then(|n| u32::try_from(n).ok()).unwrap_or(0),
         token: view["token"].as_u64().unwrap_or(0),

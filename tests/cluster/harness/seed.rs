@@ -1,11 +1,11 @@
-//! Choices that can be made again: everything random in a test comes from one printed number.
+//! Reproducible randomness: every random choice in a test derives from one printed seed.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Set to repeat a run of a test.
+/// Set this variable to reproduce a test run.
 const SEED: &str = "QUORATE_TESTS_SEED";
 
-/// A sequence of numbers that a seed determines: xorshift64*, good enough to choose by.
+/// A seeded xorshift64* generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Seed {
     first: u64,
@@ -13,7 +13,7 @@ pub(crate) struct Seed {
 }
 
 impl Seed {
-    /// The seed of the environment, or a new one.
+    /// Uses the seed from the environment, or picks a new one.
     pub(crate) fn choose() -> Self {
         let given = std::env::var(SEED).ok().and_then(|text| text.parse().ok());
         let clock =
@@ -22,11 +22,11 @@ impl Seed {
     }
 
     pub(crate) fn new(first: u64) -> Self {
-        // The generator stays at zero for ever, and small seeds start alike.
+        // A zero state stays zero forever, and small seeds produce similar first values.
         Self { first, state: first.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1 }
     }
 
-    /// How to have the same choices again.
+    /// The environment setting that reproduces these choices.
     pub(crate) fn repeat(&self) -> String {
         format!("{SEED}={}", self.first)
     }
@@ -40,7 +40,7 @@ impl Seed {
         usize::try_from(mixed).expect("31 bits fit") % end
     }
 
-    /// All of them, in some order.
+    /// Returns the items in random order.
     pub(crate) fn shuffled<T: Copy>(&mut self, from: &[T]) -> Vec<T> {
         let mut all = from.to_vec();
         for last in (1..all.len()).rev() {

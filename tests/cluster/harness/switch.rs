@@ -1,8 +1,8 @@
-//! A switch in user space: every frame between two hosts passes through here, and may be late,
-//! lost, doubled or held back, in each direction by itself.
+//! A user-space Ethernet switch that can delay, drop, duplicate or throttle frames, separately in
+//! each direction.
 //!
-//! The kernels that tests run on seldom have `netem`. What is drawn by lot comes from a seed;
-//! which frame it hits depends on the traffic, so a seed repeats the weather and not the storm.
+//! Test machines rarely have `netem`. Random choices come from a seed, but which frame they hit
+//! depends on the traffic, so a seed reproduces the conditions and not the exact faults.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -14,40 +14,40 @@ use std::time::{Duration, Instant};
 
 use super::seed::Seed;
 
-/// The largest frame of a card with an MTU of 1500 bytes, with room for a tag.
+/// The largest frame at an MTU of 1500 bytes, with space for a VLAN tag.
 const FRAME_BYTES_MAX: usize = 2048;
 
-/// Frames that may be under way at once. Beyond it they are dropped, as by any switch.
+/// Maximum number of delayed frames. Further frames are dropped.
 const FRAMES_QUEUED_MAX: usize = 20_000;
 
-/// How far a slow link may lag before it drops: what a switch of some buffer would hold.
+/// How far a throttled link may lag before it drops frames. Models the switch's buffer.
 const BACKLOG_MAX: Duration = Duration::from_secs(2);
 
-/// Begins the hardware address of every port; the last byte is its number.
+/// Prefix of every port's MAC address. The last byte is the port number.
 const MAC: [u8; 5] = [0x02, 0x51, 0, 0, 0];
 
-/// The kind of frames that carry TCP here.
+/// The `EtherType` of IPv4, which carries all TCP traffic here.
 const IPV4: [u8; 2] = [0x08, 0x00];
 
-/// The kind of frames that tests have no use for.
+/// The `EtherType` of IPv6, which is ignored.
 const IPV6: [u8; 2] = [0x86, 0xdd];
 
-/// What happens to frames in one direction.
+/// The faults applied to frames in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Link {
-    /// Nothing arrives.
+    /// Drops every frame.
     pub(crate) cut: bool,
-    /// How late everything is.
+    /// Fixed delay of every frame.
     pub(crate) delay: Duration,
-    /// How much later than that, at most. Frames overtake each other.
+    /// Maximum random extra delay, which reorders frames.
     pub(crate) jitter: Duration,
-    /// Of a thousand frames, those that are lost.
+    /// Frames dropped per thousand.
     pub(crate) lost: u32,
-    /// Of a thousand frames, those that arrive twice.
-    pub(crate) doubled: u32,
-    /// Of a thousand segments of TCP, those that end their connection instead of what they say.
+    /// Frames duplicated per thousand.
+    pub(crate) duplicated: u32,
+    /// TCP segments turned into resets per thousand.
     pub(crate) reset: u32,
-    /// Bytes a second; none for as many as there are.
+    /// Bandwidth in bytes per second, or `None` for unlimited.
     pub(crate) rate: Option<u32>,
 }
 
@@ -58,28 +58,28 @@ impl Link {
         delay: Duration::ZERO,
         jitter: Duration::ZERO,
         lost: 0,
-        doubled: 0,
+        duplicated: 0,
         reset: 0,
         rate: None,
     };
 }
 
-/// Frames so far, and what became of them.
+/// Frame counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Traffic {
-    /// All that came in, times the ports they were for.
+    /// Frames received, counted once per destination port.
     pub(crate) sent: usize,
-    /// Swallowed by a cut, or lost.
+    /// Dropped by a partition or by packet loss.
     pub(crate) dropped: usize,
-    /// Held back for some time.
+    /// Delivered late.
     pub(crate) delayed: usize,
     /// Delivered twice.
-    pub(crate) doubled: usize,
-    /// Turned into the end of their connection.
+    pub(crate) duplicated: usize,
+    /// Turned into TCP resets.
     pub(crate) reset: usize,
 }
 
-/// A running switch. It ends when the cards of all ports are gone.
+/// A running switch. Its threads exit when all interfaces are gone.
 #[derive(Debug)]
 pub(crate) struct Switch {
     shared: Arc<Shared>,
@@ -89,50 +89,49 @@ pub(crate) struct Switch {
 struct Shared {
     ports: Vec<File>,
     table: Mutex<Table>,
-    /// Told when a frame is to be delivered later, and when all is over.
+    /// Notified when a frame is delayed and on shutdown.
     queued: Condvar,
 }
 
 #[derive(Debug)]
 struct Table {
-    /// By the port that sends, then the one that receives.
+    /// Indexed by source port, then destination port.
     links: Vec<Vec<Link>>,
-    /// Until when a link with a rate is busy; as above.
+    /// When each throttled link is next idle. Indexed like `links`.
     busy: Vec<Vec<Instant>>,
-    chance: Seed,
+    rng: Seed,
     /// Soonest first.
-    late: BinaryHeap<Reverse<Late>>,
+    late: BinaryHeap<Reverse<DelayedFrame>>,
     traffic: Traffic,
-    over: bool,
+    stopped: bool,
 }
 
-/// A frame on its way. The number keeps those in order that are due at once.
+/// A delayed frame. `number` keeps frames with the same due time in order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Late {
+struct DelayedFrame {
     due: Instant,
     number: usize,
     to: usize,
     frame: Vec<u8>,
 }
 
-/// The hardware address of a port, for its card.
+/// The MAC address of a port's interface.
 pub(super) fn mac(port: usize) -> String {
     let [a, b, c, d, e] = MAC;
     format!("{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{port:02x}")
 }
 
 impl Switch {
-    /// Begins to carry frames between the cards of `ports`, which have the addresses of
-    /// [`mac`].
-    pub(super) fn start(ports: Vec<File>, chance: Seed) -> Self {
+    /// Starts forwarding frames between `ports`, whose addresses must come from [`mac`].
+    pub(super) fn start(ports: Vec<File>, rng: Seed) -> Self {
         let count = ports.len();
         let table = Table {
             links: vec![vec![Link::default(); count]; count],
             busy: vec![vec![Instant::now(); count]; count],
-            chance,
+            rng,
             late: BinaryHeap::new(),
             traffic: Traffic::default(),
-            over: false,
+            stopped: false,
         };
         let (table, queued) = (Mutex::new(table), Condvar::new());
         let shared = Arc::new(Shared { ports, table, queued });
@@ -140,17 +139,16 @@ impl Switch {
             let shared = Arc::clone(&shared);
             thread::spawn(move || shared.read(port));
         }
-        let postman = Arc::clone(&shared);
-        thread::spawn(move || postman.deliver());
+        let delivery = Arc::clone(&shared);
+        thread::spawn(move || delivery.deliver());
         Self { shared }
     }
 
-    /// Changes what happens to frames from one port to another.
+    /// Sets the faults of the link from one port to another.
     pub(super) fn set(&self, from: usize, to: usize, link: Link) {
         self.shared.table().links[from][to] = link;
     }
 
-    /// Frames so far.
     pub(super) fn traffic(&self) -> Traffic {
         self.shared.table().traffic
     }
@@ -158,7 +156,7 @@ impl Switch {
 
 impl Drop for Switch {
     fn drop(&mut self) {
-        self.shared.table().over = true;
+        self.shared.table().stopped = true;
         self.shared.queued.notify_all();
     }
 }
@@ -168,7 +166,7 @@ impl Shared {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in what the host at a port sends, until its card is gone.
+    /// Forwards the frames from one port until its interface is gone.
     fn read(&self, port: usize) {
         let mut buffer = [0; FRAME_BYTES_MAX];
         while let Ok(length) = (&self.ports[port]).read(&mut buffer) {
@@ -185,14 +183,14 @@ impl Shared {
     }
 
     fn write(&self, to: usize, frame: &[u8]) {
-        // A card that is not up yet, or no more, loses what comes.
+        // An interface that is down drops the frame.
         drop((&self.ports[to]).write_all(frame));
     }
 
-    /// Delivers what was held back, each frame at its time.
+    /// Delivers each delayed frame when it is due.
     fn deliver(&self) {
         let mut table = self.table();
-        while !table.over {
+        while !table.stopped {
             let now = Instant::now();
             let due = table.late.peek().map(|Reverse(late)| late.due);
             table = match due {
@@ -213,7 +211,7 @@ impl Shared {
 }
 
 impl Table {
-    /// Decides about a frame: the ports that get it at once, and whether some get it later.
+    /// Routes a frame. Returns the ports that get it now, and whether any copy was delayed.
     fn forward(&mut self, from: usize, frame: &mut [u8]) -> (Vec<usize>, bool) {
         let mut now = Vec::new();
         let mut later = false;
@@ -227,15 +225,20 @@ impl Table {
             if self.hit(link.reset) && reset(frame) {
                 self.traffic.reset += 1;
             }
-            let copies = if self.hit(link.doubled) { 2 } else { 1 };
-            self.traffic.doubled += copies - 1;
+            let copies = if self.hit(link.duplicated) { 2 } else { 1 };
+            self.traffic.duplicated += copies - 1;
             for _ in 0..copies {
                 match self.due(from, to, frame.len()) {
                     Ok(None) => now.push(to),
                     Ok(Some(due)) if self.late.len() < FRAMES_QUEUED_MAX => {
                         self.traffic.delayed += 1;
                         let number = self.traffic.delayed;
-                        self.late.push(Reverse(Late { due, number, to, frame: frame.to_vec() }));
+                        self.late.push(Reverse(DelayedFrame {
+                            due,
+                            number,
+                            to,
+                            frame: frame.to_vec(),
+                        }));
                         later = true;
                     }
                     Ok(Some(_)) | Err(Full) => self.traffic.dropped += 1,
@@ -245,7 +248,7 @@ impl Table {
         (now, later)
     }
 
-    /// The port that a frame is for; all others, if it is for everybody.
+    /// The destination port of a frame, or all other ports for a broadcast.
     fn receivers(&self, from: usize, frame: &[u8]) -> Vec<usize> {
         let ports = 0..self.links.len();
         let to = usize::from(frame[5]);
@@ -256,7 +259,7 @@ impl Table {
         }
     }
 
-    /// When a frame arrives; none for at once.
+    /// When a frame should be delivered, or `None` for immediately.
     fn due(&mut self, from: usize, to: usize, bytes: usize) -> Result<Option<Instant>, Full> {
         let link = self.links[from][to];
         if link.delay.is_zero() && link.jitter.is_zero() && link.rate.is_none() {
@@ -274,17 +277,16 @@ impl Table {
             *busy = sent;
         }
         let jitter_us = usize::try_from(link.jitter.as_micros()).unwrap_or(usize::MAX);
-        let jitter = Duration::from_micros(self.chance.below(jitter_us.saturating_add(1)) as u64);
+        let jitter = Duration::from_micros(self.rng.below(jitter_us.saturating_add(1)) as u64);
         Ok(Some(sent + link.delay + jitter))
     }
 
-    fn hit(&mut self, of_a_thousand: u32) -> bool {
-        of_a_thousand > 0 && self.chance.below(1_000) < of_a_thousand as usize
+    fn hit(&mut self, per_mille: u32) -> bool {
+        per_mille > 0 && self.rng.below(1_000) < per_mille as usize
     }
 }
 
-/// Turns a segment of TCP into one that ends the connection for whoever gets it. `false` if it is
-/// none, or begins or ends one by itself.
+/// Sets the RST flag on a TCP segment. Returns `false` if the frame is not TCP, or is a SYN or RST.
 fn reset(frame: &mut [u8]) -> bool {
     const TCP: u8 = 6;
     const SYN: u8 = 0x02;
@@ -299,7 +301,7 @@ fn reset(frame: &mut [u8]) -> bool {
         return false;
     }
     segment[13] |= RST;
-    // The bit was added to what the checksum is of; it is the complement of a sum, carries included.
+    // Update the one's complement checksum for the added bit.
     let sum = u32::from(!u16::from_be_bytes([segment[16], segment[17]])) + u32::from(RST);
     let sum = (sum & 0xffff) + (sum >> 16);
     let checksum = !u16::try_from(sum).unwrap_or(u16::MAX);
@@ -307,5 +309,5 @@ fn reset(frame: &mut [u8]) -> bool {
     true
 }
 
-/// The buffer of a slow link is full.
+/// The buffer of a throttled link is full.
 struct Full;

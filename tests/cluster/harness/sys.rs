@@ -1,29 +1,28 @@
-//! What only an ioctl does: the unsafe part of the harness, all of it.
+//! The ioctl calls. All unsafe code of the harness is here.
 
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd as _;
 
-/// Makes a network card whose cable ends here, by this name. What its host sends is read from
-/// the file, a frame at a time; what is written to the file arrives there. Gone once the file
-/// is closed.
+/// Creates a TAP interface. Reading the file yields the frames that its host sends, one at a time,
+/// and writing delivers frames to the host. Closing the file removes the interface.
 ///
 /// # Errors
 ///
-/// If there is no such device here, or no right to use it.
-pub(super) fn make_card(name: &str) -> io::Result<File> {
+/// Fails if `/dev/net/tun` is missing or not accessible.
+pub(super) fn create_tap(name: &str) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).open("/dev/net/tun")?;
     let flags = libc::IFF_TAP | libc::IFF_NO_PI;
     attach(&file, name, libc::c_short::try_from(flags).expect("two low bits"))?;
     Ok(file)
 }
 
-#[expect(unsafe_code, reason = "the kernel has no other way to name such a card than an ioctl")]
+#[expect(unsafe_code, reason = "only an ioctl can create a TAP interface")]
 fn attach(file: &File, name: &str, flags: libc::c_short) -> io::Result<()> {
-    // SAFETY: a request without a name and flags is all zeros, which every field of it allows.
+    // SAFETY: all zeros is a valid value for every field of `ifreq`.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     if name.len() >= request.ifr_name.len() {
-        return Err(io::Error::other(format!("{name} is too long for a card")));
+        return Err(io::Error::other(format!("interface name {name} is too long")));
     }
     for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
         *to = libc::c_char::from_ne_bytes([from]);
@@ -36,15 +35,15 @@ fn attach(file: &File, name: &str, flags: libc::c_short) -> io::Result<()> {
     }
 }
 
-/// `EXT4_IOC_SHUTDOWN`, and its flag for a journal that is not written out first.
+/// `EXT4_IOC_SHUTDOWN`, and its flag for not flushing the journal first.
 const SHUT_DOWN: libc::Ioctl = 0x8004_587d;
 const WITHOUT_JOURNAL: u32 = 2;
 
-/// Takes a file system down under whoever uses it.
-#[expect(unsafe_code, reason = "only an ioctl takes a file system down")]
+/// Shuts down a file system that is in use.
+#[expect(unsafe_code, reason = "only an ioctl can shut down a file system")]
 pub(super) fn shut_down(root: &File) -> io::Result<()> {
     let how = WITHOUT_JOURNAL;
-    // SAFETY: the folder is open, and the kernel reads the flag before the call returns.
+    // SAFETY: the directory is open, and the kernel reads the flag before the call returns.
     match unsafe { libc::ioctl(root.as_raw_fd(), SHUT_DOWN, &raw const how) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),

@@ -1,30 +1,30 @@
-//! Waiting for what must come to pass, with a deadline.
+//! Polls for a condition with a deadline.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Between two looks. Short against everything that is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Short compared with anything the tests wait for.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Waits until `look` finds something; fails the test with `what` if that takes too long.
+/// Polls until `poll` returns a value. Panics with `what` on timeout.
 #[track_caller]
-pub(crate) fn until<T>(limit: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    match within(limit, &mut look) {
+pub(crate) fn until<T>(limit: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    match within(limit, &mut poll) {
         Some(found) => found,
-        None => panic!("not within {limit:?}: {what}"),
+        None => panic!("timed out after {limit:?} waiting until: {what}"),
     }
 }
 
-/// The same, where it may also not come to pass.
-pub(crate) fn within<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+/// Like [`until`], but returns `None` on timeout.
+pub(crate) fn within<T>(limit: Duration, mut poll: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = Instant::now() + limit;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return Some(found);
         }
         if Instant::now() >= deadline {
             return None;
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }

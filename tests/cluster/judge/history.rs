@@ -1,5 +1,4 @@
-//! All that is known after a test: what the tasks wrote, what the clients heard, what the
-//! cluster recorded.
+//! The history of a test: what tasks wrote, what clients received and what the cluster recorded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,13 +8,13 @@ use serde::{Deserialize, Serialize};
 /// The id of tasks that share a pool of one slot, whichever run they belong to.
 pub(crate) const ALONE: &str = "alone";
 
-/// The id of tasks that must not begin again when nobody knows how they ended.
+/// The id of tasks that must not restart after their worker is lost.
 pub(crate) const ONCE: &str = "once";
 
 /// A line of the ledger, written by a task itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Line {
-    /// What it says.
+    /// The kind of line.
     pub(crate) mark: Mark,
     /// Microseconds since the Unix epoch, by the clock of the machine.
     pub(crate) at_us: u64,
@@ -27,31 +26,30 @@ pub(crate) struct Line {
     pub(crate) attempt: u32,
     /// The fencing token that the task was given.
     pub(crate) token: u64,
-    /// Drawn by lot by the process that wrote it.
+    /// A random id of the process that wrote the line.
     pub(crate) process: u32,
 }
 
-/// What a line says.
+/// The kind of a ledger line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Mark {
-    /// The attempt runs.
+    /// The attempt started.
     Began,
-    /// It still runs.
+    /// A heartbeat of the running attempt.
     Beat,
-    /// It has done its work, and is about to exit with 0.
+    /// The attempt finished its work and is about to exit with 0.
     Ended,
-    /// A process that it left behind, in a session of its own, still runs.
+    /// A heartbeat of a daemon that the attempt started in its own session.
     Daemon,
 }
 
-/// A run, as the cluster has it in the end.
+/// The final state of a run, as the cluster recorded it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Run {
-    /// Its id.
     pub(crate) id: String,
-    /// The submit it came from, by its label.
+    /// The name of the submit that created the run.
     pub(crate) submit: String,
-    /// In the words of the API.
+    /// The state as the API reports it.
     pub(crate) state: String,
     /// Its tasks, by id.
     pub(crate) tasks: BTreeMap<String, Task>,
@@ -60,58 +58,57 @@ pub(crate) struct Run {
 /// A task of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Task {
-    /// Those it has to wait for.
+    /// The predecessors.
     pub(crate) needs: Vec<String>,
-    /// Whether its rule wants every predecessor to have ended.
+    /// Whether the trigger rule requires every predecessor to have finished.
     pub(crate) waits_for_all: bool,
-    /// In the words of the API.
+    /// The state as the API reports it.
     pub(crate) state: String,
     /// Attempts allowed after the first.
     pub(crate) retries: u32,
-    /// The entry by which it ended for good.
+    /// The log index at which the task reached its final state.
     pub(crate) ended_index: Option<u64>,
-    /// Its tries, oldest first.
+    /// Oldest first.
     pub(crate) attempts: Vec<Attempt>,
 }
 
-/// A try at a task.
+/// An attempt of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempt {
     /// From 1.
     pub(crate) number: u32,
     /// The entry that assigned it, which is its fencing token.
     pub(crate) token: u64,
-    /// The id of the worker that it was given to.
+    /// The id of the assigned worker.
     pub(crate) worker: String,
     /// When that entry was proposed, in milliseconds since the Unix epoch.
     pub(crate) assigned_ms: u64,
     /// The entry that recorded its end.
     pub(crate) ended_index: Option<u64>,
-    /// In the words of the API; empty while it runs.
+    /// The attempt's state as the API reports it.
     pub(crate) outcome: String,
 }
 
-/// A request to start a run, and what its client heard.
+/// A request to start a run, and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Submit {
-    /// Unique; the label of the run that came of it.
+    /// Unique, and also the workflow name of the resulting run.
     pub(crate) name: String,
-    /// What the client heard.
     pub(crate) outcome: SubmitOutcome,
 }
 
-/// What the client of a submit heard.
+/// The outcome of a submit, as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SubmitOutcome {
-    /// It was acknowledged: this run.
+    /// Acknowledged with this run id.
     Acknowledged(String),
-    /// No answer, or one that says so.
+    /// No response, or a response that the outcome is unknown.
     Unknown,
-    /// It was told that nothing happened.
+    /// Rejected with no effect.
     Refused,
 }
 
-/// A look at one task through one node.
+/// One read of a task from one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Observation {
     /// How far that node had applied the log.
@@ -120,78 +117,77 @@ pub(crate) struct Observation {
     pub(crate) run: String,
     /// The id of the task.
     pub(crate) task: String,
-    /// Its state, in the words of the API.
+    /// The state as the API reports it.
     pub(crate) state: String,
-    /// Attempts begun so far.
+    /// Attempts started so far.
     pub(crate) attempts: u32,
 }
 
-/// A look at a run, or a change of it, through any node; the answer must not be about the past.
+/// A read or cancel of a run through any node, which must be linearizable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Access {
     /// A run that was acknowledged before.
     pub(crate) run: String,
-    /// When it was asked for, and when it was answered, since the test began.
+    /// The request and response times, relative to the start of the test.
     pub(crate) span: [Duration; 2],
-    /// What came of it.
-    pub(crate) found: Found,
+    pub(crate) found: AccessResult,
 }
 
-/// What came of an [`Access`].
+/// The result of an [`Access`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Found {
-    /// The run as it was after this entry changed it.
+pub(crate) enum AccessResult {
+    /// The run as of this log index.
     Read(u64),
     /// No such run.
     Nothing,
-    /// It was to be cancelled, which this entry did, as far as is known.
+    /// A cancel, with the index of its entry if known.
     Cancelled(Option<u64>),
 }
 
 /// The hash of a node's whole state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest {
-    /// Which node.
+    /// The node id.
     pub(crate) node: u64,
-    /// Of the state after this entry.
+    /// The applied index at which the hash was taken.
     pub(crate) index: u64,
-    /// As the node gave it.
     pub(crate) hash: String,
 }
 
-/// Something that must have happened for the test to mean anything.
+/// An event that must occur for a pass to be meaningful.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Coverage {
-    /// In words.
+    /// A description of the event.
     pub(crate) what: String,
     /// How often it happened.
     pub(crate) seen: usize,
-    /// How often it must have.
+    /// The required minimum.
     pub(crate) needed: usize,
 }
 
-/// A schedule that came all the while, every so many seconds.
+/// The record of a fixed-interval schedule that ran throughout the test.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Beat {
-    /// Seconds from one instant to the next.
+pub(crate) struct ScheduleHistory {
+    /// The interval in seconds.
     pub(crate) every: u64,
-    /// The first instant, in seconds since the Unix epoch.
+    /// The first scheduled time, in seconds since the Unix epoch.
     pub(crate) first: u64,
-    /// Every instant up to here had come by the clock of the test, and the cluster was given time.
+    /// The last scheduled time that was due by the test's clock. The cluster had time to decide it.
     pub(crate) due_to: u64,
-    /// Every instant up to here is said to be decided.
+    /// The cluster reports every scheduled time up to this one as decided.
     pub(crate) decided_to: u64,
-    /// How many are said to have started a run.
+    /// Scheduled times that the cluster reports as fired.
     pub(crate) fired: u64,
-    /// How many are said to have started none, for a reason.
+    /// Scheduled times that the cluster reports as skipped or missed.
     pub(crate) passed: u64,
-    /// Whether a clock was put on: if it was believed, more may have gone by than is made up for.
+    /// Whether a clock jumped forward. If the cluster accepted the jump, it may have passed more
+    /// scheduled times than catch-up covers.
     pub(crate) may_pass: bool,
-    /// The runs that there are, each with its instant.
+    /// The scheduled time of each run, by run id.
     pub(crate) runs: BTreeMap<String, u64>,
 }
 
-/// All that is known after a test.
+/// Everything that the judge checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
     /// In the order of writing.
@@ -200,21 +196,21 @@ pub(crate) struct History {
     pub(crate) runs: Vec<Run>,
     /// Every submit that was tried.
     pub(crate) submits: Vec<Submit>,
-    /// Looks at tasks while the test went on, in any order.
+    /// Task reads during the test, in any order.
     pub(crate) observations: Vec<Observation>,
-    /// Reads that must not be old, and changes, in any order.
+    /// Linearizable reads and cancels, in any order.
     pub(crate) accesses: Vec<Access>,
     /// A schedule, if there was one.
-    pub(crate) beat: Option<Beat>,
+    pub(crate) beat: Option<ScheduleHistory>,
     /// Hashes of the states of all nodes.
     pub(crate) digests: Vec<Digest>,
-    /// How many nodes there are, each of which must have given its hash.
+    /// The number of nodes. Each must report a hash.
     pub(crate) nodes: usize,
     /// Processes of tasks that are still there after every run has ended.
     pub(crate) processes_left: Vec<u32>,
-    /// What nodes did that they must not do under a fault, in words.
+    /// Violations observed while injecting faults.
     pub(crate) wrongs: Vec<String>,
-    /// What must have happened.
+    /// The observed and required event counts.
     pub(crate) coverage: Vec<Coverage>,
 }
 

@@ -1,15 +1,15 @@
-"""Whether every instant of every schedule came to one decision, and to the right one.
+"""Checks that every scheduled time was decided exactly once and correctly.
 
-    python3 instants.py RECORD.json
+    python3 scheduled_times.py RECORD.json
 
-Works out by itself when schedules come, with croniter (PyPI) and Python's own time zones, and
-what is to become of each instant, by what docs/schedules.md says of `catchup`, `dst` and calendars; then
-holds that against what the cluster said. Exits with 1 and the differences if there are any.
+Computes the scheduled times independently, with croniter (PyPI) and Python's time zones. Derives
+the expected outcomes from the rules for `catchup`, `dst` and calendars in docs/schedules.md, and
+compares them with the cluster's decisions. Prints any differences and exits with 1.
 
-The record has the `gaps` in which nobody led the cluster, its `end`, the `calendars`, and of each
-of the `schedules` what was done to it, its `versions`, each with what the file said, and `pauses`,
-and what the API says of it: its `view`, `ticks` and the logical times of its `runs`. Inside, times
-are seconds since 1970.
+The record holds the `gaps` in which the cluster had no leader, its `end` and the `calendars`. For
+each of the `schedules` it holds the `versions` and `pauses`, and what the API reported: the `view`,
+the `ticks` and the logical dates of the `runs`. Times are handled as
+seconds since the Unix epoch.
 """
 
 import json
@@ -22,19 +22,19 @@ from croniter import croniter
 
 OUTCOMES = ["fired", "skipped", "missed"]
 
-# What is decided so late counts as on time, in seconds.
+# A decision up to this many seconds late counts as on time.
 ON_TIME = 60
 
-# How far apart the clock of the test and that of the leader may be, in seconds.
-BLUR = 5
+# Maximum skew between the test's clock and the leader's, in seconds.
+SKEW = 5
 
-# How long it may take until somebody leads, and has decided what had gone by, in seconds.
+# Seconds allowed for electing a leader and deciding the missed times.
 ELECTION = 30
 
 DAY = timedelta(days=1)
 
-# No calendar of the record leaves out more days in a row.
-LEFT_OUT_MAX = 14 * 86_400
+# The longest run of days that any calendar in the record excludes.
+EXCLUDED_MAX = 14 * 86_400
 
 WEEKDAYS = ["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"]
 
@@ -48,12 +48,12 @@ def show(second):
 
 
 def point(text, zone):
-    """The instant at which clocks show a time, or at which a day begins."""
+    """Converts a local time, or the start of a local date, to a timestamp."""
     return datetime.fromisoformat(text).replace(tzinfo=zone).timestamp()
 
 
 def window(version, zone):
-    """From when to when a version comes, both included."""
+    """Returns the inclusive time range in which a version is active."""
     start, end = version.get("start"), version.get("end")
     begin = point(start, zone) if start else 0
     if end and "T" not in end:
@@ -62,17 +62,17 @@ def window(version, zone):
     return begin, point(end, zone) if end else float("inf")
 
 
-def own_instants(version, after, upto):
-    """When the pattern of a version has it come, on whichever day."""
-    zone, said = ZoneInfo(version["timezone"]), version["dst"]
+def cron_times(version, after, upto):
+    """Returns the times that match a version's cron expression, ignoring its calendar."""
+    zone, dst = ZoneInfo(version["timezone"]), version["dst"]
     follows_the_clock = croniter.expand(version["cron"])[0][1] == ["*"]
-    is_moved = "shift" in said or not (follows_the_clock or "skip" in said)
+    is_moved = "shift" in dst or not (follows_the_clock or "skip" in dst)
     usual = "both" if follows_the_clock else "first"
-    repeated = next((word for word in said if word in ("first", "last", "both")), usual)
+    repeated = next((word for word in dst if word in ("first", "last", "both")), usual)
     begin, end = (datetime.fromtimestamp(at, zone).replace(tzinfo=None) for at in (after, upto))
     clock, found = croniter(version["cron"], begin - DAY), set()
     while (shown := clock.get_next(datetime)) < end + DAY:
-        # Python takes a time that clocks skip for one that is later by as much as they were put on.
+        # Python shifts a time in a DST gap forward by the length of the gap.
         first, second = (shown.replace(tzinfo=zone, fold=fold).timestamp() for fold in (0, 1))
         if datetime.fromtimestamp(first, zone).replace(tzinfo=None) != shown:
             found |= {first} if is_moved else set()
@@ -82,8 +82,8 @@ def own_instants(version, after, upto):
     return {at for at in found if after < at <= upto and begin <= at <= end}
 
 
-def means(word, day):
-    """Whether `MON-FRI`, `12-25`, `2026-12-24` or `2026-12-24..2027-01-02` means a day."""
+def matches(word, day):
+    """Whether `MON-FRI`, `12-25`, `2026-12-24` or `2026-12-24..2027-01-02` matches a day."""
     if word[0].isalpha():
         first, last = (WEEKDAYS.index(name) for name in (word.split("-") * 2)[:2])
         return (day.weekday() - first) % 7 <= (last - first) % 7
@@ -95,24 +95,24 @@ def means(word, day):
 
 def is_in(calendar, day):
     include, exclude = calendar["include"], calendar["exclude"]
-    is_included = not include or any(means(word, day) for word in include)
-    return is_included and not any(means(word, day) for word in exclude)
+    is_included = not include or any(matches(word, day) for word in include)
+    return is_included and not any(matches(word, day) for word in exclude)
 
 
-def instants(version, calendars, after, upto):
-    """When a version comes, from one point in time, which is not included, to another; and whether
-    its calendar leaves that out."""
+def version_times(version, calendars, after, upto):
+    """Maps each scheduled time of a version in the range (after, upto] to whether its calendar
+    excludes that time."""
     calendar = calendars.get(version.get("calendar"))
     if not calendar:
-        return dict.fromkeys(sorted(own_instants(version, after, upto)), False)
+        return dict.fromkeys(sorted(cron_times(version, after, upto)), False)
     zone = ZoneInfo(version["timezone"])
-    own = own_instants(version, after - LEFT_OUT_MAX, upto + LEFT_OUT_MAX)
+    own = cron_times(version, after - EXCLUDED_MAX, upto + EXCLUDED_MAX)
     own = {at: datetime.fromtimestamp(at, zone).replace(tzinfo=None) for at in own}
     found = {at: not is_in(calendar, shown.date()) for at, shown in own.items()}
     days = {shown.date() for shown in own.values()}
     begin, end = window(version, zone)
     step = {"skip": None, "next": DAY, "previous": -DAY}[calendar["shift"]]
-    for shown in [own[at] for at, is_left_out in found.items() if is_left_out and step]:
+    for shown in [own[at] for at, is_excluded in found.items() if is_excluded and step]:
         while not is_in(calendar, shown.date()):
             shown += step
         moved = shown.replace(tzinfo=zone).timestamp()
@@ -121,14 +121,14 @@ def instants(version, calendars, after, upto):
     return {at: found[at] for at in sorted(found) if after < at <= upto}
 
 
-def made_up_for(version, calendars, at):
-    """The instants in whose place a version comes at one that was moved there."""
+def shifted_from(version, calendars, at):
+    """Returns the excluded times that the calendar shifts to `at`."""
     calendar = calendars.get(version.get("calendar"))
     if not calendar or calendar["shift"] == "skip":
         return []
     zone, moved = ZoneInfo(version["timezone"]), []
     step = DAY if calendar["shift"] == "next" else -DAY
-    for own in own_instants(version, at - LEFT_OUT_MAX, at + LEFT_OUT_MAX):
+    for own in cron_times(version, at - EXCLUDED_MAX, at + EXCLUDED_MAX):
         shown = datetime.fromtimestamp(own, zone).replace(tzinfo=None)
         if is_in(calendar, shown.date()):
             continue
@@ -138,106 +138,106 @@ def made_up_for(version, calendars, at):
     return moved
 
 
-def came(schedule, calendars, end):
-    """When a schedule came up to the end, by whichever version it had; and whether that was left
-    out."""
+def schedule_times(schedule, calendars, end):
+    """Maps each scheduled time up to `end`, across all versions, to whether a calendar excludes
+    that time."""
     versions = schedule["versions"]
     found: dict[float, bool] = {}
     for version, following in zip(versions, versions[1:] + [{"at": end}]):
-        found |= instants(version, calendars, version["at"], following["at"])
+        found |= version_times(version, calendars, version["at"], following["at"])
     return found
 
 
-def fates(schedule, calendars, gaps, end):
-    """What may become of each instant."""
-    came_at = came(schedule, calendars, end)
-    fate = {at: {"skipped" if is_left_out else "fired"} for at, is_left_out in came_at.items()}
-    known = list(came_at)
+def allowed_outcomes(schedule, calendars, gaps, end):
+    """Returns the allowed outcomes of each scheduled time."""
+    times = schedule_times(schedule, calendars, end)
+    allowed = {at: {"skipped" if is_excluded else "fired"} for at, is_excluded in times.items()}
+    known = list(times)
     pauses = schedule["pauses"]
     absences = [(*gap, False) for gap in gaps if not any(p[0] < gap[1] < p[1] for p in pauses)]
     absences = sorted(absences + [(*pause, True) for pause in pauses])
     for (begin, over, is_pause), following in zip(absences, absences[1:] + [(end,)]):
-        # All that had gone by was decided at once, with the first run that was started then.
+        # All missed times were decided together with the first run that started afterwards.
         fired = [tick["decided"] for tick in schedule["ticks"] if tick["outcome"] == "fired"]
-        decided = min((at for at in fired if over - BLUR < at <= following[0]), default=over)
+        decided = min((at for at in fired if over - SKEW < at <= following[0]), default=over)
         version = [one for one in schedule["versions"] if one["at"] <= decided][-1]
         most = {"none": 0, "last": 1, "all": version["limit"]}[version["mode"]]
-        # The version that decides starts nothing that it does not have, or leaves out.
-        own = instants(version, calendars, begin, decided)
+        # The deciding version fires only times that it matches and does not exclude.
+        own = version_times(version, calendars, begin, decided)
         possible: dict[float, set[str]] = {}
-        # What came while somebody was to lead may have been looked at when that was decided, or not.
+        # The decision may or may not include the times that fell during the election.
         for seen_to in (decided - ELECTION, decided):
-            gone_by = known[bisect_right(known, begin) : bisect_right(known, seen_to)]
-            due = [at for at in gone_by if own.get(at) is False and not came_at[at]]
-            late = [at for at in gone_by if at <= (over if is_pause else decided - ON_TIME)]
-            made_up = due[-most:] if late and most else []
+            elapsed = known[bisect_right(known, begin) : bisect_right(known, seen_to)]
+            due = [at for at in elapsed if own.get(at) is False and not times[at]]
+            late = [at for at in elapsed if at <= (over if is_pause else decided - ON_TIME)]
+            caught_up = due[-most:] if late and most else []
             left_out = "skipped" if most or is_pause else "missed"
             for at in late:
-                outcome = "fired" if at in made_up else left_out
+                outcome = "fired" if at in caught_up else left_out
                 possible.setdefault(at, set()).add(outcome if at in due else "skipped")
-        fate |= possible
+        allowed |= possible
         for at in due:
-            put_off = at + version["jitter"]
-            if not is_pause and at - BLUR < decided - ON_TIME and over - ON_TIME < put_off + BLUR:
-                fate[at] = set(OUTCOMES)
+            delayed = at + version["jitter"]
+            if not is_pause and at - SKEW < decided - ON_TIME and over - ON_TIME < delayed + SKEW:
+                allowed[at] = set(OUTCOMES)
     for version in schedule["versions"][1:]:
-        # What came just before an edit may have been decided just after it.
-        begin, over = version["at"] - BLUR, version["at"] + BLUR
-        own = instants(version, calendars, begin, over)
+        # A time just before an edit may have been decided just after it.
+        begin, over = version["at"] - SKEW, version["at"] + SKEW
+        own = version_times(version, calendars, begin, over)
         for at in known[bisect_right(known, begin) : bisect_right(known, over)]:
-            fate[at] |= set() if own.get(at) is False else {"skipped"}
+            allowed[at] |= set() if own.get(at) is False else {"skipped"}
     had = {tick["first"] for tick in schedule["ticks"] if tick["outcome"] == "fired"}
     for version in schedule["versions"][1:]:
-        # What a day had before a new calendar left it out is not made up for.
+        # A day that fired before a new calendar excluded it is not shifted and fired again.
         for at in known[bisect_right(known, version["at"]) :]:
-            if at > version["at"] + LEFT_OUT_MAX:
+            if at > version["at"] + EXCLUDED_MAX:
                 break
-            sources = made_up_for(version, calendars, at) if fate[at] != {"skipped"} else []
-            fate[at] |= {"skipped"} if sources and had.issuperset(sources) else set()
-    return fate
+            sources = shifted_from(version, calendars, at) if allowed[at] != {"skipped"} else []
+            allowed[at] |= {"skipped"} if sources and had.issuperset(sources) else set()
+    return allowed
 
 
 def latest(schedule, gaps, at):
-    """When a run has begun at the latest that is about an instant."""
+    """Returns the latest allowed start of the run for a scheduled time."""
     absences = sorted(gaps + schedule["pauses"], key=lambda absence: absence[1])
     begins = at
     for begin, over in absences:
-        begins = over if begin - BLUR < begins <= over else begins
+        begins = over if begin - SKEW < begins <= over else begins
     return begins + max(version["jitter"] for version in schedule["versions"]) + ELECTION
 
 
 def differences(schedule, calendars, gaps, end):
-    """What is wrong with the decisions about a schedule."""
-    fate = fates(schedule, calendars, gaps, max(end, schedule["decided_to"]))
-    known = sorted(fate)
+    """Yields a message for each wrong decision of a schedule."""
+    allowed = allowed_outcomes(schedule, calendars, gaps, max(end, schedule["decided_to"]))
+    known = sorted(allowed)
     seen: dict[float, str] = {}
     for tick in schedule["ticks"]:
         first, last, outcome = tick["first"], tick["last"], tick["outcome"]
-        meant = known[bisect_left(known, first) : bisect_right(known, last)]
-        if (first, last, tick["count"]) != (*meant[:1], *meant[-1:], len(meant)):
-            yield f"{tick['count']} {outcome} from {show(first)} to {show(last)}, not {len(meant)}"
-        for at in meant:
+        batch = known[bisect_left(known, first) : bisect_right(known, last)]
+        if (first, last, tick["count"]) != (*batch[:1], *batch[-1:], len(batch)):
+            yield f"{tick['count']} {outcome} from {show(first)} to {show(last)}, not {len(batch)}"
+        for at in batch:
             if at in seen:
                 yield f"{show(at)} was decided twice: {seen[at]}, {outcome}"
-            if outcome not in fate[at]:
-                yield f"{show(at)} was {outcome}, not {' or '.join(fate[at])}"
+            if outcome not in allowed[at]:
+                yield f"{show(at)} was {outcome}, not {' or '.join(allowed[at])}"
             seen[at] = outcome
             if outcome == "fired" and not at <= tick["decided"] <= latest(schedule, gaps, at):
-                yield f"the run of {show(at)} began at {show(tick['decided'])}"
-    yield from (f"{show(at)} was passed over" for at in known if at not in seen)
+                yield f"the run of {show(at)} started at {show(tick['decided'])}"
+    yield from (f"{show(at)} was never decided" for at in known if at not in seen)
     for outcome in OUTCOMES:
         count = list(seen.values()).count(outcome)
         if schedule["counts"][outcome] != count:
-            yield f"{count} were {outcome}, and it counts {schedule['counts'][outcome]}"
+            yield f"{count} were {outcome}, but its counter is {schedule['counts'][outcome]}"
     if schedule["runs"] != [at for at in known if seen.get(at) == "fired"]:
-        yield f"the {len(schedule['runs'])} runs are not those of the instants that fired"
+        yield f"the {len(schedule['runs'])} runs do not match the times that fired"
 
 
-def read(said):
-    """A schedule of the record, with times as numbers."""
+def read(raw):
+    """Parses a schedule of the record, converting times to numbers."""
     versions = [
         {**version, "at": seconds(version["at"]), "jitter": int(version["jitter"].rstrip("s"))}
-        for version in said["versions"]
+        for version in raw["versions"]
     ]
     ticks = [
         {
@@ -247,15 +247,15 @@ def read(said):
             "count": tick["count"],
             "outcome": tick["outcome"],
         }
-        for tick in said["ticks"]
+        for tick in raw["ticks"]
     ]
     return {
         "versions": versions,
-        "pauses": [[seconds(at) for at in pause] for pause in said["pauses"]],
+        "pauses": [[seconds(at) for at in pause] for pause in raw["pauses"]],
         "ticks": ticks,
-        "runs": sorted(map(seconds, said["runs"])),
-        "counts": said["view"],
-        "decided_to": seconds(said["view"]["decided_to"]),
+        "runs": sorted(map(seconds, raw["runs"])),
+        "counts": raw["view"],
+        "decided_to": seconds(raw["view"]["decided_to"]),
     }
 
 
@@ -263,17 +263,17 @@ def main():
     with open(sys.argv[1], encoding="utf-8") as file:
         record = json.load(file)
     gaps = [[seconds(at) for at in gap] for gap in record["gaps"]]
-    is_right, total = True, dict.fromkeys(OUTCOMES, 0)
-    for name, said in record["schedules"].items():
-        schedule = read(said)
+    ok, total = True, dict.fromkeys(OUTCOMES, 0)
+    for name, raw in record["schedules"].items():
+        schedule = read(raw)
         end = seconds(record["end"])
         for difference in differences(schedule, record["calendars"], gaps, end):
-            is_right = False
-            print(f"{name}, {' then '.join(one['cron'] for one in said['versions'])}: {difference}")
+            ok = False
+            print(f"{name}, {' then '.join(one['cron'] for one in raw['versions'])}: {difference}")
         for outcome in total:
             total[outcome] += schedule["counts"][outcome]
     print(", ".join(f"{count} {outcome}" for outcome, count in total.items()))
-    sys.exit(0 if is_right else 1)
+    sys.exit(0 if ok else 1)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,10 @@
-//! The judge: a pure function from all that is known after a test to a verdict.
+//! The judge: a history checker, written as a pure function from a test's history to a verdict.
 //!
-//! Knows no process, file or network, so every way to be wrong can be shown to it in a few
-//! lines: see the histories in `tests.rs`, each of which breaks one rule and must be found out.
+//! It does no I/O, so it is easy to test: each history in `tests.rs` breaks one rule and must be
+//! detected.
 //!
-//! The rules carry the numbers of the design, J1 to J13. J7 is about a schedule that comes every so
-//! many seconds; with calendars, which need a second opinion, it is judged in `crate::instants`.
+//! The rules are numbered J1 to J13. Here J7 covers only a fixed-interval schedule.
+//! `crate::scheduled_times` checks cron schedules and calendars against another implementation.
 
 mod history;
 mod rules;
@@ -14,18 +14,18 @@ mod tests;
 use std::fmt;
 
 pub(crate) use history::{
-    ALONE, Access, Attempt, Beat, Coverage, Digest, Found, History, Line, Mark, ONCE, Observation,
-    Run, Submit, SubmitOutcome, Task,
+    ALONE, Access, AccessResult, Attempt, Coverage, Digest, History, Line, Mark, ONCE, Observation,
+    Run, ScheduleHistory, Submit, SubmitOutcome, Task,
 };
 
-/// What the judge says.
+/// The result of checking a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Every rule holds, and the test has really seen what it set out to see.
+    /// Every rule holds, and the required coverage was reached.
     Pass,
-    /// Some rule is broken. Each in words.
+    /// The violations found.
     Fail(Vec<String>),
-    /// Nothing speaks against it, but too little was seen to speak for it.
+    /// No rule is violated, but this coverage is missing.
     Unknown(Vec<String>),
 }
 
@@ -41,7 +41,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Judges a history.
+/// Checks a history against all rules.
 pub(crate) fn judge(history: &History) -> Verdict {
     let broken: Vec<String> = rules::ALL.iter().flat_map(|rule| rule(history)).collect();
     if !broken.is_empty() {

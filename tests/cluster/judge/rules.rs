@@ -1,16 +1,16 @@
-//! The rules. Each answers what speaks against it, in words.
+//! The rules that a history must satisfy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::history::{
-    ALONE, Access, Attempt, Found, History, Line, Mark, ONCE, Run, SubmitOutcome, Task,
+    ALONE, Access, AccessResult, Attempt, History, Line, Mark, ONCE, Run, SubmitOutcome, Task,
 };
 
-/// A rule: everything that breaks it.
+/// A rule returns a message for each violation.
 type Rule = fn(&History) -> Vec<String>;
 
-/// Every rule that can be broken. Coverage is apart: lacking, it breaks nothing.
+/// All rules except coverage, whose absence is not a violation.
 pub(super) const ALL: &[Rule] = &[
     attempts_are_disjoint,
     starts_are_authorised,
@@ -18,7 +18,7 @@ pub(super) const ALL: &[Rule] = &[
     acknowledged_submits_have_one_run,
     runs_end_within_their_attempts,
     transitions_are_legal,
-    instants_are_decided_once,
+    scheduled_times_are_decided_once,
     work_and_record_agree,
     replicas_agree,
     runs_are_linearizable,
@@ -51,10 +51,9 @@ fn task<'a>(history: &'a History, id: &str, task: &str) -> Option<&'a Task> {
     run(history, id)?.tasks.get(task)
 }
 
-/// J1: all that an attempt wrote lies before all that the next one wrote, and one attempt is
-/// one process.
+/// J1: the attempts of a task never overlap, and each attempt runs as one process.
 fn attempts_are_disjoint(history: &History) -> Vec<String> {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     for ((run, task), lines) in by_task(history) {
         let mut spans: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         let mut processes: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
@@ -66,66 +65,66 @@ fn attempts_are_disjoint(history: &History) -> Vec<String> {
             }
         }
         for (attempt, several) in processes.iter().filter(|(_, several)| several.len() > 1) {
-            broken.push(format!("J1: {run} {task} #{attempt} ran as processes {several:?}"));
+            violations.push(format!("J1: {run} {task} #{attempt} ran as processes {several:?}"));
         }
         for ((earlier, first), (later, second)) in spans.iter().zip(spans.iter().skip(1)) {
             if first.1 >= second.0 {
                 let overlap_ms = (first.1 - second.0) / 1_000;
-                broken.push(format!(
+                violations.push(format!(
                     "J1: {run} {task} #{earlier} and #{later} overlap by {overlap_ms} ms"
                 ));
             }
         }
     }
-    broken
+    violations
 }
 
-/// J2: an attempt begins once, under a token that a committed assignment gave it, after that
-/// was proposed; and tokens grow.
+/// J2: an attempt starts once, with the token of a committed assignment and after that assignment
+/// was proposed. Tokens increase.
 fn starts_are_authorised(history: &History) -> Vec<String> {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     for ((run, task_id), lines) in by_task(history) {
         let starts: Vec<&Line> =
             lines.into_iter().filter(|line| line.mark == Mark::Began).collect();
         for (earlier, later) in starts.iter().zip(starts.iter().skip(1)) {
             if earlier.token >= later.token {
-                broken.push(format!(
-                    "J2: {run} {task_id} began under token {} after {}",
+                violations.push(format!(
+                    "J2: {run} {task_id} started with token {} after token {}",
                     later.token, earlier.token
                 ));
             }
         }
         let Some(task) = task(history, run, task_id) else {
-            broken.push(format!("J2: {run} {task_id} began, and no such task is recorded"));
+            violations.push(format!("J2: {run} {task_id} started, but no such task is recorded"));
             continue;
         };
         for start in starts {
-            broken
+            violations
                 .extend(unauthorised(task, start).map(|why| format!("J2: {run} {task_id} {why}")));
         }
     }
-    broken
+    violations
 }
 
 fn unauthorised(task: &Task, start: &Line) -> Option<String> {
     let Line { attempt, token, .. } = start;
     let recorded = |one: &&Attempt| one.number == *attempt;
     match task.attempts.iter().find(recorded) {
-        None => Some(format!("#{attempt} began, and was never assigned")),
+        None => Some(format!("#{attempt} started, but was never assigned")),
         Some(found) if found.token != *token => {
-            Some(format!("#{attempt} began under token {token}; it was given {}", found.token))
+            Some(format!("#{attempt} started with token {token}, but was given {}", found.token))
         }
         Some(found) if start.at_us / 1_000 < found.assigned_ms => {
-            Some(format!("#{attempt} began before it was assigned"))
+            Some(format!("#{attempt} started before it was assigned"))
         }
         Some(_) => None,
     }
 }
 
-/// J3: a task is assigned by an entry behind those by which its predecessors ended, and begins
-/// after they wrote their last line.
+/// J3: a task is assigned later in the log than its predecessors finished, and starts after their
+/// last ledger line.
 fn successors_wait_for_the_record(history: &History) -> Vec<String> {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     let lines = by_task(history);
     for run in &history.runs {
         for (id, task) in run.tasks.iter().filter(|(_, task)| task.waits_for_all) {
@@ -134,7 +133,7 @@ fn successors_wait_for_the_record(history: &History) -> Vec<String> {
             for need in &task.needs {
                 let ended = run.tasks.get(need).and_then(|task| task.ended_index);
                 if ended.is_none_or(|ended| ended >= first.token) {
-                    broken.push(format!(
+                    violations.push(format!(
                         "J3: {} {id} was assigned by entry {} and its predecessor {need} ended by \
                          {ended:?}",
                         run.id, first.token
@@ -144,18 +143,19 @@ fn successors_wait_for_the_record(history: &History) -> Vec<String> {
                 if let (Some(began), Some(wrote)) = (began, wrote)
                     && began.at_us <= wrote.at_us
                 {
-                    broken.push(format!("J3: {} {id} began while {need} still ran", run.id));
+                    violations
+                        .push(format!("J3: {} {id} started while {need} was running", run.id));
                 }
             }
         }
     }
-    broken
+    violations
 }
 
-/// J4: an acknowledged submit has exactly the run it was told, an unknown one at most one, a
-/// refused one none; and no run comes from nowhere.
+/// J4: an acknowledged submit has exactly the acknowledged run, an unknown submit at most one run,
+/// and a refused submit none. Every run has a submit.
 fn acknowledged_submits_have_one_run(history: &History) -> Vec<String> {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     let mut of_submit: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let of_schedule =
         |run: &&Run| history.beat.as_ref().is_some_and(|beat| beat.runs.contains_key(&run.id));
@@ -166,40 +166,39 @@ fn acknowledged_submits_have_one_run(history: &History) -> Vec<String> {
         let runs = of_submit.remove(submit.name.as_str()).unwrap_or_default();
         let name = &submit.name;
         match &submit.outcome {
-            SubmitOutcome::Acknowledged(run) if runs != [run.as_str()] => broken.push(format!(
+            SubmitOutcome::Acknowledged(run) if runs != [run.as_str()] => violations.push(format!(
                 "J4: submit {name} was acknowledged as run {run}; the cluster has {runs:?}"
             )),
             SubmitOutcome::Unknown if runs.len() > 1 => {
-                broken.push(format!("J4: submit {name} came to {} runs: {runs:?}", runs.len()));
+                violations.push(format!("J4: submit {name} created {} runs: {runs:?}", runs.len()));
             }
             SubmitOutcome::Refused if !runs.is_empty() => {
-                broken.push(format!("J4: submit {name} was refused, and came to {runs:?}"));
+                violations.push(format!("J4: submit {name} was refused, but created {runs:?}"));
             }
             SubmitOutcome::Acknowledged(_) | SubmitOutcome::Unknown | SubmitOutcome::Refused => {}
         }
     }
     let strays = of_submit.iter().map(|(name, runs)| {
-        format!("J4: runs {runs:?} come from {name:?}, which nobody submitted")
+        format!("J4: runs {runs:?} belong to {name:?}, which was never submitted")
     });
-    broken.extend(strays);
-    broken
+    violations.extend(strays);
+    violations
 }
 
-/// J5: every run and every task of it has ended, and no task began more often than its retries
-/// and the losses of its workers allow: one that is not to begin again after a loss, once.
+/// J5: every run and task has finished, and no task started more often than its retries and lost
+/// workers allow. A task with `on_lost: fail` starts at most once.
 fn runs_end_within_their_attempts(history: &History) -> Vec<String> {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     let lines = by_task(history);
     for run in &history.runs {
         if !FINAL.contains(&run.state.as_str()) {
-            broken.push(format!("J5: run {} is still {}", run.id, run.state));
+            violations.push(format!("J5: run {} is still {}", run.id, run.state));
         }
         for (id, task) in &run.tasks {
             if !FINAL.contains(&task.state.as_str()) {
-                broken.push(format!("J5: {} {id} is still {}", run.id, task.state));
+                violations.push(format!("J5: {} {id} is still {}", run.id, task.state));
             }
-            // One that was stopped without having been told to was handed back, as one is that a
-            // worker could not begin.
+            // Attempts that the worker stopped on its own or could not start use up no retry.
             let lost = |attempt: &&Attempt| {
                 matches!(attempt.outcome.as_str(), "lost" | "stopped" | "returned" | "preempted")
             };
@@ -209,42 +208,44 @@ fn runs_end_within_their_attempts(history: &History) -> Vec<String> {
             let starts = of_task.filter(|line| line.mark == Mark::Began).count();
             let starts_max = if id == ONCE { 1 } else { allowed };
             if starts > starts_max || task.attempts.len() > allowed {
-                broken.push(format!(
-                    "J5: {} {id} began {starts} times in {} attempts; {starts_max} are allowed",
+                violations.push(format!(
+                    "J5: {} {id} started {starts} times in {} attempts; {starts_max} are allowed",
                     run.id,
                     task.attempts.len()
                 ));
             }
         }
     }
-    broken
+    violations
 }
 
-/// J6: whoever looks later in the log sees a task as far or further, and attempts are
-/// numbered without a gap.
+/// J6: a task's state never moves backwards as the log index grows, and attempts are numbered
+/// without gaps.
 fn transitions_are_legal(history: &History) -> Vec<String> {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     let mut seen: BTreeMap<(&str, &str), Vec<(u64, Progress<'_>)>> = BTreeMap::new();
-    for look in &history.observations {
-        match progress(&look.state, look.attempts) {
+    for observation in &history.observations {
+        match progress(&observation.state, observation.attempts) {
             Some(progress) => {
-                seen.entry((&look.run, &look.task)).or_default().push((look.index, progress));
+                seen.entry((&observation.run, &observation.task))
+                    .or_default()
+                    .push((observation.index, progress));
             }
-            None => broken.push(format!(
-                "J6: {} {} is {:?} after {} attempts, which cannot be",
-                look.run, look.task, look.state, look.attempts
+            None => violations.push(format!(
+                "J6: {} {} is {:?} after {} attempts, which is impossible",
+                observation.run, observation.task, observation.state, observation.attempts
             )),
         }
     }
-    for ((run, task), mut looks) in seen {
-        looks.sort_unstable();
-        for (earlier, later) in looks.iter().zip(looks.iter().skip(1)) {
+    for ((run, task), mut observations) in seen {
+        observations.sort_unstable();
+        for (earlier, later) in observations.iter().zip(observations.iter().skip(1)) {
             let (first, second) = (earlier.1, later.1);
             let went_back = (second.attempts, second.phase) < (first.attempts, first.phase);
             let changed_end = first.phase == ENDED && first != second;
             let same_entry = earlier.0 == later.0 && first != second;
             if went_back || changed_end || same_entry {
-                broken.push(format!(
+                violations.push(format!(
                     "J6: {run} {task} was {} (#{}) at entry {} and {} (#{}) at {}",
                     first.state, first.attempts, earlier.0, second.state, second.attempts, later.0
                 ));
@@ -255,17 +256,17 @@ fn transitions_are_legal(history: &History) -> Vec<String> {
         for (id, task) in &run.tasks {
             let numbers: Vec<u32> = task.attempts.iter().map(|attempt| attempt.number).collect();
             if !numbers.iter().zip(1..).all(|(number, expected)| *number == expected) {
-                broken.push(format!("J6: {} {id} has attempts {numbers:?}", run.id));
+                violations.push(format!("J6: {} {id} has attempts {numbers:?}", run.id));
             }
         }
     }
-    broken
+    violations
 }
 
 /// The last phase of a task; see [`progress`].
 const ENDED: u8 = 4;
 
-/// How far a task has come: attempts begun, then how far since the last of them.
+/// A task's progress, ordered by attempts started and then by phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Progress<'a> {
     attempts: u32,
@@ -286,44 +287,44 @@ fn progress(state: &str, attempts: u32) -> Option<Progress<'_>> {
     Some(Progress { attempts, phase, state })
 }
 
-/// A clock that is put on by an hour, and believed, leaps over more instants than this beyond those
-/// that are made up for; one that is put on by a minute, over none.
-const LEAP_INSTANTS_MIN: u64 = 500;
+/// Minimum number of scheduled times that an accepted one-hour clock jump passes beyond the
+/// catch-up limit. A one-minute jump passes none.
+const JUMP_MISSED_MIN: u64 = 500;
 
-/// J7: each instant of a schedule has one decision, and one run if that was to begin one.
-fn instants_are_decided_once(history: &History) -> Vec<String> {
+/// J7: each scheduled time is decided once, and has exactly one run if it fired.
+fn scheduled_times_are_decided_once(history: &History) -> Vec<String> {
     let Some(beat) = &history.beat else { return Vec::new() };
-    // Not by the word of the cluster alone: a schedule that stands still has decided all it knows of.
+    // Also use the test's clock, because a stalled schedule would otherwise look complete.
     let last = beat.decided_to.max(beat.due_to);
-    let came = last.checked_sub(beat.first).map_or(0, |span| span / beat.every + 1);
-    let mut broken = Vec::new();
-    if beat.fired + beat.passed != came {
-        broken.push(format!(
-            "J7: {came} instants came; {} are said to have begun a run, and {} none",
+    let due = last.checked_sub(beat.first).map_or(0, |span| span / beat.every + 1);
+    let mut violations = Vec::new();
+    if beat.fired + beat.passed != due {
+        violations.push(format!(
+            "J7: {due} scheduled times were due, but {} fired and {} were skipped or missed",
             beat.fired, beat.passed
         ));
     }
-    let has_leapt = beat.may_pass && beat.passed >= LEAP_INSTANTS_MIN;
-    if beat.passed > 0 && !has_leapt {
-        broken
-            .push(format!("J7: {} instants began no run, though all are made up for", beat.passed));
+    let clock_jumped = beat.may_pass && beat.passed >= JUMP_MISSED_MIN;
+    if beat.passed > 0 && !clock_jumped {
+        violations
+            .push(format!("J7: {} scheduled times started no run despite catch-up", beat.passed));
     }
     let instants: BTreeSet<u64> = beat.runs.values().copied().collect();
     let runs = beat.runs.len();
     if instants.len() != runs || beat.fired != runs as u64 {
-        broken.push(format!(
-            "J7: {} instants are said to have begun a run; there are {runs} runs of {} instants",
+        violations.push(format!(
+            "J7: {} scheduled times fired, but there are {runs} runs for {} scheduled times",
             beat.fired,
             instants.len()
         ));
     }
-    broken
+    violations
 }
 
-/// J8: work that was done is recorded as done, unless its worker was lost before it could say
-/// so; and nothing is recorded as done that was not.
+/// J8: completed work is recorded as succeeded unless its worker was lost before reporting it, and
+/// only completed work is recorded as succeeded.
 fn work_and_record_agree(history: &History) -> Vec<String> {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     let done: BTreeSet<(&str, &str, u32)> = history
         .ledger
         .iter()
@@ -333,29 +334,29 @@ fn work_and_record_agree(history: &History) -> Vec<String> {
     for run in &history.runs {
         for (id, task) in &run.tasks {
             for attempt in &task.attempts {
-                let did = done.contains(&(run.id.as_str(), id.as_str(), attempt.number));
-                let said = attempt.outcome == "succeeded";
+                let completed = done.contains(&(run.id.as_str(), id.as_str(), attempt.number));
+                let recorded = attempt.outcome == "succeeded";
                 let excused = matches!(attempt.outcome.as_str(), "lost" | "stopped" | "preempted");
-                if said && !did || did && !said && !excused {
-                    broken.push(format!(
+                if recorded && !completed || completed && !recorded && !excused {
+                    violations.push(format!(
                         "J8: {} {id} #{} is recorded as {:?}; by the ledger it {}",
                         run.id,
                         attempt.number,
                         attempt.outcome,
-                        if did { "did its work" } else { "never came to its end" }
+                        if completed { "did its work" } else { "never finished" }
                     ));
                 }
             }
-            let said = task.attempts.iter().filter(|a| a.outcome == "succeeded").count();
-            if said > 1 || (said == 1) != (task.state == "succeeded") {
-                broken.push(format!(
-                    "J8: {} {id} is {} with {said} attempts that succeeded",
+            let recorded = task.attempts.iter().filter(|a| a.outcome == "succeeded").count();
+            if recorded > 1 || (recorded == 1) != (task.state == "succeeded") {
+                violations.push(format!(
+                    "J8: {} {id} is {} with {recorded} attempts that succeeded",
                     run.id, task.state
                 ));
             }
         }
     }
-    broken
+    violations
 }
 
 /// J9: after the same entry, every node has the same state.
@@ -370,45 +371,47 @@ fn replicas_agree(history: &History) -> Vec<String> {
         .collect()
 }
 
-/// J10: each run is linearizable. An entry makes one state of it (J6), and entries have an order: so
-/// it is if nobody who asks after an answer, through whichever node, learns of an older state than
-/// that.
+/// J10: each run is linearizable. Each entry defines one state of the run (J6) and entries are
+/// ordered, so it is enough that no request sees an older state than an earlier response from any
+/// node.
 fn runs_are_linearizable(history: &History) -> Vec<String> {
     let mut runs: BTreeMap<&str, Vec<&Access>> = BTreeMap::new();
     for access in &history.accesses {
         runs.entry(&access.run).or_default().push(access);
     }
-    runs.into_iter().flat_map(|(run, accesses)| learns_of_the_past(run, accesses)).collect()
+    runs.into_iter().flat_map(|(run, accesses)| stale_accesses(run, accesses)).collect()
 }
 
-fn learns_of_the_past(run: &str, mut accesses: Vec<&Access>) -> Vec<String> {
-    let cancels = accesses.iter().filter(|one| matches!(one.found, Found::Cancelled(_))).count();
+fn stale_accesses(run: &str, mut accesses: Vec<&Access>) -> Vec<String> {
+    let cancels =
+        accesses.iter().filter(|one| matches!(one.found, AccessResult::Cancelled(_))).count();
     let index = |access: &Access| match access.found {
-        Found::Read(index) => Some(index),
-        // Of several, one may have found nothing left to change.
-        Found::Cancelled(index) => index.filter(|_| cancels == 1),
-        Found::Nothing => None,
+        AccessResult::Read(index) => Some(index),
+        // With several cancels, one may have been a no-op.
+        AccessResult::Cancelled(index) => index.filter(|_| cancels == 1),
+        AccessResult::Nothing => None,
     };
-    let mut answers: Vec<(Duration, u64)> =
+    let mut responses: Vec<(Duration, u64)> =
         accesses.iter().filter_map(|access| Some((access.span[1], index(access)?))).collect();
-    answers.sort_unstable();
+    responses.sort_unstable();
     accesses.sort_by_key(|access| access.span[0]);
-    let (mut answers, mut known, mut broken) = (answers.into_iter().peekable(), 0, Vec::new());
+    let (mut responses, mut known, mut violations) =
+        (responses.into_iter().peekable(), 0, Vec::new());
     for access in accesses {
-        while let Some((_, index)) = answers.next_if(|(at, _)| *at < access.span[0]) {
+        while let Some((_, index)) = responses.next_if(|(at, _)| *at < access.span[0]) {
             known = known.max(index);
         }
-        if access.found == Found::Nothing {
-            broken.push(format!("J10: {run} was acknowledged, and is not found"));
+        if access.found == AccessResult::Nothing {
+            violations.push(format!("J10: {run} was acknowledged, but is not found"));
         }
         if let Some(index) = index(access).filter(|&index| index < known) {
-            broken.push(format!("J10: {run} was known as of entry {known}, and then of {index}"));
+            violations.push(format!("J10: {run} was seen at entry {known}, then at {index}"));
         }
     }
-    broken
+    violations
 }
 
-/// J11: of the tasks that share a slot, one runs at a time.
+/// J11: tasks in the single-slot pool never overlap.
 fn pools_are_never_exceeded(history: &History) -> Vec<String> {
     let mut spans: BTreeMap<(&str, u32), (u64, u64)> = BTreeMap::new();
     for line in history.ledger.iter().filter(|line| line.task == ALONE) {
@@ -419,26 +422,29 @@ fn pools_are_never_exceeded(history: &History) -> Vec<String> {
     spans.sort_unstable();
     let pairs = spans.iter().zip(spans.iter().skip(1));
     let overlap = pairs.filter(|(one, next)| next.0 <= one.1);
-    let told = overlap.map(|((.., one), (.., next))| {
-        format!("J11: {} #{} and {} #{} had the only slot of a pool", one.0, one.1, next.0, next.1)
+    let messages = overlap.map(|((.., one), (.., next))| {
+        format!(
+            "J11: {} #{} and {} #{} overlap in a single-slot pool",
+            one.0, one.1, next.0, next.1
+        )
     });
-    told.collect()
+    messages.collect()
 }
 
-/// J12: when every run has ended, so has every process.
+/// J12: no task process remains after all runs have finished.
 fn no_process_is_left(history: &History) -> Vec<String> {
     match history.processes_left.as_slice() {
         [] => Vec::new(),
-        left => vec![format!("J12: processes {left:?} are still there")],
+        left => vec![format!("J12: processes {left:?} are still running")],
     }
 }
 
-/// Whatever was done to them, nodes stop when their disk fails, and else come back.
+/// Nodes exit when their disk fails, and recover from every other fault.
 fn nodes_behave_under_faults(history: &History) -> Vec<String> {
     history.wrongs.clone()
 }
 
-/// J13: what is missing for the test to mean anything.
+/// J13: lists the coverage that is missing for a pass to be meaningful.
 pub(super) fn coverage(history: &History) -> Vec<String> {
     let lacking = history.coverage.iter().filter(|coverage| coverage.seen < coverage.needed);
     let mut missing: Vec<String> = lacking
@@ -453,7 +459,7 @@ pub(super) fn coverage(history: &History) -> Vec<String> {
     let compared = nodes.values().map(BTreeSet::len).max().unwrap_or(0);
     if compared < history.nodes {
         missing.push(format!(
-            "J13: no entry after which all {} nodes gave their hash; {compared} did",
+            "J13: all {} nodes must report a hash at one entry, but only {compared} did",
             history.nodes
         ));
     }

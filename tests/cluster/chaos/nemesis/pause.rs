@@ -1,23 +1,23 @@
-//! Processes that are stopped for a while, and do not know it afterwards.
+//! The pause fault: freezes processes with SIGSTOP.
 
 use std::time::Duration;
 
-use super::{Nemesis, NotDone, Undo};
+use super::{Nemesis, NotInjected, Undo};
 use crate::chaos::plan::Part;
 use crate::harness::node::signal;
 use crate::harness::wait::within;
 
-/// How long it may take a node to sync something.
+/// How long to wait for a node's next fsync.
 const SYNC: Duration = Duration::from_secs(2);
 
 impl Nemesis<'_> {
-    /// Stops a part of a host.
-    pub(super) fn pause(&mut self, host: usize, part: Part) -> Result<Undo, NotDone> {
+    /// Freezes one process of a host.
+    pub(super) fn pause(&mut self, host: usize, part: Part) -> Result<Undo, NotInjected> {
         if part == Part::Synced {
-            // The signal is taken when the call has returned, and outlasts the tracer.
+            // The signal is delivered when the call returns, and its effect outlasts the tracer.
             let tracer = self.trace(host, "signal=SIGSTOP:when=1")?;
             within(SYNC, || (tracer.hits() > 0).then_some(()))
-                .ok_or_else(|| NotDone::unclear("it synced nothing"))?;
+                .ok_or_else(|| NotInjected::indeterminate("no fsync happened"))?;
         }
         if matches!(part, Part::Agent | Part::Synced) {
             self.process(host).freeze();
@@ -34,16 +34,16 @@ impl Nemesis<'_> {
             }
         };
         if found.is_empty() {
-            return Err(NotDone::skipped("no such process runs there"));
+            return Err(NotInjected::skipped("no such process runs there"));
         }
         if part == Part::Task {
-            found = vec![found[self.chance.below(found.len())]];
+            found = vec![found[self.rng.below(found.len())]];
         }
         match signal("STOP", &found) {
             true => Ok(Undo::Continue(found)),
             false => {
                 signal("CONT", &found);
-                Err(NotDone::unclear("it has just ended"))
+                Err(NotInjected::indeterminate("the process had just exited"))
             }
         }
     }
