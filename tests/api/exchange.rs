@@ -1,7 +1,6 @@
-//! Requests from `tests/api/requests`, and how their answers are written down.
+//! Parses the requests in `tests/api/requests` and records their responses for a golden file.
 //!
-//! What differs from one time to the next, or from one machine to another, is masked; what is left is
-//! what clients can rely on.
+//! Values that vary between runs or machines are masked. Clients can rely on what remains.
 
 #[path = "mask.rs"]
 pub(crate) mod mask;
@@ -16,22 +15,22 @@ use mask::mask;
 
 const REQUESTS: &str = include_str!("requests");
 
-/// Characters of one line of an answer.
+/// Longer lines of a response are truncated.
 const LINE_CHARS_MAX: usize = 240;
 
-/// Lines of an answer that is no JSON.
+/// Lines recorded of a response that is not JSON.
 const LINES_MAX: usize = 3;
 
-/// Numbers that are the same each time; others count entries, bytes and milliseconds.
-const SAME: [&str; 8] =
+/// Numeric fields that are stable. The others count entries, bytes or milliseconds.
+const STABLE: [&str; 8] =
     ["version", "attempt", "status", "total", "exit_code", "position", "line", "column"];
 
-/// What tells of the machine, or of the moment.
-const OF_THE_MACHINE: [&str; 4] = ["containment", "cause", "last_failure", "quorate"];
+/// Fields that depend on the machine or on timing.
+const MACHINE_DEPENDENT: [&str; 4] = ["containment", "cause", "last_failure", "quorate"];
 
 /// A line of the file.
 pub(crate) enum Step {
-    /// Does something, or waits for something.
+    /// An action or a wait.
     Act(Vec<String>),
     /// Sends a request.
     Ask(Ask),
@@ -42,22 +41,22 @@ pub(crate) struct Ask {
     pub(crate) method: String,
     pub(crate) target: String,
     pub(crate) body: Option<String>,
-    /// Whether its sender knows the secret `HOOK`, and signs the body with it.
+    /// Whether the body is signed with the secret `HOOK`.
     pub(crate) is_signed: bool,
-    /// What of its answer is needed later, and where it stands.
+    /// The name and JSON pointer of a response value that later requests use.
     keeps: Option<(String, String)>,
-    /// As it stands in the file.
+    /// The original line in the file.
     line: String,
 }
 
-/// An answer.
+/// A response.
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
 }
 
-/// Plays the file, and writes down what happens.
+/// Replays the file and records the transcript.
 #[derive(Default)]
 pub(crate) struct Play {
     names: BTreeMap<String, String>,
@@ -66,12 +65,12 @@ pub(crate) struct Play {
 }
 
 impl Play {
-    /// Every line that does something, with names yet to be filled in.
+    /// The lines to run, before their placeholders are filled in.
     pub(crate) fn lines() -> impl Iterator<Item = &'static str> {
         REQUESTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
     }
 
-    /// What a line says by now.
+    /// Parses a line, filling in the values saved so far.
     pub(crate) fn step(&self, line: &str) -> Step {
         let filled = self.names.iter().fold(line.to_owned(), |text, (name, value)| {
             text.replace(&format!("{{{name}}}"), value)
@@ -96,11 +95,11 @@ impl Play {
         })
     }
 
-    /// Writes an answer down, and keeps of it what is needed later.
+    /// Records a response and saves the value that later requests need.
     #[track_caller]
     pub(crate) fn note(&mut self, ask: &Ask, answer: &Answer) {
         let mut json: Option<Value> = serde_json::from_slice(&answer.body).ok();
-        // How many seconds there are to tell of, and how the first went, goes by the clock.
+        // The number of samples depends on timing, so keep only the last.
         if let Some(items) = json.as_mut().and_then(|json| json.get_mut("items")?.as_array_mut())
             && ask.target == "/v1/cluster/vitals"
         {
@@ -121,30 +120,30 @@ impl Play {
         self.written.push('\n');
     }
 
-    /// Compares all that was written down with a file. `UPDATE_GOLDENFILES=1` writes it; read the
-    /// diff. Each route must have answered well once.
+    /// Compares the transcript with a golden file, and checks that every route succeeded at least
+    /// once. `UPDATE_GOLDENFILES=1` rewrites the file; review the diff.
     #[track_caller]
     pub(crate) fn compare(&self, path: &Path) {
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-            std::fs::write(path, &self.written).expect("it can be written");
+            std::fs::write(path, &self.written).expect("the golden file is writable");
         }
         let missing =
             ROUTES.iter().filter(|route| !self.asked.contains(&(route.method, route.path)));
         let missing: Vec<String> = missing
             .map(|route| format!("{} {}", route.method.to_uppercase(), route.path))
             .collect();
-        assert!(missing.is_empty(), "add to tests/api/requests what these answer: {missing:#?}");
+        assert!(missing.is_empty(), "routes missing from tests/api/requests: {missing:#?}");
         let golden = std::fs::read_to_string(path).expect("there is a golden file");
         let differs = golden.lines().zip(self.written.lines()).find(|(old, new)| old != new);
         assert!(golden == self.written, "{} differs: {differs:#?}", path.display());
     }
 }
 
-/// The route of a request: of several that suit it the most exact.
+/// The most specific route that matches a request.
 #[track_caller]
 pub(crate) fn route(ask: &Ask) -> &'static Route {
     let path = ask.target.split('?').next().unwrap_or_default();
-    let suits = |route: &&Route| {
+    let matches = |route: &&Route| {
         let (mut asked, mut known) = (path.split('/'), route.path.split('/'));
         loop {
             match (known.next(), asked.next()) {
@@ -156,7 +155,7 @@ pub(crate) fn route(ask: &Ask) -> &'static Route {
         }
     };
     let of_method = ROUTES.iter().filter(|route| route.method == ask.method.to_lowercase());
-    let best = of_method.filter(suits).min_by_key(|route| route.path.matches('{').count());
+    let best = of_method.filter(matches).min_by_key(|route| route.path.matches('{').count());
     best.unwrap_or_else(|| panic!("no route for {}", ask.line))
 }
 
@@ -166,10 +165,10 @@ fn show(answer: &Answer, json: Option<Value>, out: &mut String) {
         found.map(|(_, value)| value.as_str())
     };
     let media = header("content-type").filter(|media| *media != "application/json");
-    let told = [("", media), ("etag ", header("etag")), ("location ", header("location"))];
-    let told = told.into_iter().filter_map(|(name, value)| Some(format!(", {name}{}", value?)));
-    out.push_str(&mask(&format!("  {}{}\n", answer.status, told.collect::<String>())));
-    let mut say = |line: &str| {
+    let shown = [("", media), ("etag ", header("etag")), ("location ", header("location"))];
+    let shown = shown.into_iter().filter_map(|(name, value)| Some(format!(", {name}{}", value?)));
+    out.push_str(&mask(&format!("  {}{}\n", answer.status, shown.collect::<String>())));
+    let mut write_line = |line: &str| {
         let line = mask(line);
         let cut: String = line.chars().take(LINE_CHARS_MAX).collect();
         let dots = if cut.len() < line.len() { "…" } else { "" };
@@ -178,31 +177,31 @@ fn show(answer: &Answer, json: Option<Value>, out: &mut String) {
     match json {
         Some(Value::Object(fields)) => {
             for (name, value) in fields {
-                let value = still(&name, value);
+                let value = mask_fields(&name, value);
                 if let Some(items) = value.as_array().filter(|_| name == "items") {
-                    say("items:");
-                    items.iter().for_each(|item| say(&format!("- {item}")));
+                    write_line("items:");
+                    items.iter().for_each(|item| write_line(&format!("- {item}")));
                 } else {
-                    say(&format!("{name}: {value}"));
+                    write_line(&format!("{name}: {value}"));
                 }
             }
         }
         _ => match std::str::from_utf8(&answer.body) {
-            Ok(text) => text.lines().take(LINES_MAX).for_each(say),
-            Err(_) => say("(bytes)"),
+            Ok(text) => text.lines().take(LINES_MAX).for_each(write_line),
+            Err(_) => write_line("(bytes)"),
         },
     }
 }
 
-/// A value without what differs each time.
-fn still(name: &str, value: Value) -> Value {
+/// Masks the fields that vary between runs.
+fn mask_fields(name: &str, value: Value) -> Value {
     match value {
-        Value::Number(_) if !SAME.contains(&name) => "#".into(),
-        Value::String(_) | Value::Bool(_) if OF_THE_MACHINE.contains(&name) => "#".into(),
-        Value::Array(items) => items.into_iter().map(|item| still(name, item)).collect(),
+        Value::Number(_) if !STABLE.contains(&name) => "#".into(),
+        Value::String(_) | Value::Bool(_) if MACHINE_DEPENDENT.contains(&name) => "#".into(),
+        Value::Array(items) => items.into_iter().map(|item| mask_fields(name, item)).collect(),
         Value::Object(fields) => {
             let fields = fields.into_iter().map(|(name, value)| {
-                let value = still(&name, value);
+                let value = mask_fields(&name, value);
                 (name, value)
             });
             fields.collect()

@@ -1,4 +1,4 @@
-//! What is never the same twice, and what stands for it in what is written down.
+//! Replaces values that vary between runs with placeholders, for golden files.
 
 use std::sync::LazyLock;
 
@@ -27,7 +27,8 @@ const MASKS: [(&str, &str); 18] = [
 
 pub(crate) fn mask(text: &str) -> String {
     static COMPILED: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
-        let compile = |(pattern, instead)| (Regex::new(pattern).expect("it is a pattern"), instead);
+        let compile =
+            |(pattern, instead)| (Regex::new(pattern).expect("the pattern is valid"), instead);
         MASKS.into_iter().map(compile).collect()
     });
     COMPILED.iter().fold(text.to_owned(), |text, (pattern, instead)| {

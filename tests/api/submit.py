@@ -1,4 +1,4 @@
-"""Submits a workflow with the client that was generated from the description, and waits for it."""
+"""Submits a workflow with a client generated from the OpenAPI document, and waits for the run."""
 
 # scripts/api generates quorate_client at run time, so mypy cannot find it.
 # mypy: disable-error-code="import-not-found"
@@ -16,8 +16,8 @@ WORKFLOW = {
 }
 
 with Client(base_url=sys.argv[1], raise_on_unexpected_status=True) as client:
-    wish = CreateRunJsonBody.from_dict({"workflow": WORKFLOW, "params": {"who": "python"}})
-    started = create_run.sync(client=client, body=wish)
+    request = CreateRunJsonBody.from_dict({"workflow": WORKFLOW, "params": {"who": "python"}})
+    started = create_run.sync(client=client, body=request)
     run = get_run_wait.sync(started.id, client=client, timeout="60s")
     print(f"{run.workflow} {run.state} in {run.duration}")
     assert run.state == RunState.SUCCEEDED, run

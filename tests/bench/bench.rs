@@ -1,19 +1,19 @@
-//! `scripts/bench`: how fast it is, each figure beside its yardstick in the same run.
+//! The benchmark behind `scripts/bench`. Measures each figure and its baseline in the same run.
 //!
-//! Prints a table, and with `--json FILE` writes the same as JSON. `--smoke` does a little of
-//! everything, to see that it works, `--schedules` only what is about these, and `--tasks` only the
-//! rest. Everything is durable, as it always is.
+//! Prints a table, and `--json FILE` also writes it as JSON. `--smoke` runs a small version of
+//! everything, `--schedules` runs only the schedule workloads, and `--tasks` only the others. All
+//! writes are durable, as in production.
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 mod pages;
 #[path = "../../src/protocol.rs"]
-#[allow(dead_code, unreachable_pub, reason = "the worker of the benchmark says only some of it")]
+#[allow(dead_code, unreachable_pub, reason = "the benchmark uses only part of the protocol")]
 mod protocol;
 mod report;
 mod schedules;
 #[path = "../../src/secret.rs"]
-#[allow(dead_code, unreachable_pub, unused_imports, reason = "the benchmark tells none")]
+#[allow(dead_code, unreachable_pub, unused_imports, reason = "the benchmark sends no secrets")]
 mod secret;
 mod servers;
 mod transitions;
@@ -39,7 +39,7 @@ const FULL: Scale = Scale {
     seconds: 60,
     at_once: 4_000,
     idle: 100_000,
-    patience: 1.0,
+    limit_factor: 1.0,
 };
 
 const SMOKE: Scale = Scale {
@@ -55,21 +55,21 @@ const SMOKE: Scale = Scale {
     seconds: 5,
     at_once: 100,
     idle: 2_000,
-    patience: 2.0,
+    limit_factor: 2.0,
 };
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let says = |flag: &str| arguments.iter().any(|one| one == flag);
-    let scale = if says("--smoke") { SMOKE } else { FULL };
+    let has_flag = |flag: &str| arguments.iter().any(|one| one == flag);
+    let scale = if has_flag("--smoke") { SMOKE } else { FULL };
     let json =
         arguments.iter().position(|one| one == "--json").and_then(|at| arguments.get(at + 1));
-    match measure(scale, !says("--schedules"), !says("--tasks")).await {
+    match measure(scale, !has_flag("--schedules"), !has_flag("--tasks")).await {
         Ok(figures) => {
             println!("{}\n\n{}", works::machine(), report::table(&figures));
             let written = json.map_or(ExitCode::SUCCESS, |file| write_json(file, &figures));
-            if figures.iter().any(Figure::is_beyond) { ExitCode::FAILURE } else { written }
+            if figures.iter().any(Figure::exceeds_limit) { ExitCode::FAILURE } else { written }
         }
         Err(error) => {
             println!("the benchmark failed: {error}");

@@ -1,4 +1,4 @@
-//! W8: how soon the console answers, held to its budgets.
+//! W8: checks the console's response times against their budgets.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -11,10 +11,10 @@ use crate::report::{Figure, percentile};
 use crate::servers::Servers;
 use crate::works::Scale;
 
-/// What the first byte of 95 of 100 pages may take at most, in milliseconds: nobody waits.
+/// The budget for a page's p95 time to first byte, in milliseconds.
 const FIRST_BYTE_MS_MAX: f64 = 10.0;
 
-/// The pages that this is asked of: all that are in the navigation, and those of a workflow.
+/// The measured pages: everything in the navigation, and the pages of one workflow.
 const PAGES: [&str; 18] = [
     "/",
     "/runs",
@@ -36,29 +36,28 @@ const PAGES: [&str; 18] = [
     "/new",
 ];
 
-/// What the page of a run of 300 tasks may take that was looked at before, in milliseconds.
+/// The budget for a repeated view of a run with 300 tasks, in milliseconds.
 const GRAPH_MS_MAX: f64 = 50.0;
 
-/// What the end of a log of 100,000 lines may take, in milliseconds.
+/// The budget for the tail of a log with 100,000 lines, in milliseconds.
 const LOG_MS_MAX: f64 = 300.0;
 
-/// Workflows with a schedule, more than a page shows, and runs of each.
+/// Scheduled workflows (more than fit on a page), and runs of each.
 const WORKFLOWS: usize = 40;
 const RUNS: usize = 14;
 
-/// Rounds, of which the best counts, and more of them as long as it is beyond the limit: what else the
-/// machine does can only make them worse.
+/// The best round counts, because other load can only make a round slower. Extra rounds run while
+/// the result is over budget.
 const ROUNDS: usize = 3;
 const ROUNDS_MAX: usize = 12;
 
-/// How often each page is asked for in a round.
-const ASKED: usize = 100;
+/// Requests per page and round.
+const REQUESTS: usize = 100;
 
-/// How long the run may take that writes the log.
+/// Timeout for the run that writes the log.
 const RUN_WITHIN: Duration = Duration::from_secs(60);
 
-/// Asks one node for pages, with as many runs as there are parallel tasks elsewhere. The best of some
-/// rounds counts.
+/// Measures the pages of one node that holds `scale.parallel` small runs and the fixtures above.
 pub(crate) async fn pages(scale: Scale) -> Result<Vec<Figure>, String> {
     let servers = Servers::start(1, &[]).await?;
     let client = servers.client()?;
@@ -87,24 +86,24 @@ pub(crate) async fn pages(scale: Scale) -> Result<Vec<Figure>, String> {
         ("log of 100,000 lines, p95".to_owned(), format!("/runs/{log}/tasks/a"), LOG_MS_MAX),
     ]);
     let mut figures = Vec::new();
-    for (measure, path, most) in works {
+    for (measure, path, budget) in works {
         let mut best = f64::INFINITY;
         for round in 0..ROUNDS_MAX {
-            if round >= ROUNDS && best <= most {
+            if round >= ROUNDS && best <= budget {
                 break;
             }
             let mut took = Vec::new();
-            for _ in 0..ASKED {
+            for _ in 0..REQUESTS {
                 took.push(first_byte(&address, &path).await?);
             }
             best = best.min(percentile(&mut took, 95));
         }
-        figures.push(Figure::new("W8", 1, &measure, best, "ms").within(most));
+        figures.push(Figure::new("W8", 1, &measure, best, "ms").within(budget));
     }
     Ok(figures)
 }
 
-/// Has a workflow run to its end.
+/// Runs a workflow to completion and returns the run id.
 async fn start(client: &Client, name: &str, source: &str) -> Result<String, String> {
     let what = What::Inline { source: source.to_owned(), name: name.to_owned() };
     let started = client.start(&Start::of(what)).await.map_err(|error| error.to_string())?;
@@ -112,22 +111,22 @@ async fn start(client: &Client, name: &str, source: &str) -> Result<String, Stri
     Ok(ended.id.to_string())
 }
 
-/// How long the first byte of a page takes, in milliseconds.
+/// A page's time to first byte, in milliseconds.
 async fn first_byte(address: &str, path: &str) -> Result<f64, String> {
     let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     let ask = async {
         let mut stream = TcpStream::connect(address).await?;
         let begun = Instant::now();
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = vec![0; "HTTP/1.1 200".len()];
-        stream.read_exact(&mut answer).await?;
+        let mut response = vec![0; "HTTP/1.1 200".len()];
+        stream.read_exact(&mut response).await?;
         let took = begun.elapsed();
-        stream.read_to_end(&mut answer).await?;
-        Ok::<_, std::io::Error>((took, answer))
+        stream.read_to_end(&mut response).await?;
+        Ok::<_, std::io::Error>((took, response))
     };
-    let (took, answer) = ask.await.map_err(|error| format!("{path}: {error}"))?;
-    if !answer.starts_with(b"HTTP/1.1 200") {
-        return Err(format!("{path} is no page"));
+    let (took, response) = ask.await.map_err(|error| format!("{path}: {error}"))?;
+    if !response.starts_with(b"HTTP/1.1 200") {
+        return Err(format!("{path} did not return 200"));
     }
     Ok(took.as_secs_f64() * 1_000.0)
 }

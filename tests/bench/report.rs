@@ -1,4 +1,4 @@
-//! Figures, beside their yardsticks: as a table, and as JSON.
+//! Benchmark results and their baselines, as a table and as JSON.
 
 use std::time::Duration;
 
@@ -7,30 +7,28 @@ use serde::Serialize;
 /// One measured figure.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Figure {
-    /// Which work, by the names that `scripts/bench` documents.
+    /// The workload id, as documented in `scripts/bench`.
     pub(crate) work: String,
-    /// How many nodes did it.
+    /// The cluster size.
     pub(crate) nodes: usize,
     /// What was measured.
     pub(crate) measure: String,
-    /// Its value.
     pub(crate) value: f64,
-    /// Its unit.
     pub(crate) unit: &'static str,
-    /// The same for the yardstick, measured in the same run.
-    pub(crate) yardstick: Option<Yardstick>,
-    /// What it may be at most.
+    /// The baseline, measured in the same run.
+    pub(crate) yardstick: Option<Baseline>,
+    /// The highest value that passes.
     pub(crate) limit: Option<f64>,
 }
 
-/// What a figure is held against.
+/// The baseline that a figure is compared with.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Yardstick {
+pub(crate) struct Baseline {
     /// What was run.
     pub(crate) name: String,
     /// Its value, in the unit of the figure.
     pub(crate) value: f64,
-    /// The figure divided by that.
+    /// The figure divided by the baseline.
     pub(crate) ratio: f64,
 }
 
@@ -46,19 +44,19 @@ impl Figure {
         Self { work, nodes, measure, value, unit, yardstick: None, limit: None }
     }
 
-    /// Has it be a failure beyond a limit.
+    /// Makes the benchmark fail if the value exceeds `limit`.
     pub(crate) fn within(self, limit: f64) -> Self {
         Self { limit: Some(limit), ..self }
     }
 
-    /// Whether it fails.
-    pub(crate) fn is_beyond(&self) -> bool {
+    /// Whether the value exceeds its limit.
+    pub(crate) fn exceeds_limit(&self) -> bool {
         self.limit.is_some_and(|limit| self.value > limit)
     }
 
-    /// Holds the figure against a yardstick.
+    /// Attaches a baseline.
     pub(crate) fn against(mut self, name: &str, value: Option<f64>) -> Self {
-        self.yardstick = value.filter(|value| *value > 0.0).map(|value| Yardstick {
+        self.yardstick = value.filter(|value| *value > 0.0).map(|value| Baseline {
             name: name.to_owned(),
             value,
             ratio: self.value / value,
@@ -67,7 +65,7 @@ impl Figure {
     }
 }
 
-/// The figures as a table for people.
+/// Formats the figures as a table.
 pub(crate) fn table(figures: &[Figure]) -> String {
     let mut text = format!(
         "{:<5} {:>5}  {:<38} {:>12} {:<8} {}\n",
@@ -75,10 +73,10 @@ pub(crate) fn table(figures: &[Figure]) -> String {
     );
     for figure in figures {
         let against = match (&figure.yardstick, figure.limit) {
-            (Some(Yardstick { name, value, ratio }), _) => {
+            (Some(Baseline { name, value, ratio }), _) => {
                 format!("{ratio:.2} x {name} ({value:.2})")
             }
-            (None, Some(limit)) if figure.is_beyond() => format!("MORE THAN {limit}"),
+            (None, Some(limit)) if figure.exceeds_limit() => format!("MORE THAN {limit}"),
             (None, Some(limit)) => format!("at most {limit}"),
             (None, None) => String::new(),
         };
@@ -88,19 +86,19 @@ pub(crate) fn table(figures: &[Figure]) -> String {
     text
 }
 
-/// The value in the middle; 0 of none.
+/// The median, or 0 without values.
 pub(crate) fn median(values: &mut [f64]) -> f64 {
     percentile(values, 50)
 }
 
-/// The value that so many in a hundred do not exceed; 0 of none.
+/// The given percentile, or 0 without values.
 pub(crate) fn percentile(values: &mut [f64], percent: usize) -> f64 {
     values.sort_by(f64::total_cmp);
     let last = values.len().saturating_sub(1);
     values.get(last * percent / 100).copied().unwrap_or(0.0)
 }
 
-/// So many in so long, as a rate per second.
+/// The rate per second.
 #[expect(clippy::cast_precision_loss, reason = "counts of a benchmark are far below 2^53")]
 pub(crate) fn ratio(count: u64, during: Duration) -> f64 {
     count as f64 / during.as_secs_f64()

@@ -1,4 +1,4 @@
-//! The works about schedules: many that are due, all at full seconds, and many that are not.
+//! The schedule workloads: many schedules that are due on whole seconds, and many idle ones.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -15,35 +15,35 @@ use crate::report::{Figure, median, percentile, ratio};
 use crate::servers::Servers;
 use crate::works::{Result, Scale, bare_starts, cpu_seconds, text};
 
-/// From one instant of a schedule to the next, in seconds: a tenth of them is due at each.
+/// The interval of each schedule in seconds. A tenth of the schedules is due each second.
 const PERIOD: u64 = 10;
 
-/// How long a node takes after many workflows were put until it has done what it does once: it looks
-/// when each schedule comes, and takes a snapshot.
+/// Time for the one-off work after creating many workflows: computing each schedule's next time and
+/// taking a snapshot.
 const SETTLED_AFTER: Duration = Duration::from_secs(15);
 
-/// Between two kills of the leader, and how long it is away then.
+/// The interval between leader kills, and the downtime after each.
 const KILL_EVERY: Duration = Duration::from_secs(10);
 const AWAY: Duration = Duration::from_secs(2);
 
-/// How late an instant may start its run, in milliseconds: what is wanted.
+/// The target for how late a scheduled run may start, in milliseconds.
 const LATE_MS_MAX: f64 = 250.0;
 
-/// How long an idle node may take to be ready again, in milliseconds: what is wanted.
+/// The target for the restart time of an idle node, in milliseconds.
 const RESTART_MS_MAX: f64 = 2_000.0;
 
-/// Workflows that are put at the same time, and how long one takes at the most.
+/// Concurrent workflow PUTs, and the time budgeted for each.
 const PUTS_AT_ONCE: usize = 64;
 const PUT_MS_MAX: u64 = 2;
 
-/// How long what is due may take until it is over: it waits for its turn.
-const OVER_WITHIN: Duration = Duration::from_secs(120);
+/// Timeout for all due runs to finish, including their time in the queue.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Between two looks whether it is.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often to check for that.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// S1: schedules that come every ten seconds, whoever leads. Fails if an instant starts no run, or
-/// two.
+/// S1: schedules that fire every ten seconds while leaders are killed. Fails unless each scheduled
+/// time starts exactly one run.
 pub(crate) async fn fires(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
     let mut servers = Servers::start(nodes, &["--no-worker"]).await?;
     let client = servers.client()?;
@@ -72,22 +72,22 @@ pub(crate) async fn fires(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
     let wanted = scale.schedules * scale.seconds / PERIOD;
     if (once.len() as u64, runs.len() as u64) != (wanted, wanted) {
         let (once, runs) = (once.len(), runs.len());
-        return Err(format!("{wanted} instants have started {runs} runs, {once} of them once"));
+        return Err(format!("{wanted} scheduled times started {runs} runs, {once} distinct"));
     }
     let mut late: Vec<f64> = runs.iter().map(|run| ms(run.created_at, run.logical_time)).collect();
     let rate = ratio(wanted, Duration::from_secs(scale.seconds));
     let killed = if nodes > 1 { ", leaders killed" } else { "" };
-    let measure = format!("{} schedules{killed}: runs begun", scale.schedules);
+    let measure = format!("{} schedules{killed}: runs started", scale.schedules);
     Ok(vec![
         Figure::new("S1", nodes, &measure, rate, "1/s"),
         Figure::new("S1", nodes, "late by, p50", median(&mut late), "ms"),
         Figure::new("S1", nodes, "late by, p99", percentile(&mut late, 99), "ms")
-            .against("what is wanted", Some(LATE_MS_MAX)),
+            .against("target", Some(LATE_MS_MAX)),
         Figure::new("S1", nodes, "late by, worst", percentile(&mut late, 100), "ms"),
     ])
 }
 
-/// S2: workflows that are due at one second, each with a process.
+/// S2: workflows that are all due at the same second, each with a process.
 pub(crate) async fn due_at_once(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
     let servers = Servers::start(nodes, &[]).await?;
     let client = servers.client()?;
@@ -96,20 +96,23 @@ pub(crate) async fn due_at_once(nodes: usize, scale: Scale) -> Result<Vec<Figure
     let source = |_| format!("{schedule}\ntasks: [{{id: a, run: 'true', shell: sh}}]\n");
     put(&client, scale.at_once, source).await?;
     if now() >= due {
-        return Err("the workflows were put too slowly to be due at one second".to_owned());
+        return Err("the workflows were not all created before they were due".to_owned());
     }
     sleep(Duration::from_millis(due.since(now()).0)).await;
-    let deadline = Instant::now() + OVER_WITHIN;
+    let deadline = Instant::now() + FINISH_TIMEOUT;
     let runs = loop {
         let runs = runs_since(&client, due).await?;
-        let over = runs.iter().filter(|run| run.state == RunState::Succeeded).count();
-        if over as u64 == scale.at_once {
+        let succeeded = runs.iter().filter(|run| run.state == RunState::Succeeded).count();
+        if succeeded as u64 == scale.at_once {
             break runs;
         }
         if Instant::now() > deadline {
-            return Err(format!("of {} runs due at once, {over} have succeeded", scale.at_once));
+            return Err(format!(
+                "of {} runs due at once, {succeeded} have succeeded",
+                scale.at_once
+            ));
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     };
     let due = Time(due);
     let mut begun: Vec<f64> = runs.iter().map(|run| ms(run.created_at, due)).collect();
@@ -119,12 +122,12 @@ pub(crate) async fn due_at_once(nodes: usize, scale: Scale) -> Result<Vec<Figure
     let measure = format!("{} workflows due at once: late by, p99", scale.at_once);
     Ok(vec![
         Figure::new("S2", nodes, &measure, percentile(&mut begun, 99), "ms"),
-        Figure::new("S2", nodes, "the last of them was done", percentile(&mut ended, 100), "s")
+        Figure::new("S2", nodes, "last run finished", percentile(&mut ended, 100), "s")
             .against("xargs -P2 -n1 true", Some(bare)),
     ])
 }
 
-/// S3: schedules that are not due cost nothing but memory.
+/// S3: idle schedules should cost only memory.
 pub(crate) async fn idle(scale: Scale) -> Result<Vec<Figure>> {
     let mut servers = Servers::start(1, &["--no-worker"]).await?;
     let client = servers.client()?;
@@ -143,9 +146,9 @@ pub(crate) async fn idle(scale: Scale) -> Result<Vec<Figure>> {
     }
     let measure = format!("idle CPU with {} schedules", scale.idle);
     Ok(vec![
-        Figure::new("S3", 1, &measure, with_all, "%").against("without any", Some(before)),
+        Figure::new("S3", 1, &measure, with_all, "%").against("no schedules", Some(before)),
         Figure::new("S3", 1, "killed to ready again", restart, "ms")
-            .against("what is wanted", Some(RESTART_MS_MAX)),
+            .against("target", Some(RESTART_MS_MAX)),
     ])
 }
 
@@ -156,12 +159,12 @@ async fn idle_cpu(servers: &Servers, scale: Scale) -> Result<f64> {
     Ok(used / scale.watch.as_secs_f64() * 100.0)
 }
 
-/// Puts so many workflows, of which no two say the same.
+/// Creates `count` workflows with distinct definitions.
 async fn put(client: &Client, count: u64, source: impl Fn(u64) -> String) -> Result<()> {
     let mut puts = JoinSet::new();
     for at in 0..count {
         if puts.len() >= PUTS_AT_ONCE {
-            puts.join_next().await.ok_or("none is under way")?.map_err(text)??;
+            puts.join_next().await.ok_or("no request is in flight")?.map_err(text)??;
         }
         let (client, name) = (client.clone(), format!("w{at}"));
         let source = format!("labels: {{number: '{at}'}}\n{}", source(at));
@@ -172,13 +175,13 @@ async fn put(client: &Client, count: u64, source: impl Fn(u64) -> String) -> Res
     puts.join_all().await.into_iter().collect()
 }
 
-/// Waits until no schedule has an instant left that is not decided, up to this one.
+/// Waits until every schedule has decided all scheduled times up to `upto`.
 async fn decided(client: &Client, upto: UnixMs) -> Result<()> {
-    let deadline = Instant::now() + OVER_WITHIN;
+    let deadline = Instant::now() + FINISH_TIMEOUT;
     loop {
         let schedules = client.schedules(None).await.map_err(text)?;
         if let Some(odd) = schedules.iter().find(|one| one.missed + one.skipped > 0) {
-            return Err(format!("{} has left out {}", odd.id, odd.missed + odd.skipped));
+            return Err(format!("{} skipped or missed {} times", odd.id, odd.missed + odd.skipped));
         }
         let behind = schedules.iter().filter(|one| one.decided_to.0 < upto).count();
         if behind == 0 {
@@ -187,11 +190,11 @@ async fn decided(client: &Client, upto: UnixMs) -> Result<()> {
         if Instant::now() > deadline {
             return Err(format!("{behind} schedules are behind"));
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// All runs that were begun since then.
+/// All runs created since `from`.
 async fn runs_since(client: &Client, from: UnixMs) -> Result<Vec<RunView>> {
     let created_after = Some(Time(from));
     let mut query = RunQuery { created_after, limit: PAGE_LIMIT_MAX, ..RunQuery::default() };
@@ -211,12 +214,12 @@ fn now() -> UnixMs {
     UnixMs(u64::try_from(now.as_millis()).unwrap_or_default())
 }
 
-/// The first full second that is so many milliseconds ahead.
+/// The first whole second at least `ms` milliseconds from now.
 fn second_after(ms: u64) -> UnixMs {
     UnixMs((now().0 + ms).div_ceil(1_000) * 1_000)
 }
 
-/// From one point in time to a later one.
+/// The milliseconds between two times.
 #[expect(clippy::cast_precision_loss, reason = "minutes in milliseconds are far below 2^53")]
 fn ms(later: Time, earlier: Time) -> f64 {
     later.since(earlier).0.0 as f64

@@ -1,4 +1,4 @@
-//! The servers that are measured: processes of the release binary, on free ports of loopback.
+//! The servers under test: processes of the release binary on free loopback ports.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,23 +7,23 @@ use std::time::{Duration, Instant};
 
 use quorate_api::client::Client;
 
-/// How long servers may take until they serve, and until all of them vote.
+/// Timeout for the servers to listen and to become voters.
 const READY_WITHIN: Duration = Duration::from_secs(30);
 
-/// Between two looks; a hundredth of what is measured with it, the time until ready.
+/// The polling interval: about a hundredth of the startup time that it measures.
 const POLL: Duration = Duration::from_millis(1);
 
 /// Running servers. Killed when dropped.
 pub(crate) struct Servers {
     nodes: Vec<Node>,
-    /// Flags that all have.
+    /// Extra flags for every server.
     extra: Vec<String>,
     folder: tempfile::TempDir,
     /// From the start of the first process until it served.
     pub(crate) first_ready: Duration,
 }
 
-/// One of them.
+/// One server process.
 struct Node {
     number: usize,
     process: Child,
@@ -31,7 +31,7 @@ struct Node {
 }
 
 impl Node {
-    /// Ends it with SIGKILL.
+    /// Sends SIGKILL and reaps the process.
     fn kill(&mut self) {
         drop(self.process.kill());
         drop(self.process.wait());
@@ -45,7 +45,7 @@ impl Drop for Servers {
 }
 
 impl Servers {
-    /// Starts a cluster of `nodes` and waits until all vote.
+    /// Starts a cluster and waits until all `nodes` are voters.
     pub(crate) async fn start(nodes: usize, extra: &[&str]) -> Result<Self, String> {
         let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
         let extra = extra.iter().map(|&flag| flag.to_owned()).collect();
@@ -62,12 +62,12 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Starts one, on what it left behind if it was there before, and waits until it serves.
+    /// Starts or restarts one server and waits until it listens.
     async fn serve(&self, number: usize, listen: &str) -> Result<Node, String> {
         let printed = self.folder.path().join(format!("{number}.out"));
         let log = fs::File::create(self.folder.path().join(format!("{number}.log")));
         let out = fs::File::create(&printed).map_err(|error| error.to_string())?;
-        let mut command = Command::new(beside_this("quorate")?);
+        let mut command = Command::new(sibling_program("quorate")?);
         command.args(["server", "--no-tokens", "--listen", listen]);
         command.args(["--election-timeout", "300ms"]);
         command.arg("--data").arg(self.folder.path().join(number.to_string())).args(&self.extra);
@@ -79,7 +79,7 @@ impl Servers {
         let mut node = Node { number, process, address: String::new() };
         let Some(address) = until(|| listening(&printed)).await else {
             node.kill();
-            return Err(format!("node {number} does not serve"));
+            return Err(format!("node {number} did not start"));
         };
         node.address = address;
         Ok(node)
@@ -97,13 +97,13 @@ impl Servers {
         Err("not all nodes became voters".to_owned())
     }
 
-    /// A client that knows all of them.
+    /// A client for all servers.
     pub(crate) fn client(&self) -> Result<Client, String> {
         Client::new(self.nodes.iter().map(|node| node.address.clone()))
             .map_err(|error| error.to_string())
     }
 
-    /// Where the leader listens.
+    /// The leader's position and address.
     pub(crate) async fn leader(&self) -> Result<(usize, String), String> {
         let cluster = self.client()?.cluster().await.map_err(|error| error.to_string())?;
         let members = self.client()?.members().await.map_err(|error| error.to_string())?;
@@ -113,17 +113,17 @@ impl Servers {
         Ok((at.ok_or("the leader is unknown")?, address))
     }
 
-    /// A folder that goes when the servers do.
+    /// A directory that is removed with the servers.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Ends one of them with SIGKILL.
+    /// Kills one server permanently.
     pub(crate) fn kill(&mut self, at: usize) {
         self.nodes.remove(at).kill();
     }
 
-    /// Ends one of them with SIGKILL, and has it come back after a while.
+    /// Kills one server and restarts it after `away`.
     pub(crate) async fn crash(&mut self, at: usize, away: Duration) -> Result<(), String> {
         self.nodes[at].kill();
         tokio::time::sleep(away).await;
@@ -138,11 +138,11 @@ impl Servers {
     }
 }
 
-/// A program that was built together with this one.
-pub(crate) fn beside_this(name: &str) -> Result<PathBuf, String> {
+/// The path of a program that was built together with this one.
+pub(crate) fn sibling_program(name: &str) -> Result<PathBuf, String> {
     let this = std::env::current_exe().map_err(|error| error.to_string())?;
     let program = this.with_file_name(name);
-    let missing = || format!("{} is not there: scripts/bench builds it", program.display());
+    let missing = || format!("{} is missing: scripts/bench builds it", program.display());
     if program.is_file() { Ok(program) } else { Err(missing()) }
 }
 
@@ -153,10 +153,10 @@ fn listening(printed: &Path) -> Option<String> {
     Some(line.split("http://").nth(1)?.trim().to_owned())
 }
 
-async fn until<T>(look: impl Fn() -> Option<T>) -> Option<T> {
+async fn until<T>(poll: impl Fn() -> Option<T>) -> Option<T> {
     let deadline = Instant::now() + READY_WITHIN;
     while Instant::now() < deadline {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return Some(found);
         }
         tokio::time::sleep(POLL).await;

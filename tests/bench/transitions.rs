@@ -1,8 +1,8 @@
-//! How many transitions of tasks the cluster commits: a worker that does nothing, at once.
+//! Measures the rate of committed task transitions with a fake worker.
 //!
-//! It speaks the session protocol like any other, with as many slots as there are to be
-//! transitions in flight, and reports each task as soon as it is told to start it. So every
-//! task is two committed transitions, assigned and ended, and no process is started.
+//! The worker speaks the real session protocol, has one slot per transition in flight, and reports
+//! success as soon as it receives a task. Each task is therefore two committed transitions,
+//! assigned and ended, and no process is started.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,22 +14,22 @@ use quorate_model::{Containment, Outcome, Usage};
 use quorate_raft::codec::{self, Service};
 use quorate_raft::{ClusterId, machine};
 
-/// How long the leader may take to answer anything.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout for any response from the leader.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Registers with `slots` at the leader, ends `tasks` tasks as fast as they come, and answers
-/// how many transitions that were a second.
+/// Registers with the leader, completes `tasks` tasks as fast as they arrive, and returns the
+/// transitions per second.
 pub(crate) async fn per_second(
     leader: &str,
     cluster: ClusterId,
     slots: u32,
     tasks: u64,
 ) -> Result<f64, String> {
-    let connection = codec::connect(leader, cluster, Service::Worker, PATIENCE)
+    let connection = codec::connect(leader, cluster, Service::Worker, TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
     let (mut reader, mut writer) = connection.split();
-    let name = "bench".parse().map_err(|_| "a worker's name is a name")?;
+    let name = "bench".parse().map_err(|_| "invalid worker name")?;
     let (last, labels) = (None, BTreeMap::new());
     let containment = Containment::Pgroup;
     let resources = Resources::default();
@@ -38,10 +38,10 @@ pub(crate) async fn per_second(
     writer.send(&register).await.map_err(|error| error.to_string())?;
     let (mut recorded, mut sequence, mut begun) = (0, 0, None);
     while recorded < tasks {
-        let next = tokio::time::timeout(PATIENCE, reader.next::<ToWorker>()).await;
-        let said =
+        let next = tokio::time::timeout(TIMEOUT, reader.next::<ToWorker>()).await;
+        let message =
             next.map_err(|_| "the leader went silent")?.map_err(|error| error.to_string())?;
-        match said.ok_or("the leader hung up")? {
+        match message.ok_or("the leader hung up")? {
             ToWorker::Start(start) => {
                 begun.get_or_insert_with(Instant::now);
                 sequence += 1;

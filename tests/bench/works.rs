@@ -1,4 +1,4 @@
-//! The works: what is done, on our side and by the yardstick.
+//! The task workloads and their baselines.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,21 +11,21 @@ use quorate_api::spec;
 use quorate_model::workflow::validate::TASKS_MAX;
 
 use crate::report::{Figure, median, percentile};
-use crate::servers::{Servers, beside_this};
+use crate::servers::{Servers, sibling_program};
 
-/// How long a run of any work may take.
+/// Timeout for one run.
 const RUN_WITHIN: Duration = Duration::from_secs(300);
 
-/// How long the largest file may take to be read and checked, in milliseconds: whoever edits it
-/// sees its mistakes while they type.
+/// Milliseconds allowed for parsing and validating the largest file, so that an editor can show
+/// errors during typing.
 const READING_MS_MAX: f64 = 300.0;
 
-/// How long nobody may give out tasks after the death of the leader, in milliseconds.
+/// Milliseconds allowed from the leader's death until the next task starts.
 const FAILOVER_MS_MAX: f64 = 3_000.0;
 
 pub(crate) type Result<T> = std::result::Result<T, String>;
 
-/// How much of each work is done: all of it, or just enough to see that it works.
+/// The size of each workload, for a full run or a smoke test.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scale {
     pub(crate) parallel: usize,
@@ -36,18 +36,18 @@ pub(crate) struct Scale {
     pub(crate) failovers: usize,
     pub(crate) rounds: usize,
     pub(crate) watch: Duration,
-    /// Schedules that all come again and again, and for how many seconds that is watched.
+    /// The number of recurring schedules, and how many seconds to observe them.
     pub(crate) schedules: u64,
     pub(crate) seconds: u64,
-    /// Workflows that are due at one second.
+    /// Workflows that are due at the same second.
     pub(crate) at_once: u64,
     /// Schedules that are not due.
     pub(crate) idle: u64,
-    /// By how much limits are stretched.
-    pub(crate) patience: f64,
+    /// The factor by which limits are relaxed.
+    pub(crate) limit_factor: f64,
 }
 
-/// Submits a workflow and waits for its end; how long that took.
+/// Submits a workflow, waits for the run, and returns the elapsed time.
 async fn run(client: &Client, name: &str, source: String) -> Result<Duration> {
     let what = What::Inline { source, name: name.to_owned() };
     let begun = Instant::now();
@@ -62,7 +62,7 @@ pub(crate) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// W7: a file with as many tasks as there may be is read and checked. The best of some rounds counts.
+/// W7: parses and validates a file with the maximum number of tasks. The best round counts.
 pub(crate) fn reading(scale: Scale) -> Result<Figure> {
     let mut source = "tasks:\n  - {id: t0, run: 'true'}\n".to_owned();
     for at in 1..TASKS_MAX {
@@ -78,10 +78,10 @@ pub(crate) fn reading(scale: Scale) -> Result<Figure> {
     }
     let measure = format!("{TASKS_MAX} tasks read and checked");
     let best = percentile(&mut took, 0);
-    Ok(Figure::new("W7", 1, &measure, best, "ms").within(READING_MS_MAX * scale.patience))
+    Ok(Figure::new("W7", 1, &measure, best, "ms").within(READING_MS_MAX * scale.limit_factor))
 }
 
-/// W1: light Python tasks one after another, against as many bare starts of Python.
+/// W1: light Python tasks in sequence, compared with starting Python directly as often.
 pub(crate) async fn light_tasks(
     servers: &Servers,
     nodes: usize,
@@ -144,8 +144,7 @@ pub(crate) fn bare_starts(count: usize) -> Result<Duration> {
     if status.success() { Ok(begun.elapsed()) } else { Err("xargs failed".to_owned()) }
 }
 
-/// W4: a chain of processes that do nothing; the figure is the time from one start to the next, over
-/// a whole chain.
+/// W4: a chain of no-op processes. Measures the mean time from one start to the next.
 pub(crate) async fn chain(servers: &Servers, nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
     let mut source = "defaults: {shell: sh}\norder: sequential\ntasks:\n".to_owned();
     for at in 0..scale.chain {
@@ -175,10 +174,12 @@ fn stamp(ledger: &Path) -> String {
 /// The times in such a file, in seconds since the epoch.
 fn starts(ledger: &Path) -> Result<Vec<f64>> {
     let text = fs::read_to_string(ledger).map_err(text)?;
-    text.lines().map(|line| line.parse().map_err(|_| format!("{line:?} is no time"))).collect()
+    text.lines()
+        .map(|line| line.parse().map_err(|_| format!("{line:?} is not a timestamp")))
+        .collect()
 }
 
-/// W5: from the call of the API to the start of the first process, on an idle system.
+/// W5: the time from the API call to the start of the first process, on an idle system.
 pub(crate) async fn first_start(
     servers: &Servers,
     nodes: usize,
@@ -202,7 +203,7 @@ fn now() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
-/// W6: what it costs to be there: time until ready, memory and CPU of an idle node.
+/// W6: the startup time, and the memory and CPU use of an idle node.
 pub(crate) async fn idle(servers: &Servers, nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
     let before = cpu_seconds(&servers.pids())?;
     tokio::time::sleep(scale.watch).await;
@@ -226,7 +227,7 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
     let mut ticks = 0.0;
     for pid in pids {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).map_err(text)?;
-        // Behind the name, which may contain anything: fields 14 and 15, counted from 1.
+        // Fields 14 and 15, counted from 1. They follow the name, which may contain anything.
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
         for at in [11, 12] {
             ticks += fields.get(at).and_then(|field| field.parse::<f64>().ok()).unwrap_or(0.0);
@@ -250,7 +251,7 @@ fn memory_mib(pid: u32) -> Result<f64> {
     Ok(kib / 1_024.0)
 }
 
-/// How long after the leader was killed the next task starts, wherever it does.
+/// The time from killing the leader until the next task starts on any node.
 pub(crate) async fn failover(scale: Scale) -> Result<Vec<Figure>> {
     let mut gaps = Vec::new();
     for _ in 0..scale.failovers {
@@ -261,23 +262,23 @@ pub(crate) async fn failover(scale: Scale) -> Result<Vec<Figure>> {
     Ok(vec![
         Figure::new("F1", 3, "leader killed to next task started, p50", median(&mut gaps), "ms"),
         Figure::new("F1", 3, "the same, worst", percentile(&mut sorted, 100), "ms")
-            .within(FAILOVER_MS_MAX * scale.patience),
+            .within(FAILOVER_MS_MAX * scale.limit_factor),
     ])
 }
 
-/// Kills the leader and at once submits to the others, as a client that knows them all would.
+/// Kills the leader and immediately submits to the other nodes.
 async fn one_failover(servers: &mut Servers) -> Result<f64> {
     let ledger = servers.folder().join("failover");
     let (leader, _) = servers.leader().await?;
     servers.kill(leader);
     let killed = now();
-    // Its worker held no task, so what is measured is the cluster and not the lease.
+    // The dead node's worker has no task, so this measures the election and not the lease.
     run(&servers.client()?, "failover", format!("run: '{}'\n", stamp(&ledger))).await?;
     let started = starts(&ledger)?.first().copied().ok_or("nothing was started")?;
     Ok((started - killed) * 1_000.0)
 }
 
-/// Committed transitions through the session protocol, against puts into etcd.
+/// Committed transitions through the session protocol, compared with etcd puts.
 pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
     const IN_FLIGHT: u32 = 512;
     let servers = Servers::start(nodes, &["--no-worker"]).await?;
@@ -298,15 +299,15 @@ pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure
     Ok(vec![Figure::new("T1", nodes, measure, ours, "1/s").against("etcd puts", puts)])
 }
 
-/// Puts a second into etcd; `None` where it is not installed.
+/// The rate of etcd puts per second, or `None` if etcd is not installed.
 fn puts_into_etcd(nodes: usize, in_flight: u32, during: Duration) -> Option<f64> {
-    let mut yardstick = Command::new(beside_this("quorate-etcd").ok()?);
+    let mut yardstick = Command::new(sibling_program("quorate-etcd").ok()?);
     yardstick.args([nodes.to_string(), in_flight.to_string(), during.as_secs().to_string()]);
-    let told = yardstick.output().ok().filter(|output| output.status.success())?;
-    String::from_utf8(told.stdout).ok()?.trim().parse().ok()
+    let result = yardstick.output().ok().filter(|output| output.status.success())?;
+    String::from_utf8(result.stdout).ok()?.trim().parse().ok()
 }
 
-/// Quiet: nothing of the yardsticks' output is of interest.
+/// Describes this machine for the report.
 pub(crate) fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let kernel = Command::new("uname").arg("-r").stderr(Stdio::null()).output();

@@ -36,12 +36,12 @@ fn login_saves_the_token() {
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     let login = format!("quorate login prod {}", std::mem::take(&mut user.address));
-    user.hears(&login, "qr_nonsense\n").exits(8).says("the token is malformed");
+    user.run_with_stdin(&login, "qr_nonsense\n").exits(8).says("the token is malformed");
     user.types("quorate ls --context prod").exits(6);
-    user.hears(&login, &format!("{admin}\n")).exits(0).says("with role admin");
+    user.run_with_stdin(&login, &format!("{admin}\n")).exits(0).says("with role admin");
     user.types("quorate ls").exits(0);
-    user.hears("quorate login prod", &admin).exits(0);
-    user.hears("quorate login", "").exits(2).says("quorate login prod < FILE");
+    user.run_with_stdin("quorate login prod", &admin).exits(0);
+    user.run_with_stdin("quorate login", "").exits(2).says("quorate login prod < FILE");
     user.types(&format!("quorate --token {admin} login prod")).exits(2).says("remove --token");
     user.types("quorate login test").exits(6).says("quorate config set test");
 }

@@ -18,14 +18,14 @@ fn channels_deliver_alerts_and_report_failures() {
     let mut user = User::new();
     let scripts = user.home.path().join("scripts");
     std::fs::create_dir(&scripts).unwrap();
-    let told = scripts.join("told");
+    let payload_file = scripts.join("told");
     let program = scripts.join("tell");
     std::fs::write(&program, "#!/bin/sh\nexec cat > told\n").unwrap();
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(&program, mode).unwrap();
     let folder = scripts.display().to_string();
     let _server = Server::start_with(&mut user, &["--alert-scripts", &folder]);
-    let site = Site::start(|asked| match asked.path.as_str() {
+    let site = Site::start(|request| match request.path.as_str() {
         "/broken" => (500, Vec::new(), "out of order: hush-hush".to_owned()),
         "/moved" => (302, vec![("location", "/good".to_owned())], String::new()),
         "/lies" => ok(r#"{"errcode": 310000, "errmsg": "keywords not in content"}"#),
@@ -42,10 +42,10 @@ fn channels_deliver_alerts_and_report_failures() {
     set("lies", "wecom", "/lies").exits(1).says("keywords not in content");
     assert_eq!(site.count("GET", "/good"), 0, "a redirect is not followed");
     set("signed", "dingtalk", "/?access_token=t secret=SEC1").exits(0);
-    let asked = site.asked().last().map(|last| last.path.clone()).unwrap_or_default();
+    let request = site.requests().last().map(|last| last.path.clone()).unwrap_or_default();
     assert!(
-        asked.starts_with("/?access_token=t&timestamp=") && asked.contains("&sign="),
-        "{asked}"
+        request.starts_with("/?access_token=t&timestamp=") && request.contains("&sign="),
+        "{request}"
     );
 
     user.types("quorate channel set odd slak url=x").exits(1).says("slack");
@@ -54,8 +54,8 @@ fn channels_deliver_alerts_and_report_failures() {
     user.types("quorate channel test odd").exits(1).says("not the name of a file");
     user.types("quorate channel set file script program=tell").exits(0);
     user.types("quorate channel test file").exits(0);
-    let letter: Value = serde_json::from_slice(&std::fs::read(told).unwrap()).unwrap();
-    assert_eq!(letter["alerts"][0]["event"], "test");
+    let payload: Value = serde_json::from_slice(&std::fs::read(payload_file).unwrap()).unwrap();
+    assert_eq!(payload["alerts"][0]["event"], "test");
     user.types("quorate channel rm broken moved lies signed odd file").exits(0);
 
     let _silent = set_dead(&user);
@@ -66,13 +66,13 @@ fn channels_deliver_alerts_and_report_failures() {
     user.types(&format!("quorate apply -f {file}")).exits(0);
     user.types(&format!("quorate submit {file} --wait")).exits(3);
     let begun = Instant::now();
-    let asked = until("the alert arrives", || {
-        site.asked().last().filter(|last| last.body.contains("told has failed")).cloned()
+    let request = until("the alert arrives", || {
+        site.requests().last().filter(|last| last.body.contains("told has failed")).cloned()
     });
     assert!(begun.elapsed() < SOON, "one channel waits for another: {:?}", begun.elapsed());
-    let body: Value = serde_json::from_str(&asked.body).unwrap();
+    let body: Value = serde_json::from_str(&request.body).unwrap();
     assert_eq!(body["msgtype"], "text", "{body}");
-    assert!(asked.headers.contains_key("idempotency-key"));
+    assert!(request.headers.contains_key("idempotency-key"));
     until("the delivery is recorded", || {
         let listed = user.types("quorate channel ls -o json").exits(0).out;
         let listed: Value = serde_json::from_str(&listed).unwrap();
@@ -85,7 +85,7 @@ fn channels_deliver_alerts_and_report_failures() {
     for name in ["ops", "night"] {
         set(name, "slack", &format!("/{name}")).exits(0);
     }
-    the_example_tells_who_is_to_know(&user, &site);
+    alerts_example_notifies_its_channels(&user, &site);
     user.types("quorate channel rm good").exits(7).says("channel good is used by workflow told");
 }
 
@@ -94,7 +94,7 @@ fn each_service_gets_its_format_and_its_errors_are_reported() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    let site = Site::start(|asked| match asked.path.as_str() {
+    let site = Site::start(|request| match request.path.as_str() {
         "/feishu" => ok(r#"{"code": 0}"#),
         "/no/feishu" => ok(r#"{"code": 19024, "msg": "Key Words Not Found"}"#),
         "/bot1:a/sendMessage" => ok(r#"{"ok": true}"#),
@@ -110,8 +110,8 @@ fn each_service_gets_its_format_and_its_errors_are_reported() {
         user.types("quorate channel test one")
     };
     let body = || -> Value {
-        let last = site.asked().pop().expect("a request arrived");
-        serde_json::from_str(&last.body).expect("all of them take JSON")
+        let last = site.requests().pop().expect("a request arrived");
+        serde_json::from_str(&last.body).expect("the payload is JSON")
     };
     test("feishu", "/feishu", "secret=s").exits(0);
     assert!(body()["sign"].is_string(), "{}", body());
@@ -122,7 +122,7 @@ fn each_service_gets_its_format_and_its_errors_are_reported() {
     test("pagerduty", "", "key=k").exits(0);
     assert_eq!((&body()["routing_key"], &body()["event_action"]), (&"k".into(), &"trigger".into()));
     test("alertmanager", "", "header.x-scope=ops").exits(0);
-    let last = site.asked().pop().expect("a request arrived");
+    let last = site.requests().pop().expect("a request arrived");
     assert_eq!(last.headers["x-scope"], "ops");
 }
 
@@ -135,18 +135,18 @@ fn set_dead(user: &User) -> TcpListener {
 }
 
 /// Runs the alerts example against the mock channels.
-fn the_example_tells_who_is_to_know(user: &User, site: &Site) {
+fn alerts_example_notifies_its_channels(user: &User, site: &Site) {
     user.types("quorate submit examples/alerts.quorate.yaml --wait").exits(0);
     user.types("quorate submit examples/alerts.quorate.yaml -p code=3 --wait").exits(3);
-    let has_told = |path: &str, text: &str| {
-        site.asked().iter().any(|asked| asked.path == path && asked.body.contains(text))
+    let has_alert = |path: &str, text: &str| {
+        site.requests().iter().any(|request| request.path == path && request.body.contains(text))
     };
     until("both channels get the failure", || {
-        (has_told("/ops", "alerts has failed") && has_told("/night", "alerts has failed"))
+        (has_alert("/ops", "alerts has failed") && has_alert("/night", "alerts has failed"))
             .then_some(())
     });
     until("one channel gets the success", || {
-        has_told("/ops", "alerts has succeeded").then_some(())
+        has_alert("/ops", "alerts has succeeded").then_some(())
     });
-    assert!(!has_told("/night", "alerts has succeeded"));
+    assert!(!has_alert("/night", "alerts has succeeded"));
 }

@@ -6,7 +6,7 @@ use crate::gate::Gate;
 use crate::user::{Server, User};
 
 #[test]
-fn a_cluster_begins_anew_with_its_backup_and_goes_on_from_what_is_left() {
+fn cluster_is_restored_from_backup_and_recovered_from_local_data() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);

@@ -196,12 +196,13 @@ fn repeated_ctrl_c_detaches_then_cancels_then_stops_waiting() {
     {
         let run = format!("touch {}; {work}", begun.display());
         let file = user.file("long.yaml", &format!("name: long\nrun: |\n  {run}\n"));
-        let (mut waiting, said) = user.overhears(&format!("quorate submit {file} --wait"));
-        until("the task begins", || begun.exists().then_some(()));
+        let (mut waiting, stderr_file) =
+            user.spawn_with_stderr_file(&format!("quorate submit {file} --wait"));
+        until("the task starts", || begun.exists().then_some(()));
         for answer in &TOLD[..times - 1] {
             waiting.signal("INT");
             until(answer, || {
-                std::fs::read_to_string(&said).unwrap().contains(answer).then_some(())
+                std::fs::read_to_string(&stderr_file).unwrap().contains(answer).then_some(())
             });
         }
         waiting.signal("INT");
@@ -216,14 +217,14 @@ fn a_server_that_is_stopped_twice_does_not_wait_for_its_tasks() {
     let _gate = Gate::one();
     let mut user = User::new();
     let mut server = Server::start_with(&mut user, &["--lease", "1s"]);
-    let (begun, asked) = (user.home.path().join("begun"), user.home.path().join("asked"));
-    let trap = format!("trap 'touch {}' TERM; touch {}", asked.display(), begun.display());
+    let (begun, signalled) = (user.home.path().join("begun"), user.home.path().join("asked"));
+    let trap = format!("trap 'touch {}' TERM; touch {}", signalled.display(), begun.display());
     let text = format!("run: |\n  {trap}\n  while :; do sleep 0.05 || :; done\n");
     let file = user.file("stubborn.yaml", &text);
     user.types(&format!("quorate submit {file}")).exits(0);
-    until("the task begins", || begun.exists().then_some(()));
+    until("the task starts", || begun.exists().then_some(()));
     signal(&server.child, "INT");
-    until("the task is asked to end, and does not", || asked.exists().then_some(()));
+    until("the task ignores the stop signal", || signalled.exists().then_some(()));
     signal(&server.child, "INT");
     assert_eq!(server.child.wait().unwrap().code(), Some(130));
 }

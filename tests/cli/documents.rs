@@ -93,7 +93,8 @@ impl Reader {
     /// The admin token that the first node printed.
     fn token(&self) -> String {
         let printed = fs::read_to_string(self.stdout_file(0)).unwrap();
-        let (_, token) = printed.split_once("export QUORATE_TOKEN=").expect("it prints a token");
+        let (_, token) =
+            printed.split_once("export QUORATE_TOKEN=").expect("the server prints a token");
         token.trim().to_owned()
     }
 

@@ -140,12 +140,12 @@ fn an_approval_is_approved_or_rejected() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let question = |user: &User| user.types("quorate get task/@last/sign_off -o json").exits(0).out;
-    let asks = |user: &User| {
-        until("the run asks", || question(user).contains("\"asking\"").then_some(()));
+    let await_approval = |user: &User| {
+        until("the approval is requested", || question(user).contains("\"asking\"").then_some(()));
         assert!(question(user).contains("Print the report on sales?"), "{}", question(user));
     };
     user.types("quorate submit examples/approval.quorate.yaml").exits(0);
-    asks(&user);
+    await_approval(&user);
     let asking = |user: &User| user.types("quorate ls --asking -q").exits(0).out.lines().count();
     assert_eq!(asking(&user), 1);
     user.types("quorate approve @last print").exits(7).says("is not an approval task");
@@ -157,7 +157,7 @@ fn an_approval_is_approved_or_rejected() {
     user.types("quorate approve @last sign_off").exits(7);
 
     user.types("quorate submit examples/approval.quorate.yaml").exits(0);
-    asks(&user);
+    await_approval(&user);
     user.types("quorate reject @last sign_off -m later").exits(0);
     user.types("quorate wait @last").exits(3);
     assert!(question(&user).contains("later"), "{}", question(&user));
@@ -171,11 +171,11 @@ fn a_secret_reaches_only_the_task_that_declares_it() {
     let file = "secrets.quorate.yaml";
     ends(&user, file, 3, "sign failed, send upstream_failed");
     user.types("quorate ls tasks @last").exits(0).prints("quorate secret set API_TOKEN");
-    user.hears("quorate secret set API_TOKEN", "correct horse\n").exits(0);
+    user.run_with_stdin("quorate secret set API_TOKEN", "correct horse\n").exits(0);
     ends(&user, file, 0, "sign succeeded, send succeeded");
     user.types("quorate logs @last sign").exits(0).prints("signing with ***\n");
     let sent = user.types("quorate logs @last send").exits(0).out;
-    assert!(sent.contains("hello, signed 28114a209b642816\n"), "nothing comes after it: {sent}");
+    assert!(sent.contains("hello, signed 28114a209b642816\n"), "unexpected output: {sent}");
     user.types("quorate describe @last").exits(0).prints("signature=28114a209b642816");
     user.types("quorate secret ls").exits(0).prints("API_TOKEN");
     user.types("quorate secret keys").exits(0).prints("held");
@@ -200,11 +200,11 @@ fn a_trigger_loop_is_stopped() {
         user.types(&format!("quorate apply -f {file}")).exits(0);
     }
     user.types("quorate submit ping").exits(0);
-    let is_told = |name: &&str| {
+    let has_stopped = |name: &&str| {
         let view = user.types(&format!("quorate get workflow/{name} -o json")).exits(0).out;
         view.contains("check for workflows that trigger each other")
     };
-    until("the loop is stopped", || ["ping", "pong"].iter().any(is_told).then_some(()));
+    until("the loop is stopped", || ["ping", "pong"].iter().any(has_stopped).then_some(()));
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn runs_with_the_same_concurrency_key_are_serialized() {
 }
 
 #[test]
-fn tasks_share_a_pool_and_say_what_they_wait_for() {
+fn tasks_share_a_pool_and_report_why_they_wait() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
@@ -314,12 +314,12 @@ fn sensors_continue_once_their_condition_holds() {
     let inbox = user.home.path().join("inbox");
     let submit =
         format!("quorate submit examples/wait.quorate.yaml -q -p inbox={}", inbox.display());
-    let hopeless = user.types(&submit).exits(0).word();
-    let missing = || user.types(&format!("quorate ls tasks {hopeless}")).exits(0).out;
-    until("it says what is missing", || {
+    let unsatisfiable = user.types(&submit).exits(0).word();
+    let missing = || user.types(&format!("quorate ls tasks {unsatisfiable}")).exits(0).out;
+    until("the task reports what it waits for", || {
         missing().contains("quorate apply -f etl.quorate.yaml").then_some(())
     });
-    user.types(&format!("quorate cancel {hopeless}")).exits(0);
+    user.types(&format!("quorate cancel {unsatisfiable}")).exits(0);
 
     user.types("quorate apply -f examples/etl.quorate.yaml").exits(0);
     let waiting = user.types(&submit).exits(0).word();
@@ -342,7 +342,7 @@ fn each_trigger_event_starts_one_run() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
-    days_are_left_out(&user);
+    calendar_example_excludes_days(&user);
     let inbox = user.home.path().join("inbox");
     std::fs::create_dir(&inbox).unwrap();
     let text = std::fs::read_to_string("examples/triggers.quorate.yaml").unwrap();
@@ -354,7 +354,7 @@ fn each_trigger_event_starts_one_run() {
     // Three triggers: a finished run, a file, and a webhook request that is sent twice.
     user.types("quorate submit examples/etl.quorate.yaml --wait").exits(0);
     std::fs::write(inbox.join("a.csv"), "1").unwrap();
-    user.hears("quorate secret set ORDERS_HOOK", "correct horse\n").exits(0);
+    user.run_with_stdin("quorate secret set ORDERS_HOOK", "correct horse\n").exits(0);
     let send = |signature: &str| {
         let mut line = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
         write!(
@@ -373,19 +373,20 @@ fn each_trigger_event_starts_one_run() {
     assert_eq!(send(signature), first);
 
     let runs = || user.types("quorate ls --workflow triggers --state succeeded -q").exits(0).out;
-    let runs =
-        until("each has started one", || Some(runs()).filter(|runs| runs.lines().count() == 3));
-    let mut told: Vec<String> = runs
+    let runs = until("each trigger has started a run", || {
+        Some(runs()).filter(|runs| runs.lines().count() == 3)
+    });
+    let mut logs: Vec<String> = runs
         .lines()
         .map(|run| user.types(&format!("quorate logs {run} tell")).exits(0).out)
         .collect();
-    told.sort_unstable();
-    assert!(told[0].ends_with("inbox/a.csv\n"), "{told:?}");
-    assert_eq!(told[1..], ["etl of 1 outputs\n", "order 7\n"]);
+    logs.sort_unstable();
+    assert!(logs[0].ends_with("inbox/a.csv\n"), "{logs:?}");
+    assert_eq!(logs[1..], ["etl of 1 outputs\n", "order 7\n"]);
 }
 
 /// Tests the calendar example. Assumes that its schedule (08:30 in Paris) does not fire meanwhile.
-fn days_are_left_out(user: &User) {
+fn calendar_example_excludes_days(user: &User) {
     let file = "examples/calendar.quorate.yaml";
     user.types(&format!("quorate validate {file}")).exits(0).prints("business-days");
     let preview = format!("quorate apply -f {file} --dry-run");

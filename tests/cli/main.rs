@@ -326,7 +326,7 @@ fn ctrl_c_cancels_a_local_run() {
     let text = format!("tasks: [{{id: a, run: 'touch {}; exec sleep 60'}}]\n", flag.display());
     let long = user.file("long.yaml", &text);
     let running = user.begins(&format!("quorate run {long}"));
-    until("the task begins", || flag.exists().then_some(()));
+    until("the task starts", || flag.exists().then_some(()));
     running.signal("INT");
     running.ends().exits(4).says("cancelled");
     assert_eq!(user.leftovers(), Vec::<PathBuf>::new());
@@ -411,7 +411,7 @@ fn ctrl_c_detaches_and_wait_reattaches() {
         format!("name: long\ntasks: [{{id: a, run: 'touch {}; exec sleep 60'}}]\n", flag.display());
     let long = user.file("long.yaml", &text);
     let waiting = user.begins(&format!("quorate submit {long} --wait"));
-    until("the task begins", || flag.exists().then_some(()));
+    until("the task starts", || flag.exists().then_some(()));
     waiting.signal("INT");
     waiting.ends().exits(130).says("reattach with `quorate wait");
     user.types("quorate wait @last --timeout 100ms").exits(5).says("timed out waiting for run");
@@ -423,11 +423,11 @@ fn ctrl_c_detaches_and_wait_reattaches() {
 #[test]
 fn reads_a_workflow_from_standard_input() {
     let user = User::new();
-    user.hears("quorate validate -", "run: echo hi\n").exits(0).prints("1 task");
+    user.run_with_stdin("quorate validate -", "run: echo hi\n").exits(0).prints("1 task");
 }
 
 #[test]
-fn the_demo_holds_and_leaves_nothing_behind() {
+fn demo_passes_and_cleans_up() {
     let _gate = Gate::alone();
     let user = User::new();
     let demo = user.types("quorate demo").exits(0);
@@ -438,7 +438,7 @@ fn the_demo_holds_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn the_demo_leaves_its_servers_up_and_says_how_to_stop_them() {
+fn demo_can_leave_its_servers_running_and_explains_how_to_stop_them() {
     let _gate = Gate::alone();
     let mut user = User::new();
     let demo = user.types("quorate demo --keep").exits(0).err;

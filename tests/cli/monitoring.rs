@@ -73,14 +73,15 @@ fn example_alerts_and_dashboard_use_existing_metrics() {
     let metrics = metrics(&server);
     assert_golden("../../examples/monitoring/metrics.md", &table(&metrics));
     let samples = metrics.lines().filter(|line| !line.starts_with('#'));
-    let there: BTreeSet<&str> = samples.filter_map(|line| line.split([' ', '{']).next()).collect();
+    let exported: BTreeSet<&str> =
+        samples.filter_map(|line| line.split([' ', '{']).next()).collect();
     for file in ["alerts.yml", "dashboard.json"] {
         let text = std::fs::read_to_string(format!("examples/monitoring/{file}")).unwrap();
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let asked: BTreeSet<&str> = words.filter(|word| word.starts_with("quorate_")).collect();
-        assert!(asked.len() > 10, "{file}: {asked:?}");
-        let missing: Vec<_> = asked.difference(&there).collect();
-        assert!(missing.is_empty(), "{file} asks for {missing:?}");
+        let used: BTreeSet<&str> = words.filter(|word| word.starts_with("quorate_")).collect();
+        assert!(used.len() > 10, "{file}: {used:?}");
+        let missing: Vec<_> = used.difference(&exported).collect();
+        assert!(missing.is_empty(), "{file} uses unknown metrics {missing:?}");
     }
     let dashboard = std::fs::read("examples/monitoring/dashboard.json").unwrap();
     let dashboard: serde_json::Value = serde_json::from_slice(&dashboard).unwrap();

@@ -54,8 +54,8 @@ fn a_terminal_gets_colour_unless_disabled() {
     // For a server, the option applies to its log.
     let data = user.home.path().join("data").display().to_string();
     let line = format!("quorate server --dev --listen 127.0.0.1:0 --color always --data {data}");
-    let (mut server, log) = user.overhears(&line);
-    let log = until("it serves", || {
+    let (mut server, log) = user.spawn_with_stderr_file(&line);
+    let log = until("the server is ready", || {
         std::fs::read_to_string(&log).ok().filter(|log| log.contains("serving"))
     });
     assert!(log.contains(ESCAPE), "{log}");
@@ -113,9 +113,9 @@ fn output_formats_past_state_and_contexts() {
     user.types("quorate ls -q").exits(0).prints(&run);
     user.types("quorate ls --context prod").exits(9);
     user.types("quorate ls --context none").exits(6).says("quorate config set none");
-    let mut asked = user.command("quorate -- quorate logs");
-    asked.arg("").env("QUORATE_COMPLETE", "bash").env("_CLAP_COMPLETE_INDEX", "2");
-    let offered = crate::user::Running::of(&mut asked).ends().exits(0);
+    let mut complete = user.command("quorate -- quorate logs");
+    complete.arg("").env("QUORATE_COMPLETE", "bash").env("_CLAP_COMPLETE_INDEX", "2");
+    let offered = crate::user::Running::of(&mut complete).ends().exits(0);
     offered.prints(&run);
 }
 
@@ -136,8 +136,8 @@ fn a_watched_list_prints_new_rows() {
     let mut events = user.command("quorate events -W hello --from 2 -f");
     let mut child = events.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let told = lines.find(|line| line.as_ref().is_ok_and(|line| line.contains("succeeded")));
-    assert!(told.is_some());
+    let row = lines.find(|line| line.as_ref().is_ok_and(|line| line.contains("succeeded")));
+    assert!(row.is_some());
     child.kill().unwrap();
     child.wait().unwrap();
 }

@@ -45,8 +45,8 @@ fn previews_a_cron_expression_without_a_server() {
         .says("business-days is not in any --calendar FILE and must be fetched from a server");
     let days = r#"{"name": "business-days", "exclude": ["2026-12-25..2026-12-26"]}"#;
     let days = user.file("days.json", days);
-    let told = user.types(&format!("{line} --calendar {days}")).exits(0).out;
-    assert_eq!(told, "2026-12-27T08:30:00+01:00\n");
+    let preview = user.types(&format!("{line} --calendar {days}")).exits(0).out;
+    assert_eq!(preview, "2026-12-27T08:30:00+01:00\n");
     let line = "quorate schedule next --cron @daily --timezone Europe/Paris --count 1 -q --from";
     user.types(&format!("{line} 2027-10-01")).exits(0).prints("2027-10-01T00:00:00+02:00");
     user.types(&format!("{line} soon")).exits(2).says("invalid time \"soon\"");
@@ -124,8 +124,8 @@ fn a_backfill_runs_past_scheduled_times() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let line = "quorate submit examples/schedule.quorate.yaml -p days=7 --wait";
-    let look = "quorate submit examples/schedule.quorate.yaml --dry-run";
-    user.types(look).exits(0).says("daily-sales next runs at ");
+    let dry_run = "quorate submit examples/schedule.quorate.yaml --dry-run";
+    user.types(dry_run).exits(0).says("daily-sales next runs at ");
     user.types(line).exits(0).says("daily-sales next runs at ");
     let again = user.types(line).exits(0);
     assert!(!again.err.contains("next runs"), "the version is unchanged: {again:?}");
@@ -142,8 +142,8 @@ fn a_backfill_runs_past_scheduled_times() {
     let state = |id: &str| {
         let got = user.types(&format!("quorate backfill get {id} -o json")).exits(0).out;
         let view: Value = serde_json::from_str(&got).unwrap();
-        let is_over = view["live"] == 0 && view["begun"] == view["instants"];
-        is_over.then(|| {
+        let is_finished = view["live"] == 0 && view["begun"] == view["instants"];
+        is_finished.then(|| {
             format!("{}, {} succeeded", view["state"].as_str().unwrap(), view["succeeded"])
         })
     };

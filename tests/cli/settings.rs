@@ -22,8 +22,8 @@ fn flags_override_the_config_file() {
         let listed: Value = serde_json::from_str(&listed).unwrap();
         listed["items"].get(0).cloned()
     });
-    let said = (&worker["name"], &worker["slots"], &worker["labels"]["disk"]);
-    assert_eq!(said, (&json!("filed"), &json!(5), &json!("ssd")), "{worker}");
+    let actual = (&worker["name"], &worker["slots"], &worker["labels"]["disk"]);
+    assert_eq!(actual, (&json!("filed"), &json!(5), &json!("ssd")), "{worker}");
     assert!(data.join("worker").exists());
 }
 

@@ -17,7 +17,7 @@ const LINE_CHARS_MAX: usize = 160;
 
 /// Long-running commands, each with a string that identifies the test that covers it.
 const ELSEWHERE: [(&str, &str); 4] = [
-    ("quorate demo", "the_demo_holds_and_leaves_nothing_behind"),
+    ("quorate demo", "demo_passes_and_cleans_up"),
     ("quorate server", "Server::start"),
     ("quorate worker", "--name hand"),
     ("quorate events", "quorate events -W hello"),
@@ -44,8 +44,8 @@ tasks:
 
 /// Returns a command's output with the varying parts masked. That includes column padding, which
 /// depends on the contents, and counts, which change while the cluster runs.
-fn told(ran: &Ran, home: &str, hides: &str) -> String {
-    let mut told = String::new();
+fn masked_output(ran: &Ran, home: &str, hides: &str) -> String {
+    let mut out = String::new();
     let active = Regex::new(r"\b\d+ (runs? )?active\b").unwrap();
     let streams = [("", &ran.out, hides.len() < 2), ("! ", &ran.err, hides.is_empty())];
     for (sign, text, is_shown) in streams {
@@ -57,14 +57,14 @@ fn told(ran: &Ran, home: &str, hides: &str) -> String {
             let cells = cells.map(|cell| if is_count(cell) { "<n>" } else { cell });
             let line: String = cells.collect::<Vec<_>>().join("  ");
             let line: String = line.chars().take(LINE_CHARS_MAX).collect();
-            told.push_str(format!("{sign}{line}").trim_end());
-            told.push('\n');
+            out.push_str(format!("{sign}{line}").trim_end());
+            out.push('\n');
         }
     }
     if ran.code != Some(0) {
-        told.push_str(&format!("? {}\n", ran.code.unwrap_or(-1)));
+        out.push_str(&format!("? {}\n", ran.code.unwrap_or(-1)));
     }
-    told
+    out
 }
 
 #[test]
@@ -77,22 +77,23 @@ fn every_command_matches_the_transcript() {
     let mut names = BTreeMap::from([("home", home.clone()), ("url", server.url.clone())]);
     let mut all = String::new();
     for line in TYPED.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (hides, said) = line.split_at(line.find("quorate").expect("every line has a command"));
-        let (words, name) = match said.split_once(" => ") {
+        let (hides, command) =
+            line.split_at(line.find("quorate").expect("every line has a command"));
+        let (words, name) = match command.split_once(" => ") {
             Some((words, name)) => (words, Some(name)),
-            None => (said, None),
+            None => (command, None),
         };
         let filled = names.iter().fold(words.to_owned(), |text, (name, value)| {
             text.replace(&format!("{{{name}}}"), value)
         });
         // `secret set` reads the value from stdin.
         let ran = if words.starts_with("quorate secret set") {
-            user.hears(&filled, "not to be seen\n")
+            user.run_with_stdin(&filled, "not to be seen\n")
         } else {
             user.types(&filled)
         };
         names.extend(name.map(|name| (name, ran.word())));
-        all.push_str(&format!("$ {words}\n{}\n", told(&ran, &home, hides.trim())));
+        all.push_str(&format!("$ {words}\n{}\n", masked_output(&ran, &home, hides.trim())));
     }
     assert_golden("transcript.golden", &all);
 }

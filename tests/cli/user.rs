@@ -71,7 +71,7 @@ impl User {
     }
 
     /// Runs a command with `text` on stdin.
-    pub(crate) fn hears(&self, line: &str, text: &str) -> Ran {
+    pub(crate) fn run_with_stdin(&self, line: &str, text: &str) -> Ran {
         let mut running = self.begins_with(line, Stdio::piped());
         let mut stdin = running.child.stdin.take().expect("stdin is a pipe");
         stdin.write_all(text.as_bytes()).unwrap();
@@ -88,7 +88,7 @@ impl User {
     }
 
     /// Starts a command with stderr redirected to the returned file.
-    pub(crate) fn overhears(&self, line: &str) -> (Running, PathBuf) {
+    pub(crate) fn spawn_with_stderr_file(&self, line: &str) -> (Running, PathBuf) {
         let file = self.home.path().join("said");
         let mut command = self.command(line);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(fs::File::create(&file).unwrap());
@@ -96,7 +96,7 @@ impl User {
     }
 
     pub(crate) fn command(&self, line: &str) -> Command {
-        let words = line.strip_prefix("quorate ").expect("a line begins with the program");
+        let words = line.strip_prefix("quorate ").expect("the line starts with `quorate`");
         let mut command = self.program(env!("CARGO_BIN_EXE_quorate"));
         command.args(words.split(' ')).current_dir(env!("CARGO_MANIFEST_DIR"));
         command
@@ -268,13 +268,13 @@ impl Drop for Server {
     }
 }
 
-pub(crate) fn until<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
+pub(crate) fn until<T>(what: &str, poll: impl Fn() -> Option<T>) -> T {
     let deadline = Instant::now() + DEADLINE;
     while Instant::now() < deadline {
-        if let Some(seen) = look() {
+        if let Some(seen) = poll() {
             return seen;
         }
         thread::sleep(POLL);
     }
-    panic!("not within {DEADLINE:?}: {what}");
+    panic!("timed out after {DEADLINE:?} waiting until: {what}");
 }

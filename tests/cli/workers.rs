@@ -28,12 +28,12 @@ fn a_worker_joins_and_leaves() {
         let hand = workers.lines().find(|line| line.starts_with("hand "))?.to_owned();
         hand.contains(wanted).then_some(())
     };
-    until("it is live", || state("live"));
+    until("the worker is live", || state("live"));
     let there = user.file("there.yaml", "tasks: [{id: a, runs_on: {gpu: yes}, run: echo here}]\n");
     user.types(&format!("quorate submit {there} --wait")).exits(0);
     worker.signal("TERM");
     worker.ends().exits(0);
-    until("it is gone", || state("gone"));
+    until("the worker is gone", || state("gone"));
 }
 
 /// Fetches a task of the last run as JSON.
@@ -43,7 +43,7 @@ fn task(user: &User, id: &str) -> serde_json::Value {
 }
 
 #[test]
-fn what_must_not_happen_twice_is_held_when_its_worker_is_lost() {
+fn at_most_once_task_is_held_when_its_worker_is_lost() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--lease", "1s"]);
@@ -59,7 +59,7 @@ fn what_must_not_happen_twice_is_held_when_its_worker_is_lost() {
     until("the task starts", || ledger.exists().then_some(()));
     user.types("quorate decide @last pay retry").exits(7);
     worker.signal("KILL");
-    until("it is held", || (task(&user, "pay")["held"] == true).then_some(()));
+    until("the task is held", || (task(&user, "pay")["held"] == true).then_some(()));
     user.types("quorate ls tasks @last")
         .exits(0)
         .prints("lost")
@@ -76,7 +76,7 @@ fn what_must_not_happen_twice_is_held_when_its_worker_is_lost() {
 }
 
 #[test]
-fn a_drained_worker_finishes_what_it_has_and_gets_no_more() {
+fn drained_worker_finishes_its_tasks_and_gets_no_more() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
@@ -96,10 +96,10 @@ fn a_drained_worker_finishes_what_it_has_and_gets_no_more() {
     user.types("quorate ls workers").exits(0).prints("draining");
     user.types("quorate describe worker/hand").exits(0).prints("drained: disk");
     user.types(&format!("quorate submit {short}")).exits(0);
-    until("the short one waits", || (task(&user, "a")["state"] == "queued").then_some(()));
+    until("the short task waits", || (task(&user, "a")["state"] == "queued").then_some(()));
     user.types("quorate ls queue").exits(0).prints("an eligible worker; all matching workers are");
     std::fs::write(end, "").unwrap();
-    until("it is drained", || {
+    until("the worker is drained", || {
         user.types("quorate ls workers").exits(0).out.contains("drained").then_some(())
     });
     assert_eq!(task(&user, "a")["state"], "queued");
@@ -111,7 +111,7 @@ fn a_drained_worker_finishes_what_it_has_and_gets_no_more() {
 }
 
 #[test]
-fn what_is_given_to_a_worker_that_stops_goes_elsewhere_at_once() {
+fn task_assigned_to_a_stopping_worker_is_reassigned_immediately() {
     let _gate = Gate::one();
     let mut user = User::new();
     let server = Server::start(&mut user);
@@ -167,7 +167,9 @@ fn a_worker_whose_clock_is_off_by_two_percent_is_quarantined_and_a_good_one_is_n
         let workers = user.types("quorate ls workers --no-headers").exits(0).out;
         workers.lines().find(|line| line.starts_with(&format!("{name} "))).map(str::to_owned)
     };
-    until("it is quarantined", || state("fast").filter(|line| line.contains("quarantined")));
+    until("the worker is quarantined", || {
+        state("fast").filter(|line| line.contains("quarantined"))
+    });
     user.types("quorate describe worker/fast").exits(0).prints("clock drift of +");
     assert!(state("dev").is_some_and(|line| line.contains("live")), "the embedded worker is live");
     user.types("quorate worker eligible fast").exits(0).says("is still ineligible");
@@ -194,14 +196,15 @@ fn a_worker_without_namespaces_reports_its_containment() {
     command.args([env!("CARGO_BIN_EXE_quorate"), "server", "--dev", "--listen", "127.0.0.1:0"]);
     command.args(["--name", "dev", "--data"]).arg(user.home.path().join("data"));
     let server = Server::of(&mut user, &mut command);
-    let told = until("the worker registers", || {
-        let told = user.types("quorate ls workers -o json").exits(0).out;
-        told.contains("containment").then_some(told)
+    let listing = until("the worker registers", || {
+        let listing = user.types("quorate ls workers -o json").exits(0).out;
+        listing.contains("containment").then_some(listing)
     });
-    let had = ["cgroup", "pgroup"].into_iter().find(|word| told.contains(&format!("\"{word}\"")));
-    let had = had.expect(&told);
-    user.types("quorate get worker/dev").exits(0).prints(had);
-    let counted = format!("quorate_worker_containment{{containment=\"{had}\"}} 1");
-    until("it is counted", || metrics(&server).contains(&counted).then_some(()));
+    let containment =
+        ["cgroup", "pgroup"].into_iter().find(|word| listing.contains(&format!("\"{word}\"")));
+    let containment = containment.expect(&listing);
+    user.types("quorate get worker/dev").exits(0).prints(containment);
+    let counted = format!("quorate_worker_containment{{containment=\"{containment}\"}} 1");
+    until("the worker is counted", || metrics(&server).contains(&counted).then_some(()));
     user.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::harness::client::SOON;
 use crate::harness::wait::until;
 use crate::harness::{Cluster, Options, Request};
-use crate::site::{Asked, Site, ok};
+use crate::site::{RecordedRequest, Site, ok};
 
 /// Kills the leader after it sends an alert but before it records the delivery. Then kills enough
 /// nodes that the last one cannot write to the log.
@@ -46,7 +46,7 @@ fn alerts_are_delivered_after_leader_and_quorum_loss() {
         (&json!("success"), &json!(false))
     );
     let alerts_of = |event: &str| {
-        let mut requests = site.asked();
+        let mut requests = site.requests();
         requests.retain(|request| body(request)["alerts"][0]["event"] == event);
         requests
     };
@@ -64,10 +64,10 @@ fn alerts_are_delivered_after_leader_and_quorum_loss() {
     assert!(key(&last).contains("no_quorum"), "{last:?}");
 }
 
-fn key(asked: &Asked) -> &str {
-    asked.headers["idempotency-key"].as_str()
+fn key(request: &RecordedRequest) -> &str {
+    request.headers["idempotency-key"].as_str()
 }
 
-fn body(asked: &Asked) -> Value {
-    serde_json::from_str(&asked.body).expect("the alert payload is JSON")
+fn body(request: &RecordedRequest) -> Value {
+    serde_json::from_str(&request.body).expect("the alert payload is JSON")
 }

@@ -176,9 +176,9 @@ fn clock_jump_fires_nothing_early_and_raises_an_alert() {
     timers.assert_on_time();
 
     clocks.set("node0", 2 * 3_600).expect("the clock can be set");
-    until(SOON, "the alert arrives", || (!site.asked().is_empty()).then_some(()));
+    until(SOON, "the alert arrives", || (!site.requests().is_empty()).then_some(()));
     timers.assert_on_time();
-    for request in site.asked() {
+    for request in site.requests() {
         let payload: Value =
             serde_json::from_str(&request.body).expect("the alert payload is JSON");
         let alerts = payload["alerts"].as_array().expect("the payload has alerts");

@@ -1,5 +1,4 @@
-//! A browser without a window, told what to do by the W3C's `WebDriver` protocol: a request and an
-//! answer in JSON for each step, so a client of it is not much.
+//! A minimal W3C `WebDriver` client for a headless browser. Each step is one JSON request.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -13,41 +12,42 @@ use serde_json::{Value, json};
 
 use crate::user::{missing, until};
 
-/// Shifts are told before the paint, for whoever asks in that order.
-const PAINTED: &str = "new Promise(tell => { \
+/// Measures the largest contentful paint and the layout shift. Shifts are observed first, so they
+/// are delivered before the paint.
+const PAINTED: &str = "new Promise(resolve => { \
      let moved = 0; \
-     const see = (type, heed) => new PerformanceObserver(list => heed(list.getEntries())) \
+     const observe = (type, handle) => new PerformanceObserver(list => handle(list.getEntries())) \
      .observe({type, buffered: true}); \
-     see('layout-shift', all => all.forEach(one => moved += one.value)); \
-     see('largest-contentful-paint', all => tell([all.at(-1).startTime, moved])) \
+     observe('layout-shift', all => all.forEach(one => moved += one.value)); \
+     observe('largest-contentful-paint', all => resolve([all.at(-1).startTime, moved])) \
      })";
 
 const CONTRAST: &str = include_str!("contrast.js");
 
-/// How long a page may take to become what a test waits for.
+/// Timeout for a page to reach an expected state.
 const SOON: Duration = Duration::from_secs(20);
 
-/// Between two looks at a page.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// How often to poll a page.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The key by which an element is told from other JSON.
+/// The JSON key that identifies an element reference.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
-/// Keys that no letter stands for, as the protocol has them.
+/// The protocol's codes for special keys.
 pub(crate) const TAB: &str = "\u{e004}";
 pub(crate) const ENTER: &str = "\u{e007}";
 
-/// The most that anybody would press Tab to get somewhere.
+/// The most Tab presses that reaching an element may take.
 const TABS_MAX: usize = 60;
 
-/// Whether it can be seen which element has the focus.
-const FOCUS_SEEN: &str = "(at => { \
+/// Whether the focused element is on screen and has a visible outline.
+const FOCUS_VISIBLE: &str = "(at => { \
      const {left, right, top, bottom} = at.getBoundingClientRect(); \
      return at != document.body && getComputedStyle(at).outlineStyle != 'none' \
      && right > 0 && bottom > 0 && left < innerWidth && top < innerHeight \
      })(document.activeElement)";
 
-/// As little of the browser as possible: no window, no news from its makers.
+/// Headless, and without background network traffic.
 const FLAGS: [&str; 8] = [
     "--headless=new",
     "--no-sandbox",
@@ -69,7 +69,7 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Starts one; `None` where there is none to start, which is said.
+    /// Starts a browser. Reports a skip and returns `None` if none is installed.
     pub(crate) fn start() -> Option<Self> {
         if Command::new("chromedriver").arg("--version").output().is_err() {
             return missing("chromedriver (Debian: chromium and chromium-driver)");
@@ -88,17 +88,17 @@ impl Browser {
         let mut browser = Self { driver, port, session: String::new(), _home: home };
         let flags: Vec<&str> = FLAGS.into_iter().chain([profile.as_str()]).collect();
         let wanted = json!({"alwaysMatch": {"goog:chromeOptions": {"args": flags}}});
-        let session = browser.ask("POST", "/session", &json!({ "capabilities": wanted }));
+        let session = browser.request("POST", "/session", &json!({ "capabilities": wanted }));
         session["sessionId"].as_str().unwrap().clone_into(&mut browser.session);
         Some(browser)
     }
 
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Value {
-        let answer = self.try_ask(method, path, body);
-        answer.unwrap_or_else(|error| panic!("{method} {path} {body}: {error}"))
+    fn request(&self, method: &str, path: &str, body: &Value) -> Value {
+        let response = self.try_request(method, path, body);
+        response.unwrap_or_else(|error| panic!("{method} {path} {body}: {error}"))
     }
 
-    fn try_ask(&self, method: &str, path: &str, body: &Value) -> Result<Value, Value> {
+    fn try_request(&self, method: &str, path: &str, body: &Value) -> Result<Value, Value> {
         let body = if method == "POST" { body.to_string() } else { String::new() };
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
         let request = format!(
@@ -107,86 +107,90 @@ impl Browser {
             body.len()
         );
         stream.write_all(request.as_bytes()).unwrap();
-        // The driver keeps the connection, whatever it is asked.
-        let (mut answer, mut head) = (BufReader::new(stream), String::new());
+        // The driver ignores `Connection: close`, so read exactly the content length.
+        let (mut response, mut head) = (BufReader::new(stream), String::new());
         while !head.ends_with("\r\n\r\n") {
-            assert_ne!(answer.read_line(&mut head).unwrap(), 0, "the driver went away: {head}");
+            assert_ne!(
+                response.read_line(&mut head).unwrap(),
+                0,
+                "the driver disconnected: {head}"
+            );
         }
         let length = head.lines().find_map(|line| {
             let (name, value) = line.split_once(':')?;
             name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse().unwrap())
         });
         let mut body = vec![0; length.unwrap()];
-        answer.read_exact(&mut body).unwrap();
+        response.read_exact(&mut body).unwrap();
         let value = serde_json::from_slice::<Value>(&body).unwrap()["value"].take();
         if head.starts_with("HTTP/1.1 200") { Ok(value) } else { Err(value) }
     }
 
-    fn tell(&self, what: &str, body: &Value) -> Value {
-        self.ask("POST", &format!("/session/{}/{what}", self.session), body)
+    fn post(&self, what: &str, body: &Value) -> Value {
+        self.request("POST", &format!("/session/{}/{what}", self.session), body)
     }
 
-    /// Goes to an address and waits until the page is there.
+    /// Opens a URL and waits until the page has loaded.
     pub(crate) fn open(&self, url: &str) {
-        self.tell("url", &json!({ "url": url }));
+        self.post("url", &json!({ "url": url }));
     }
 
-    /// Where it is.
+    /// The current URL.
     pub(crate) fn url(&self) -> String {
-        let url = self.ask("GET", &format!("/session/{}/url", self.session), &Value::Null);
+        let url = self.request("GET", &format!("/session/{}/url", self.session), &Value::Null);
         url.as_str().unwrap().to_owned()
     }
 
-    /// Waits for the first element that a selector names.
+    /// Waits for the first element that matches a selector.
     fn element(&self, css: &str) -> String {
         let body = json!({"using": "css selector", "value": css});
         let path = format!("/session/{}/element", self.session);
         let deadline = Instant::now() + SOON;
         loop {
-            match self.try_ask("POST", &path, &body) {
+            match self.try_request("POST", &path, &body) {
                 Ok(found) => return found[ELEMENT].as_str().unwrap().to_owned(),
                 Err(error) => assert!(Instant::now() < deadline, "{css}: {error}"),
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     pub(crate) fn click(&self, css: &str) {
-        self.tell(&format!("element/{}/click", self.element(css)), &json!({}));
+        self.post(&format!("element/{}/click", self.element(css)), &json!({}));
     }
 
-    /// Types into an element; `body` takes what is for the page.
+    /// Types into an element. Use `body` for keyboard shortcuts.
     pub(crate) fn types(&self, css: &str, text: &str) {
-        self.tell(&format!("element/{}/value", self.element(css)), &json!({ "text": text }));
+        self.post(&format!("element/{}/value", self.element(css)), &json!({ "text": text }));
     }
 
     /// Presses a key, wherever the focus is.
     pub(crate) fn presses(&self, key: &str) {
         let steps = ["keyDown", "keyUp"].map(|step| json!({"type": step, "value": key}));
         let keyboard = json!({"type": "key", "id": "keyboard", "actions": steps});
-        self.tell("actions", &json!({ "actions": [keyboard] }));
+        self.post("actions", &json!({ "actions": [keyboard] }));
     }
 
-    /// Presses Tab until an element has the focus, which must be seen all the way.
+    /// Presses Tab until an element has the focus. The focus must be visible at every step.
     #[track_caller]
     pub(crate) fn tabs_to(&self, css: &str) {
         for _ in 0..TABS_MAX {
             self.presses(TAB);
-            // A page that has just come, or one that was gone through.
+            // The body has the focus on a new page and after the last element.
             if self.value("document.activeElement == document.body") == true {
                 continue;
             }
             let at = || self.value("document.activeElement.outerHTML");
-            assert_eq!(self.value(FOCUS_SEEN), true, "the focus is not seen: {}", at());
+            assert_eq!(self.value(FOCUS_VISIBLE), true, "the focus is not visible: {}", at());
             if self.value(&format!("document.activeElement.matches({css:?})")) == true {
                 return;
             }
         }
-        panic!("{css} is more than {TABS_MAX} times Tab away at {}", self.url());
+        panic!("{css} not reached within {TABS_MAX} Tab presses at {}", self.url());
     }
 
-    /// Has all that it loads come as over a phone: what Chromium calls regular 4G.
-    pub(crate) fn goes_by_phone(&self) {
+    /// Throttles the network to Chromium's "regular 4G" preset.
+    pub(crate) fn throttle_to_4g(&self) {
         let bytes_per_second = 4 * 1_024 * 1_024 / 8;
         let network = json!({
             "offline": false,
@@ -194,74 +198,74 @@ impl Browser {
             "download_throughput": bytes_per_second,
             "upload_throughput": bytes_per_second,
         });
-        self.tell("chromium/network_conditions", &json!({ "network_conditions": network }));
+        self.post("chromium/network_conditions", &json!({ "network_conditions": network }));
     }
 
-    /// What an element says; of the next page, if this one goes while it is asked.
+    /// The text of an element. Retries if the page navigates in between.
     pub(crate) fn text(&self, css: &str) -> String {
         until(css, || {
             let path = format!("/session/{}/element/{}/text", self.session, self.element(css));
-            self.try_ask("GET", &path, &Value::Null).ok()?.as_str().map(str::to_owned)
+            self.try_request("GET", &path, &Value::Null).ok()?.as_str().map(str::to_owned)
         })
     }
 
-    /// How long after its request the largest part of the page was painted, in milliseconds, and
-    /// how much has moved since, as the Web Vitals have it.
+    /// The largest contentful paint in milliseconds and the cumulative layout shift, as Web Vitals
+    /// defines them.
     pub(crate) fn painted(&self) -> (f64, f64) {
         let seen = self.value(PAINTED);
         (seen[0].as_f64().unwrap(), seen[1].as_f64().unwrap())
     }
 
-    /// What an expression comes to on the page.
+    /// Evaluates a JavaScript expression on the page.
     pub(crate) fn value(&self, js: &str) -> Value {
-        self.tell("execute/sync", &json!({"script": format!("return {js}"), "args": []}))
+        self.post("execute/sync", &json!({"script": format!("return {js}"), "args": []}))
     }
 
-    /// Waits until an expression holds on the page, whatever page that is by then.
+    /// Waits until an expression is true, across navigations.
     #[track_caller]
     pub(crate) fn until(&self, js: &str) {
         let deadline = Instant::now() + SOON;
         while self.value(js) != Value::Bool(true) {
             let page = || self.value("document.body.innerText");
-            assert!(Instant::now() < deadline, "{js} never holds at {}: {}", self.url(), page());
-            std::thread::sleep(LOOK_EVERY);
+            assert!(Instant::now() < deadline, "{js} stayed false at {}: {}", self.url(), page());
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Looks at the page by day and by night, and keeps a picture of both in the folder that
-    /// `CI_ARTIFACTS` names, if it names one. What is hard to read is told.
-    pub(crate) fn keep_in_both_themes(&self, name: &str) -> Vec<String> {
-        let mut faint = Vec::new();
+    /// Checks the page in the light and dark themes and returns the text with too little contrast.
+    /// Saves screenshots in `CI_ARTIFACTS` if it is set.
+    pub(crate) fn check_both_themes(&self, name: &str) -> Vec<String> {
+        let mut low_contrast = Vec::new();
         let folder = std::env::var_os("CI_ARTIFACTS").map(PathBuf::from);
-        for (theme, ground) in [("light", "rgb(250, 250, 248)"), ("dark", "rgb(18, 19, 21)")] {
+        for (theme, background) in [("light", "rgb(250, 250, 248)"), ("dark", "rgb(18, 19, 21)")] {
             let prefers = json!([{"name": "prefers-color-scheme", "value": theme}]);
             self.command("Emulation.setEmulatedMedia", &json!({ "features": prefers }));
             let seen = self.value("getComputedStyle(document.body).backgroundColor");
-            assert_eq!(seen, ground, "{name} is {theme}");
-            let found = self.tell("execute/sync", &json!({"script": CONTRAST, "args": []}));
+            assert_eq!(seen, background, "{name} is {theme}");
+            let found = self.post("execute/sync", &json!({"script": CONTRAST, "args": []}));
             let found = found.as_array().unwrap().iter();
-            faint.extend(found.map(|text| format!("{name}, {theme}: {text}")));
+            low_contrast.extend(found.map(|text| format!("{name}, {theme}: {text}")));
             let Some(folder) = &folder else { continue };
             let path = format!("/session/{}/screenshot", self.session);
-            let picture = self.ask("GET", &path, &Value::Null);
+            let picture = self.request("GET", &path, &Value::Null);
             let picture = base64(picture.as_str().unwrap()).unwrap();
             std::fs::create_dir_all(folder).unwrap();
             std::fs::write(folder.join(format!("{name}-{theme}.png")), picture).unwrap();
         }
-        faint
+        low_contrast
     }
 
-    /// Says something to the browser that no user can.
+    /// Sends a Chrome `DevTools` Protocol command.
     pub(crate) fn command(&self, name: &str, params: &Value) {
-        self.tell("goog/cdp/execute", &json!({"cmd": name, "params": params}));
+        self.post("goog/cdp/execute", &json!({"cmd": name, "params": params}));
     }
 }
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Closes the browser; the driver alone would leave it behind.
+        // Close the browser, which would outlive the driver.
         if !self.session.is_empty() {
-            drop(self.try_ask("DELETE", &format!("/session/{}", self.session), &Value::Null));
+            drop(self.try_request("DELETE", &format!("/session/{}", self.session), &Value::Null));
         }
         drop(self.driver.kill());
         drop(self.driver.wait());

@@ -1,30 +1,29 @@
-//! What an operator does by a button, and what the page shows of it; and that none can be pressed
-//! while nothing can be changed.
+//! Operator actions through buttons, and disabled buttons while the cluster has no quorum.
 
 use serde_json::json;
 
-use super::{PAGES, SHOWN, sit_down, store_waits, two_more};
+use super::{PAGES, SEED_COMMANDS, join_two_nodes, setup, store_waits};
 use crate::browser::Browser;
 use crate::gate::Gate;
 use crate::user::{Server, User};
 
-/// Where things stand, as the head of a page has it.
+/// The status summary at the top of a page.
 const FACTS: &str = "document.querySelector('.facts').innerText";
 
-/// Presses the button of a path, which asks for a reason, and the one below that.
+/// Opens the confirmation form for the action at `path` and submits it.
 fn act(browser: &Browser, path: &str) {
     browser.click(&format!("[id='{path}'] summary"));
     browser.click(&format!("[id='{path}'] form button"));
 }
 
 #[test]
-fn a_run_is_paused_goes_on_and_is_cancelled_and_a_task_killed() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn run_is_paused_resumed_and_cancelled_and_task_is_killed() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     store_waits(&user);
     let run = user.types("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
     browser.until(&format!("{FACTS}.includes('running')"));
-    // What a page offers is found by its name, too.
+    // The page's actions can also be found by name in the search dialog.
     browser.types("body", "/");
     browser.types("dialog input", "pause\u{e007}");
     browser.types("input:focus", "\u{e007}");
@@ -42,8 +41,8 @@ fn a_run_is_paused_goes_on_and_is_cancelled_and_a_task_killed() {
 }
 
 #[test]
-fn a_worker_is_drained_and_given_work_again() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn worker_is_drained_and_made_eligible_again() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     browser.open(&format!("{}/workers", server.url));
     browser.click("a.row");
     browser.until("location.pathname.startsWith('/workers/')");
@@ -61,8 +60,8 @@ fn a_worker_is_drained_and_given_work_again() {
 }
 
 #[test]
-fn a_schedule_is_paused_and_begun_by_hand() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn schedule_is_paused_resumed_and_triggered() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     user.types("quorate apply -f examples/schedule.quorate.yaml").exits(0);
     browser.open(&format!("{}/schedules", server.url));
     browser.click("a.row");
@@ -77,20 +76,20 @@ fn a_schedule_is_paused_and_begun_by_hand() {
 }
 
 #[test]
-fn what_is_at_work_is_drawn_anew_though_nothing_happens() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn timeline_of_a_running_task_advances_without_events() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     store_waits(&user);
     let run = user.types("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
     browser.until("!!document.querySelector('.track [data-state=running]')");
-    // It was begun a moment ago, and nothing has happened since.
+    // The run has just started, and no event has happened since.
     let last = "document.querySelector('.scale span:last-child').innerText";
     browser.until(&format!("!{last}.endsWith('ms') && parseFloat({last}) >= 4"));
 }
 
-/// A browser sends what it knows of a host to each of its ports.
+/// Browsers send a host's cookies to all of its ports.
 #[test]
-fn who_has_signed_in_goes_on_at_another_node_of_the_host() {
+fn session_survives_failover_to_another_node_on_the_same_host() {
     let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return };
     let mut user = User::new();
@@ -112,10 +111,10 @@ fn who_has_signed_in_goes_on_at_another_node_of_the_host() {
     browser.until("document.body.innerText.includes('2 of 3 voters are reachable')");
 }
 
-/// A second press comes before the answer to the first.
+/// The second click happens before the response to the first.
 #[test]
-fn a_button_that_is_pressed_twice_does_it_once() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn double_click_triggers_one_run() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     user.types("quorate apply -f examples/schedule.quorate.yaml").exits(0);
     browser.open(&format!("{}/schedules/daily-sales", server.url));
     let press = "document.querySelector(\"form[action$='/trigger'] button\").click()";
@@ -125,25 +124,25 @@ fn a_button_that_is_pressed_twice_does_it_once() {
 }
 
 #[test]
-fn nothing_turns_for_who_wants_less_motion() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn spinner_respects_reduced_motion() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     store_waits(&user);
     let run = user.types("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
     browser.until(&format!("{FACTS}.includes('running')"));
     let turns = "getComputedStyle(document.querySelector('.facts .state svg')).animationName";
-    for (wish, name) in [("no-preference", "turn"), ("reduce", "none")] {
-        let features = json!([{"name": "prefers-reduced-motion", "value": wish}]);
+    for (preference, name) in [("no-preference", "turn"), ("reduce", "none")] {
+        let features = json!([{"name": "prefers-reduced-motion", "value": preference}]);
         browser.command("Emulation.setEmulatedMedia", &json!({ "features": features }));
         assert_eq!(browser.value(turns), name);
     }
 }
 
 #[test]
-fn leadership_is_handed_on_and_without_a_quorum_no_button_can_be_pressed() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
-    SHOWN.iter().for_each(|line| drop(user.types(&format!("quorate {line}")).exits(0)));
-    let others = two_more(&browser, &user, &server);
+fn leadership_is_transferred_and_buttons_are_disabled_without_quorum() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
+    SEED_COMMANDS.iter().for_each(|line| drop(user.types(&format!("quorate {line}")).exits(0)));
+    let others = join_two_nodes(&browser, &user, &server);
     browser.click("form[action='/cluster/leader'] button");
     browser.until("/^node [^1]/.test(document.querySelector('#quorum small').innerText)");
 
@@ -151,16 +150,16 @@ fn leadership_is_handed_on_and_without_a_quorum_no_button_can_be_pressed() {
     browser.until("document.querySelector('#quorum small').innerText == 'no leader'");
     for path in PAGES {
         browser.open(&format!("{}{path}", server.url));
-        let is_said = browser.value("document.querySelector('#unled').innerText");
-        assert!(is_said.as_str().unwrap().contains("Changes are disabled"), "{path}: {is_said}");
+        let notice = browser.value("document.querySelector('#unled').innerText");
+        assert!(notice.as_str().unwrap().contains("Changes are disabled"), "{path}: {notice}");
         let free = "document.querySelectorAll('#main form[method=post] button:enabled:not([value=check])').length";
-        assert_eq!(browser.value(free), 0, "{path} has a button that cannot do what it says");
+        assert_eq!(browser.value(free), 0, "{path} has an enabled button without a quorum");
     }
 }
 
 #[test]
-fn a_theme_is_chosen_against_that_of_the_system_and_kept() {
-    let Some((_gate, browser, _user, server)) = sit_down() else { return };
+fn chosen_theme_overrides_the_system_theme_and_persists() {
+    let Some((_gate, browser, _user, server)) = setup() else { return };
     let shown = "getComputedStyle(document.body).backgroundColor == 'rgb(18, 19, 21)'";
     let prefers = json!({"features": [{"name": "prefers-color-scheme", "value": "dark"}]});
     browser.command("Emulation.setEmulatedMedia", &prefers);

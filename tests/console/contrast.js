@@ -1,25 +1,25 @@
-// Texts of this page that are harder to read than WCAG 2.2 allows (1.4.3, level AA), each with its
-// contrast. The body of a function: what it comes to is returned.
+// Returns the text on this page whose contrast is below WCAG 2.2 (1.4.3, level AA), each with its
+// contrast ratio. Runs as the body of a function.
 
-const pen = new OffscreenCanvas(1, 1).getContext('2d', { willReadFrequently: true })
+const context = new OffscreenCanvas(1, 1).getContext('2d', { willReadFrequently: true })
 
-/** What is seen where colours lie one on the other: the light of it. */
-function light(colours) {
-  pen.clearRect(0, 0, 1, 1)
+/** The relative luminance of these colours painted on top of each other. */
+function luminance(colours) {
+  context.clearRect(0, 0, 1, 1)
   for (const colour of colours) {
-    pen.fillStyle = colour
-    pen.fillRect(0, 0, 1, 1)
+    context.fillStyle = colour
+    context.fillRect(0, 0, 1, 1)
   }
-  const linear = [...pen.getImageData(0, 0, 1, 1).data].map(value => value / 255)
+  const linear = [...context.getImageData(0, 0, 1, 1).data].map(value => value / 255)
     .map(value => value <= 0.04045 ? value / 12.92 : ((value + 0.055) / 1.055) ** 2.4)
   return linear[0] * 0.2126 + linear[1] * 0.7152 + linear[2] * 0.0722
 }
 
-/** The colours below a text, the lowest first. */
-function ground(element) {
+/** The background colours behind an element, bottom first. */
+function backgrounds(element) {
   const colours = []
   for (let at = element; at; at = at.parentElement) {
-    // In a picture the box of a text is beside it.
+    // In SVG, the background of a text is a sibling rect.
     const box = at instanceof SVGElement && at !== element && at.querySelector(':scope > rect')
     colours.unshift(getComputedStyle(at).backgroundColor)
     if (box) colours.splice(1, 0, getComputedStyle(box).fill)
@@ -28,16 +28,16 @@ function ground(element) {
 }
 
 const found = new Set()
-// Of an editor a painted copy is seen, and not what is typed into.
+// The editor shows a highlighted copy of its text, so its textarea is skipped.
 const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT)
 while (texts.nextNode()) {
   const element = texts.currentNode.parentElement
   const text = texts.currentNode.nodeValue.trim()
   if (!text || !element.checkVisibility() || element.closest('title, :disabled, script, .symbols, .painted textarea')) continue
   const style = getComputedStyle(element)
-  const below = ground(element)
+  const below = backgrounds(element)
   const colour = element instanceof SVGElement ? style.fill : style.color
-  const [dark, bright] = [light(below), light([...below, colour])].sort((one, other) => one - other)
+  const [dark, bright] = [luminance(below), luminance([...below, colour])].sort((one, other) => one - other)
   const contrast = (bright + 0.05) / (dark + 0.05)
   const size = parseFloat(style.fontSize)
   const isLarge = size >= 24 || (size >= 18.66 && style.fontWeight >= 700)

@@ -1,15 +1,15 @@
-//! The console as people meet it: a browser, and a server with real tasks. Skipped where there
-//! is no browser, unless `QUORATE_TESTS_COMPULSORY` is set.
+//! End-to-end tests of the web console, with a real browser and real tasks. Skipped if no browser
+//! is installed, unless `QUORATE_TESTS_COMPULSORY` is set.
 
-#![expect(clippy::unwrap_used, reason = "where a test cannot go on, it fails")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stderr, reason = "a test says why it is skipped")]
 
 mod browser;
 mod buttons;
-#[allow(dead_code, reason = "a browser takes all of the machine")]
+#[allow(dead_code, reason = "these tests use only part of the module")]
 #[path = "../cluster/harness/gate.rs"]
 mod gate;
-#[allow(dead_code, reason = "a terminal is good for more than these tests do at it")]
+#[allow(dead_code, reason = "these tests use only part of the module")]
 #[path = "../cli/user.rs"]
 mod user;
 
@@ -36,7 +36,7 @@ tasks:
   - {id: second, needs: first, run: 'true'}
 ";
 
-/// Fails with a word on it.
+/// A task that prints an error message and fails.
 const FAILS: &str = "\
 name: fails
 tasks:
@@ -49,8 +49,8 @@ tasks:
       exit 3
 ";
 
-/// What there is to see on [`PAGES`].
-const SHOWN: [&str; 10] = [
+/// Commands that create the data shown on [`PAGES`].
+const SEED_COMMANDS: [&str; 10] = [
     "submit examples/etl.quorate.yaml --wait",
     "submit examples/stop.quorate.yaml",
     "submit examples/approval.quorate.yaml",
@@ -63,7 +63,7 @@ const SHOWN: [&str; 10] = [
     "token create ci --role viewer",
 ];
 
-/// Those that are not about a run.
+/// The pages that do not belong to a run.
 const PAGES: [&str; 24] = [
     "/",
     "/runs",
@@ -91,12 +91,12 @@ const PAGES: [&str; 24] = [
     "/cluster",
 ];
 
-/// Every task has succeeded, and there are some.
+/// Whether the graph has tasks and all of them have succeeded.
 const ALL_GREEN: &str = "!!document.querySelector('.graph a') && \
      [...document.querySelectorAll('.graph a')].every(a => a.dataset.state == 'succeeded')";
 
-/// Has the page write down when it has painted which task as succeeded.
-const NOTE_GREEN: &str = "(window.green = {}, new MutationObserver(() => { \
+/// Makes the page record when it paints each task as succeeded.
+const RECORD_GREEN: &str = "(window.green = {}, new MutationObserver(() => { \
      const fresh = [...document.querySelectorAll('.graph [data-state=succeeded]')] \
      .filter(({id}) => !(id in green)); \
      fresh.forEach(({id}) => { green[id] = 0 }); \
@@ -104,38 +104,36 @@ const NOTE_GREEN: &str = "(window.green = {}, new MutationObserver(() => { \
      fresh.forEach(({id}) => { green[id] = Date.now() }))) \
      }).observe(document, {subtree: true, attributes: true}))";
 
-/// How long that was after the log says so, of each task that had a process, in milliseconds; the
-/// shortest first.
+/// For each task with a process, the milliseconds from its recorded end to that paint, sorted.
 const GREEN_AFTER: &str = "fetch(`/v1${location.pathname}/tasks?limit=1000`) \
      .then(answer => answer.json()).then(({items}) => items.filter(({kind}) => kind == 'run') \
      .map(({id, ended_at}) => green[`node-${id}`] - Date.parse(ended_at)) \
      .sort((one, other) => one - other))";
 
-/// How long it may be. What else the machine does is no fault of the page: the best of three.
+/// The limit for that delay. The best of three tries counts, to discount other load on the machine.
 const PAINTED_MS_MAX: f64 = 100.0;
 const TRIES: usize = 3;
 
-/// How many times as long it may be where a build that is not optimised draws hundreds of tasks.
+/// Extra time that an unoptimized build gets to render hundreds of tasks.
 const SLOWER: f64 = if cfg!(debug_assertions) { 4.0 } else { 1.0 };
 
-/// How long the page of a run of 100 tasks may take until it is seen over a phone.
-const SEEN_BY_PHONE_MS_MAX: f64 = 1_200.0;
+/// The limit for painting a run with 100 tasks over 4G.
+const PAINT_OVER_4G_MS_MAX: f64 = 1_200.0;
 
-/// How long a page may take until it is seen. What else the machine does is no fault of the pages:
-/// half of them keep to it.
-const SEEN_MS_MAX: f64 = 200.0;
+/// The limit for painting a page. It applies to the median, to discount other load on the machine.
+const PAGE_PAINT_MS_MAX: f64 = 200.0;
 
-/// The same for the page of a log, however long that is.
-const LOG_SEEN_MS_MAX: f64 = 300.0;
+/// The limit for painting a log page, whatever the log's length.
+const LOG_PAINT_MS_MAX: f64 = 300.0;
 
-/// How much of a page may move while it comes: `9s ago` is wider a second later, and no more.
-const MOVED_MAX: f64 = 0.01;
+/// The limit for layout shift. It allows only for `9s ago` growing wider a second later.
+const LAYOUT_SHIFT_MAX: f64 = 0.01;
 
-/// Who leads, as every page says.
-const SAID: &str = "document.querySelector('#quorum small').innerText";
+/// The leader status shown on every page.
+const LEADER_STATUS: &str = "document.querySelector('#quorum small').innerText";
 
-/// A browser and a server, and nobody else at them; nothing where there is no browser.
-fn sit_down() -> Option<(Gate, Browser, User, Server)> {
+/// Starts a browser and a server with the machine to themselves. Returns `None` without a browser.
+fn setup() -> Option<(Gate, Browser, User, Server)> {
     let gate = Gate::alone();
     let browser = Browser::start()?;
     let mut user = User::new();
@@ -143,7 +141,7 @@ fn sit_down() -> Option<(Gate, Browser, User, Server)> {
     Some((gate, browser, user, server))
 }
 
-/// Stores the workflow that waits for a file, which it names.
+/// Applies the workflow that waits for a file, and returns that file's path.
 fn store_waits(user: &User) -> PathBuf {
     let file = user.home.path().join("file");
     let path = user.file("waits.yaml", &WAITS.replace("FILE", &file.display().to_string()));
@@ -152,8 +150,8 @@ fn store_waits(user: &User) -> PathBuf {
 }
 
 #[test]
-fn a_run_is_started_by_a_form_and_seen_to_its_end_without_a_reload() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn run_started_from_a_form_updates_live_until_it_finishes() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     let file = store_waits(&user);
     let late = [(); TRIES].map(|()| {
         browser.open(&format!("{}/workflows", server.url));
@@ -161,18 +159,18 @@ fn a_run_is_started_by_a_form_and_seen_to_its_end_without_a_reload() {
         browser.click("button.main");
         browser.until("document.querySelector('#node-first')?.dataset.state == 'running'");
         browser.value("window.isTheSame = true");
-        browser.value(NOTE_GREEN);
+        browser.value(RECORD_GREEN);
         fs::write(&file, "").unwrap();
         browser.until(ALL_GREEN);
-        assert_eq!(browser.value("window.isTheSame"), true, "the page was not loaded again");
+        assert_eq!(browser.value("window.isTheSame"), true, "the page was reloaded");
         fs::remove_file(&file).unwrap();
         *painted_after(&browser).last().unwrap()
     });
     let best = late.into_iter().fold(f64::INFINITY, f64::min);
-    assert!(best <= PAINTED_MS_MAX, "what was over is painted after {late:?} ms");
+    assert!(best <= PAINTED_MS_MAX, "finished tasks were painted after {late:?} ms");
 }
 
-/// How long after each task had ended the page showed it; the shortest first.
+/// The delay from each task's end to its paint, sorted.
 fn painted_after(browser: &Browser) -> Vec<f64> {
     browser.until("Object.values(green).every(at => at > 0)");
     let late = browser.value(GREEN_AFTER);
@@ -180,8 +178,8 @@ fn painted_after(browser: &Browser) -> Vec<f64> {
 }
 
 #[test]
-fn a_run_of_hundreds_of_tasks_is_painted_as_it_goes_on() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn run_with_hundreds_of_tasks_updates_promptly() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     let chain =
         (1..12).map(|at| format!("  - {{id: s{at}, needs: s{}, run: sleep 0.3}}\n", at - 1));
     let rest = (0..300).map(|at| format!("  - {{id: n{at}, needs: s11, noop: true}}\n"));
@@ -189,28 +187,28 @@ fn a_run_of_hundreds_of_tasks_is_painted_as_it_goes_on() {
     let text = format!("name: large\ntasks:\n  - {{id: s0, run: sleep 2}}\n{tasks}");
     let run = user.types(&format!("quorate submit {}", user.file("large.yaml", &text)));
     browser.open(&format!("{}/runs/{}", server.url, run.exits(0).word()));
-    browser.value(NOTE_GREEN);
+    browser.value(RECORD_GREEN);
     browser.until(ALL_GREEN);
     let late = painted_after(&browser);
     assert_eq!(late.len(), 12);
     let half = late[late.len() / 2];
-    assert!(half <= SLOWER * PAINTED_MS_MAX, "what was over is painted after {late:?} ms");
+    assert!(half <= SLOWER * PAINTED_MS_MAX, "finished tasks were painted after {late:?} ms");
 }
 
 #[test]
-fn a_run_of_a_hundred_tasks_is_whole_and_of_use_over_a_phone() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn run_with_a_hundred_tasks_is_complete_and_usable_over_a_slow_network() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     let tasks: String =
         (1..100).map(|at| format!("  - {{id: n{at}, needs: n{}, noop: true}}\n", at / 2)).collect();
     let text = format!("name: hundred\ntasks:\n  - {{id: n0, noop: true}}\n{tasks}");
     let path = user.file("hundred.yaml", &text);
     user.types(&format!("quorate submit {path} --wait")).exits(0);
     let run = user.types("quorate ls -q").exits(0).word();
-    browser.goes_by_phone();
+    browser.throttle_to_4g();
     browser.open(&format!("{}/runs/{run}", server.url));
     let (after, moved) = browser.painted();
-    assert!(after <= SEEN_BY_PHONE_MS_MAX, "it is seen after {after} ms");
-    assert!(moved <= MOVED_MAX, "it moves by {moved} while it comes");
+    assert!(after <= PAINT_OVER_4G_MS_MAX, "painted after {after} ms");
+    assert!(moved <= LAYOUT_SHIFT_MAX, "layout shift of {moved} while loading");
     for all in [".graph a", "#tasks tbody tr"] {
         assert_eq!(browser.value(&format!("document.querySelectorAll('{all}').length")), 100);
     }
@@ -219,13 +217,13 @@ fn a_run_of_a_hundred_tasks_is_whole_and_of_use_over_a_phone() {
 }
 
 #[test]
-fn a_server_that_hangs_is_told_from_one_on_which_nothing_happens() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn hung_server_is_distinguished_from_an_idle_one() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     browser.open(&format!("{}/runs", server.url));
     signal(&server.child, "STOP");
     browser.until("!document.querySelector('#away').hidden");
     let seen_at = browser.text("#away time");
-    assert!(seen_at.contains(':'), "it says from when the page is: {seen_at}");
+    assert!(seen_at.contains(':'), "the banner lacks the time of the last update: {seen_at}");
     signal(&server.child, "CONT");
     browser.until("document.querySelector('#away').hidden");
     user.types("quorate submit examples/hello.quorate.yaml").exits(0);
@@ -233,15 +231,15 @@ fn a_server_that_hangs_is_told_from_one_on_which_nothing_happens() {
 }
 
 #[test]
-fn a_log_grows_while_it_is_read() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn log_page_updates_live() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     let file = store_waits(&user);
     let run = user.types("quorate submit waits -p who=you").exits(0).word();
     browser.open(&format!("{}/runs/{run}/tasks/first", server.url));
     browser.until("!!document.querySelector('.log')?.innerText.includes('hello you')");
     fs::write(&file, "").unwrap();
     browser.until("document.querySelector('.log').innerText.includes('it is there')");
-    // So do those of all tasks on one page, though nothing happens but that they write.
+    // The page with all logs also updates, although output is not a state change.
     fs::remove_file(&file).unwrap();
     let script =
         format!("until [ -e {} ]; do sleep 0.02; done; echo later; sleep 20", file.display());
@@ -254,8 +252,8 @@ fn a_log_grows_while_it_is_read() {
 }
 
 #[test]
-fn a_log_of_a_hundred_thousand_lines_is_seen_at_once_and_followed_to_its_end() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn long_log_is_painted_quickly_and_followed_to_its_end() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     let more = user.home.path().join("more");
     let script = format!("seq 100000; until [ -e {} ]; do sleep 0.02; done", more.display());
     let text =
@@ -270,14 +268,14 @@ fn a_log_of_a_hundred_thousand_lines_is_seen_at_once_and_followed_to_its_end() {
         browser.painted().0
     });
     seen.sort_by(f64::total_cmp);
-    assert!(seen[0] <= SLOWER * LOG_SEEN_MS_MAX, "it is seen after {seen:?} ms");
+    assert!(seen[0] <= SLOWER * LOG_PAINT_MS_MAX, "painted after {seen:?} ms");
     fs::write(&more, "").unwrap();
     browser.until("document.querySelector('.log').lastElementChild.innerText.endsWith('100100')");
     browser.until("scrollY + innerHeight + 1 >= document.body.scrollHeight");
 }
 
-/// Two more nodes for a server, once the page of the cluster says that they are there.
-fn two_more(browser: &Browser, user: &User, server: &Server) -> [Running; 2] {
+/// Joins two more nodes and waits until the cluster page shows them.
+fn join_two_nodes(browser: &Browser, user: &User, server: &Server) -> [Running; 2] {
     let address = server.url.trim_start_matches("http://");
     let others = ["second", "third"].map(|name| {
         let folder = user.home.path().join(name).display().to_string();
@@ -290,9 +288,9 @@ fn two_more(browser: &Browser, user: &User, server: &Server) -> [Running; 2] {
 }
 
 #[test]
-fn a_page_goes_on_at_another_node_when_its_own_is_killed() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
-    let _others = two_more(&browser, &user, &server);
+fn page_fails_over_when_its_node_is_killed() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
+    let _others = join_two_nodes(&browser, &user, &server);
     browser.open(&format!("{}/runs?state=failed", server.url));
     let url = server.url.clone();
     drop(server);
@@ -303,25 +301,25 @@ fn a_page_goes_on_at_another_node_when_its_own_is_killed() {
 }
 
 #[test]
-fn a_killed_leader_is_replaced_on_the_page_without_a_reload() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
-    let _others = two_more(&browser, &user, &server);
+fn leader_change_is_shown_without_a_reload() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
+    let _others = join_two_nodes(&browser, &user, &server);
     let other =
         "[...document.querySelectorAll('.row')].find(row => row.innerText != 'node 1').href";
     browser.open(browser.value(other).as_str().unwrap());
     browser.value("window.isTheSame = true");
-    browser.until(&format!("{SAID} == 'node 1 is leader'"));
+    browser.until(&format!("{LEADER_STATUS} == 'node 1 is leader'"));
     drop(server);
-    browser.until(&format!("!['node 1 is leader', 'no leader'].includes({SAID})"));
+    browser.until(&format!("!['node 1 is leader', 'no leader'].includes({LEADER_STATUS})"));
     browser.until("/^Leader changed: node [0-9]+ is leader.$/.test(document.querySelector('#news').innerText)");
     browser
         .until("document.body.innerText.includes('2 of 3 voters are reachable; node 1 is not.')");
-    assert_eq!(browser.value("window.isTheSame"), true, "the page was not loaded again");
+    assert_eq!(browser.value("window.isTheSame"), true, "the page was reloaded");
 }
 
 #[test]
-fn a_failure_is_two_clicks_from_the_line_that_says_why() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn error_line_is_two_clicks_from_the_run_list() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     let path = user.file("fails.yaml", FAILS);
     user.types(&format!("quorate submit {path} --wait")).exits(3);
     browser.open(&format!("{}/runs", server.url));
@@ -338,12 +336,12 @@ fn a_failure_is_two_clicks_from_the_line_that_says_why() {
     browser.types("body", "r");
     browser.types("input:focus", "\u{e007}");
     browser.until("!!document.querySelector('.failure') && !location.pathname.includes('/tasks/')");
-    assert!(!failed.starts_with(&browser.url()), "it was done again in a run of its own");
+    assert!(!failed.starts_with(&browser.url()), "the retry must create a new run");
 }
 
 #[test]
-fn a_task_is_done_again_by_tab_and_enter_alone() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn task_can_be_retried_with_only_tab_and_enter() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     let path = user.file("fails.yaml", FAILS);
     user.types(&format!("quorate submit {path} --wait")).exits(3);
     let run = user.types("quorate ls -q").exits(0).word();
@@ -367,8 +365,8 @@ fn a_task_is_done_again_by_tab_and_enter_alone() {
 }
 
 #[test]
-fn a_person_approves_and_the_keyboard_is_enough() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn approval_and_navigation_work_with_only_the_keyboard() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     user.types("quorate submit examples/approval.quorate.yaml").exits(0);
     browser.open(&server.url);
     browser.types("body", "ga");
@@ -388,8 +386,8 @@ fn a_person_approves_and_the_keyboard_is_enough() {
     browser.types("dialog input", "approva");
     browser.until("document.querySelector('dialog').innerText.includes('workflow')");
     let chosen = "getComputedStyle(document.querySelector('[aria-selected=true] a'))";
-    let ground = "getComputedStyle(document.querySelector('dialog'))";
-    browser.until(&format!("{chosen}.backgroundColor != {ground}.backgroundColor"));
+    let background = "getComputedStyle(document.querySelector('dialog'))";
+    browser.until(&format!("{chosen}.backgroundColor != {background}.backgroundColor"));
     browser.types("dialog input", "x");
     browser.until("document.querySelector('dialog').innerText.includes('No results.')");
     browser.types("dialog input", "\u{e00c}");
@@ -401,8 +399,8 @@ fn a_person_approves_and_the_keyboard_is_enough() {
 }
 
 #[test]
-fn what_is_past_grows_older_on_a_page_on_which_nothing_happens() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
+fn relative_times_advance_on_an_idle_page() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
     user.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);
     browser.open(&format!("{}/runs", server.url));
     let age = "parseInt(document.querySelector('.runs .ago').innerText)";
@@ -412,7 +410,7 @@ fn what_is_past_grows_older_on_a_page_on_which_nothing_happens() {
 }
 
 #[test]
-fn what_pages_say_to_type_can_be_typed() {
+fn commands_shown_on_pages_are_valid() {
     let user = User::new();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     let drawn = Regex::new(r"\{\{.*?\}\}").unwrap();
@@ -421,13 +419,14 @@ fn what_pages_say_to_type_can_be_typed() {
         let path = file.unwrap().path();
         if path.extension().is_some_and(|ending| ending == "html") {
             let text = fs::read_to_string(&path).unwrap();
-            let said = text.split(">quorate ").skip(1).filter_map(|rest| rest.split('<').next());
-            lines.extend(said.map(|line| drawn.replace_all(line, "x").into_owned()));
+            let commands =
+                text.split(">quorate ").skip(1).filter_map(|rest| rest.split('<').next());
+            lines.extend(commands.map(|line| drawn.replace_all(line, "x").into_owned()));
         }
     }
     assert!(lines.len() >= 12, "{lines:#?}");
     for line in lines {
-        // Help is printed once all before it was understood.
+        // Help is printed only if the preceding arguments parse.
         user.types(&format!("quorate {line} --help")).exits(0);
         let mut files = line.split(' ').filter(|word| word.starts_with("examples/"));
         assert!(files.all(|file| folder.join(file).is_file()), "{line}");
@@ -435,22 +434,22 @@ fn what_pages_say_to_type_can_be_typed() {
 }
 
 #[test]
-fn a_form_that_is_filled_in_never_becomes_that_of_another_run() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
-    let ask = || drop(user.types("quorate submit examples/approval.quorate.yaml").exits(0));
-    ask();
+fn live_update_keeps_a_filled_form_bound_to_its_run() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
+    let submit = || drop(user.types("quorate submit examples/approval.quorate.yaml").exits(0));
+    submit();
     browser.open(&format!("{}/approvals", server.url));
     browser.types("input[name='comment']", "as agreed");
     let answers = "document.activeElement.form.action + document.activeElement.value";
     let before = browser.value(answers);
-    ask();
+    submit();
     browser.until("document.querySelectorAll('.question').length == 2");
     assert_eq!(browser.value(answers), before);
 }
 
 #[test]
-fn a_workflow_is_checked_while_one_types() {
-    let Some((_gate, browser, _user, server)) = sit_down() else { return };
+fn editor_validates_while_typing() {
+    let Some((_gate, browser, _user, server)) = setup() else { return };
     browser.open(&format!("{}/new", server.url));
     browser.types("textarea", "  - id: last\n    need: wave\n    run: 'true'\n");
     browser.until("document.querySelector('#findings').innerText.includes('need')");
@@ -469,54 +468,60 @@ fn a_workflow_is_checked_while_one_types() {
 }
 
 #[test]
-fn pages_do_without_scripts_and_without_room_and_outlast_their_server() {
-    let Some((_gate, browser, user, server)) = sit_down() else { return };
-    SHOWN.iter().for_each(|line| drop(user.types(&format!("quorate {line}")).exits(0)));
+fn pages_work_on_small_screens_without_scripts_and_after_a_server_restart() {
+    let Some((_gate, browser, user, server)) = setup() else { return };
+    SEED_COMMANDS.iter().for_each(|line| drop(user.types(&format!("quorate {line}")).exits(0)));
     let run = user.types("quorate ls --workflow etl -q").word();
     let path = user.file("fails.yaml", FAILS);
     let failed = user.types(&format!("quorate submit {path} --wait")).exits(3).word();
     browser.open(&format!("{}/runs/{failed}", server.url));
     browser.click(".failure h2 a");
     browser.until("!!document.querySelector('li:target')");
-    // With the line marked that says why.
+    // This URL highlights the error line.
     let why = browser.url().trim_start_matches(&server.url).to_owned();
     let of_run =
         ["", "/tasks/load", "/logs", "/events", "/data"].map(|page| format!("{run}{page}"));
     let of_run = of_run.into_iter().chain([failed.clone()]).map(|page| format!("/runs/{page}"));
     let of_run: Vec<String> = of_run.chain([why]).collect();
-    let (mut faint, mut painted) = (Vec::new(), Vec::new());
+    let (mut low_contrast, mut painted) = (Vec::new(), Vec::new());
     for width in [1_280, 390] {
         let size = json!({"width": width, "height": 844, "deviceScaleFactor": 1, "mobile": true});
         browser.command("Emulation.setDeviceMetricsOverride", &size);
         for path in PAGES.into_iter().chain(of_run.iter().map(String::as_str)) {
             browser.open(&format!("{}{path}", server.url));
             let wide = browser.value("document.documentElement.scrollWidth");
-            assert_eq!(wide, width, "{path} is as wide as the screen");
+            assert_eq!(wide, width, "{path} does not fit the screen");
             let (after, moved) = browser.painted();
-            assert!(moved <= MOVED_MAX, "{path} moves by {moved} while it comes");
+            assert!(
+                moved <= LAYOUT_SHIFT_MAX,
+                "{path} has a layout shift of {moved} while loading"
+            );
             painted.push(after);
             let name = path.replace(&run, "run").replace(&failed, "failed");
             let name = format!("{}-{width}", name.replace(['/', '#', '?'], "_"));
-            faint.extend(browser.keep_in_both_themes(&name));
+            low_contrast.extend(browser.check_both_themes(&name));
         }
     }
-    assert!(faint.is_empty(), "WCAG 2.2 wants more contrast: {faint:#?}");
+    assert!(low_contrast.is_empty(), "contrast is below WCAG 2.2: {low_contrast:#?}");
     painted.sort_by(f64::total_cmp);
     let half = painted[painted.len() / 2];
-    assert!(half <= SEEN_MS_MAX, "half of the pages take more than {half} ms to be seen");
+    assert!(half <= PAGE_PAINT_MS_MAX, "the median page was painted after {half} ms");
     browser.open(&format!("{}/docs", server.url));
-    let faint = browser.keep_in_both_themes("_docs");
-    // What else is on that page comes with Swagger UI, in the colours of that.
-    assert!(!faint.iter().any(|text| text.contains("Back to the console")), "{faint:#?}");
+    let low_contrast = browser.check_both_themes("_docs");
+    // The rest of that page is Swagger UI, which has its own colours.
+    assert!(
+        !low_contrast.iter().any(|text| text.contains("Back to the console")),
+        "{low_contrast:#?}"
+    );
 
     browser.command("Emulation.setScriptExecutionDisabled", &json!({"value": true}));
     browser.open(&format!("{}/workflows/etl", server.url));
     browser.click("a[href='/workflows/etl/run']");
     browser.click("button.main");
-    // The click may be through before the browser has begun to leave the page.
+    // The click may return before the browser starts to navigate.
     user::until("the run is shown", || browser.url().contains("/runs/").then_some(()));
     assert!(browser.text("h1").starts_with("etl"), "{}", browser.text("h1"));
-    // Each is there to be pressed only while the other is seen.
+    // Each theme button is shown only while the other theme is active.
     browser.click("[name=theme][value=light]");
     browser.click("[data-theme=light] [name=theme][value=dark]");
     browser.command("Emulation.setScriptExecutionDisabled", &json!({"value": false}));
@@ -532,7 +537,7 @@ fn pages_do_without_scripts_and_without_room_and_outlast_their_server() {
 }
 
 #[test]
-fn who_has_a_token_signs_in_and_gives_one_to_somebody_else() {
+fn admin_signs_in_creates_a_token_and_signs_out() {
     let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return };
     let mut user = User::new();
@@ -551,5 +556,5 @@ fn who_has_a_token_signs_in_and_gives_one_to_somebody_else() {
     browser.value("history.back()");
     browser.until("location.pathname == '/audit' && document.readyState == 'complete'");
     browser.until("!!document.querySelector(\"input[name='token']\")");
-    assert!(!browser.text("body").contains("token/ann"), "who has signed out sees nothing");
+    assert!(!browser.text("body").contains("token/ann"), "data is visible after sign-out");
 }

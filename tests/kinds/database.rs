@@ -1,5 +1,5 @@
-//! Database servers, each of one test and in a folder of its own. Where none is installed, the
-//! tests say so, and fail instead where `QUORATE_TESTS_COMPULSORY` is set.
+//! Database servers, each private to one test. A test is skipped if its server is not installed, or
+//! fails if `QUORATE_TESTS_COMPULSORY` is set.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, chown};
@@ -11,37 +11,37 @@ use std::time::{Duration, Instant};
 
 use crate::user::missing;
 
-/// How long the server may take to answer, and a command to end.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for a server to start and for a command to finish.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two looks at whether the server answers.
+/// How often to check whether the server is ready.
 pub(crate) const POLL: Duration = Duration::from_millis(50);
 
-/// A user that may do nothing, for a server that refuses to be run by root.
+/// The uid of `nobody`, for servers that refuse to run as root.
 const NOBODY: u32 = 65_534;
 
-/// A PostgreSQL of its own, in a folder of its own. Stopped when dropped.
+/// A PostgreSQL server in a temporary directory. Stopped on drop.
 pub(crate) struct Postgres {
     pub(crate) home: tempfile::TempDir,
     programs: PathBuf,
-    /// Where it listens besides its folder, if it does.
+    /// The port, which also names the Unix socket.
     port: u16,
     server: Child,
 }
 
-/// Where it is thought to listen by who does not say.
+/// PostgreSQL's default port.
 const PORT: u16 = 5432;
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // With its children, and at once: nothing of it is of use to anybody.
+        // An immediate stop also ends the child processes. The data is disposable.
         let _ = self.run("pg_ctl", &["stop", "-m", "immediate", "-D", &self.data()]);
         drop(self.server.kill());
         drop(self.server.wait());
     }
 }
 
-/// Where the programs of a server are, if there is one.
+/// The directory with PostgreSQL's programs, if it is installed.
 fn programs() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
@@ -56,7 +56,7 @@ fn is_root() -> bool {
     fs::metadata("/proc/self").is_ok_and(|found| std::os::unix::fs::MetadataExt::uid(&found) == 0)
 }
 
-/// As whoever runs the test, or as nobody if that is root.
+/// A command that runs as the current user, or as `nobody` instead of root.
 fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
     if is_root() {
@@ -67,12 +67,12 @@ fn command(program: &Path) -> Command {
 }
 
 impl Postgres {
-    /// Starts one; `None` where there is none to start.
+    /// Starts a server. Returns `None` if PostgreSQL is not installed.
     pub(crate) fn start() -> Option<Self> {
         Self::start_at(PORT, &[])
     }
 
-    /// Starts one that is at a port of `localhost` as well, over TLS.
+    /// Starts a server that also listens on `localhost` with TLS.
     #[cfg(feature = "sql")]
     pub(crate) fn start_with_tls() -> Option<Self> {
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -96,7 +96,7 @@ impl Postgres {
             let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kinds/tls").join(from);
             let to = cluster.join(to);
             fs::copy(from, &to).unwrap();
-            // It takes no key that others may read.
+            // PostgreSQL rejects a key that others can read.
             fs::set_permissions(&to, fs::Permissions::from_mode(0o600)).unwrap();
             if is_root() {
                 chown(&to, Some(NOBODY), Some(NOBODY)).unwrap();
@@ -114,7 +114,7 @@ impl Postgres {
             .spawn()
             .unwrap();
         let postgres = Self { home, programs, port, server };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !postgres.sql("", "SELECT 1").status.success() {
             assert!(Instant::now() < deadline, "PostgreSQL does not answer");
             thread::sleep(POLL);
@@ -140,13 +140,13 @@ impl Postgres {
             .unwrap()
     }
 
-    /// How to reach it.
+    /// The connection URL.
     #[cfg(feature = "sql")]
     pub(crate) fn url(&self) -> String {
         format!("postgres://quorate@localhost/postgres?host={}", self.home.path().display())
     }
 
-    /// How to reach it over TLS, at a name of this machine.
+    /// The connection URL with TLS, through a local host name.
     #[cfg(feature = "sql")]
     pub(crate) fn url_with_tls(&self, host: &str) -> String {
         let ca = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kinds/tls/ca.pem");
@@ -154,15 +154,15 @@ impl Postgres {
         format!("postgres://quorate@{host}:{port}/postgres?sslmode=verify-full&sslrootcert={ca}")
     }
 
-    /// What one query says.
-    pub(crate) fn says(&self, query: &str) -> String {
+    /// Runs a query and returns its output.
+    pub(crate) fn query(&self, query: &str) -> String {
         let output = self.sql("", query);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 }
 
-/// A MariaDB of its own, which is what Debian has for MySQL. Killed when dropped.
+/// A MariaDB server, which is Debian's replacement for MySQL. Killed on drop.
 #[cfg(feature = "sql")]
 pub(crate) struct MariaDb {
     home: tempfile::TempDir,
@@ -179,7 +179,7 @@ impl Drop for MariaDb {
 
 #[cfg(feature = "sql")]
 impl MariaDb {
-    /// Starts one; `None` where there is none to start.
+    /// Starts a server. Returns `None` if MariaDB is not installed.
     pub(crate) fn start() -> Option<Self> {
         let (install, server) =
             (Path::new("/usr/bin/mariadb-install-db"), Path::new("/usr/sbin/mariadbd"));
@@ -205,8 +205,8 @@ impl MariaDb {
             .spawn()
             .unwrap();
         let mariadb = Self { home, server };
-        let deadline = Instant::now() + PATIENCE;
-        // It listens once it can answer.
+        let deadline = Instant::now() + TIMEOUT;
+        // The socket appears once the server is ready.
         while !socket.exists() {
             assert!(Instant::now() < deadline, "MariaDB does not listen");
             thread::sleep(POLL);
@@ -214,7 +214,7 @@ impl MariaDb {
         Some(mariadb)
     }
 
-    /// How to reach it.
+    /// The connection URL.
     pub(crate) fn url(&self) -> String {
         format!("mysql://root@localhost/mysql?socket={}/socket", self.home.path().display())
     }

@@ -1,4 +1,4 @@
-//! The example of a fenced table, against a real PostgreSQL.
+//! Tests the fenced table example against a real PostgreSQL.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,9 +6,9 @@ use std::process::{Command, Output};
 use std::thread;
 use std::time::Instant;
 
-use crate::database::{PATIENCE, POLL, Postgres};
+use crate::database::{POLL, Postgres, TIMEOUT};
 
-/// One whose table is fenced.
+/// Starts a server with the example's fence installed.
 fn fenced() -> Option<Postgres> {
     let postgres = Postgres::start()?;
     let fence = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/postgres/fence.sql");
@@ -42,24 +42,24 @@ fn example() -> PathBuf {
 
 #[track_caller]
 fn assert_refused(output: &Output, why: &str) {
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && said.contains(why), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && stderr.contains(why), "{stderr}");
 }
 
 #[test]
-fn the_example_writes_and_nobody_older_does_after_it() {
+fn example_write_fences_out_older_tokens() {
     let Some(postgres) = fenced() else { return };
     let ran = quorate(&postgres, &example());
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
     let rows = "SELECT string_agg(country || ' ' || amount, ', ' ORDER BY country) FROM revenue";
     let written = "de 33.10, fr 151.90, us 64.50";
-    assert_eq!(postgres.says(rows), written);
-    let token: u64 = postgres.says("SELECT token FROM quorate.fences").parse().unwrap();
+    assert_eq!(postgres.query(rows), written);
+    let token: u64 = postgres.query("SELECT token FROM quorate.fences").parse().unwrap();
     for statement in ["DELETE FROM revenue", "UPDATE revenue SET amount = 0", "TRUNCATE revenue"] {
         assert_refused(&write_as(&postgres, token - 1, statement), "is stale");
         assert_refused(&postgres.sql("", statement), "is fenced");
     }
-    assert_eq!(postgres.says(rows), written);
+    assert_eq!(postgres.query(rows), written);
     assert!(
         write_as(&postgres, token, "DELETE FROM revenue WHERE country = 'de'").status.success()
     );
@@ -68,12 +68,12 @@ fn the_example_writes_and_nobody_older_does_after_it() {
 }
 
 #[test]
-fn the_token_of_an_attempt_that_was_given_up_is_refused() {
+fn token_of_a_superseded_attempt_is_rejected() {
     let Some(postgres) = fenced() else { return };
     let folder = tempfile::tempdir().unwrap();
     let (first, file) = (folder.path().join("first"), folder.path().join("revenue.yaml"));
     let text = fs::read_to_string(example()).unwrap();
-    // The first attempt fails when it has its token, and something of it is still on its way.
+    // The first attempt saves its token and fails. A late write then uses that token.
     let script = "    run: |\n      # Set the token";
     let fails = format!(
         "    run: |\n      if [ ! -e {first} ]; then echo $QUORATE_FENCING_TOKEN > {first}; exit 1; fi\n      # Set the token",
@@ -86,32 +86,32 @@ fn the_token_of_an_attempt_that_was_given_up_is_refused() {
     let straggler: u64 = fs::read_to_string(first).unwrap().trim().parse().unwrap();
     let late = write_as(&postgres, straggler, "UPDATE revenue SET amount = 0");
     assert_refused(&late, &format!("fencing token {straggler} is stale"));
-    assert_eq!(postgres.says("SELECT sum(amount) FROM revenue"), "249.50");
+    assert_eq!(postgres.query("SELECT sum(amount) FROM revenue"), "249.50");
 }
 
 #[test]
-fn writers_take_turns_so_none_is_overtaken_between_check_and_write() {
+fn writers_are_serialized_between_check_and_commit() {
     let Some(postgres) = fenced() else { return };
     let insert =
         |country: &str| format!("INSERT INTO revenue VALUES ('2026-11-23', '{country}', 1)");
     thread::scope(|scope| {
-        // The older one has passed the guard, and dawdles before it commits.
+        // The older writer passes the token check, then sleeps before it commits.
         let older = scope.spawn(|| {
             let slow = format!("BEGIN; {}; SELECT pg_sleep(2); COMMIT", insert("old"));
             write_as(&postgres, 5, &slow)
         });
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let asleep = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-        while postgres.says(asleep) == "0" {
-            assert!(Instant::now() < deadline, "the older writer does not begin");
+        while postgres.query(asleep) == "0" {
+            assert!(Instant::now() < deadline, "the older writer did not start");
             thread::sleep(POLL);
         }
         assert!(write_as(&postgres, 6, &insert("new")).status.success());
         assert!(older.join().unwrap().status.success());
     });
-    // The newer came after the older, not between its check and its commit.
+    // The newer writer waited for the older one's commit.
     assert_eq!(
-        postgres.says("SELECT string_agg(country, ' ' ORDER BY xmin::text::int) FROM revenue"),
+        postgres.query("SELECT string_agg(country, ' ' ORDER BY xmin::text::int) FROM revenue"),
         "old new"
     );
     assert_refused(&write_as(&postgres, 5, "DELETE FROM revenue"), "is stale");

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::site::{Asked, Site, ok};
+use crate::site::{RecordedRequest, Site, ok};
 use crate::user::{Ran, Running, User, until};
 
-/// Runs a file of these tasks, and answers what came of it.
+/// Runs a workflow with these tasks and outputs.
 fn run(user: &User, tasks: &Value, outputs: &Value) -> Ran {
     let file = json!({"name": "site", "tasks": tasks, "outputs": outputs});
     let path = user.file("site.json", &file.to_string());
@@ -16,16 +16,16 @@ fn run(user: &User, tasks: &Value, outputs: &Value) -> Ran {
 }
 
 /// Runs one task of kind `http`.
-fn ask(user: &User, http: &Value) -> Ran {
+fn run_http(user: &User, http: &Value) -> Ran {
     run(user, &json!([{"id": "ask", "http": http}]), &json!({}))
 }
 
 #[test]
-fn what_is_asked_and_answered_comes_to_outputs() {
+fn request_is_templated_and_response_becomes_outputs() {
     let (user, site) = (
         User::new(),
-        Site::start(|asked| {
-            let day = asked.path.split('=').next_back().unwrap_or_default().to_owned();
+        Site::start(|request| {
+            let day = request.path.split('=').next_back().unwrap_or_default().to_owned();
             let body = json!({"eur": 1.25, "day": day, "list": ["a", "b"]});
             (201, vec![("x-count", "7".to_owned())], body.to_string())
         }),
@@ -54,7 +54,7 @@ fn what_is_asked_and_answered_comes_to_outputs() {
                          "text": "${{ tasks.rates.outputs.text }}"});
     run(&user, &tasks, &outputs).exits(0).prints("said=2.5/b").prints("text=201:7");
 
-    let [Asked { method, path, headers, body }] = site.asked().try_into().unwrap();
+    let [RecordedRequest { method, path, headers, body }] = site.requests().try_into().unwrap();
     assert_eq!((method.as_str(), path.as_str()), ("POST", "/rates?d=a%26b"));
     assert_eq!(body, r#"{"n":[1],"pair":"eur"}"#);
     assert_eq!(headers["content-type"], "application/json");
@@ -64,9 +64,10 @@ fn what_is_asked_and_answered_comes_to_outputs() {
 }
 
 #[test]
-fn a_secret_is_sent_and_seen_by_nobody_else() {
+fn secret_is_sent_but_masked_in_outputs() {
     let user = User::new();
-    let site = Site::start(|asked| ok(&json!({"got": asked.headers["authorization"]}).to_string()));
+    let site =
+        Site::start(|request| ok(&json!({"got": request.headers["authorization"]}).to_string()));
     let file = json!({
         "name": "site", "outputs": {"got": "${{ tasks.ask.outputs.got }}"},
         "tasks": [{
@@ -78,17 +79,17 @@ fn a_secret_is_sent_and_seen_by_nobody_else() {
     let mut command = user.command(&format!("quorate run {path}"));
     command.env("SITE", "hunter2");
     Running::of(&mut command).ends().exits(0).prints("got=Bearer ***");
-    assert_eq!(site.asked()[0].headers["authorization"], "Bearer hunter2");
+    assert_eq!(site.requests()[0].headers["authorization"], "Bearer hunter2");
 }
 
 #[test]
 fn the_example_runs() {
-    let (user, looks) = (User::new(), AtomicU32::new(0));
-    let site = Site::start(move |asked| match (asked.method.as_str(), asked.path.as_str()) {
+    let (user, polls) = (User::new(), AtomicU32::new(0));
+    let site = Site::start(move |request| match (request.method.as_str(), request.path.as_str()) {
         ("GET", "/rates?day=2026-11-23") => ok(r#"{"eur": 0.92, "pairs": ["eur", "gbp"]}"#),
         ("PUT", _) => (202, Vec::new(), String::new()),
-        // Not there before it is asked for, then under way, then done.
-        _ => match looks.fetch_add(1, Ordering::Relaxed) {
+        // The job is first missing, then running, then done.
+        _ => match polls.fetch_add(1, Ordering::Relaxed) {
             0 => (404, Vec::new(), String::new()),
             1 | 2 => ok(r#"{"state": "running"}"#),
             _ => ok(r#"{"state": "done", "pages": 3}"#),
@@ -99,9 +100,9 @@ fn the_example_runs() {
 }
 
 #[test]
-fn what_is_not_there_yet_is_waited_for() {
-    let (user, looks) = (User::new(), AtomicU32::new(0));
-    let site = Site::start(move |_| match looks.fetch_add(1, Ordering::Relaxed) {
+fn sensor_polls_until_the_condition_holds() {
+    let (user, polls) = (User::new(), AtomicU32::new(0));
+    let site = Site::start(move |_| match polls.fetch_add(1, Ordering::Relaxed) {
         0 => (404, Vec::new(), String::new()),
         1 => ok(r#"{"ready": false}"#),
         _ => ok(r#"{"ready": true, "rows": 7}"#),
@@ -113,14 +114,14 @@ fn what_is_not_there_yet_is_waited_for() {
     }]);
     let outputs = json!({"rows": "${{ tasks.load.outputs.rows }}"});
     run(&user, &tasks, &outputs).exits(0).prints("rows=7");
-    assert_eq!(site.asked().len(), 3);
+    assert_eq!(site.requests().len(), 3);
 }
 
 #[test]
-fn a_response_that_is_not_what_it_must_be_fails_the_task() {
+fn unexpected_response_fails_the_task() {
     let (user, site) = (
         User::new(),
-        Site::start(|asked| match asked.path.as_str() {
+        Site::start(|request| match request.path.as_str() {
             "/busy" => (503, Vec::new(), "too much to do".to_owned()),
             "/gone" => (404, Vec::new(), "no such thing".to_owned()),
             "/long" => ok(&"x".repeat(4 * 1024 * 1024 + 1)),
@@ -129,24 +130,27 @@ fn a_response_that_is_not_what_it_must_be_fails_the_task() {
         }),
     );
     let url = |path| json!({"url": site.url(path), "timeout": "20s"});
-    ask(&user, &url("/busy")).exits(3).prints("expected 200 to 299").prints("too much to do");
-    ask(&user, &url("/gone")).exits(3).prints("404").prints("no such thing");
-    ask(&user, &url("/long")).exits(3).prints("larger than 4 MiB");
-    ask(&user, &url("/just")).exits(0);
+    run_http(&user, &url("/busy")).exits(3).prints("expected 200 to 299").prints("too much to do");
+    run_http(&user, &url("/gone")).exits(3).prints("404").prints("no such thing");
+    run_http(&user, &url("/long")).exits(3).prints("larger than 4 MiB");
+    run_http(&user, &url("/just")).exits(0);
     let condition = json!({"condition": "response.json.state == 'good'"});
-    let picky = json!({"url": site.url("/"), "expect": condition});
-    ask(&user, &picky).exits(3).prints("the response does not meet the condition").prints("bad");
+    let conditional = json!({"url": site.url("/"), "expect": condition});
+    run_http(&user, &conditional)
+        .exits(3)
+        .prints("the response does not meet the condition")
+        .prints("bad");
     let missing = json!([{"id": "ask", "http": site.url("/"),
                           "outputs": {"n": "${{ response.json.count }}"}}]);
     run(&user, &missing, &json!({})).exits(3).prints("outputs.n: undefined value");
     let allowed = json!({"url": site.url("/busy"), "expect": {"status": [200, 503]}});
-    ask(&user, &allowed).exits(0);
+    run_http(&user, &allowed).exits(0);
 }
 
 #[test]
-fn what_may_pass_exits_so_that_it_can_be_told_from_what_does_not() {
+fn transient_and_permanent_errors_have_different_exit_codes() {
     let user = User::new();
-    let site = Site::start(|asked| match asked.path.as_str() {
+    let site = Site::start(|request| match request.path.as_str() {
         "/busy" => (503, Vec::new(), String::new()),
         _ => (400, Vec::new(), String::new()),
     });
@@ -157,7 +161,7 @@ fn what_may_pass_exits_so_that_it_can_be_told_from_what_does_not() {
     };
     assert_eq!(code(&site.url("/busy")), Some(75));
     assert_eq!(code(&site.url("/wrong")), Some(1));
-    // Nobody listens at a port that was free just now.
+    // Nothing listens on a port that was just released.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     assert_eq!(code(&format!("http://{free}/")), Some(75));
     user.types("quorate task http nowhere.json")
@@ -166,11 +170,11 @@ fn what_may_pass_exits_so_that_it_can_be_told_from_what_does_not() {
 }
 
 #[test]
-fn redirects_are_followed_so_far_and_take_nothing_along_to_strangers() {
+fn redirects_are_limited_and_leak_nothing_to_other_origins() {
     let user = User::new();
-    let stranger = Site::start(|_| ok("there"));
-    let there = stranger.url("/there");
-    let site = Site::start(move |asked| match asked.path.as_str() {
+    let other_origin = Site::start(|_| ok("there"));
+    let there = other_origin.url("/there");
+    let site = Site::start(move |request| match request.path.as_str() {
         "/away" => (302, vec![("location", there.clone())], String::new()),
         "/away-with-body" => (307, vec![("location", there.clone())], String::new()),
         "/ring" => (302, vec![("location", "/ring".to_owned())], String::new()),
@@ -179,27 +183,29 @@ fn redirects_are_followed_so_far_and_take_nothing_along_to_strangers() {
     });
     let headers = json!({"x-key": "k", "authorization": "Bearer b", "accept": "text/plain"});
     let post = |path: &str| json!({"method": "POST", "url": site.url(path), "headers": headers, "body": "b"});
-    ask(&user, &post("/near")).exits(0);
-    let near = site.asked().into_iter().find(|asked| asked.path == "/end?x=1").unwrap();
+    run_http(&user, &post("/near")).exits(0);
+    let near = site.requests().into_iter().find(|request| request.path == "/end?x=1").unwrap();
     assert_eq!((near.method.as_str(), near.body.as_str()), ("GET", ""));
     assert_eq!(near.headers["x-key"], "k");
 
-    ask(&user, &post("/away")).exits(0);
-    let [away] = stranger.asked().try_into().unwrap();
+    run_http(&user, &post("/away")).exits(0);
+    let [away] = other_origin.requests().try_into().unwrap();
     assert_eq!(away.headers["accept"], "text/plain");
     for name in ["x-key", "authorization", "quorate-fencing-token", "idempotency-key"] {
         assert!(!away.headers.contains_key(name), "{name}: {away:?}");
     }
-    ask(&user, &post("/away-with-body")).exits(3).prints("would send the request body to");
-    assert_eq!(stranger.asked().len(), 1);
+    run_http(&user, &post("/away-with-body")).exits(3).prints("would send the request body to");
+    assert_eq!(other_origin.requests().len(), 1);
 
-    ask(&user, &json!({"url": site.url("/ring"), "redirects": 3})).exits(3).prints("more than 3");
+    run_http(&user, &json!({"url": site.url("/ring"), "redirects": 3}))
+        .exits(3)
+        .prints("more than 3");
     assert_eq!(site.count("GET", "/ring"), 4);
     let none = json!({"url": site.url("/ring"), "redirects": 0, "expect": {"status": 302}});
-    ask(&user, &none).exits(0);
+    run_http(&user, &none).exits(0);
 }
 
-/// A node that is not for development, and so does not let tasks reach its own machine.
+/// A server without `--dev`, which blocks requests from tasks to its own machine.
 struct Strict(Child);
 
 impl Strict {
@@ -227,9 +233,9 @@ impl Drop for Strict {
 }
 
 #[test]
-fn tasks_do_not_reach_the_machine_of_the_worker_unless_they_may() {
+fn tasks_cannot_reach_the_worker_host_unless_allowed() {
     let mut user = User::new();
-    let site = Site::start(|asked| match asked.path.as_str() {
+    let site = Site::start(|request| match request.path.as_str() {
         "/metadata" => {
             (302, vec![("location", "http://169.254.169.254/latest".to_owned())], String::new())
         }
@@ -249,7 +255,7 @@ fn tasks_do_not_reach_the_machine_of_the_worker_unless_they_may() {
         ran.exits(3);
         assert!(log.contains("--http-allow"), "{host}: {log}");
     }
-    assert_eq!(site.asked().len(), 0);
+    assert_eq!(site.requests().len(), 0);
     drop(strict);
 
     let _lenient = Strict::start(&mut user, &["--http-allow", "127.0.0.0/8"]);

@@ -1,4 +1,4 @@
-//! Work elsewhere that outlives the attempt that started it.
+//! Remote jobs, which outlive the attempt that started them.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -21,7 +21,7 @@ impl Worker {
         Self(command.spawn().unwrap())
     }
 
-    /// As if its machine were gone: its keeper kills what runs when the lease is over.
+    /// Simulates a lost machine. The keeper kills the tasks when the lease expires.
     fn kill(&mut self) {
         self.0.kill().unwrap();
         self.0.wait().unwrap();
@@ -36,20 +36,20 @@ impl Drop for Worker {
 }
 
 #[test]
-fn the_next_attempt_waits_for_the_job_that_the_last_had_started() {
-    let (started, looks) = (Arc::new(OnceLock::<String>::new()), Arc::new(AtomicU32::new(0)));
+fn next_attempt_waits_for_the_job_that_the_previous_one_started() {
+    let (started, polls) = (Arc::new(OnceLock::<String>::new()), Arc::new(AtomicU32::new(0)));
     let done = Arc::new(AtomicBool::new(false));
     let site = {
-        let (started, looks, done) = (started, looks.clone(), done.clone());
-        Site::start(move |asked| {
-            if asked.method == "PUT" {
-                drop(started.set(asked.path.clone()));
+        let (started, polls, done) = (started, polls.clone(), done.clone());
+        Site::start(move |request| {
+            if request.method == "PUT" {
+                drop(started.set(request.path.clone()));
                 return (202, Vec::new(), String::new());
             }
-            if started.get() != Some(&asked.path) {
+            if started.get() != Some(&request.path) {
                 return (404, Vec::new(), String::new());
             }
-            looks.fetch_add(1, Ordering::Relaxed);
+            polls.fetch_add(1, Ordering::Relaxed);
             let state = if done.load(Ordering::Relaxed) { "done" } else { "running" };
             ok(&json!({"state": state, "rows": 12}).to_string())
         })
@@ -74,17 +74,17 @@ fn the_next_attempt_waits_for_the_job_that_the_last_had_started() {
     });
     let path = user.file("far.json", &file.to_string());
     let run = user.types(&format!("quorate submit {path}")).exits(0).word();
-    until("the job is looked at", || (looks.load(Ordering::Relaxed) > 2).then_some(()));
+    until("the job is polled", || (polls.load(Ordering::Relaxed) > 2).then_some(()));
     first.kill();
     let _second = Worker::start("second", &home, &server.url);
-    // Not by its log at once: that of the first is with the worker that is gone, and whoever asks
-    // for it is asked to wait.
-    until("another attempt begins", || {
+    // Do not read the log yet: the first attempt's log is on the dead worker, so the request would
+    // have to wait.
+    until("the second attempt starts", || {
         let tasks = user.types(&format!("quorate ls tasks {run} -o json")).exits(0);
         let tasks: serde_json::Value = serde_json::from_str(&tasks.out).unwrap();
         (tasks["items"][0]["attempts_begun"] == 2).then_some(())
     });
-    until("another attempt looks at it", || {
+    until("the second attempt waits for the job", || {
         let described = user.types(&format!("quorate logs {run} load"));
         described.out.contains("already exists; waiting for it to finish").then_some(())
     });
@@ -92,16 +92,16 @@ fn the_next_attempt_waits_for_the_job_that_the_last_had_started() {
     let ended = user.types(&format!("quorate wait {run} -o json")).exits(0);
     let ended: serde_json::Value = serde_json::from_str(&ended.out).unwrap();
     assert_eq!(ended["outputs"]["rows"], "12", "{ended}");
-    let puts = site.asked().iter().filter(|asked| asked.method == "PUT").count();
+    let puts = site.requests().iter().filter(|request| request.method == "PUT").count();
     assert_eq!(puts, 1, "the job was started once");
 }
 
 #[test]
-fn a_job_that_fails_fails_its_task() {
+fn failed_job_fails_its_task() {
     let user = User::new();
     let started = AtomicBool::new(false);
-    let site = Site::start(move |asked| {
-        if asked.method == "POST" {
+    let site = Site::start(move |request| {
+        if request.method == "POST" {
             started.store(true, Ordering::Relaxed);
             ok("")
         } else if started.load(Ordering::Relaxed) {

@@ -1,11 +1,11 @@
-//! The kinds of task that are no program of somebody else, as a user meets them: the built
-//! binary, a workflow file, and a server on the other side that keeps what it was asked.
+//! End-to-end tests of the built-in task kinds. Each runs the built binary on a workflow file,
+//! against a local server that records its requests.
 
-#![expect(clippy::unwrap_used, reason = "where a test cannot go on, it fails")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod database;
 mod fence;
-#[allow(dead_code, reason = "none of these takes all of the machine")]
+#[allow(dead_code, reason = "these tests use only part of the module")]
 #[path = "../cluster/harness/gate.rs"]
 mod gate;
 mod http;
@@ -14,7 +14,7 @@ mod site;
 #[cfg(feature = "sql")]
 mod sql;
 mod tls;
-#[allow(dead_code, reason = "a terminal is good for more than these tests do at it")]
+#[allow(dead_code, reason = "these tests use only part of the module")]
 #[path = "../cli/user.rs"]
 mod user;
 mod whole;

@@ -1,4 +1,4 @@
-//! A web site of one test: answers as it is told, and keeps what it was asked.
+//! A mock HTTP server that responds through a handler and records every request.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write as _};
@@ -6,11 +6,11 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
-/// A request, as it came.
+/// A recorded request.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct RecordedRequest {
     pub(crate) method: String,
-    /// With the query.
+    /// Includes the query string.
     pub(crate) path: String,
     /// Names in lower case.
     pub(crate) headers: BTreeMap<String, String>,
@@ -18,44 +18,47 @@ pub(crate) struct Asked {
 }
 
 /// A status, headers and a body.
-pub(crate) type Answer = (u16, Vec<(&'static str, String)>, String);
+pub(crate) type MockResponse = (u16, Vec<(&'static str, String)>, String);
 
-type Answers = dyn Fn(&Asked) -> Answer + Send + Sync;
+type Handler = dyn Fn(&RecordedRequest) -> MockResponse + Send + Sync;
 
-/// A body and nothing else to tell.
-pub(crate) fn ok(body: &str) -> Answer {
+/// A 200 response with this body.
+pub(crate) fn ok(body: &str) -> MockResponse {
     (200, Vec::new(), body.to_owned())
 }
 
 pub(crate) struct Site {
     pub(crate) address: SocketAddr,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    requests: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
 impl Site {
-    pub(crate) fn start(answer: impl Fn(&Asked) -> Answer + Send + Sync + 'static) -> Self {
+    pub(crate) fn start(
+        handler: impl Fn(&RecordedRequest) -> MockResponse + Send + Sync + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("it has one");
-        let asked = Arc::default();
-        let (answer, kept): (Arc<Answers>, _) = (Arc::new(answer), Arc::clone(&asked));
-        // Ends with the test.
+        let address = listener.local_addr().expect("the listener is bound");
+        let requests = Arc::default();
+        let (handler, kept): (Arc<Handler>, _) = (Arc::new(handler), Arc::clone(&requests));
+        // The thread ends with the test process.
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let (answer, asked) = (Arc::clone(&answer), Arc::clone(&kept));
-                thread::spawn(move || serve(&stream.expect("a connection"), &*answer, &asked));
+                let (handler, requests) = (Arc::clone(&handler), Arc::clone(&kept));
+                thread::spawn(move || serve(&stream.expect("a connection"), &*handler, &requests));
             }
         });
-        Self { address, asked }
+        Self { address, requests }
     }
 
-    pub(crate) fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn requests(&self) -> Vec<RecordedRequest> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How often it was asked so.
+    /// The number of requests with this method and path.
     pub(crate) fn count(&self, method: &str, path: &str) -> usize {
-        let is_it = |asked: &&Asked| asked.method == method && asked.path == path;
-        self.asked().iter().filter(is_it).count()
+        let is_match =
+            |request: &&RecordedRequest| request.method == method && request.path == path;
+        self.requests().iter().filter(is_match).count()
     }
 
     pub(crate) fn url(&self, path: &str) -> String {
@@ -63,21 +66,21 @@ impl Site {
     }
 }
 
-fn serve(stream: &TcpStream, answer: &Answers, asked: &Mutex<Vec<Asked>>) {
-    // Somebody who connects and says nothing is no mistake of the site.
-    let Some(question) = read(&mut BufReader::new(stream)) else { return };
-    asked.lock().unwrap_or_else(PoisonError::into_inner).push(question.clone());
-    let (status, headers, body) = answer(&question);
+fn serve(stream: &TcpStream, handler: &Handler, requests: &Mutex<Vec<RecordedRequest>>) {
+    // Ignore connections that send no request.
+    let Some(request) = read(&mut BufReader::new(stream)) else { return };
+    requests.lock().unwrap_or_else(PoisonError::into_inner).push(request.clone());
+    let (status, headers, body) = handler(&request);
     let mut head = format!("HTTP/1.1 {status} As-Told\r\ncontent-length: {}\r\n", body.len());
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
     }
     let mut stream = stream;
-    // Whoever asked may be dead by now: that is what some tests are about.
+    // Some tests kill the client before the response.
     drop(stream.write_all(format!("{head}connection: close\r\n\r\n{body}").as_bytes()));
 }
 
-fn read(stream: &mut impl BufRead) -> Option<Asked> {
+fn read(stream: &mut impl BufRead) -> Option<RecordedRequest> {
     let mut line = String::new();
     stream.read_line(&mut line).ok()?;
     let mut words = line.split_whitespace();
@@ -93,5 +96,5 @@ fn read(stream: &mut impl BufRead) -> Option<Asked> {
     let mut body = vec![0; bytes];
     stream.read_exact(&mut body).ok()?;
     let body = String::from_utf8(body).ok()?;
-    Some(Asked { method, path, headers, body })
+    Some(RecordedRequest { method, path, headers, body })
 }

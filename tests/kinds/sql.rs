@@ -1,4 +1,4 @@
-//! Tasks of kind `sql`, against SQLite and the servers that Debian has: PostgreSQL and MariaDB.
+//! `sql` tasks against SQLite, PostgreSQL and MariaDB.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::database::{MariaDb, Postgres};
 use crate::user::{Running, User, until};
 
-/// A workflow that a database does the same for, whichever it is.
+/// A workflow that gives the same results on every database.
 const SALES: &str = r#"
 name: sales
 params: {day: 2026-11-23, country: "x'); drop table sales; --"}
@@ -51,7 +51,7 @@ outputs:
   rest: "${{ tasks.rest.outputs.country }}"
 "#;
 
-fn works(url: &str) {
+fn assert_runs_queries(url: &str) {
     let user = User::new();
     let path = user.file("sales.yaml", &SALES.replace("URL", url));
     let ran = user.types(&format!("quorate run {path}")).exits(0);
@@ -61,7 +61,7 @@ fn works(url: &str) {
         .prints("does not meet the condition: response.affected == 0");
 }
 
-/// A task that waits for a row, which is not there at its first look.
+/// A sensor that waits for a row that is missing on its first poll.
 const ARRIVAL: &str = r#"
 name: arrival
 env: {SHOP: "URL"}
@@ -81,14 +81,14 @@ tasks:
 outputs: {there: "${{ tasks.there.outputs }}"}
 "#;
 
-fn is_waited_for(url: &str) {
+fn assert_sensor_waits(url: &str) {
     let user = User::new();
     let path = user.file("arrival.yaml", &ARRIVAL.replace("URL", url));
     let ran = user.types(&format!("quorate run {path}")).exits(0);
     ran.prints(r#"there={"day":"2026-11-23","files":7}"#);
 }
 
-/// The process of an attempt at a task.
+/// The command that runs one attempt of a `sql` task.
 fn attempt(user: &User, spec: &Value, token: u32) -> Command {
     let spec = user.file(&format!("spec-{token}.json"), &spec.to_string());
     let mut command = user.command(&format!("quorate task sql {spec}"));
@@ -100,19 +100,19 @@ fn attempt(user: &User, spec: &Value, token: u32) -> Command {
     command
 }
 
-/// What a single statement puts out.
-fn ask(user: &User, url: &str, statement: &str) -> Value {
+/// Runs one statement and returns its outputs.
+fn query_one(user: &User, url: &str, statement: &str) -> Value {
     let spec = json!({"connection": url, "statements": [[statement]]});
-    let mut asked = attempt(user, &spec, 99);
-    Running::of(asked.env("QUORATE_IDEMPOTENCY_KEY", "ask")).ends().exits(0);
+    let mut command = attempt(user, &spec, 99);
+    Running::of(command.env("QUORATE_IDEMPOTENCY_KEY", "ask")).ends().exits(0);
     let outputs = fs::read_to_string(user.home.path().join("output")).unwrap();
     serde_json::from_str(&outputs).unwrap()
 }
 
-/// What was committed is not done again by the attempt that comes after the one that did it.
-fn is_done_once(url: &str) {
+/// With `once`, a later attempt does not repeat committed statements.
+fn assert_commits_once(url: &str) {
     let user = User::new();
-    ask(&user, url, "create table visits (token bigint)");
+    query_one(&user, url, "create table visits (token bigint)");
     let insert = ["insert into visits values (", "quorate_fencing_token", ")"];
     let spec = json!({
         "connection": url, "once": true, "statements": [insert, ["select max(token) as token from visits"]],
@@ -123,50 +123,50 @@ fn is_done_once(url: &str) {
         let outputs = fs::read_to_string(user.home.path().join("output")).unwrap();
         assert_eq!(outputs, r#"{"token":7}"#);
     }
-    assert_eq!(ask(&user, url, "select count(*) as n from visits"), json!({"n": 1}));
+    assert_eq!(query_one(&user, url, "select count(*) as n from visits"), json!({"n": 1}));
 }
 
-/// What a statement that sleeps leaves in a server: nothing once it is stopped, and nothing once
-/// the next attempt begins, should its process have been killed.
-fn leaves_nothing_behind(url: &str, sleep: &str, asleep: &str) {
+/// A running statement ends on the server when its attempt is stopped. If the attempt was killed,
+/// it ends when the next attempt starts.
+fn assert_cancels_statements(url: &str, sleep: &str, asleep: &str) {
     let user = User::new();
-    let is_asleep = || ask(&user, url, asleep)["n"] != 0;
+    let is_asleep = || query_one(&user, url, asleep)["n"] != 0;
     let sleeps = json!({"connection": url, "statements": [[sleep]]});
     for signal in ["TERM", "KILL"] {
         let mut first = Running::of(&mut attempt(&user, &sleeps, 1));
-        until("the server sleeps", || is_asleep().then_some(()));
+        until("the statement is running", || is_asleep().then_some(()));
         first.signal(signal);
         first.status();
         if signal == "KILL" {
             let next = json!({"connection": url, "statements": [["select 1 as one"]]});
             Running::of(&mut attempt(&user, &next, 2)).ends().exits(0);
         }
-        until("the server is awake", || (!is_asleep()).then_some(()));
+        until("the statement has ended", || (!is_asleep()).then_some(()));
     }
 }
 
-/// An attempt that writes to a file what it says.
-fn begins(command: &mut Command, log: &Path) -> Running {
+/// Starts an attempt with its stderr redirected to `log`.
+fn spawn_logged(command: &mut Command, log: &Path) -> Running {
     let child = command.stdout(Stdio::null()).stderr(fs::File::create(log).unwrap()).spawn();
     Running { child: child.unwrap(), streams: None }
 }
 
-/// What a server was given with `once` goes on when the worker is lost, and the next attempt waits
-/// for it instead of doing it again. It takes as long as somebody else has a row to themselves.
-fn is_taken_up_again(url: &str, sleep: &str, asleep: &str, waits: &str) {
+/// With `once`, statements keep running on the server after the worker is lost, and the next
+/// attempt waits for them instead of repeating them. A row lock keeps them blocked meanwhile.
+fn assert_next_attempt_waits(url: &str, sleep: &str, asleep: &str, waits: &str) {
     let user = User::new();
-    let is_seen = |what: &str, query: &str| {
-        until(what, || (ask(&user, url, query)["n"] != 0).then_some(()));
+    let await_count = |what: &str, query: &str| {
+        until(what, || (query_one(&user, url, query)["n"] != 0).then_some(()));
     };
-    ask(&user, url, "create table gate (n bigint)");
-    ask(&user, url, "insert into gate values (0)");
-    ask(&user, url, "create table guests (token bigint, name varchar(80))");
+    query_one(&user, url, "create table gate (n bigint)");
+    query_one(&user, url, "insert into gate values (0)");
+    query_one(&user, url, "create table guests (token bigint, name varchar(80))");
     let holds = json!({
         "connection": url, "transaction": true, "statements": [["update gate set n = 0"], [sleep]],
     });
     let mut holder = attempt(&user, &holds, 1);
     let mut holder = Running::of(holder.env("QUORATE_IDEMPOTENCY_KEY", "run/holder"));
-    is_seen("somebody has the row", asleep);
+    await_count("the row is locked", asleep);
 
     let insert = ["insert into guests values (", "quorate_fencing_token", ", ", "name", ")"];
     let work = json!({
@@ -175,71 +175,71 @@ fn is_taken_up_again(url: &str, sleep: &str, asleep: &str, waits: &str) {
         "response": {"outputs": {"changed": "${{ response.affected }}"}},
     });
     let log = |token: u32| user.home.path().join(format!("{token}.log"));
-    let says = |token: u32, text: &str| {
+    let await_log = |token: u32, text: &str| {
         until(text, || fs::read_to_string(log(token)).ok()?.contains(text).then_some(()));
     };
     let guests = |token: u32| {
         let mut command = attempt(&user, &work, token);
-        begins(command.env("QUORATE_IDEMPOTENCY_KEY", "run/guests"), &log(token))
+        spawn_logged(command.env("QUORATE_IDEMPOTENCY_KEY", "run/guests"), &log(token))
     };
     let mut first = guests(7);
-    is_seen("the server is at it", waits);
-    // As a lease ends.
+    await_count("the statements wait for the lock", waits);
+    // The same signals as at lease expiry.
     first.signal("TERM");
-    says(7, "asked to stop");
+    await_log(7, "asked to stop");
     first.signal("KILL");
     first.status();
     let mut second = guests(8);
-    says(8, "waiting for it to finish");
+    await_log(8, "waiting for it to finish");
     holder.signal("TERM");
     holder.status();
     assert!(second.status().success(), "{}", fs::read_to_string(log(8)).unwrap());
     let outputs = fs::read_to_string(user.home.path().join("output")).unwrap();
     assert_eq!(outputs, r#"{"changed":2}"#);
-    let guests = ask(&user, url, "select token, name from guests");
+    let guests = query_one(&user, url, "select token, name from guests");
     assert_eq!(guests, json!({"token": 7, "name": "'); drop table guests; --"}));
-    assert_eq!(ask(&user, url, "select n from gate"), json!({"n": 1}));
+    assert_eq!(query_one(&user, url, "select n from gate"), json!({"n": 1}));
 }
 
-/// The rows of one statement are held in memory, and may take 4 MiB.
+/// A statement's rows are held in memory and limited to 4 MiB.
 #[test]
-fn rows_that_are_too_many_are_refused() {
+fn oversized_result_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let (user, url) = (User::new(), format!("sqlite:{}", folder.path().join("rows.db").display()));
-    let taken = |name_and_text: usize, token: u32| {
+    let select_bytes = |name_and_text: usize, token: u32| {
         let statement = format!("select hex(zeroblob({})) as x", (name_and_text - 1) / 2);
         let spec = json!({
             "connection": url, "statements": [[statement]], "response": {"outputs": {}},
         });
         Running::of(&mut attempt(&user, &spec, token)).ends()
     };
-    taken(4 * 1024 * 1024, 1).exits(0);
-    taken(4 * 1024 * 1024 + 2, 2).exits(1).says("the query result is larger than 4 MiB");
+    select_bytes(4 * 1024 * 1024, 1).exits(0);
+    select_bytes(4 * 1024 * 1024 + 2, 2).exits(1).says("the query result is larger than 4 MiB");
 }
 
 #[test]
-fn sqlite_does_what_it_is_told() {
+fn sqlite_tasks_work() {
     let folder = tempfile::tempdir().unwrap();
     let url = |name| format!("sqlite:{}", folder.path().join(name).display());
-    works(&url("sales.db"));
-    is_waited_for(&url("arrivals.db"));
-    is_done_once(&url("visits.db"));
+    assert_runs_queries(&url("sales.db"));
+    assert_sensor_waits(&url("arrivals.db"));
+    assert_commits_once(&url("visits.db"));
     let example = format!("quorate run examples/sql/shop.quorate.yaml -p shop={}", url("shop.db"));
     User::new().types(&example).exits(0).prints("total=117.5");
 }
 
 #[test]
-fn postgresql_does_what_it_is_told() {
+fn postgresql_tasks_work() {
     let Some(postgres) = Postgres::start() else { return };
     let url = postgres.url();
-    works(&url);
-    is_waited_for(&url);
-    is_done_once(&url);
+    assert_runs_queries(&url);
+    assert_sensor_waits(&url);
+    assert_commits_once(&url);
     let sleep = "select pg_sleep(600)";
     let asleep = "select count(*) as n from pg_stat_activity where wait_event = 'PgSleep'";
     let waits = "select count(*) as n from pg_stat_activity where wait_event_type = 'Lock'";
-    leaves_nothing_behind(&url, sleep, asleep);
-    is_taken_up_again(&url, sleep, asleep, waits);
+    assert_cancels_statements(&url, sleep, asleep);
+    assert_next_attempt_waits(&url, sleep, asleep, waits);
     let user = User::new();
     let types = "select 1.50 as n, 1e30::numeric as long, true as yes, null as nothing, \
          date '2026-11-23' as d, timestamptz '2026-11-23 10:00+02' as at, '{\"a\": 1}'::jsonb as j, \
@@ -250,8 +250,8 @@ fn postgresql_does_what_it_is_told() {
         "d": "2026-11-23", "at": "2026-11-23T08:00:00Z", "j": {"a": 1}, "list": [[1, 2], [3, null]],
         "t": "10:30:00", "ever": "infinity", "r": 0.1, "b": "\\x0aff",
     });
-    assert_eq!(ask(&user, &url, types), expected);
-    // Values are taken for what the statement wants.
+    assert_eq!(query_one(&user, &url, types), expected);
+    // Parameters are converted to the types that the statement expects.
     let call = [
         "select (",
         "d",
@@ -264,54 +264,57 @@ fn postgresql_does_what_it_is_told() {
     let params = json!({"d": "2026-11-23", "list": "[1, 2]", "t": "2020-01-01"});
     let spec = json!({"connection": url, "statements": [call], "params": params});
     Running::of(&mut attempt(&user, &spec, 3)).ends().exits(0).says("1 rows");
-    // What returns nothing is done by the server alone, whatever way it is called.
+    // Statements that return no rows run entirely on the server, however they are called.
     let procedure = "create procedure note(at date) language sql as 'create table noted (at date)'";
-    ask(&user, &url, procedure);
+    query_one(&user, &url, procedure);
     let calls = [vec!["call note(", "d", ")"], vec!["select pg_notify('noted', ", "d", ")"]];
     let spec = json!({"connection": url, "once": true, "statements": calls, "params": params});
     let mut calls = attempt(&user, &spec, 5);
     let calls = Running::of(calls.env("QUORATE_IDEMPOTENCY_KEY", "run/calls")).ends();
     calls.exits(0).says("committed by the database server");
-    assert_eq!(ask(&user, &url, "select count(*) as n from noted"), json!({"n": 0}));
+    assert_eq!(query_one(&user, &url, "select count(*) as n from noted"), json!({"n": 0}));
     let range = json!({"connection": url, "statements": [["select int4range(1, 2) as span"]]});
     Running::of(&mut attempt(&user, &range, 4)).ends().exits(1).says("cast it with span::text");
 }
 
 #[test]
-fn a_server_is_believed_by_its_certificate() {
+fn server_certificate_is_verified() {
     let Some(postgres) = Postgres::start_with_tls() else { return };
     let user = User::new();
     let encrypted = "select ssl from pg_stat_ssl where pid = pg_backend_pid()";
-    assert_eq!(ask(&user, &postgres.url_with_tls("localhost"), encrypted), json!({"ssl": true}));
+    assert_eq!(
+        query_one(&user, &postgres.url_with_tls("localhost"), encrypted),
+        json!({"ssl": true})
+    );
     let spec =
         json!({"connection": postgres.url_with_tls("127.0.0.1"), "statements": [[encrypted]]});
     Running::of(&mut attempt(&user, &spec, 1)).ends().exits(75).says("not valid for name");
 }
 
 #[test]
-fn mariadb_does_what_it_is_told() {
+fn mariadb_tasks_work() {
     let Some(mariadb) = MariaDb::start() else { return };
     let url = mariadb.url();
-    works(&url);
-    is_waited_for(&url);
-    is_done_once(&url);
+    assert_runs_queries(&url);
+    assert_sensor_waits(&url);
+    assert_commits_once(&url);
     let sleep = "select sleep(600)";
     let asleep =
         "select count(*) as n from information_schema.processlist where state = 'User sleep'";
-    // What InnoDB itself tells of locks stays as it was for whoever asks too often.
+    // InnoDB's own lock tables are not refreshed if they are polled too often.
     let waits = "select count(*) as n from information_schema.processlist where state = 'Updating'";
-    leaves_nothing_behind(&url, sleep, asleep);
-    is_taken_up_again(&url, sleep, asleep, waits);
+    assert_cancels_statements(&url, sleep, asleep);
+    assert_next_attempt_waits(&url, sleep, asleep, waits);
     let user = User::new();
     let types = "select cast('2026-11-23 10:00:00' as datetime) as at, cast(1.50 as decimal(9, 2)) as n, \
          cast('10:30' as time) as t, cast(7 as unsigned) as u, null as nothing, x'0aff' as b";
     let expected = json!({"at": "2026-11-23T10:00:00", "n": 1.5, "t": "10:30:00", "u": 7,
         "nothing": null, "b": "\\x0aff"});
-    assert_eq!(ask(&user, &url, types), expected);
+    assert_eq!(query_one(&user, &url, types), expected);
 }
 
 #[test]
-fn what_may_pass_exits_so_that_it_can_be_told_from_what_does_not() {
+fn transient_and_permanent_errors_have_different_exit_codes() {
     let user = User::new();
     let code = |url: &str, statement: &str| {
         let spec = json!({"connection": url, "statements": [[statement]]});

@@ -1,4 +1,4 @@
-//! TLS, towards a server with a certificate of its own making.
+//! TLS connections to servers with certificates from a private CA.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -23,21 +23,21 @@ use crate::gate::Gate;
 use crate::site::{Site, ok};
 use crate::user::{Ran, Server, User, missing, until};
 
-/// Of a certificate for `localhost`, and its key. Good for a hundred years, and for nothing else.
+/// A file with a test-only certificate or key. The certificates are valid for a hundred years.
 fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kinds/tls").join(name)
 }
 
-/// A server that says hello over TLS, to whoever believes it, and whom it believes if it is picky.
-fn start(is_picky: bool) -> SocketAddr {
-    serve([file("cert.pem"), file("key.pem")], is_picky, None)
+/// Starts an HTTPS server that responds with `hello`, and may require a client certificate.
+fn start(requires_client_cert: bool) -> SocketAddr {
+    serve([file("cert.pem"), file("key.pem")], requires_client_cert, None)
 }
 
-/// The same with a certificate and a key; one for mail goes on in TLS when it is asked to, and
-/// passes on what it is told then.
+/// Starts a TLS server with this certificate and key. With `mail`, it is an SMTP server with
+/// STARTTLS that sends each session's transcript to that channel.
 fn serve(
     [certificate, key]: [PathBuf; 2],
-    is_picky: bool,
+    requires_client_cert: bool,
     mail: Option<Sender<String>>,
 ) -> SocketAddr {
     let certificate = CertificateDer::from_pem_file(certificate).unwrap();
@@ -52,7 +52,7 @@ fn serve(
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
-        .with_client_cert_verifier(if is_picky {
+        .with_client_cert_verifier(if requires_client_cert {
             verifier
         } else {
             WebPkiClientVerifier::no_client_auth()
@@ -64,7 +64,7 @@ fn serve(
     let address = listener.local_addr().unwrap();
     listener.set_nonblocking(true).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    // Ends with the test.
+    // The thread ends with the test process.
     std::thread::spawn(move || {
         runtime.block_on(async move {
             let listener = tokio::net::TcpListener::from_std(listener).unwrap();
@@ -73,7 +73,7 @@ fn serve(
                 if mail.is_some() {
                     greet(&mut stream).await;
                 }
-                // Those who do not believe it hang up.
+                // A client that rejects the certificate disconnects.
                 let Ok(mut stream) = acceptor.accept(stream).await else { continue };
                 if let Some(mail) = &mail {
                     drop(mail.send(take_mail(stream).await));
@@ -81,8 +81,8 @@ fn serve(
                 }
                 let mut request = [0; 4096];
                 drop(stream.read(&mut request).await);
-                let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhello";
-                drop(stream.write_all(answer).await);
+                let reply = b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhello";
+                drop(stream.write_all(reply).await);
                 drop(stream.shutdown().await);
             }
         });
@@ -90,24 +90,24 @@ fn serve(
     address
 }
 
-/// What a server for mail says until both go on in TLS.
+/// Runs the SMTP dialogue up to STARTTLS.
 async fn greet(stream: &mut TcpStream) {
     drop(stream.write_all(b"220 hello\r\n").await);
-    for answer in ["250-come\r\n250 STARTTLS\r\n", "220 go on\r\n"] {
+    for reply in ["250-come\r\n250 STARTTLS\r\n", "220 go on\r\n"] {
         drop(stream.read(&mut [0; 64]).await);
-        drop(stream.write_all(answer.as_bytes()).await);
+        drop(stream.write_all(reply.as_bytes()).await);
     }
 }
 
-/// Takes a mail from whoever says who they are; answers all that it was told.
+/// Accepts a login and a message, and returns everything that the client sent.
 async fn take_mail(stream: impl AsyncRead + AsyncWrite + Unpin) -> String {
-    let (mut stream, mut told, mut is_body) = (BufReader::new(stream), String::new(), false);
+    let (mut stream, mut transcript, mut is_body) = (BufReader::new(stream), String::new(), false);
     loop {
-        let begin = told.len();
-        if !matches!(stream.read_line(&mut told).await, Ok(1..)) {
-            return told;
+        let begin = transcript.len();
+        if !matches!(stream.read_line(&mut transcript).await, Ok(1..)) {
+            return transcript;
         }
-        let answer = match told[begin..].split([' ', '\r']).next().unwrap_or_default() {
+        let reply = match transcript[begin..].split([' ', '\r']).next().unwrap_or_default() {
             "." => "250 taken",
             _ if is_body => continue,
             "EHLO" => "250-come\r\n250 AUTH PLAIN",
@@ -115,14 +115,14 @@ async fn take_mail(stream: impl AsyncRead + AsyncWrite + Unpin) -> String {
             "DATA" => "354 go on",
             _ => "250 fine",
         };
-        is_body = answer.starts_with("354");
-        drop(stream.write_all(format!("{answer}\r\n").as_bytes()).await);
+        is_body = reply.starts_with("354");
+        drop(stream.write_all(format!("{reply}\r\n").as_bytes()).await);
         drop(stream.flush().await);
     }
 }
 
 #[test]
-fn a_mail_goes_through_tls_with_a_name_and_a_password() {
+fn email_is_sent_over_tls_with_credentials() {
     let _gate = Gate::one();
     let mut user = User::new();
     let (mail, mails) = mpsc::channel();
@@ -133,16 +133,17 @@ fn a_mail_goes_through_tls_with_a_name_and_a_password() {
     let line = format!("{line} user=ann password=secret server=localhost:{port}");
     user.types(&line).exits(0);
     user.types("quorate channel test post").exits(0);
-    // Whoever looks at the certificate only says nothing.
-    let mut told = std::iter::from_fn(|| mails.recv_timeout(Duration::from_secs(30)).ok());
-    let told = told.find(|told| !told.is_empty()).unwrap();
-    // The name and the password, each behind a zero, in base64.
-    for said in ["AUTH PLAIN AGFubgBzZWNyZXQ=", "RCPT TO:<b@example.com>", "Subject: [quorate]"] {
-        assert!(told.contains(said), "{said}: {told}");
+    // A connection that only checks the certificate has an empty transcript.
+    let mut transcript = std::iter::from_fn(|| mails.recv_timeout(Duration::from_secs(30)).ok());
+    let transcript = transcript.find(|transcript| !transcript.is_empty()).unwrap();
+    // The user name and password in base64, each preceded by a NUL byte.
+    for expected in ["AUTH PLAIN AGFubgBzZWNyZXQ=", "RCPT TO:<b@example.com>", "Subject: [quorate]"]
+    {
+        assert!(transcript.contains(expected), "{expected}: {transcript}");
     }
 }
 
-fn ask(user: &User, host: &str, tls: &Value) -> Ran {
+fn run_http(user: &User, host: &str, tls: &Value) -> Ran {
     let http = json!({"url": format!("https://{host}/"), "tls": tls});
     let file = json!({"name": "tls", "tasks": [{"id": "ask", "http": http,
         "outputs": {"said": "${{ response.text }}"}}],
@@ -152,20 +153,20 @@ fn ask(user: &User, host: &str, tls: &Value) -> Ran {
 }
 
 #[test]
-fn a_server_that_asks_for_a_certificate_is_shown_one() {
+fn client_certificate_is_presented_when_required() {
     let (user, host) = (User::new(), format!("localhost:{}", start(true).port()));
     let own =
         json!({"ca": file("ca.pem"), "cert": file("client.pem"), "key": file("client-key.pem")});
-    ask(&user, &host, &own).exits(0).prints("said=hello");
-    ask(&user, &host, &json!({"ca": file("ca.pem")})).exits(3);
+    run_http(&user, &host, &own).exits(0).prints("said=hello");
+    run_http(&user, &host, &json!({"ca": file("ca.pem")})).exits(3);
     let other = json!({"ca": file("ca.pem"), "cert": file("cert.pem"), "key": "/nowhere.pem"});
-    ask(&user, &host, &other).exits(3).prints("could not load /nowhere.pem");
+    run_http(&user, &host, &other).exits(3).prints("could not load /nowhere.pem");
 }
 
 #[test]
-fn a_server_is_believed_by_its_certificate() {
+fn server_certificate_is_verified() {
     let (user, port) = (User::new(), start(false).port());
-    let ask = |host: &str, tls: &Value| ask(&user, &format!("{host}:{port}"), tls);
+    let ask = |host: &str, tls: &Value| run_http(&user, &format!("{host}:{port}"), tls);
     let ca = json!({ "ca": file("ca.pem") });
     ask("localhost", &ca).exits(0).prints("said=hello");
     ask("127.0.0.1", &ca).exits(3).prints("TLS");
@@ -175,17 +176,17 @@ fn a_server_is_believed_by_its_certificate() {
     ask("localhost", &json!({"ca": "/nowhere.pem"})).exits(3).prints("/nowhere.pem");
 }
 
-/// Makes a certificate for `localhost` that ends within a week, and of who vouches for it.
+/// Creates a CA and a certificate for `localhost` that expires in a week.
 const SHORT_LIVED: &str = "
 new='openssl req -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes'
 $new -x509 -subj /CN=anybody -keyout ca-key.pem -out ca.pem &&
-$new -subj /CN=localhost -keyout key.pem -out wish.pem &&
+$new -subj /CN=localhost -keyout key.pem -out csr.pem &&
 echo subjectAltName=DNS:localhost > names &&
-openssl x509 -req -in wish.pem -CA ca.pem -CAkey ca-key.pem -set_serial 1 -days 7 -extfile names \\
+openssl x509 -req -in csr.pem -CA ca.pem -CAkey ca-key.pem -set_serial 1 -days 7 -extfile names \\
     -out cert.pem";
 
 #[test]
-fn people_are_told_of_a_certificate_while_they_can_be() {
+fn expiring_channel_certificate_raises_an_alert() {
     let _gate = Gate::one();
     let mut user = User::new();
     let own = |name: &str| user.home.path().join(name);
@@ -211,12 +212,14 @@ fn people_are_told_of_a_certificate_while_they_can_be() {
         user.types(&format!("quorate channel set {line}")).exits(0);
     }
     for channel in ["web", "post"] {
-        until("it is told", || {
-            let told = site.asked().iter().any(|asked| {
-                asked.body.contains("certificate that expires soon")
-                    && asked.body.contains(&format!("certificate of channel {channel} expires at "))
+        until("the alert arrives", || {
+            let arrived = site.requests().iter().any(|request| {
+                request.body.contains("certificate that expires soon")
+                    && request
+                        .body
+                        .contains(&format!("certificate of channel {channel} expires at "))
             });
-            told.then_some(())
+            arrived.then_some(())
         });
     }
 }

@@ -1,5 +1,5 @@
-//! The file that has everything in it (`api/testdata/spec/complete.yaml`), run to its end with all
-//! that it asks for; but for `docker`, which no worker runs yet.
+//! Runs the workflow that uses every feature (`api/testdata/spec/complete.yaml`), except for
+//! `docker`, which workers do not support yet.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,20 +10,20 @@ use serde_json::Value;
 use crate::site::{Site, ok};
 use crate::user::{Server, User, until};
 
-/// Workflows that it waits for, or runs.
+/// The workflows that it waits for or runs as sub-workflows.
 const OTHERS: [&str; 2] = [
     "name: dw-refresh\nrun: 'true'\n",
     "name: bulk-load\nparams: {day: {type: date}}\nrun: 'true'\n",
 ];
 
-/// Makes a program of a task.
+/// Writes an executable script.
 fn script(user: &User, name: &str, text: &str) {
     let path = user.file(name, &format!("#!/bin/sh\n{text}\n"));
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// Runs the file where as many rows come in and the database is at `url`. How each of its tasks
-/// ended, and the user, who can look at more.
+/// Runs the workflow with `rows` input rows and the database at `url`. Returns the tasks' final
+/// states, and the user and server for further checks.
 fn run_with(rows: u32, url: &str) -> (String, User, Server) {
     let mut user = User::new();
     let site = Site::start(|_| ok(r#"{"eur": 1.25}"#));
@@ -63,7 +63,7 @@ fn run_with(rows: u32, url: &str) -> (String, User, Server) {
     let file = user.file("daily-sales.yaml", &text);
     user.types(&format!("quorate submit {file}")).exits(0);
     let asks = || user.types("quorate get task/@last/sign_off -o json").exits(0).out;
-    until("it asks", || asks().contains("\"asking\"").then_some(()));
+    until("the approval is requested", || asks().contains("\"asking\"").then_some(()));
     user.types("quorate approve @last sign_off -i comment=fine").exits(0);
     user.types("quorate wait @last").exits(0);
     let listed = user.types("quorate ls tasks @last -o json").exits(0).out;
@@ -77,7 +77,7 @@ fn run_with(rows: u32, url: &str) -> (String, User, Server) {
 }
 
 #[test]
-fn the_file_with_everything_in_it_runs() {
+fn complete_workflow_runs() {
     let (ends, user, _server) = run_with(1_000_001, "postgres://nobody@127.0.0.1/none");
     assert_eq!(
         ends,
@@ -89,10 +89,10 @@ fn the_file_with_everything_in_it_runs() {
     user.types("quorate describe @last").exits(0).prints("rows=1000001");
 }
 
-/// The other branch, which the file takes on most days.
+/// With few rows, the workflow takes its SQL branch.
 #[cfg(feature = "sql")]
 #[test]
-fn the_file_with_everything_in_it_runs_its_sql() {
+fn complete_workflow_runs_its_sql_branch() {
     let Some(postgres) = crate::database::Postgres::start() else { return };
     let procedure = "CREATE TABLE sales (day date, region text);
         CREATE PROCEDURE load_sales(day date, region text)
@@ -106,18 +106,18 @@ fn the_file_with_everything_in_it_runs_its_sql() {
          publish succeeded, wait_dw succeeded, hook_failure skipped"
     );
     let day = user.types("quorate get run/@last -o template={{params.day}}").exits(0).out;
-    let loaded = postgres.says("SELECT day || ' ' || region FROM sales");
-    assert_eq!(loaded, format!("{} eu", day.trim()), "it was loaded once");
+    let loaded = postgres.query("SELECT day || ' ' || region FROM sales");
+    assert_eq!(loaded, format!("{} eu", day.trim()), "the row was loaded once");
 }
 
-/// As many tasks and bytes as a file may have; a process for every hundredth, so that it takes
-/// seconds.
+/// A file at both the task limit and the size limit. Only every hundredth task starts a process, to
+/// keep the test short.
 #[test]
-fn the_largest_file_runs() {
+fn largest_allowed_workflow_runs() {
     let user = User::new();
     let middle = (1..9_999).map(|at| {
-        let (note, is_left_out) = ("x".repeat(330), at % 100 != 0);
-        let work = format!("run: 'true', disabled: {is_left_out}, env: {{NOTE: {note}}}");
+        let (note, is_disabled) = ("x".repeat(330), at % 100 != 0);
+        let work = format!("run: 'true', disabled: {is_disabled}, env: {{NOTE: {note}}}");
         format!("- {{id: t{at}, needs: t0, {work}}}\n")
     });
     let all = (1..9_999).map(|at| format!("t{at}")).collect::<Vec<_>>().join(", ");

@@ -1,11 +1,11 @@
-//! Kinds that this build lacks.
+//! Task kinds that are not compiled into this build.
 
 use serde_json::json;
 
 use crate::user::User;
 
 #[test]
-fn a_task_whose_kind_was_not_built_in_says_how_to_get_it() {
+fn disabled_task_kind_explains_how_to_enable_it() {
     let user = User::new();
     let sql = json!({"connection": "sqlite:x.db", "query": "select 1"});
     let file = json!({"name": "without", "tasks": [{"id": "ask", "sql": sql}]});

@@ -1,11 +1,11 @@
-//! A yardstick of `scripts/bench`: starts etcd, puts into it for a while, and prints how many puts a
-//! second that were. `quorate-etcd NODES IN_FLIGHT SECONDS`
+//! A baseline for `scripts/bench`: starts etcd, writes to it, and prints the puts per second.
+//! Usage: `quorate-etcd NODES IN_FLIGHT SECONDS`
 //!
-//! A program of its own, for it needs features of libraries that would have all else built anew.
-//! Speaks gRPC by hand over `h2`: one unary call with two byte fields does not need a
+//! It is a separate program because it enables dependency features that would force a rebuild of
+//! everything else. It speaks gRPC directly over `h2`: one unary call with two byte fields needs no
 //! framework, and the JSON gateway would make etcd look slower than it is.
 
-#![allow(clippy::print_stdout, reason = "its output is what is asked of it")]
+#![allow(clippy::print_stdout, reason = "the result is printed to stdout")]
 
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 /// Connections that the calls are spread over, as a client library would.
 const CONNECTIONS: usize = 8;
 
-/// The size of a value: about that of a command of ours in the log.
+/// The size of a value: about that of a Quorate command in the log.
 const VALUE_BYTES: usize = 200;
 
 /// How long the servers may take to elect a leader.
@@ -29,7 +29,7 @@ async fn main() -> ExitCode {
     let (Some(Some(nodes)), Some(Some(in_flight)), Some(Some(seconds))) =
         (numbers.next(), numbers.next(), numbers.next())
     else {
-        println!("say how many nodes, how many puts in flight, and for how many seconds");
+        println!("usage: quorate-etcd NODES IN_FLIGHT SECONDS");
         return ExitCode::from(2);
     };
     let Some(etcd) = Etcd::start(nodes).await else { return ExitCode::FAILURE };
@@ -96,7 +96,7 @@ impl Etcd {
         false
     }
 
-    /// Puts for a while with `in_flight` at once; puts a second.
+    /// Runs `in_flight` concurrent writers and returns the puts per second.
     async fn puts_per_second(&self, in_flight: usize, during: Duration) -> f64 {
         let mut connections = Vec::new();
         for at in 0..CONNECTIONS {
@@ -114,7 +114,7 @@ impl Etcd {
     }
 }
 
-/// Puts again and again until then, or until one fails; how many succeeded.
+/// Writes until `end` or the first failure, and returns the number of successful puts.
 async fn put_until(mut connection: SendRequest<Bytes>, writer: usize, end: Instant) -> u32 {
     let mut done = 0;
     while Instant::now() < end && put(&mut connection, writer).await.is_some() {
@@ -158,7 +158,7 @@ async fn put(connection: &mut SendRequest<Bytes>, writer: usize) -> Option<()> {
     (trailers.get("grpc-status")?.as_bytes() == b"0").then_some(())
 }
 
-/// `PutRequest { key = 1, value = 2 }` behind gRPC's five bytes of framing.
+/// `PutRequest { key = 1, value = 2 }` after gRPC's five bytes of framing.
 fn message(writer: usize) -> Bytes {
     let key = format!("key-{writer:04}");
     let mut put = BytesMut::new();
@@ -166,7 +166,7 @@ fn message(writer: usize) -> Bytes {
     put.put_u8(u8::try_from(key.len()).unwrap_or(u8::MAX));
     put.put_slice(key.as_bytes());
     put.put_u8(0x12);
-    // A length of two bytes: seven bits each, low ones first.
+    // The length as a two-byte varint.
     put.put_u8(u8::try_from(VALUE_BYTES & 0x7f).unwrap_or(0) | 0x80);
     put.put_u8(u8::try_from(VALUE_BYTES >> 7).unwrap_or(0));
     put.put_bytes(7, VALUE_BYTES);

@@ -275,7 +275,7 @@ impl<'a> Nemesis<'a> {
             }
             Fault::CpuQuota(_, percent) => {
                 let processes = self.processes(host);
-                Limit::cpu(&processes, percent).map(Undo::Lift).map_err(NotInjected::skipped)
+                Limit::cpu(&processes, percent).map(Undo::RemoveLimit).map_err(NotInjected::skipped)
             }
             Fault::MemoryFull(_, mib) => {
                 let processes = self.processes(host);
