@@ -1,5 +1,7 @@
 //! Tasks of kind `http`.
 
+use std::io::ErrorKind;
+use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -162,7 +164,7 @@ fn transient_and_permanent_errors_have_different_exit_codes() {
     assert_eq!(code(&site.url("/busy")), Some(75));
     assert_eq!(code(&site.url("/wrong")), Some(1));
     // Nothing listens on a port that was just released.
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     assert_eq!(code(&format!("http://{free}/")), Some(75));
     user.types("quorate task http nowhere.json")
         .exits(1)
@@ -235,10 +237,12 @@ impl Drop for Strict {
 #[test]
 fn tasks_cannot_reach_the_worker_host_unless_allowed() {
     let mut user = User::new();
-    let site = Site::start(|request| match request.path.as_str() {
-        "/metadata" => {
-            (302, vec![("location", "http://169.254.169.254/latest".to_owned())], String::new())
-        }
+    // A second loopback address, which no server in this test allows.
+    let blocked = TcpListener::bind("127.0.0.2:0").unwrap();
+    blocked.set_nonblocking(true).unwrap();
+    let target = format!("http://{}/", blocked.local_addr().unwrap());
+    let site = Site::start(move |request| match request.path.as_str() {
+        "/redirect" => (302, vec![("location", target.clone())], String::new()),
         _ => ok("inside"),
     });
     let submit = |user: &User, url: &str| {
@@ -258,9 +262,12 @@ fn tasks_cannot_reach_the_worker_host_unless_allowed() {
     assert_eq!(site.requests().len(), 0);
     drop(strict);
 
-    let _lenient = Strict::start(&mut user, &["--http-allow", "127.0.0.0/8"]);
+    let _lenient = Strict::start(&mut user, &["--http-allow", "127.0.0.1"]);
     submit(&user, &site.url("/")).0.exits(0);
-    let (ran, log) = submit(&user, &site.url("/metadata"));
+    let (ran, log) = submit(&user, &site.url("/redirect"));
     ran.exits(3);
-    assert!(log.contains("169.254.169.254, which is blocked for tasks and alerts"), "{log}");
+    assert!(log.contains("127.0.0.2, which is blocked for tasks and alerts"), "{log}");
+    assert_eq!(site.count("GET", "/redirect"), 1);
+    let error = blocked.accept().expect_err("the task must not connect to the redirect target");
+    assert_eq!(error.kind(), ErrorKind::WouldBlock);
 }
