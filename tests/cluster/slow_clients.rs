@@ -4,10 +4,10 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::harness::cluster::folder;
-use crate::harness::{Cluster, Gate, Options, Request, skip};
+use crate::harness::{Cluster, Gate, Options, Request, SOON, skip};
 
 /// A node's connection limit. Must match the server's.
 const CONNECTIONS_MAX: usize = 8_192;
@@ -15,8 +15,10 @@ const CONNECTIONS_MAX: usize = 8_192;
 /// The server's timeout for request headers.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Extra time for a busy machine.
-const MARGIN: Duration = Duration::from_secs(20);
+/// Connections to open before waiting for the node to accept them. Its listen backlog is 128. When
+/// that overflows, the kernel drops the handshake and the client retries a second later, so the
+/// first connections could time out before the last ones are open.
+const BATCH: usize = 64;
 
 /// File descriptors for these connections and for the other tests in this process.
 const FILES: usize = 2 * CONNECTIONS_MAX;
@@ -37,7 +39,7 @@ fn send_partial(node: SocketAddr, text: &str) -> TcpStream {
 
 /// Reads until the node closes the connection.
 fn read_until_closed(mut stream: TcpStream, limit: Duration) -> String {
-    stream.set_read_timeout(Some(limit + MARGIN)).expect("the timeout is not zero");
+    stream.set_read_timeout(Some(limit + SOON)).expect("the timeout is not zero");
     let mut response = Vec::new();
     stream.read_to_end(&mut response).expect("the node closes the connection in time");
     String::from_utf8_lossy(&response).into_owned()
@@ -52,19 +54,21 @@ fn slow_clients_are_disconnected_and_node_keeps_serving() {
     let cluster = Cluster::start_in(Gate::idle(), folder(), 1, &options);
     let node = cluster.nodes[0].address();
     let head = format!("POST /v1/runs HTTP/1.1\r\nhost: {node}\r\ncontent-length: 100\r\n\r\n");
+    let began = Instant::now();
     let body = send_partial(node, &(head + "run:"));
     let body = thread::spawn(move || read_until_closed(body, quorate_api::BODY_TIME_MAX));
 
-    let heads: Vec<TcpStream> = (0..CONNECTIONS_MAX)
-        .map(|_| send_partial(node, "GET /v1/version HTTP/1.1\r\nhost:"))
-        .collect();
-    let version = Request::get("/v1/version");
-    assert!(
-        version.clone().timeout(Duration::from_secs(2)).send(node).is_err(),
-        "the node is full"
-    );
-    let answer = version.timeout(HEAD_TIME_MAX + MARGIN).send(node).expect("a slot is freed");
+    let version = Request::get("/v1/version").timeout(HEAD_TIME_MAX + SOON);
+    let mut heads = Vec::new();
+    for _ in 0..CONNECTIONS_MAX / BATCH {
+        // Connections are accepted in order, so a response proves that the backlog is empty.
+        assert!(version.send(node).expect("the node has a free slot").is_ok());
+        heads.extend((0..BATCH).map(|_| send_partial(node, "GET /v1/version HTTP/1.1\r\nhost:")));
+    }
+    let answer = version.send(node).expect("a slot is freed");
     assert!(answer.is_ok(), "{}", answer.text());
+    let waited = began.elapsed();
+    assert!(waited >= HEAD_TIME_MAX, "a full node answered after {waited:?}, before any timeout");
     for head in heads {
         read_until_closed(head, HEAD_TIME_MAX);
     }
