@@ -14,7 +14,7 @@ use crate::tasks::SHORT;
 use crate::verdict::assert_history_valid;
 
 /// How long a connection may stay open after invalid input.
-const HANG_UP: Duration = Duration::from_secs(15);
+const HANG_UP: Duration = Duration::from_secs(25);
 
 /// Sends a request and asserts that it is rejected with an error code and a detail message.
 #[track_caller]

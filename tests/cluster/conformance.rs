@@ -37,7 +37,7 @@ const KILLS_MAX: usize = 5;
 
 /// Long enough to outlast the load of starting all cases at once. A lost worker would change the
 /// results.
-const LEASE: &str = "6s";
+const LEASE: &str = crate::harness::LONG_LEASE;
 
 struct Case {
     name: String,

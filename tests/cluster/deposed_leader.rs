@@ -9,9 +9,10 @@ use crate::tasks::{LONG_THEN_NEXT, SHORT};
 use crate::verdict::{assert_history_valid, seen};
 
 /// The nodes run no tasks, so the worker is never on the leader's host. The lease outlasts any
-/// election.
+/// election, but is well below [`SOON`], because the worker leaves a silent leader only when a
+/// renewal fails.
 fn options() -> Options {
-    Options { lease: "5s", workers: false, ..Options::default() }
+    Options { lease: "16s", workers: false, ..Options::default() }
 }
 
 /// Asserts that a node without a quorum did not acknowledge a write.

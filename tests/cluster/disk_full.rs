@@ -5,7 +5,6 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::thread;
-use std::time::Duration;
 
 use crate::harness::cluster::folder;
 use crate::harness::disk::Disk;
@@ -202,13 +201,15 @@ fn follower_with_full_disk_disrupts_no_node() {
     assert_eq!(testbed.cluster.leader(), Some(leader), "the leader is unchanged");
     // With no free space the node cannot start, but it starts as soon as space is freed.
     testbed.cluster.nodes[follower].kill();
+    let log = testbed.cluster.nodes[follower].log_path();
     let freeing = thread::spawn(move || {
-        thread::sleep(Duration::from_secs(1));
+        until(SOON, "the node reports that it cannot start", || {
+            fs::read_to_string(&log).ok()?.contains("cannot start: the disk is full").then_some(())
+        });
         free_space(&ballast);
     });
     testbed.cluster.nodes[follower].restart();
-    freeing.join().expect("the space is freed");
-    assert!(testbed.cluster.nodes[follower].log().contains("cannot start: the disk is full"));
+    freeing.join().expect("the node reports the full disk before it starts");
     until(SOON, "the node catches up", || {
         (testbed.applied(follower) >= testbed.applied(leader)).then_some(())
     });

@@ -5,14 +5,14 @@ use std::net::TcpListener;
 use serde_json::Value;
 
 use crate::harness::node::Process;
-use crate::harness::{Cluster, Options, Request, SOON, until};
+use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, SHORT, chain};
 use crate::verdict::assert_history_valid;
 
 /// T14: the servers restart in turn while a standalone worker keeps running.
 #[test]
 fn rolling_restart_restarts_no_task() {
-    let options = Options { lease: "6s", workers: false, ..Options::default() };
+    let options = Options { lease: LONG_LEASE, workers: false, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     cluster.start_worker("far", &["--slots", "8"]);
     let long = cluster.client.submit(LONG_THEN_NEXT);
@@ -38,7 +38,7 @@ fn rolling_restart_restarts_no_task() {
 /// T14 with servers that are also workers: their tasks keep running through the restart.
 #[test]
 fn rolling_upgrade_under_load_kills_and_reruns_no_task() {
-    let options = Options { lease: "6s", slots: 6, ..Options::default() };
+    let options = Options { lease: LONG_LEASE, slots: 6, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     let mut runs: Vec<_> = (0..6).map(|_| cluster.client.submit(LONG_THEN_NEXT)).collect();
     runs.iter().for_each(|run| cluster.await_start(run, "long"));

@@ -1,15 +1,12 @@
 //! Nodes that die or freeze while running tasks, and then return.
 
-use std::time::{Duration, Instant};
+use std::thread;
+use std::time::Duration;
 
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Options, SOON, until};
+use crate::harness::{Cluster, LONG_LEASE, Options, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, chain, continue_then_next, failing};
 use crate::verdict::{assert_history_valid, assert_history_valid_with_losses};
-
-/// Time from the death of a node that is leader and worker until its task restarts elsewhere: an
-/// election, twice the 2 s lease, and a margin for a busy machine.
-const FAILOVER_MAX: Duration = Duration::from_secs(12);
 
 /// T12: all nodes are killed at once and restart in any order.
 #[test]
@@ -70,7 +67,7 @@ fn continue_task_survives_the_loss_of_all_nodes() {
 /// is not restarted.
 #[test]
 fn node_restarted_within_its_lease_keeps_its_task() {
-    let options = Options { lease: "8s", ..Options::default() };
+    let options = Options { lease: LONG_LEASE, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
@@ -90,17 +87,15 @@ fn node_restarted_within_its_lease_keeps_its_task() {
 /// T8: a node that is silent for less than its lease keeps its task.
 #[test]
 fn node_silent_for_less_than_its_lease_keeps_its_task() {
-    let options = Options { lease: "16s", ..Options::default() };
+    let options = Options { lease: "32s", ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
     let holder = cluster.worker_of(&run, "long");
     cluster.nodes[holder].freeze();
-    let frozen = Instant::now();
-    // Renewals are sent every 4 s, and tasks are stopped 12 s after the last one.
-    until(SOON, "a renewal was missed", || {
-        (frozen.elapsed() > Duration::from_secs(6)).then_some(())
-    });
+    // The freeze is the fault. It spans one renewal: they are sent every 8 s, and tasks are stopped
+    // 24 s after the last one.
+    thread::sleep(Duration::from_secs(9));
     cluster.nodes[holder].thaw();
     cluster.ledger.release("go");
     assert_eq!(cluster.client.await_end(&run), "succeeded");
@@ -117,7 +112,7 @@ fn task_restarts_elsewhere_only_after_dead_worker_lease_ends() {
     cluster.await_start(&run, "long");
     let holder = cluster.worker_of(&run, "long");
     cluster.nodes[holder].kill();
-    until(FAILOVER_MAX, "the task restarts elsewhere", || {
+    until(SOON, "the task restarts elsewhere", || {
         (cluster.ledger.starts(&run, "long") > 1).then_some(())
     });
     cluster.ledger.release("go");

@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::book::{blocks, filled};
 use crate::harness::cluster::own_address;
 use crate::harness::node::{Process, Role, Setup};
-use crate::harness::{Cluster, Options, SOON, until};
+use crate::harness::{Cluster, LONG_LEASE, Options, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, chain};
 use crate::verdict::assert_history_valid;
 
@@ -137,7 +137,7 @@ fn runbooks_add_remove_and_replace_nodes_under_load() {
 /// Moves every node in turn. The last one advertises a host name instead of its listen address.
 #[test]
 fn runbook_changes_node_addresses_without_restarting_tasks() {
-    let options = Options { lease: "6s", ..Options::default() };
+    let options = Options { lease: LONG_LEASE, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     let mut runs: Vec<_> = (0..6).map(|_| cluster.client.submit(LONG_THEN_NEXT)).collect();
     runs.iter().for_each(|run| cluster.await_start(run, "long"));

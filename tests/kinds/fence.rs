@@ -89,15 +89,20 @@ fn token_of_a_superseded_attempt_is_rejected() {
     assert_eq!(postgres.query("SELECT sum(amount) FROM revenue"), "249.50");
 }
 
+/// Sleeps until another session waits for a lock. Fails after a minute.
+const AWAIT_BLOCKED_WRITER: &str = "DO $$ BEGIN FOR tries IN 1..1200 LOOP \
+     IF EXISTS (SELECT 1 FROM pg_locks WHERE NOT granted) THEN RETURN; END IF; \
+     PERFORM pg_sleep(0.05); END LOOP; RAISE 'no writer was blocked'; END $$";
+
 #[test]
 fn writers_are_serialized_between_check_and_commit() {
     let Some(postgres) = fenced() else { return };
     let insert =
         |country: &str| format!("INSERT INTO revenue VALUES ('2026-11-23', '{country}', 1)");
     thread::scope(|scope| {
-        // The older writer passes the token check, then sleeps before it commits.
+        // The older writer passes the token check, and commits once the newer one is blocked.
         let older = scope.spawn(|| {
-            let slow = format!("BEGIN; {}; SELECT pg_sleep(2); COMMIT", insert("old"));
+            let slow = format!("BEGIN; {}; {AWAIT_BLOCKED_WRITER}; COMMIT", insert("old"));
             write_as(&postgres, 5, &slow)
         });
         let deadline = Instant::now() + TIMEOUT;

@@ -22,6 +22,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a cluster without faults may take to finish its next run.
 const QUIET: Duration = Duration::from_secs(90);
 
+/// A lease for tests that never wait for one to expire. Restarts and elections fit in it even on a
+/// busy machine.
+pub(crate) const LONG_LEASE: &str = "30s";
+
 /// How to set up a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {

@@ -18,7 +18,7 @@ mod sys;
 pub(crate) mod wait;
 
 pub(crate) use client::SOON;
-pub(crate) use cluster::{Cluster, Options};
+pub(crate) use cluster::{Cluster, LONG_LEASE, Options};
 pub(crate) use gate::Gate;
 pub(crate) use http::{NoResponse, Request, Response};
 pub(crate) use wait::until;

@@ -161,7 +161,7 @@ mod tests {
     use std::process::{Child, Stdio};
     use std::time::{Duration, Instant};
 
-    use super::super::{skip, until};
+    use super::super::{SOON, skip, until};
     use super::*;
 
     /// A process on a host that sends data when it reads a line from stdin.
@@ -175,9 +175,21 @@ mod tests {
         }
     }
 
-    /// Whether `from` reaches `to`. Nothing listens there, so a refused connection counts.
+    /// How long to wait for something that must not arrive.
+    const SILENCE: Duration = Duration::from_secs(1);
+
     fn reached(network: &Network, from: u8, to: u8) -> bool {
-        let connect = format!("timeout 1 bash -c 'exec 3<>/dev/tcp/{}/9'", network.address(to));
+        answers_within(SOON, network, from, to)
+    }
+
+    fn is_cut(network: &Network, from: u8, to: u8) -> bool {
+        !answers_within(SILENCE, network, from, to)
+    }
+
+    /// Whether `to` answers `from`. Nothing listens there, so a refused connection counts.
+    fn answers_within(limit: Duration, network: &Network, from: u8, to: u8) -> bool {
+        let (seconds, address) = (limit.as_secs(), network.address(to));
+        let connect = format!("timeout {seconds} bash -c 'exec 3<>/dev/tcp/{address}/9'");
         let namespace = network.namespace(from);
         let output = Command::new("ip")
             .args(["netns", "exec", &namespace, "bash", "-c", &connect])
@@ -186,9 +198,9 @@ mod tests {
         output.status.code() != Some(124)
     }
 
-    /// Sends `count` datagrams from the first host to the test. Returns how many arrived before one
-    /// second of silence, and the latency of the first.
-    fn datagrams(network: &Network, count: usize) -> (usize, Duration) {
+    /// Sends `count` datagrams from the first host to the test. Waits for `expected` of them, and
+    /// then for silence. Returns how many arrived, and the latency of the first.
+    fn datagrams(network: &Network, count: usize, expected: usize) -> (usize, Duration) {
         let here = network.address(network.tester());
         // Use a new port each time: a process that another test is just spawning may briefly hold
         // the previous one.
@@ -213,13 +225,16 @@ mod tests {
         let began = Instant::now();
         let stdin = echo.0.stdin.as_mut().expect("the stream is piped");
         std::io::Write::write_all(stdin, b"\n").expect("the sender reads stdin");
-        socket.set_read_timeout(Some(Duration::from_secs(1))).expect("the timeout is not zero");
         let (mut received, mut first, mut buffer) = (0, Duration::MAX, [0; 16]);
-        while socket.recv(&mut buffer).is_ok() {
+        loop {
+            let limit = if received < expected { SOON } else { SILENCE };
+            socket.set_read_timeout(Some(limit)).expect("the timeout is not zero");
+            if socket.recv(&mut buffer).is_err() {
+                return (received, first);
+            }
             first = first.min(began.elapsed());
             received += 1;
         }
-        (received, first)
     }
 
     fn create(hosts: u8) -> Option<Network> {
@@ -231,7 +246,7 @@ mod tests {
         let Some(network) = create(3) else { return };
         assert!(reached(&network, 0, 1) && reached(&network, 1, 0) && reached(&network, 0, 2));
         network.cut(0, 1);
-        assert!(!reached(&network, 0, 1) && !reached(&network, 1, 0));
+        assert!(is_cut(&network, 0, 1) && is_cut(&network, 1, 0));
         assert!(reached(&network, 0, 2) && reached(&network, 2, 1));
         network.heal(0, 1);
         assert!(reached(&network, 0, 1) && reached(&network, 1, 0));
@@ -242,34 +257,38 @@ mod tests {
         let Some(network) = create(1) else { return };
         let tester = network.tester();
         // Fill the ARP caches, so that only datagrams are sent from here on.
-        until(Duration::from_secs(5), "the first datagram arrives", || {
-            (datagrams(&network, 1).0 == 1).then_some(())
+        until(SOON, "the first datagram arrives", || {
+            (datagrams(&network, 1, 0).0 == 1).then_some(())
         });
         network.set(tester, 0, Link::CUT);
-        assert_eq!(datagrams(&network, 10).0, 10, "only the reverse direction is cut");
+        assert_eq!(datagrams(&network, 10, 10).0, 10, "only the reverse direction is cut");
         network.set(0, tester, Link::CUT);
-        assert_eq!(datagrams(&network, 10).0, 0);
+        assert_eq!(datagrams(&network, 10, 0).0, 0);
         network.heal(0, tester);
-        assert_eq!(datagrams(&network, 10).0, 10);
+        assert_eq!(datagrams(&network, 10, 10).0, 10);
     }
 
     #[test]
     fn link_delays_drops_and_duplicates_frames() {
         let Some(network) = create(1) else { return };
         let tester = network.tester();
-        until(Duration::from_secs(5), "the first datagram arrives", || {
-            (datagrams(&network, 1).0 == 1).then_some(())
+        until(SOON, "the first datagram arrives", || {
+            (datagrams(&network, 1, 0).0 == 1).then_some(())
         });
         let delay = Duration::from_millis(150);
         network.set(0, tester, Link { delay, jitter: delay / 3, ..Link::default() });
-        let (received, first) = datagrams(&network, 10);
-        assert_eq!(received, 10);
-        assert!((delay..4 * delay).contains(&first), "{first:?}");
+        // Load can only add latency, so one timely round proves the upper bound.
+        until(SOON, "a datagram is delayed by no more than the link's setting", || {
+            let (received, first) = datagrams(&network, 10, 10);
+            assert_eq!(received, 10);
+            assert!(first >= delay, "{first:?}");
+            (first < 4 * delay).then_some(())
+        });
         network.set(0, tester, Link { duplicated: 500, ..Link::default() });
-        let (received, _) = datagrams(&network, 100);
+        let (received, _) = datagrams(&network, 100, 120);
         assert!((120..180).contains(&received), "{received} of 100 arrived with 50% duplication");
         network.set(0, tester, Link { lost: 500, ..Link::default() });
-        let (received, _) = datagrams(&network, 100);
+        let (received, _) = datagrams(&network, 100, 20);
         assert!((20..80).contains(&received), "{received} of 100 arrived with 50% loss");
         let traffic = network.traffic();
         assert!(traffic.delayed >= 10 && traffic.duplicated >= 20 && traffic.dropped >= 20);

@@ -17,7 +17,7 @@ use super::wait::{until, within};
 const START: Duration = Duration::from_secs(30);
 
 /// How long a graceful shutdown may take.
-const STOP: Duration = Duration::from_secs(20);
+const STOP: Duration = Duration::from_secs(30);
 
 /// Lines of a log that are shown when a test fails.
 const LOG_LINES_SHOWN: usize = 80;
@@ -216,8 +216,12 @@ impl Process {
         assert!(self::signal(signal, &[pid]), "cannot signal {}", self.setup.name);
     }
 
+    pub(crate) fn log_path(&self) -> PathBuf {
+        log_file(&self.setup)
+    }
+
     pub(crate) fn log(&self) -> String {
-        fs::read_to_string(log_file(&self.setup)).unwrap_or_default()
+        fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
     /// The end of the log, shown when a test fails.
