@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 
 use crate::harness::cluster::folder;
-use crate::harness::disk::Disk;
+use crate::harness::disk::{Disk, allocate};
 use crate::harness::{Cluster, Gate, Options, Request, Response, SOON, skip, until};
 use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::{LONG_THEN_NEXT, SHORT};
@@ -48,15 +48,16 @@ impl DiskCluster {
         };
         let homes = disks.iter().map(|disk| disk.folder().join("data")).collect();
         let options = Options { homes, workers, ..Options::default() };
-        let cluster = Cluster::start_in(Gate::alone(), folder(), count, &options);
+        let cluster = Cluster::start_in(Gate::heavy(), folder(), count, &options);
         Some(Self { cluster, disks, _place: place })
     }
 
     /// Fills a node's disk up to `bytes_left`. Returns the file to remove to free the space.
     fn fill(&self, node: usize, bytes_left: u64) -> PathBuf {
         let path = self.disks[node].folder().join("ballast");
-        let mut rest = free_bytes(self.disks[node].folder()).saturating_sub(bytes_left);
-        let mut file = fs::File::create(&path).expect("the disk is writable");
+        let wanted = self.disks[node].free_bytes().saturating_sub(bytes_left);
+        let mut file = allocate(&path, wanted).expect("the disk is writable");
+        let mut rest = wanted.saturating_sub(file.metadata().expect("the file exists").len());
         // Finish with small chunks to take the last blocks.
         for piece in [1 << 20, 4 << 10] {
             let bytes = vec![1; piece];
@@ -125,17 +126,6 @@ impl DiskCluster {
         let view = until(SOON, "the node answers", || self.cluster.view(node));
         view["applied_index"].as_u64().expect("a number")
     }
-}
-
-/// The bytes available to an unprivileged user on a file system.
-fn free_bytes(folder: &Path) -> u64 {
-    let output = std::process::Command::new("stat")
-        .args(["--file-system", "--format=%a %S"])
-        .arg(folder)
-        .output()
-        .expect("stat runs");
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    text.split_whitespace().map(|n| n.parse::<u64>().expect("stat prints numbers")).product()
 }
 
 fn free_space(ballast: &Path) {

@@ -8,8 +8,9 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::harness::cluster::folder;
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Options, compulsory};
+use crate::harness::{Cluster, Gate, Options, short_or_long};
 use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::{LONG_THEN_NEXT, SHORT, chain, task};
 use crate::verdict::{assert_history_valid, seen};
@@ -17,7 +18,7 @@ use crate::verdict::{assert_history_valid, seen};
 /// How long to keep killing nodes, in seconds. Set by `scripts/chaos --kills`.
 const SECONDS: &str = "QUORATE_TESTS_KILLS_SECONDS";
 const SECONDS_DEFAULT: u64 = 10;
-const SECONDS_COMPULSORY: u64 = 30;
+const SECONDS_LONG: u64 = 30;
 
 const KILL_EVERY: Duration = Duration::from_secs(2);
 
@@ -156,9 +157,9 @@ fn leader_transfers_leadership_on_shutdown() {
 #[test]
 fn killing_a_node_every_two_seconds_loses_and_duplicates_nothing() {
     let configured = std::env::var(SECONDS).ok().and_then(|text| text.parse().ok());
-    let usual = if compulsory() { SECONDS_COMPULSORY } else { SECONDS_DEFAULT };
+    let usual = short_or_long(SECONDS_DEFAULT, SECONDS_LONG);
     let seconds = configured.unwrap_or(usual);
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start_in(Gate::heavy(), folder(), 3, &Options::default());
     let (mut rng, stop) = (Seed::new(seconds), AtomicBool::new(false));
     let Cluster { nodes, client, .. } = &mut cluster;
     let client = &*client;

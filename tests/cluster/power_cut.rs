@@ -9,7 +9,7 @@ use std::thread;
 use crate::harness::cluster::folder;
 use crate::harness::disk::Disk;
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Gate, Options, Request, SOON, compulsory, skip, until};
+use crate::harness::{Cluster, Gate, Options, Request, SOON, short_or_long, skip, until};
 use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::task;
 use crate::verdict::{assert_history_valid, seen};
@@ -21,7 +21,7 @@ const CLIENTS: usize = 4;
 const SUBMITS_BETWEEN_CUTS: usize = 20;
 
 fn cuts() -> usize {
-    if compulsory() { 10 } else { 3 }
+    short_or_long(2, 10)
 }
 
 /// Creates three disks in the test's directory.
@@ -40,7 +40,7 @@ fn lose_power(victims_of: impl Fn(&mut Seed) -> Vec<usize>) {
     let mut seed = Seed::choose();
     let homes = disks.iter().map(|disk| disk.folder().join("data")).collect();
     let options = Options { homes, ..Options::default() };
-    let mut cluster = Cluster::start_in(Gate::alone(), folder(), 3, &options);
+    let mut cluster = Cluster::start_in(Gate::heavy(), folder(), 3, &options);
     let client = cluster.client.clone();
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {

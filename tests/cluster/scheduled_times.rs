@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::chaos::Clocks;
 use crate::harness::cluster::folder;
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Gate, Options, Request, SOON, skip, until};
+use crate::harness::{Cluster, Gate, Options, Request, SOON, short_or_long, skip, until};
 
 /// The checker. Needs croniter.
 const JUDGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/judge/scheduled_times.py");
@@ -22,9 +22,13 @@ const BEGIN: &str = "2027-03-09T12:00:00Z";
 
 const SCHEDULES: usize = 24;
 
+/// The counters of a schedule that the checker compares.
+const OUTCOMES: [&str; 3] = ["fired", "skipped", "missed"];
+
 /// The number of full outages and their maximum length. The total stays below the retention period
-/// of the first runs.
-const GAPS: usize = 6;
+/// of the first runs. The short form stops after the minimum, once every outcome has occurred.
+const GAPS_MIN: usize = 3;
+const GAPS_MAX: usize = 6;
 const GAP_HOURS_MAX: usize = 9 * 24;
 
 /// How far an outage may be extended to reach a scheduled time. Rules out next March.
@@ -94,7 +98,7 @@ impl Testbed {
         let ahead = whole_seconds(begin.0.since(real_time()));
         let options = Options { workers: false, env: clocks.env(), ..Options::default() };
         set(&clocks, ahead);
-        let cluster = Cluster::start_in(Gate::one(), place, 3, &options);
+        let cluster = Cluster::start_in(Gate::light(), place, 3, &options);
         for (name, days) in calendars().as_object().expect("a JSON object") {
             let put = Request::new("PUT", format!("/v1/calendars/{name}")).json(days);
             assert!(cluster.client.request(&put).is_ok());
@@ -228,6 +232,13 @@ impl Testbed {
         }
     }
 
+    /// Whether each outcome has occurred for some schedule.
+    fn has_every_outcome(&self) -> bool {
+        let view = |name: &String| self.cluster.client.get(&format!("/v1/schedules/{name}"));
+        let views: Vec<Value> = self.schedules.keys().map(view).collect();
+        OUTCOMES.iter().all(|&outcome| views.iter().any(|view| view[outcome].as_u64() > Some(0)))
+    }
+
     /// Builds the checker's input.
     fn record(&mut self) -> Value {
         let names: Vec<String> = self.schedules.keys().cloned().collect();
@@ -312,9 +323,12 @@ fn decisions_match_an_independent_implementation() {
     for number in 0..SCHEDULES {
         testbed.put(&format!("s{number}"));
     }
-    for _ in 0..GAPS {
+    for gaps in 1..=GAPS_MAX {
         testbed.outage();
         testbed.change_schedules();
+        if gaps >= short_or_long(GAPS_MIN, GAPS_MAX) && testbed.has_every_outcome() {
+            break;
+        }
     }
     let mut record = testbed.record();
 

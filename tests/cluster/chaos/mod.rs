@@ -28,7 +28,7 @@ use crate::harness::disk::Disk;
 use crate::harness::network::Network;
 use crate::harness::node::Process;
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Gate, Options, Request, compulsory, skip};
+use crate::harness::{Cluster, Gate, Options, Request, short_or_long, skip};
 use crate::judge::{ALONE, Coverage, History, Mark, ScheduleHistory, Verdict, judge};
 use crate::load::StopOnDrop;
 use crate::verify::{VerifyResults, verify};
@@ -304,7 +304,7 @@ fn random_faults_lose_and_duplicate_nothing() {
         };
     let seed = Seed::choose();
     let seconds = env_setting(SECONDS, |text| text.parse().ok());
-    let seconds = seconds.unwrap_or_else(|| if compulsory() { 90 } else { 25 });
+    let seconds = seconds.unwrap_or_else(|| short_or_long(25, 90));
     let kinds = env_setting(FAULTS, Kind::list).unwrap_or_else(Kind::all);
     let result = run_chaos(network, &seed, Duration::from_secs(seconds), &kinds, &evidence);
     drop(std::io::Write::write_all(&mut std::io::stderr(), result.report().as_bytes()));

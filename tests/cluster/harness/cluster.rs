@@ -85,7 +85,8 @@ impl Cluster {
     /// Starts `count` nodes on loopback and waits until all of them are voters.
     #[track_caller]
     pub(crate) fn start(count: usize, options: &Options) -> Self {
-        Self::start_in(Gate::one(), folder(), count, options)
+        let gate = if count == 1 { Gate::light() } else { Gate::one() };
+        Self::start_in(gate, folder(), count, options)
     }
 
     /// Like [`Self::start`], with the given gate and directory.

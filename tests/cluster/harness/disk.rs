@@ -10,7 +10,7 @@ use std::process::Command;
 
 use super::sys;
 
-/// Enough for any test. The image is sparse.
+/// Leaves room above the 64 MiB at which a node considers its disk low. The image is sparse.
 const SIZE: &str = "200M";
 
 /// How often to try copying an image between two kernel writes.
@@ -101,7 +101,7 @@ impl Disk {
     /// Fails on any error other than a full disk.
     pub(crate) fn fill(&self) -> io::Result<PathBuf> {
         let path = self.mount.join("ballast");
-        let mut file = fs::File::create(&path)?;
+        let mut file = allocate(&path, self.free_bytes())?;
         // Write large chunks first, then small ones to take the last blocks.
         for piece in [1 << 20, 4 << 10] {
             let bytes = vec![1; piece];
@@ -117,6 +117,15 @@ impl Disk {
         Ok(path)
     }
 
+    /// The bytes available to an unprivileged user.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let mut stat = Command::new("stat");
+        let output = stat.args(["--file-system", "--format=%a %S"]).arg(&self.mount).output();
+        let output = output.expect("stat runs");
+        let numbers = String::from_utf8_lossy(&output.stdout);
+        numbers.split_whitespace().map(|n| n.parse::<u64>().expect("stat prints numbers")).product()
+    }
+
     fn mount(&self) -> Result<(), String> {
         run("mount", &["-o", "loop", text(&self.image), text(&self.mount)])
     }
@@ -127,6 +136,19 @@ impl Drop for Disk {
         // Unmount lazily, because a process that is being killed may still use the disk.
         drop(run("umount", &["-l", text(&self.mount)]));
     }
+}
+
+/// Creates a file of at most `bytes` without writing them, and opens it for appending. Writing
+/// would stall the fsyncs of other tests. The file may be shorter, so the caller writes the rest.
+///
+/// # Errors
+///
+/// Fails if the file cannot be created.
+pub(crate) fn allocate(path: &Path, bytes: u64) -> io::Result<fs::File> {
+    let file = fs::OpenOptions::new().create(true).append(true).open(path)?;
+    let whole_mib = bytes >> 20 << 20;
+    drop(run("fallocate", &["--length", &whole_mib.to_string(), text(path)]));
+    Ok(file)
 }
 
 fn text(path: &Path) -> &str {

@@ -1,51 +1,86 @@
-//! Limits how many test clusters run at once.
+//! Limits how much of the machine the running tests use.
 //!
-//! The test runner starts one test per core. Each test runs several processes with timeouts of a
-//! few hundred milliseconds, which an overloaded machine would miss.
+//! Each test runs several processes with timeouts of a few hundred milliseconds, which an
+//! overloaded machine would miss. A test takes shares by its load, so tests that mostly sleep run
+//! beside the others. Shares are granted in order of arrival, so a large request cannot starve.
 
 use std::sync::{Condvar, Mutex, PoisonError};
+use std::thread::{self, ThreadId};
 
-/// Clusters that may run at once.
-const CLUSTERS_MAX: usize = 2;
+/// Enough for two clusters and one light test.
+const SHARES: usize = 5;
 
-static FREE: Mutex<usize> = Mutex::new(CLUSTERS_MAX);
-static FREED: Condvar = Condvar::new();
+#[derive(Debug)]
+struct Queue {
+    free: usize,
+    next_ticket: u64,
+    serving: u64,
+    holders: Vec<ThreadId>,
+}
+
+static QUEUE: Mutex<Queue> =
+    Mutex::new(Queue { free: SHARES, next_ticket: 0, serving: 0, holders: Vec::new() });
+static CHANGED: Condvar = Condvar::new();
 
 /// A permit to use a share of the machine. Released on drop.
 #[derive(Debug)]
 pub(crate) struct Gate {
-    taken: usize,
+    /// The thread and its shares, if it took any.
+    taken: Option<(ThreadId, usize)>,
 }
 
 impl Gate {
-    /// Waits until one more cluster may run.
-    pub(crate) fn one() -> Self {
+    /// Takes no share, for tests that mostly sleep and that load cannot fail.
+    pub(crate) fn idle() -> Self {
+        Self { taken: None }
+    }
+
+    /// Waits for room for a single node, or for a cluster that mostly sleeps.
+    pub(crate) fn light() -> Self {
         Self::take(1)
     }
 
-    /// Takes no share, for tests that mostly sleep.
-    pub(crate) fn idle() -> Self {
-        Self::take(0)
+    /// Waits until one more cluster may run.
+    pub(crate) fn one() -> Self {
+        Self::take(2)
     }
 
-    /// Waits until nothing else runs.
+    /// Waits for room for a cluster under constant load. Only one of these runs at a time.
+    pub(crate) fn heavy() -> Self {
+        Self::take(3)
+    }
+
+    /// Waits until only idle tests run.
     pub(crate) fn alone() -> Self {
-        Self::take(CLUSTERS_MAX)
+        Self::take(SHARES)
     }
 
     fn take(wanted: usize) -> Self {
-        let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
-        while *free < wanted {
-            free = FREED.wait(free).unwrap_or_else(PoisonError::into_inner);
+        let holder = thread::current().id();
+        let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+        // A second permit is free: queuing behind a test that waits for the first would deadlock.
+        if queue.holders.contains(&holder) {
+            return Self::idle();
         }
-        *free -= wanted;
-        Self { taken: wanted }
+        let ticket = queue.next_ticket;
+        queue.next_ticket += 1;
+        while queue.serving != ticket || queue.free < wanted {
+            queue = CHANGED.wait(queue).unwrap_or_else(PoisonError::into_inner);
+        }
+        queue.serving += 1;
+        queue.free -= wanted;
+        queue.holders.push(holder);
+        CHANGED.notify_all();
+        Self { taken: Some((holder, wanted)) }
     }
 }
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        *FREE.lock().unwrap_or_else(PoisonError::into_inner) += self.taken;
-        FREED.notify_all();
+        let Some((holder, shares)) = self.taken else { return };
+        let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+        queue.free += shares;
+        queue.holders.retain(|other| *other != holder);
+        CHANGED.notify_all();
     }
 }
