@@ -4,14 +4,11 @@ use std::time::Duration;
 
 use super::fault_record::{FaultRecord, Outcome, tally};
 use super::plan::{Fault, Part, Planned, Target};
-use super::{CALM, CLIENTS, NODES};
+use super::{CALM_STARTS, CLIENTS, NODES};
 use crate::harness::Cluster;
 use crate::judge::{Coverage, History};
 use crate::verdict::seen;
 use crate::verify::VerifyResults;
-
-/// Attempts that must start per fault-free second.
-const STARTS_PER_CALM_SECOND: usize = 2;
 
 /// Leader faults per expected new term. A node can be hit just before it becomes leader, and a term
 /// can end before a watcher sees it.
@@ -54,7 +51,6 @@ pub(super) fn coverage(
     let Measurements { lasted, calm: [before, after], terms, snapshots, proofs } = measurements;
     let of = |column: usize| tally(records).values().map(|counts| counts[column]).sum::<usize>();
     let seconds = whole_seconds(*lasted);
-    let starts = STARTS_PER_CALM_SECOND * whole_seconds(CALM);
     let fired = history.beat.as_ref().map_or(0, |beat| beat.runs.len());
     let done = || records.iter().filter(|record| record.outcome == Outcome::Installed);
     // Two such faults might both hit an idle worker.
@@ -65,8 +61,8 @@ pub(super) fn coverage(
         // Skipped faults do not count against the test, but indeterminate ones do.
         seen("faults installed of those not skipped", of(0), (of(0) + of(2)).div_ceil(2)),
         seen("faults installed", of(0), (seconds / 15).max(1)),
-        seen("starts before the first fault", *before, starts),
-        seen("starts after the last fault", *after, starts),
+        seen("starts before the first fault", *before, CALM_STARTS),
+        seen("starts after the last fault", *after, CALM_STARTS),
         seen("runs", history.runs.len(), CLIENTS),
         seen("runs of a schedule", fired, seconds / 20),
         seen("task observations", history.observations.len(), 50),

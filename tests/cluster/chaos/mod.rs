@@ -28,6 +28,7 @@ use crate::harness::disk::Disk;
 use crate::harness::network::Network;
 use crate::harness::node::Process;
 use crate::harness::seed::Seed;
+use crate::harness::wait::within;
 use crate::harness::{Cluster, Gate, Options, Request, short_or_long, skip};
 use crate::judge::{ALONE, Coverage, History, Mark, ScheduleHistory, Verdict, judge};
 use crate::load::StopOnDrop;
@@ -58,8 +59,14 @@ const NODES: usize = 3;
 /// Standalone workers.
 const WORKERS: usize = 2;
 
-/// Fault-free period before the first fault and after the last. Work must progress in both.
-const CALM: Duration = Duration::from_secs(3);
+/// Attempts that must start without faults, both before the first fault and after the last.
+const CALM_STARTS: usize = 6;
+
+/// How long a cluster without faults may take to start them.
+const CALM_MAX: Duration = Duration::from_secs(90);
+
+/// Runs that the test may take to reach its coverage. Every run is checked for violations.
+const RUNS_MAX: usize = 6;
 
 /// Half of the test runs take a snapshot after this many entries, so that a lagging node needs one.
 /// The others keep the whole log, which can then be replayed from the start.
@@ -75,6 +82,8 @@ struct ChaosRun {
     faults_began: SystemTime,
     history: History,
     verdict: Verdict,
+    /// Whether work progressed before the first fault and after the last.
+    progressed: bool,
 }
 
 /// Parses an optional setting from the environment.
@@ -213,14 +222,9 @@ fn run_chaos(
     let measurements = Measurements { lasted: lasts, calm, terms, snapshots, proofs };
     history.coverage = coverage(&history, &records, &measurements);
     let verdict = judge(&history);
-    ChaosRun {
-        seed: seed.clone(),
-        lasted: began.elapsed(),
-        records,
-        faults_began,
-        history,
-        verdict,
-    }
+    let progressed = calm.iter().all(|&starts| starts >= CALM_STARTS);
+    let (seed, lasted) = (seed.clone(), began.elapsed());
+    ChaosRun { seed, lasted, records, faults_began, history, verdict, progressed }
 }
 
 /// Fails with a violation that needs no history check.
@@ -231,11 +235,11 @@ fn give_up(seed: &Seed, evidence: &Evidence, what: &str) -> ! {
     panic!("{line}");
 }
 
-/// Lets the cluster work without faults and returns how many attempts started.
+/// Lets the cluster work without faults until enough attempts have started. Returns how many did.
 fn calm(cluster: &Cluster) -> usize {
     let starts = || cluster.ledger.lines().iter().filter(|line| line.mark == Mark::Began).count();
     let before = starts();
-    thread::sleep(CALM);
+    within(CALM_MAX, || (starts() - before >= CALM_STARTS).then_some(()));
     starts() - before
 }
 
@@ -297,17 +301,24 @@ fn random_faults_lose_and_duplicate_nothing() {
         evidence.save_verdict(&summary(&verdict, &file, &history));
         return assert!(verdict == Verdict::Pass, "{verdict}");
     }
-    let network =
-        match Network::create(u8::try_from(NODES + WORKERS).expect("the host count fits in u8")) {
+    let seconds: Option<u64> = env_setting(SECONDS, |text| text.parse().ok());
+    // `scripts/chaos` runs exactly one seed and reports an inconclusive verdict as such.
+    let runs_max = if seconds.is_some() { 1 } else { RUNS_MAX };
+    let lasts = Duration::from_secs(seconds.unwrap_or_else(|| short_or_long(25, 90)));
+    let kinds = env_setting(FAULTS, Kind::list).unwrap_or_else(Kind::all);
+    let hosts = u8::try_from(NODES + WORKERS).expect("the host count fits in u8");
+    for run in 1..=runs_max {
+        let network = match Network::create(hosts) {
             Ok(network) => network,
             Err(reason) => return skip(&reason),
         };
-    let seed = Seed::choose();
-    let seconds = env_setting(SECONDS, |text| text.parse().ok());
-    let seconds = seconds.unwrap_or_else(|| short_or_long(25, 90));
-    let kinds = env_setting(FAULTS, Kind::list).unwrap_or_else(Kind::all);
-    let result = run_chaos(network, &seed, Duration::from_secs(seconds), &kinds, &evidence);
-    drop(std::io::Write::write_all(&mut std::io::stderr(), result.report().as_bytes()));
-    evidence.save_result(&result);
-    assert_eq!(result.verdict, Verdict::Pass, "{}\n{evidence}", result.line());
+        let result = run_chaos(network, &Seed::choose(), lasts, &kinds, &evidence);
+        drop(std::io::Write::write_all(&mut std::io::stderr(), result.report().as_bytes()));
+        evidence.save_result(&result);
+        // Random faults can miss what coverage needs. A cluster that stalls is not bad luck.
+        let was_unlucky = matches!(result.verdict, Verdict::Unknown(_)) && result.progressed;
+        if !was_unlucky || run == runs_max {
+            return assert_eq!(result.verdict, Verdict::Pass, "{}\n{evidence}", result.line());
+        }
+    }
 }

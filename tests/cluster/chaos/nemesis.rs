@@ -443,7 +443,7 @@ impl<'a> Nemesis<'a> {
     /// Checks that the node exited after a failed fsync.
     fn after_sync_error(&mut self, host: usize, tracer: &Tracer) -> Result<(), NotInjected> {
         let hit = within(FAIL_STOP, || (tracer.hits() > 0).then_some(())).is_some();
-        let ended = self.process(host).exited(if hit { FAIL_STOP } else { Duration::ZERO });
+        let ended = self.process(host).exited(if hit { SOON } else { Duration::ZERO });
         let code = ended.and_then(|status| status.code());
         if hit && code != Some(STORAGE_FAILED) {
             let name = &self.process(host).setup.name.clone();
