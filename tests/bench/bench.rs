@@ -6,10 +6,16 @@
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
+#[path = "../console/browser.rs"]
+#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
+mod browser;
+mod logs;
 mod pages;
+mod paints;
 #[path = "../../src/protocol.rs"]
 #[allow(dead_code, unreachable_pub, reason = "the benchmark uses only part of the protocol")]
 mod protocol;
+mod recovery;
 mod report;
 mod schedules;
 #[path = "../../src/secret.rs"]
@@ -17,6 +23,7 @@ mod schedules;
 mod secret;
 mod servers;
 mod transitions;
+mod user;
 mod works;
 
 use std::process::ExitCode;
@@ -120,5 +127,8 @@ async fn tasks(scale: Scale) -> Result<Vec<Figure>, String> {
         figures.extend(works::transitions(nodes, scale).await?);
     }
     figures.extend(works::failover(scale).await?);
+    figures.extend(recovery::lost_worker(scale).await?);
+    // Last, because it leaves a gibibyte for the kernel to write back or discard.
+    figures.extend(logs::ranges(scale).await?);
     Ok(figures)
 }

@@ -4,9 +4,11 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use quorate_api::client::{Client, Start, What};
+use quorate_model::RunId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+use crate::paints::paints;
 use crate::report::{Figure, percentile};
 use crate::servers::Servers;
 use crate::works::Scale;
@@ -15,7 +17,7 @@ use crate::works::Scale;
 const FIRST_BYTE_MS_MAX: f64 = 10.0;
 
 /// The measured pages: everything in the navigation, and the pages of one workflow.
-const PAGES: [&str; 18] = [
+pub(crate) const PAGES: [&str; 18] = [
     "/",
     "/runs",
     "/workflows",
@@ -58,6 +60,7 @@ const REQUESTS: usize = 100;
 const RUN_WITHIN: Duration = Duration::from_secs(60);
 
 /// Measures the pages of one node that holds `scale.parallel` small runs and the fixtures above.
+/// W9 uses the same node.
 pub(crate) async fn pages(scale: Scale) -> Result<Vec<Figure>, String> {
     let servers = Servers::start(1, &[]).await?;
     let client = servers.client()?;
@@ -100,14 +103,21 @@ pub(crate) async fn pages(scale: Scale) -> Result<Vec<Figure>, String> {
         }
         figures.push(Figure::new("W8", 1, &measure, best, "ms").within(budget));
     }
+    figures.extend(paints(&servers, &log, scale).await?);
     Ok(figures)
 }
 
-/// Runs a workflow to completion and returns the run id.
-async fn start(client: &Client, name: &str, source: &str) -> Result<String, String> {
+/// Starts a run and returns its id.
+pub(crate) async fn submit(client: &Client, name: &str, source: &str) -> Result<RunId, String> {
     let what = What::Inline { source: source.to_owned(), name: name.to_owned() };
     let started = client.start(&Start::of(what)).await.map_err(|error| error.to_string())?;
-    let ended = client.wait(started.id, RUN_WITHIN).await.map_err(|error| error.to_string())?;
+    Ok(started.id)
+}
+
+/// Runs a workflow to completion and returns the run id.
+pub(crate) async fn start(client: &Client, name: &str, source: &str) -> Result<String, String> {
+    let run = submit(client, name, source).await?;
+    let ended = client.wait(run, RUN_WITHIN).await.map_err(|error| error.to_string())?;
     Ok(ended.id.to_string())
 }
 

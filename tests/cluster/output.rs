@@ -1,12 +1,11 @@
 //! T38: a task's logs and artifacts outlive the worker that ran it.
 
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use crate::harness::{Cluster, Options, Request, SOON, until};
 
@@ -97,9 +96,9 @@ fn log_can_be_followed_through_every_node() {
     }
 }
 
-/// The size of a large log, and the time and memory allowed for reading a range of it.
+/// The size of a large log, and the file reads and memory allowed for serving a range of it.
 const LARGE_BYTES: u64 = 1 << 30;
-const RANGE_TIME_MAX: Duration = Duration::from_millis(50);
+const RANGE_READ_BYTES_MAX: u64 = LARGE_BYTES / 100;
 const RANGE_MEMORY_KIB_MAX: u64 = 20 * 1024;
 
 /// Requests per measurement.
@@ -122,9 +121,16 @@ fn memory_kib_max(process: u32) -> u64 {
     line.trim_end_matches("kB").trim().parse().expect("a number")
 }
 
+/// The bytes that a process has read so far.
+fn bytes_read(process: u32) -> u64 {
+    let io = fs::read_to_string(format!("/proc/{process}/io")).expect("the process is running");
+    let line = io.lines().find_map(|line| line.strip_prefix("rchar:")).expect("io has rchar");
+    line.trim().parse().expect("a number")
+}
+
+/// `scripts/bench` limits the latency of the same requests.
 #[test]
-#[allow(clippy::print_stdout, reason = "reports the measured times")]
-fn large_log_range_is_read_quickly_with_little_memory() {
+fn large_log_range_is_served_with_few_reads_and_little_memory() {
     let cluster = Cluster::start(1, &Options::default());
     let run = cluster.client.submit("  - {id: talks, run: echo hi}\n");
     assert_eq!(cluster.client.await_end(&run), "succeeded");
@@ -135,7 +141,9 @@ fn large_log_range_is_read_quickly_with_little_memory() {
         "2026-11-20T09:30:00.000Z stdout F a line of a task that prints more than it should\n";
     let block = line.repeat((1 << 20) / line.len());
     let mut file = File::create(log).expect("the file can be written");
-    for _ in 0..=LARGE_BYTES / block.len() as u64 {
+    // Only the ends hold lines. The hole between them costs nothing to write.
+    for offset in [0, LARGE_BYTES] {
+        file.seek(SeekFrom::Start(offset)).expect("the file is seekable");
         file.write_all(block.as_bytes()).expect("the disk has space");
     }
     drop(file);
@@ -144,19 +152,13 @@ fn large_log_range_is_read_quickly_with_little_memory() {
     let process = node.pid().expect("the process is running");
     let before = memory_kib_max(process);
     let measure = |what: &str, bytes: usize, request: &dyn Fn(u64) -> Request| {
-        let mut times: Vec<Duration> = (0..RANGES)
-            .map(|number| {
-                let begun = Instant::now();
-                let response = node.send(&request(number)).expect("the node answers");
-                assert!(response.is_ok() && response.body.len() == bytes, "{response:?}");
-                begun.elapsed()
-            })
-            .collect();
-        times.sort();
-        let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
-        println!("{what} of {LARGE_BYTES} bytes: {median:?}, at worst {worst:?}");
-        // Check the median, because the worst case is noise on a busy machine.
-        assert!(median < RANGE_TIME_MAX, "{what}: {median:?}");
+        let read_before = bytes_read(process);
+        for number in 0..RANGES {
+            let response = node.send(&request(number)).expect("the node answers");
+            assert!(response.is_ok() && response.body.len() == bytes, "{response:?}");
+        }
+        let read = (bytes_read(process) - read_before) / RANGES;
+        assert!(read < RANGE_READ_BYTES_MAX, "{what}: {read} bytes read per request");
     };
     measure("64 KiB", 64 * 1024, &|number| {
         let from = number * (LARGE_BYTES / RANGES);
@@ -166,6 +168,5 @@ fn large_log_range_is_read_quickly_with_little_memory() {
     let text = line.len() - "2026-11-20T09:30:00.000Z stdout F ".len();
     measure("the last 100 lines", 100 * text, &|_| Request::get(format!("{path}?tail=100")));
     let grown = memory_kib_max(process) - before;
-    println!("memory: {grown} KiB more");
     assert!(grown < RANGE_MEMORY_KIB_MAX, "{grown} KiB more");
 }

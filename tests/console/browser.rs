@@ -25,7 +25,7 @@ const PAINTED: &str = "new Promise(resolve => { \
 const CONTRAST: &str = include_str!("contrast.js");
 
 /// Timeout for a page to reach an expected state.
-const SOON: Duration = Duration::from_secs(20);
+const SOON: Duration = Duration::from_secs(30);
 
 /// How often to poll a page.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
