@@ -89,7 +89,7 @@ pub(crate) async fn paints(
     for width in [390, 1_280] {
         let size = json!({"width": width, "height": 844, "deviceScaleFactor": 1, "mobile": true});
         browser.command("Emulation.setDeviceMetricsOverride", &size);
-        pages.extend(paths.iter().copied().map(&paint));
+        pages.extend(paths.iter().copied().map(paint));
     }
     browser.command("Emulation.clearDeviceMetricsOverride", &json!({}));
     figures.push(figure("page painted, p50", median(&mut pages), PAGE_MS_MAX));

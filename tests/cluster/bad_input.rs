@@ -13,7 +13,8 @@ use crate::judge::SubmitOutcome;
 use crate::tasks::SHORT;
 use crate::verdict::assert_history_valid;
 
-/// How long a connection may stay open after invalid input.
+/// How long a connection may stay open after invalid input. Below the server's 30 s header timeout,
+/// which would close it anyway.
 const HANG_UP: Duration = Duration::from_secs(25);
 
 /// Sends a request and asserts that it is rejected with an error code and a detail message.

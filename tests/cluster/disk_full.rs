@@ -183,6 +183,8 @@ fn leader_with_full_disk_steps_down_serves_reads_and_recovers() {
 
 #[test]
 fn follower_with_full_disk_disrupts_no_node() {
+    // Load from other tests could also cause an election.
+    let _gate = Gate::alone();
     let Some(mut testbed) = DiskCluster::start(3) else { return };
     let leader = testbed.cluster.await_leader();
     let follower = (leader + 1) % 3;

@@ -26,8 +26,8 @@ const STEP: Duration = Duration::from_millis(20);
 /// Exit code of a node whose storage failed. See `quorate help exit-codes`.
 const STORAGE_FAILED: i32 = 10;
 
-/// How soon a node must exit after its disk fails.
-const FAIL_STOP: Duration = Duration::from_secs(5);
+/// How long to wait for a disk fault to take effect before it counts as indeterminate.
+const DISK_FAULT_WAIT: Duration = Duration::from_secs(5);
 
 /// An active fault.
 #[derive(Debug)]
@@ -442,7 +442,7 @@ impl<'a> Nemesis<'a> {
 
     /// Checks that the node exited after a failed fsync.
     fn after_sync_error(&mut self, host: usize, tracer: &Tracer) -> Result<(), NotInjected> {
-        let hit = within(FAIL_STOP, || (tracer.hits() > 0).then_some(())).is_some();
+        let hit = within(DISK_FAULT_WAIT, || (tracer.hits() > 0).then_some(())).is_some();
         let ended = self.process(host).exited(if hit { SOON } else { Duration::ZERO });
         let code = ended.and_then(|status| status.code());
         if hit && code != Some(STORAGE_FAILED) {
@@ -460,7 +460,7 @@ impl<'a> Nemesis<'a> {
     }
 
     fn replug(&mut self, host: usize) -> Result<(), NotInjected> {
-        let ended = self.process(host).exited(FAIL_STOP).is_some();
+        let ended = self.process(host).exited(DISK_FAULT_WAIT).is_some();
         self.process(host).power_off();
         let disk = self.disk(host)?;
         let mounted = within(SOON, || disk.replug().ok());

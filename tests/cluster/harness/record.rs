@@ -1,7 +1,5 @@
 //! Collects the cluster's records into a [`History`] for the judge.
 
-use std::time::Duration;
-
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -11,14 +9,11 @@ use super::http::Request;
 use super::wait::{until, within};
 use crate::judge::{Attempt, Digest, History, Run, Task};
 
-/// How long task processes may take to exit after the last run has finished.
-const GONE: Duration = Duration::from_secs(5);
-
 impl Cluster {
     /// Collects the final history. Waits until all nodes have applied the same entry.
     #[track_caller]
     pub(crate) fn history(&self) -> History {
-        let left = within(GONE, || self.ledger.processes_left().is_empty().then_some(()));
+        let left = within(SOON, || self.ledger.processes_left().is_empty().then_some(()));
         let processes_left = match left {
             Some(()) => Vec::new(),
             None => self.ledger.processes_left(),

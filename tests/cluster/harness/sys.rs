@@ -1,4 +1,4 @@
-//! The ioctl calls. All unsafe code of the harness is here.
+//! The ioctl calls and the default thread count. All unsafe code of the harness is here.
 
 use std::fs::{File, OpenOptions};
 use std::io;
