@@ -24,8 +24,9 @@ const CHAIN_MS_MAX: f64 = 3_000.0;
 pub(crate) async fn lost_worker(scale: Scale) -> Result<Vec<Figure>, String> {
     let mut servers = Servers::start(NODES, &["--lease", "2s"]).await?;
     let ledger = servers.folder().join("starts");
-    // Only the first attempt keeps running.
-    let script = format!("echo >> {}; test $QUORATE_ATTEMPT -gt 1 || sleep 60", ledger.display());
+    // The output creates a log, which shows where the task runs. Only the first attempt stays.
+    let script =
+        format!("echo hi; echo >> {}; test $QUORATE_ATTEMPT -gt 1 || sleep 60", ledger.display());
     submit(&servers.client()?, "lost", &format!("tasks: [{{id: a, run: '{script}'}}]")).await?;
     await_starts(&ledger, 1);
     let holder = until("a node has the task's log", || {
