@@ -24,7 +24,7 @@ use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 
 use super::keeper::{self, Cause, Exit, Key, Spawn, Status};
-use super::logs::{Capture, Logs, Masks};
+use super::logs::{Capture, Checkpoints, Logs, Masks};
 use super::task::{Context, Kinds};
 use crate::protocol::StartTask;
 use crate::secret::Secret;
@@ -191,7 +191,8 @@ fn prepare_with(
     let noted = keeper::Memo(memo.encode());
     let spawn = Spawn { key, epoch: dispatch.epoch, program, memo: noted, forget: Vec::new() };
     let follow = host.logs.begin(dispatch.task, dispatch.attempt);
-    let capture = Capture::new(stdout, stderr, place.clone(), follow, masks);
+    let capture = Capture::new(stdout, stderr, place.clone(), follow, masks)
+        .with_checkpoints(Checkpoints::new(workspace.checkpoint(), dispatch, masks));
     let (artifacts, masks) = (memo.artifacts, masks.clone());
     #[rustfmt::skip]
     let attempt = Attempt {
@@ -278,7 +279,8 @@ pub(crate) fn take_over(
     let place = Place::of(&host.attempts, dispatch.task, dispatch.attempt);
     let workspace = host.workspaces.inherit(workspace, on_master_loss);
     let follow = host.logs.begin(dispatch.task, dispatch.attempt);
-    let capture = Capture::resume(stdout, stderr, place.clone(), follow, &masks);
+    let checkpoints = Checkpoints::new(workspace.checkpoint(), dispatch, &masks);
+    let capture = Capture::recover(stdout, stderr, place.clone(), follow, checkpoints);
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks,

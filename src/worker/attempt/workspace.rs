@@ -4,6 +4,7 @@
 //! workspaces/<number>, or lasting/workspaces/<number> for on_master_loss: continue
 //! ├── work        the working directory, empty when an attempt starts
 //! ├── script      the script, unless it is passed on the command line
+//! ├── checkpoint  the state of the log capture; later attempts overwrite it
 //! └── output      the task's outputs
 //! ```
 //! Most attempts leave no files, and then reuse needs no directory changes.
@@ -132,6 +133,11 @@ impl Workspaces {
 }
 
 impl Workspace {
+    /// The file that holds the state of the log capture.
+    pub(super) fn checkpoint(&self) -> PathBuf {
+        self.directory.join("checkpoint")
+    }
+
     /// The workspace's number in the pool.
     pub(super) fn number(&self) -> u32 {
         self.number
@@ -162,6 +168,7 @@ impl Workspace {
         }
         // If a removal fails, create_dir below detects it.
         let _ = (fs::remove_file(self.output()), fs::remove_file(self.script()));
+        let _ = fs::remove_file(self.checkpoint());
         let _ = (fs::remove_dir(self.work()), fs::remove_dir(&self.directory));
         match fs::create_dir(&self.directory) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(false),
@@ -180,7 +187,7 @@ impl Workspace {
     }
 
     /// Removes the script and output files, then returns whether the workspace is in its original
-    /// state.
+    /// state. The checkpoint file stays, because creating it for each attempt would slow tasks.
     fn is_clean(&self) -> bool {
         let is_gone = |path: &Path| match fs::remove_file(path) {
             Ok(()) => true,
@@ -189,12 +196,13 @@ impl Workspace {
         let work = self.work();
         let entries =
             |directory: &Path| fs::read_dir(directory).map_or(usize::MAX, Iterator::count);
+        let has_checkpoint = fs::symlink_metadata(self.checkpoint()).is_ok_and(|it| it.is_file());
         // The mode includes the file type, so this also detects a symlink.
         fs::symlink_metadata(&work).is_ok_and(|work| work.mode() == self.mode)
             && is_gone(&self.output())
             && is_gone(&self.script())
             && entries(&work) == 0
-            && entries(&self.directory) == 1
+            && entries(&self.directory) == 1 + usize::from(has_checkpoint)
     }
 }
 
@@ -277,6 +285,17 @@ mod tests {
         let small = std::thread::Builder::new().stack_size(256 * 1024);
         small.spawn(move || remove_all(&tree)).unwrap().join().unwrap().unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn checkpoint_file_does_not_prevent_reuse() {
+        let (_dir, workspaces) = workspaces();
+        let workspace = workspaces.take(OnMasterLoss::Stop).unwrap();
+        fs::write(workspace.checkpoint(), "x").unwrap();
+        assert!(workspace.is_clean());
+        fs::remove_file(workspace.checkpoint()).unwrap();
+        symlink("elsewhere", workspace.checkpoint()).unwrap();
+        assert!(!workspace.is_clean());
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Captures a running task's stdout and stderr into its log file, line by line.
 
+mod checkpoint;
+
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, BufRead as _, Write as _};
@@ -13,6 +15,9 @@ use super::Follow;
 use super::mask::{Masked, Masks};
 use crate::worker::attempt::outputs::{LINE_PREFIX, Outputs};
 use crate::worker::attempt::{Place, open_plain};
+use crate::worker::sys;
+
+pub(crate) use checkpoint::Checkpoints;
 
 /// Maximum log size of one attempt, which protects the disk.
 pub(crate) const LOG_BYTES_MAX: u64 = 10 * 1024 * 1024;
@@ -60,6 +65,7 @@ pub(crate) struct Capture {
     stdout: Stream,
     stderr: Stream,
     log: Log,
+    checkpoints: Option<Checkpoints>,
     /// The outputs that the task printed on stdout.
     pub(crate) outputs: Outputs,
 }
@@ -77,7 +83,7 @@ impl Capture {
             Log { place, file: None, bytes: 0, state: Writing::Open, end: Vec::new(), follow };
         let stream = |name, pipe| Stream::new(name, pipe, Masked::new(masks.clone()));
         let (stdout, stderr) = (stream("stdout", stdout), stream("stderr", stderr));
-        Self { stdout, stderr, log, outputs: Outputs::default() }
+        Self { stdout, stderr, log, checkpoints: None, outputs: Outputs::default() }
     }
 
     /// Resumes a capture that an earlier agent began.
@@ -180,21 +186,38 @@ impl Capture {
 
     /// Reads the available data. Returns whether the pipe is closed.
     fn read(&mut self, is_stdout: bool, buffer: &mut [u8]) -> io::Result<bool> {
-        let stream = if is_stdout { &mut self.stdout } else { &mut self.stderr };
+        let stream = if is_stdout { &self.stdout } else { &self.stderr };
         let Some(pipe) = &stream.pipe else { return Ok(true) };
-        let size = match pipe.try_read(buffer) {
+        let (read, is_consumed) = match pipe.try_io(|| sys::peek(pipe.as_fd(), buffer)) {
+            // Peeking needs two more descriptors, and a sandbox may forbid it.
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                (pipe.try_read(buffer), true)
+            }
+            peeked => (peeked, false),
+        };
+        let size = match read {
             Ok(size) => size,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
             Err(error) => return Err(error),
         };
+        if is_consumed {
+            self.store_consumed(is_stdout, &buffer[..size]);
+        } else {
+            self.store_and_consume(is_stdout, &mut buffer[..size]);
+        }
+        Ok(size == 0)
+    }
+
+    /// Masks `bytes` and writes the complete lines. Empty `bytes` mean the end of the stream.
+    fn store(&mut self, is_stdout: bool, bytes: &[u8]) {
+        let stream = if is_stdout { &mut self.stdout } else { &mut self.stderr };
         let outputs = is_stdout.then_some(&mut self.outputs);
         let mut lines = Vec::new();
-        let read = stream.masked.pass(&buffer[..size], size == 0);
-        stream.split(&read, size == 0, outputs, &mut lines);
+        let read = stream.masked.pass(bytes, bytes.is_empty());
+        stream.split(&read, bytes.is_empty(), outputs, &mut lines);
         if !lines.is_empty() {
             self.log.write(&lines);
         }
-        Ok(size == 0)
     }
 }
 
@@ -427,7 +450,6 @@ impl Log {
 mod tests {
     use std::io::Write;
     use std::path::PathBuf;
-    use std::time::Duration;
 
     use quorate_model::{Attempt, TaskId};
 
@@ -561,9 +583,10 @@ mod tests {
     #[tokio::test]
     async fn resumes_the_log_of_an_earlier_agent() {
         let mut script = script();
-        script.stdout.as_ref().unwrap().write_all(b"::output a=1\n::output b").unwrap();
+        script.prints("::output a=1\n::output b").await;
         script.stderr.as_ref().unwrap().write_all(b"oo").unwrap();
-        let _ = tokio::time::timeout(Duration::from_millis(50), script.capture.pump()).await;
+        script.capture.stderr.pipe.as_ref().unwrap().readable().await.unwrap();
+        script.capture.read(false, &mut vec![0; READ_BYTES]).unwrap();
         let mut script = script.handed_over();
         script.stdout.as_ref().unwrap().write_all(b"=2\n::output c=3").unwrap();
         script.stderr.as_ref().unwrap().write_all(b"ps\n").unwrap();

@@ -351,9 +351,18 @@ impl Masked {
     /// Masks the held bytes before another agent takes over the stream. They may be the start of a
     /// secret, and that agent cannot check them.
     pub(crate) fn hand_over(&mut self, out: &mut Vec<u8>) {
-        if !self.held.is_empty() || self.first.as_ref().is_some_and(|first| !first.is_empty()) {
+        if self.holds_bytes() {
             self.let_go(b'*', true, out);
         }
+    }
+
+    /// Returns the text that [`hand_over`](Self::hand_over) would write now.
+    pub(crate) fn mask_for_held(&self) -> &'static str {
+        if self.holds_bytes() && !self.is_hiding { MASK } else { "" }
+    }
+
+    fn holds_bytes(&self) -> bool {
+        !self.held.is_empty() || self.first.as_ref().is_some_and(|first| !first.is_empty())
     }
 
     fn let_go(&mut self, byte: u8, is_hidden: bool, out: &mut Vec<u8>) {

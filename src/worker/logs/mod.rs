@@ -24,7 +24,7 @@ use super::copier::Waiting;
 use crate::range;
 use crate::retention::Kept;
 
-pub(crate) use capture::Capture;
+pub(crate) use capture::{Capture, Checkpoints};
 pub(crate) use mask::Masks;
 
 /// A log that is being written.

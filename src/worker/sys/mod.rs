@@ -8,8 +8,9 @@ mod process;
 mod socket;
 mod timer;
 
+use std::cell::Cell;
 use std::fs::File;
-use std::io;
+use std::io::{self, PipeReader, PipeWriter, Read as _};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use quorate_raft::machine;
@@ -85,6 +86,32 @@ pub(super) fn take_stdin() -> io::Result<OwnedFd> {
     // SAFETY: both descriptors are open, and no Rust value owns the one that is replaced.
     check(unsafe { libc::dup2(null.as_raw_fd(), 0) })?;
     Ok(socket)
+}
+
+/// Copies the front of a pipe into `buffer` without consuming it. Never blocks. Returns 0 at the
+/// end of the stream.
+#[allow(unsafe_code, reason = "std has no tee")]
+pub(super) fn peek(pipe: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
+    thread_local! {
+        /// Receives the copy. It is empty between calls.
+        static SCRATCH: Cell<Option<(PipeReader, PipeWriter)>> = const { Cell::new(None) };
+    }
+    let (mut reader, writer) = SCRATCH.take().map_or_else(io::pipe, Ok)?;
+    let (from, to) = (pipe.as_raw_fd(), writer.as_raw_fd());
+    // SAFETY: both descriptors are open, and the call accesses no memory of this process.
+    let copied = check_size(unsafe { libc::tee(from, to, buffer.len(), libc::SPLICE_F_NONBLOCK) });
+    if let Ok(size) = copied {
+        reader.read_exact(&mut buffer[..size])?;
+    }
+    SCRATCH.set(Some((reader, writer)));
+    copied
+}
+
+/// Reads from a descriptor, whether or not tokio has seen it become readable.
+#[allow(unsafe_code, reason = "std reads only from descriptors that it owns")]
+pub(super) fn read(fd: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
+    // SAFETY: the descriptor is open, and `buffer` is valid for writes of its length.
+    check_size(unsafe { libc::read(fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) })
 }
 
 fn check(answer: i32) -> io::Result<i32> {
