@@ -255,6 +255,15 @@ impl World {
         self.dir.path().join(name).to_str().unwrap().to_owned()
     }
 
+    /// Returns a script that waits for [`open_gate`](Self::open_gate).
+    pub(super) fn wait_at_gate(&self) -> String {
+        format!("until [ -e {} ]; do sleep 0.01; done", self.path("gate"))
+    }
+
+    pub(super) fn open_gate(&self) {
+        fs::write(self.path("gate"), "").unwrap();
+    }
+
     /// The next connection of the worker.
     pub(super) async fn line(&mut self) -> Line {
         let line = tokio::time::timeout(PATIENCE, self.lines.recv()).await;

@@ -6,6 +6,8 @@ use quorate_model::{DurationMs, Epoch, Outcome, WorkerId};
 
 use super::fixture::*;
 use crate::protocol::{FromWorker, ToWorker};
+use crate::worker::lease::BootNs;
+use crate::worker::sys;
 
 const SHORT: DurationMs = DurationMs(1_500);
 
@@ -20,7 +22,6 @@ async fn tasks_keep_running_while_the_lease_is_renewed() {
 async fn expiry_stops_then_kills_tasks_before_a_new_registration() {
     let (mut world, mut line) = World::registered(SHORT).await;
     line.answers_renewals = false;
-    let begun = Instant::now();
     let ledger = world.ledger();
     let script = format!(
         "trap 'echo asked >> {0}' TERM; while :; do sleep 0.02 || :; date +%s%N > {0}.beat; done",
@@ -28,6 +29,8 @@ async fn expiry_stops_then_kills_tasks_before_a_new_registration() {
     );
     line.start(world.noting(dispatch(0, 1, 11), &script)).await;
     until("it runs", || world.written().len() == 1).await;
+    let begun = Instant::now();
+    let left = world.worker.as_ref().unwrap().probe().read().lease_left.unwrap();
     // The worker looks for another server while the lease lasts; none answers.
     loop {
         drop(line);
@@ -41,7 +44,7 @@ async fn expiry_stops_then_kills_tasks_before_a_new_registration() {
         assert_eq!(said, FromWorker::Resume { worker, epoch });
     }
     let margin = Duration::from_millis(100);
-    assert!(begun.elapsed() > Duration::from_millis(SHORT.0) - margin, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() > left.saturating_sub(margin), "{:?}", begun.elapsed());
     assert_eq!(world.written(), ["t0:1", "asked"]);
     let beat = std::fs::read_to_string(ledger.with_extension("beat")).unwrap();
     tokio::time::sleep(margin).await;
@@ -51,10 +54,11 @@ async fn expiry_stops_then_kills_tasks_before_a_new_registration() {
 #[tokio::test]
 async fn worker_leaves_a_silent_leader_before_the_lease_expires() {
     let (mut world, mut line) = World::registered(SHORT).await;
-    line.start(world.noting(dispatch(0, 1, 11), "sleep 1")).await;
+    line.start(world.noting(dispatch(0, 1, 11), &world.wait_at_gate())).await;
     line.answers_renewals = false;
     assert_eq!(line.next().await, None, "it hangs up");
     let mut line = world.resume(10).await;
+    world.open_gate();
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
 }
 
@@ -70,7 +74,8 @@ async fn late_or_reordered_responses_do_not_extend_the_lease() {
     line.say(ToWorker::Renewed { sent_at: u64::MAX }).await;
     line.say(ToWorker::Renewed { sent_at: first }).await;
     // Renewals are a quarter of a lease apart, so the second leaves more time than the first.
-    until("the renewal is applied", || lease_left(&world).as_millis() > 1_150).await;
+    let lease_after_second = || lease_left(&world) + sys::boottime().since(BootNs(second));
+    until("the renewal is applied", || lease_after_second().as_millis() > 1_150).await;
     assert!(lease_left(&world).as_millis() <= 1_500);
     line.answers_renewals = false;
     while line.next().await.is_some() {}

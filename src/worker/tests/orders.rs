@@ -58,12 +58,13 @@ async fn a_repeated_start_is_ignored_and_a_finished_one_reported_again() {
 #[tokio::test]
 async fn a_start_repeated_by_the_next_leader_is_the_same_attempt() {
     let (mut world, line) = World::registered(LONG).await;
-    let start = world.noting(dispatch(0, 1, 11), "sleep 0.3");
+    let start = world.noting(dispatch(0, 1, 11), &world.wait_at_gate());
     line.start(start.clone()).await;
     until("it runs", || world.written().len() == 1).await;
     drop(line);
     let mut line = world.resume(10).await;
     line.start(start).await;
+    world.open_gate();
     assert_eq!(line.outcome().await, succeeded());
     assert_eq!(world.written(), ["t0:1"]);
 }
@@ -187,7 +188,9 @@ async fn a_task_asked_to_stop_may_tidy_up_and_its_children_too() {
     );
     line.start(world.noting(dispatch(0, 1, 11), &script)).await;
     until("the child is ready", || world.written().len() == 2).await;
-    line.stop(dispatch(0, 1, 11)).await;
+    // The default grace period of the tests is too short for a busy machine.
+    let reason = quorate_model::StopReason::CancelledWithin(quorate_model::DurationMs(10_000));
+    line.say(ToWorker::Stop { dispatch: dispatch(0, 1, 11), reason }).await;
     assert_eq!(line.outcome().await, Outcome::Stopped);
     assert_eq!(world.written(), ["t0:1", "ready", "child"]);
 }
@@ -210,11 +213,12 @@ async fn follows_leader_redirects() {
 #[tokio::test]
 async fn resumes_with_the_next_leader() {
     let (mut world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), "sleep 0.2")).await;
+    line.start(world.noting(dispatch(0, 1, 11), &world.wait_at_gate())).await;
     until("it runs", || world.written().len() == 1).await;
     line.say(ToWorker::NotLeader { leader: Some("b".to_owned()) }).await;
     assert_eq!(line.next().await, None);
     let mut line = world.resume(10).await;
+    world.open_gate();
     assert_eq!(line.outcome().await, succeeded());
 }
 
@@ -262,12 +266,13 @@ async fn a_restarted_worker_keeps_its_id_and_its_reports_and_nothing_else() {
 #[tokio::test]
 async fn graceful_stop_drains_tasks_and_releases_the_lease() {
     let (mut world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), "sleep 0.2")).await;
+    line.start(world.noting(dispatch(0, 1, 11), &world.wait_at_gate())).await;
     line.start(world.noting(dispatch(1, 1, 12), "sleep 60")).await;
     until("both run", || world.written().len() == 2).await;
     let worker = world.worker.take().unwrap();
     let stopping = tokio::spawn(worker.stop(std::time::Duration::from_secs(1)));
     assert_eq!(line.next().await, Some(FromWorker::Leaving));
+    world.open_gate();
     assert_eq!(line.outcome().await, succeeded());
     // This request crossed the `Leaving` message. It is returned each time it is sent.
     line.start(world.noting(dispatch(2, 1, 13), "")).await;

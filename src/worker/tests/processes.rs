@@ -232,12 +232,14 @@ async fn next_agent_reports_a_task_that_finished_without_an_agent() {
     let dir = tempfile::tempdir().unwrap();
     let go = dir.path().join("go");
     let wait = format!("until [ -e {} ]; do sleep 0.01; done", go.display());
-    let script = format!("sleep {token} & {wait}; seq 20000; echo '::output a=1'");
+    let printing = dir.path().join("printing");
+    let print = format!("echo first; touch {}; seq 20000", printing.display());
+    let script = format!("sleep {token} & {wait}; {print}; echo '::output a=1'");
     let mut process = WorkerProcess::start(&script, token, 1, Containment::Pidns).await;
     process.kill();
     fs::write(&go, "").unwrap();
     // The task prints more than a pipe holds, so it blocks until the next agent reads.
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    until("it prints without an agent", || printing.exists()).await;
     let (_worker, mut line) = process.next().await;
     resume(&mut line).await;
     let outputs = Some(Json::new(&json!({ "a": "1" })));
