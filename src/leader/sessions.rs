@@ -165,8 +165,13 @@ impl Sessions {
         let Some(term) = self.open().term.clone() else {
             return self.send_on(&link).await;
         };
-        let greeting = tokio::time::timeout(GREETING_MAX, link.incoming.recv()).await;
-        let Ok(Some(greeting)) = greeting else { return };
+        let greeting = loop {
+            let message = tokio::time::timeout(GREETING_MAX, link.incoming.recv()).await;
+            let Ok(Some(message)) = message else { return };
+            // A report needs no session: the state machine checks its token and epoch (I9).
+            let FromWorker::Report { sequence, report } = message else { break message };
+            self.record(term.number, &link.outgoing, sequence, report).await;
+        };
         let admitted = tokio::select! {
             () = term.end.cancelled() => return self.send_on(&link).await,
             admitted = self.admit(term.number, greeting) => admitted,

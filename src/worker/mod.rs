@@ -240,6 +240,7 @@ impl Worker {
             lack: lack.clone(),
             leaving: is_leaving,
             farewell: is_farewell,
+            is_early_report_refused: false,
         };
         let (session, copier) = (machine::spawn(session.run()), machine::spawn(copier.run()));
         let (agent, kill_after) = (Some(agent), Duration::from_millis(kill_after.0));

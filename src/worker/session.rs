@@ -115,6 +115,8 @@ pub(crate) struct Session {
     pub(crate) leaving: watch::Receiver<bool>,
     /// Set when nothing runs any more and the worker is to leave.
     pub(crate) farewell: watch::Receiver<bool>,
+    /// A leader of an older release refused a report that preceded the registration.
+    pub(crate) is_early_report_refused: bool,
 }
 
 impl Session {
@@ -266,8 +268,11 @@ impl Session {
         to_leader: &mpsc::Sender<FromWorker>,
         from_leader: &mut mpsc::Receiver<ToWorker>,
     ) -> Result<DurationMs, End> {
+        let held = self.standing.held(sys::boottime());
+        if held.is_none() && !self.is_early_report_refused {
+            self.report_before_registering(to_leader, from_leader).await?;
+        }
         let sent_at = sys::boottime();
-        let held = self.standing.held(sent_at);
         let Profile { name, labels, slots, resources } = self.profile.clone();
         let containment = (*self.containment.borrow()).expect("a session begins when it is known");
         let word = match held {
@@ -316,7 +321,32 @@ impl Session {
         }
     }
 
+    /// Commits the pending reports. A registration marks every unreported attempt of the previous
+    /// one as lost, even an attempt that succeeded.
+    async fn report_before_registering(
+        &mut self,
+        to_leader: &mpsc::Sender<FromWorker>,
+        from_leader: &mut mpsc::Receiver<ToWorker>,
+    ) -> Result<(), End> {
+        for (sequence, report) in self.outbox.pending() {
+            let report = FromWorker::Report { sequence, report };
+            to_leader.send(report).await.map_err(|_| End::Closed)?;
+            let answer = tokio::time::timeout(ANSWER_MAX, from_leader.recv()).await;
+            let answer = answer.map_err(|_| End::Silent)?.ok_or(End::Closed)?;
+            if let ToWorker::NotLeader { leader } = answer {
+                return Err(End::NotLeader(leader));
+            }
+            let ToWorker::Recorded { sequence } = answer else {
+                self.is_early_report_refused = true;
+                break;
+            };
+            self.outbox.recorded(sequence);
+        }
+        Ok(())
+    }
+
     fn registered(&mut self, worker: WorkerId, epoch: Epoch, span: DurationMs, sent_at: BootNs) {
+        self.is_early_report_refused = false;
         tracing::info!(%worker, %epoch, lease_ms = span.0, "registered");
         self.identity.learn(Registration { worker, epoch });
         self.standing.grant(Lease::granted(worker, epoch, span, sent_at));

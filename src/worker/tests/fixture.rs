@@ -103,7 +103,8 @@ impl Servers for Lines {
     async fn connect(&self, address: &str) -> io::Result<Link> {
         let (to_leader, said) = mpsc::channel(64);
         let (say, from_leader) = mpsc::channel(64);
-        let line = Line { address: address.to_owned(), said, say, answers_renewals: true };
+        let address = address.to_owned();
+        let line = Line { address, said, say, answers_renewals: true, refuses_reports: true };
         self.0.send(line).map_err(io::Error::other)?;
         Ok(Link { to_leader, from_leader })
     }
@@ -121,6 +122,9 @@ pub(super) struct Line {
     say: mpsc::Sender<ToWorker>,
     /// Whether [`next`](Self::next) answers renewals, or drops them.
     pub(super) answers_renewals: bool,
+    /// Whether [`next`](Self::next) refuses a report that opens the connection, as an older leader
+    /// does.
+    pub(super) refuses_reports: bool,
 }
 
 impl Line {
@@ -133,6 +137,13 @@ impl Line {
         loop {
             let said = tokio::time::timeout(PATIENCE, self.said.recv()).await;
             let said = said.expect("the worker sent no message")?;
+            if std::mem::take(&mut self.refuses_reports)
+                && matches!(said, FromWorker::Report { .. })
+            {
+                let reason = "register first".to_owned();
+                self.say(ToWorker::Refused { reason, forget_id: false }).await;
+                continue;
+            }
             let FromWorker::Renew { sent_at, .. } = said else { return Some(said) };
             if self.answers_renewals {
                 // The worker may have disconnected since. The next receive detects that.

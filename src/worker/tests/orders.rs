@@ -263,6 +263,24 @@ async fn a_restarted_worker_keeps_its_id_and_its_reports_and_nothing_else() {
     assert_eq!(world.written(), ["t0:1", "t1:1", "t1:2"]);
 }
 
+/// A registration would mark the attempt as lost, and the task would run again.
+#[tokio::test]
+async fn restarted_worker_reports_before_it_registers() {
+    let (mut world, mut line) = World::registered(LONG).await;
+    line.start(world.noting(dispatch(0, 1, 11), "")).await;
+    let (_, reported) = line.report().await;
+    drop(world.worker.take());
+    until("it restarts", || {
+        world.worker = crate::worker::Worker::start(world.options()).ok();
+        world.worker.is_some()
+    })
+    .await;
+    let mut line = world.line().await;
+    line.refuses_reports = false;
+    assert_eq!(line.recorded().await, reported);
+    assert!(matches!(line.next().await, Some(FromWorker::Register { last: Some(_), .. })));
+}
+
 #[tokio::test]
 async fn graceful_stop_drains_tasks_and_releases_the_lease() {
     let (mut world, mut line) = World::registered(LONG).await;
