@@ -20,23 +20,23 @@ use crate::{
     UnixMs, Worker, WorkerId, wait,
 };
 
-/// One log entry: requests that were proposed together, and when.
+/// One log entry: a batch of requests and the time they were proposed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The leader's clock when it proposed the entry.
     pub proposed_at: UnixMs,
-    /// What to do, in order.
+    /// The requests, in the order they are applied.
     pub requests: Vec<Request>,
 }
 
-/// A command, how to tell a repeat of it, and who asks.
+/// A command with its idempotency key and its caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// If it was seen before, the command is not applied again but answered as it was.
+    /// If this key was seen before, the cached reply is returned and the command is not applied.
     pub key: Option<IdempotencyKey>,
-    /// For the audit trail; `None` of what the cluster itself proposes.
+    /// The caller, for the audit trail. `None` if the cluster itself proposed the command.
     pub asker: Option<Asker>,
-    /// What to do.
+    /// The command to apply.
     pub command: Command,
 }
 
@@ -46,46 +46,46 @@ impl From<Command> for Request {
     }
 }
 
-/// What applying one entry produced.
+/// The results of applying one entry.
 #[derive(Debug, Default)]
 pub struct Applied {
-    /// The answers, one for each request, in order.
+    /// One answer per request, in order.
     pub answers: Vec<Answer>,
-    /// For the leader to carry out, in order.
+    /// Side effects for the leader to perform, in order.
     pub effects: Vec<Effect>,
-    /// For those who watch.
+    /// Change notifications for watchers.
     pub events: Vec<Event>,
-    /// Runs that left the live state, to be kept as history.
+    /// Finished runs that left the live state, to be stored in the history.
     pub retired: Vec<Retired>,
-    /// Runs that history is to forget.
+    /// Runs to delete from the history.
     pub pruned: Vec<RunId>,
-    /// What is different from now on of runs that are in the history, if they are.
+    /// Amendments to runs that are not live. The history ignores those for unknown runs.
     pub amended: Vec<(RunId, Amendment, Mark)>,
-    /// What people did, to be kept as history.
+    /// Audit records, to be stored in the history.
     pub deeds: Vec<Deed>,
 }
 
 /// The answer to one request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
-    /// For whoever proposed the command.
+    /// The result, for the proposer of the command.
     pub reply: Result<Reply, Rejection>,
-    /// Whether this is the answer of an earlier request with the same key.
+    /// Whether this is the cached answer to an earlier request with the same idempotency key.
     pub replayed: bool,
 }
 
-/// A finished run, complete.
+/// A finished run with its definition, as stored in the history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retired {
-    /// Its id.
+    /// The run id.
     pub id: RunId,
-    /// What became of it.
+    /// The final state of the run.
     pub run: Arc<Run>,
-    /// What it executed.
+    /// The definition that the run executed.
     pub definition: Arc<Definition>,
 }
 
-/// What commands produce besides their reply.
+/// Collects everything that the commands of an entry produce besides their replies.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     pub(crate) effects: Vec<Effect>,
@@ -94,16 +94,16 @@ pub(crate) struct Output {
     pub(crate) pruned: Vec<RunId>,
     pub(crate) amended: Vec<(RunId, Amendment, Mark)>,
     pub(crate) deeds: Vec<Deed>,
-    /// Whether schedules or backfills went on.
+    /// Whether a schedule or a backfill made progress.
     pub(crate) schedules_went_on: bool,
-    /// Lanes in which another run may have its turn now.
+    /// Concurrency groups in which a queued run may now be able to start.
     pub(crate) lanes: BTreeSet<LaneName>,
-    /// Runs of which those are to hear who wait for them.
+    /// Changed runs whose waiting tasks have not been notified yet.
     pub(crate) stirred: BTreeSet<RunId>,
 }
 
 impl Output {
-    /// Has a worker stop an attempt for this reason, and not for one that was given just before.
+    /// Adds an effect that stops an attempt, replacing an earlier one for the same attempt.
     pub(crate) fn stop(&mut self, dispatch: Dispatch, why: StopReason) {
         let is_it = |effect: &&mut Effect| matches!(effect, Effect::Stop(stopped, _) if *stopped == dispatch);
         match self.effects.iter_mut().find(is_it) {
@@ -113,57 +113,57 @@ impl Output {
     }
 }
 
-/// Everything the cluster agrees on.
+/// The replicated state of a cluster.
 ///
-/// Runs are shared pointers, so that a copy for a snapshot costs the number of live runs and
-/// not their size; whoever changes one while a copy is held pays for copying that one.
+/// Runs are copy-on-write. Cloning the state for a snapshot therefore costs one pointer per live
+/// run, and changing a run while a clone exists copies only that run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct State {
-    /// The greatest `proposed_at` applied. Never goes back.
+    /// Log time: the greatest `proposed_at` applied so far. Never decreases.
     now: UnixMs,
     /// The last entry applied.
     applied: LogIndex,
-    /// The last id minted.
+    /// The last id allocated.
     minted: u64,
     definitions: BTreeMap<DefinitionId, StoredDefinition>,
     pub(crate) workflows: BTreeMap<Name, Workflow>,
     pub(crate) settings: BTreeMap<SettingKind, Settings>,
     pub(crate) tokens: BTreeMap<Name, Token>,
-    /// What people did so far: how often.
+    /// The number of audit records written so far.
     deeds: u64,
     pub(crate) runs: BTreeMap<RunId, Arc<Run>>,
-    /// The same by the names of their workflows.
+    /// The ids of the live runs, by workflow.
     pub(crate) runs_of: BTreeMap<Name, BTreeSet<RunId>>,
-    /// Tasks that wait for runs, by whose runs these are.
+    /// Tasks that wait for runs, by the upstream workflow.
     pub(crate) awaited: BTreeMap<Name, BTreeSet<TaskId>>,
-    /// Triggers that fire when a run ends, by whose run that is.
+    /// Triggers that fire when a run ends, by the workflow of that run.
     pub(crate) listeners: BTreeMap<Name, BTreeSet<TriggerName>>,
-    /// Triggers that fire when a file is there.
+    /// Triggers that fire when a file appears.
     pub(crate) watched: BTreeSet<TriggerName>,
-    /// Runs that have ended, and what the leader is to have begin with that.
+    /// Finished runs and the triggers that the leader still has to fire for them.
     pub(crate) due_triggers: BTreeSet<(RunId, TriggerName)>,
     pub(crate) workers: BTreeMap<WorkerId, Worker>,
     pub(crate) lanes: Lanes,
     pub(crate) pools: BTreeMap<Name, Pool>,
-    /// Ready tasks of runs that go.
+    /// Ready tasks of active runs.
     pub(crate) ready: Queue,
-    /// Tasks whose turn has come and of which the leader has to decide something, be it what
-    /// their run has put out; those that waited longest in front.
+    /// Tasks that wait for the leader to evaluate something, such as a condition or the outputs of
+    /// a child run. The longest waiting task is first.
     pub(crate) deciding: BTreeSet<(LogIndex, TaskId)>,
-    /// Tasks whose attempt may be stopped for one that does not give way.
+    /// Tasks whose running attempt may be preempted.
     pub(crate) preemptible: BTreeSet<TaskId>,
-    /// What falls due, soonest first. Each has its reason in the state and goes with it, so
-    /// that a day's timeout of a task that took a second does not stay for the day.
+    /// Pending timers, soonest first. A timer is removed together with its cause, so a one-day
+    /// timeout does not stay for a day after its task has finished.
     pub(crate) timers: BTreeSet<(UnixMs, Timer)>,
-    /// Schedules that the leader has to look at, soonest first. No timers: what comes next is
-    /// for it to say, and only it knows when it is time.
+    /// Schedules for the leader to process, soonest first. These are not timers, because only the
+    /// leader computes scheduled times and decides when one is due.
     pub(crate) due_schedules: BTreeSet<(UnixMs, ScheduleId)>,
     pub(crate) backfills: BTreeMap<BackfillId, Arc<Backfill>>,
-    /// Backfills that have room for a run.
+    /// Backfills that can start another run.
     pub(crate) due_backfills: BTreeSet<BackfillId>,
-    /// What each channel has to tell.
+    /// The delivery queue of each notification channel.
     pub(crate) mailboxes: BTreeMap<Name, Mailbox>,
-    /// Nodes that a leader did not hear any more, and none has heard since.
+    /// Nodes that a leader reported as unreachable and that have not been reached since.
     pub(crate) lost_nodes: BTreeSet<u64>,
     #[cfg_attr(mutant, serde(serialize_with = "Keys::serialize_unless_forgotten"))]
     pub(crate) keys: Keys,
@@ -171,30 +171,30 @@ pub struct State {
     pub(crate) cluster_version: Since<2, FormatVersion>,
 }
 
-/// Something that falls due.
+/// An action that is due at a point in log time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Timer {
-    /// A task goes on: after its delay, or for another try.
+    /// A task's start delay or retry delay ends.
     Ready(TaskId),
-    /// No worker has taken a task.
+    /// A ready task reaches its dispatch timeout.
     Offer(TaskId),
-    /// A person has not answered.
+    /// An approval times out.
     Answer(TaskId),
-    /// An attempt has taken too long.
+    /// An attempt times out.
     TaskTimeout(TaskId, Attempt),
-    /// An attempt is late.
+    /// An attempt misses its deadline.
     TaskDeadline(TaskId, Attempt),
-    /// A run has taken too long.
+    /// A run times out.
     RunTimeout(RunId),
-    /// A run is late.
+    /// A run misses its deadline.
     RunDeadline(RunId),
     /// A finished run moves to the history.
     Retire(RunId),
-    /// A worker that is gone is forgotten.
+    /// A worker without a lease is removed.
     ForgetWorker(WorkerId, Epoch),
-    /// A message goes out, or does again.
+    /// A notification batch is sent or resent.
     Tell(MessageId),
-    /// A task that waits is looked at.
+    /// A wait condition is reevaluated.
     Wait(TaskId),
 }
 
@@ -203,23 +203,23 @@ pub enum Timer {
 pub(crate) struct StoredDefinition {
     pub(crate) definition: Arc<Definition>,
     pub(crate) graph: Arc<Graph>,
-    /// Versions and live runs that use it. Dropped with the last.
+    /// The number of versions and live runs that use the definition. At zero it is dropped.
     pub(crate) uses: u64,
 }
 
 impl State {
     /// Applies one committed entry.
     ///
-    /// Runs on every node, in log order, and must leave every node in the same
-    /// state. A [`Rejection`] is an answer: the request counts as applied, and the state is
-    /// unchanged but for the clock and the answer kept under an idempotency key.
+    /// Runs on every node, in log order, and must leave every node in the same state. A rejected
+    /// request still counts as applied. It changes only the log time and, if it has an idempotency
+    /// key, the cache of replies.
     ///
     /// # Panics
     ///
-    /// If an invariant is broken. Halting beats diverging. No entry, however odd, breaks one.
+    /// If an invariant is broken, because halting is safer than diverging. No entry can break one,
+    /// however malformed it is.
     pub fn apply(&mut self, index: LogIndex, entry: Entry) -> Applied {
-        self.now = self.now.max(entry.proposed_at);
-        self.applied = index;
+        self.advance(index, entry.proposed_at);
         let mut output = Output::default();
         let answers =
             entry.requests.into_iter().map(|request| self.answer(request, &mut output)).collect();
@@ -232,7 +232,7 @@ impl State {
         Applied { answers, effects, events, retired, pruned, amended, deeds }
     }
 
-    /// Applies a request unless it is a repeat.
+    /// Applies a request, or returns the cached answer if it is a repeat.
     fn answer(&mut self, request: Request, output: &mut Output) -> Answer {
         let Request { key, asker, command } = request;
         let Some(key) = key else {
@@ -253,15 +253,15 @@ impl State {
         }
     }
 
-    /// Applies a command, then lets runs begin for which it made room, and tells those who wait
-    /// for runs what became of them; which may make room in turn.
+    /// Applies a command and its consequences. Starting queued runs can wake waiting tasks, which
+    /// can free places for more runs, so both repeat until nothing changes.
     fn carry_out(
         &mut self,
         command: Command,
         asker: Option<Asker>,
         output: &mut Output,
     ) -> Result<Reply, Rejection> {
-        // Before it is gone that has the name.
+        // Describe the action first, because the command may delete the object that it names.
         let gist = asker.as_ref().and_then(|_| command.gist(self));
         let reply = command.apply(self, output)?;
         lane::fill(self, output);
@@ -271,18 +271,30 @@ impl State {
         if let (Some(asker), Some(gist)) = (asker, gist)
             && reply.changed()
         {
-            self.deeds = self.deeds.saturating_add(1);
-            output.deeds.push(Deed { number: self.deeds, mark: self.mark(), asker, gist });
+            let number = self.next_audit_number();
+            output.deeds.push(Deed { number, mark: self.mark(), asker, gist });
         }
         Ok(reply)
     }
 
-    /// Every effect whose result has not been reported, for a new leader.
+    /// Moves to the next log entry. Log time never goes back, even if the leader's clock does.
+    pub(crate) fn advance(&mut self, index: LogIndex, proposed_at: UnixMs) {
+        self.now = self.now.max(proposed_at);
+        self.applied = index;
+    }
+
+    /// Allocates the sequence number of an audit record.
+    pub(crate) fn next_audit_number(&mut self) -> u64 {
+        self.deeds = self.deeds.saturating_add(1);
+        self.deeds
+    }
+
+    /// Returns the effects whose results have not been reported, for a new leader to repeat.
     pub fn outstanding(&self) -> Vec<Effect> {
         self.workers.keys().flat_map(|&worker| self.outstanding_of(worker)).collect()
     }
 
-    /// Those of [`outstanding`](Self::outstanding) that concern one worker.
+    /// Returns the [`outstanding`](Self::outstanding) effects for one worker.
     pub fn outstanding_of(&self, worker: WorkerId) -> Vec<Effect> {
         let running = self.workers.get(&worker).map(|found| &found.running);
         running
@@ -296,15 +308,15 @@ impl State {
             .collect()
     }
 
-    /// When the clock next has something to do, by the time of the log. May be past already,
-    /// if more fell due at once than one entry lets fire.
+    /// Returns the log time of the next timer. It may be in the past, if more timers were due than
+    /// one entry may fire.
     #[must_use]
     pub fn next_deadline(&self) -> Option<UnixMs> {
         self.timers.first().map(|&(at, _)| at)
     }
 
-    /// A digest of everything: two nodes of one build and one architecture that applied the
-    /// same entries have the same.
+    /// Returns a hash of the whole state. Nodes with the same build and architecture that have
+    /// applied the same entries return the same hash.
     #[must_use]
     pub fn hash(&self) -> u64 {
         let mut hasher = Xxh3Default::new();
@@ -312,61 +324,61 @@ impl State {
         hasher.finish()
     }
 
-    /// The time of the log.
+    /// Returns the log time: the latest proposal time of any applied entry.
     #[must_use]
     pub fn now(&self) -> UnixMs {
         self.now
     }
 
-    /// The last entry applied.
+    /// Returns the index of the last applied entry.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.applied
     }
 
-    /// Nodes with a vote that are known to be missed.
+    /// Returns the voters that were reported as unreachable.
     #[must_use]
     pub fn lost_nodes(&self) -> &BTreeSet<u64> {
         &self.lost_nodes
     }
 
-    /// Every workflow, by name.
+    /// Returns the workflows by name.
     #[must_use]
     pub fn workflows(&self) -> &BTreeMap<Name, Workflow> {
         &self.workflows
     }
 
-    /// The tokens, by name; also those that have expired, until the next is made.
+    /// Returns the API tokens by name. Expired tokens stay until the next token is created.
     #[must_use]
     pub fn tokens(&self) -> &BTreeMap<Name, Token> {
         &self.tokens
     }
 
-    /// The live runs: those that have not ended, or only just.
+    /// Returns the live runs: those that are unfinished or finished moments ago.
     #[must_use]
     pub fn runs(&self) -> &BTreeMap<RunId, Arc<Run>> {
         &self.runs
     }
 
-    /// Every worker that holds a lease or did so lately.
+    /// Returns the workers that hold a lease or held one recently.
     #[must_use]
     pub fn workers(&self) -> &BTreeMap<WorkerId, Worker> {
         &self.workers
     }
 
-    /// The pools, by name.
+    /// Returns the pools by name.
     #[must_use]
     pub fn pools(&self) -> &BTreeMap<Name, Pool> {
         &self.pools
     }
 
-    /// Tasks of which the leader has to decide something, the longest waiting first.
+    /// Returns the tasks that wait for a decision by the leader, longest waiting first.
     pub fn deciding(&self) -> impl Iterator<Item = TaskId> + '_ {
         self.deciding.iter().map(|&(_, task)| task)
     }
 
-    /// What a request with this key is answered, if the key came before. For the edge: it must
-    /// not refuse a repeat that was accepted when it came first.
+    /// Returns the answer for an idempotency key that was seen before. The API server checks this
+    /// first, so that it does not reject the repeat of a request that was accepted.
     #[must_use]
     pub fn answered(&self, key: &IdempotencyKey) -> Option<Answer> {
         match self.keys.answered(self.now, key) {
@@ -376,29 +388,29 @@ impl State {
         }
     }
 
-    /// How many idempotency keys are remembered.
+    /// Returns the number of cached idempotency keys.
     #[must_use]
     pub fn keys_count(&self) -> usize {
         self.keys.count()
     }
 
-    /// How many tasks wait for a worker.
+    /// Returns the number of tasks that wait for a worker.
     #[must_use]
     pub fn ready_count(&self) -> usize {
         self.ready.len()
     }
 
-    /// The live runs of a workflow, ended or not.
+    /// Returns the live runs of a workflow, including finished ones.
     pub fn runs_of(&self, workflow: &str) -> impl Iterator<Item = (RunId, &Arc<Run>)> {
         let runs = self.runs_of.get(workflow).into_iter().flatten();
         runs.filter_map(|&id| Some((id, self.runs.get(&id)?)))
     }
 
-    /// What the definition with this id says.
+    /// Returns the definition with this id.
     ///
     /// # Panics
     ///
-    /// If nothing uses it: ids come from a version or a live run of this very state.
+    /// If the id does not come from a workflow version or a live run of this state.
     #[must_use]
     pub fn definition(&self, id: DefinitionId) -> &Arc<Definition> {
         &self.stored(id).definition
@@ -420,7 +432,7 @@ impl State {
         excerpt
     }
 
-    /// A task of a live run.
+    /// Returns a task of a live run.
     ///
     /// # Errors
     ///
@@ -430,7 +442,7 @@ impl State {
         run.tasks.get(id.position()).ok_or(Rejection::NoSuchTask { task: id })
     }
 
-    /// What the definition says of a task of a live run.
+    /// Returns the definition of a task of a live run.
     ///
     /// # Errors
     ///
@@ -441,7 +453,7 @@ impl State {
         tasks.get(id.position()).ok_or(Rejection::NoSuchTask { task: id })
     }
 
-    /// What the definition says of a task that waits for a decision.
+    /// Returns the definition of a task, if the task is ready for a decision by the leader.
     pub(crate) fn deciding_task(&self, id: TaskId) -> Result<&TaskDefinition, Rejection> {
         let found = self.task(id)?;
         if found.status != TaskStatus::Deciding {
@@ -454,7 +466,7 @@ impl State {
     }
 
     pub(crate) fn stored(&self, id: DefinitionId) -> &StoredDefinition {
-        self.definitions.get(&id).expect("a definition in use is kept")
+        self.definitions.get(&id).expect("a definition is stored while it is in use")
     }
 
     pub(crate) fn stored_definitions(&self) -> &BTreeMap<DefinitionId, StoredDefinition> {
@@ -465,14 +477,14 @@ impl State {
         Mark { index: self.applied, at: self.now }
     }
 
-    /// A number that was never minted before: the index of the entry, or the next free one
-    /// if the entry mints several. Never 0 or 1; node 1 is the one that founds a cluster.
+    /// Allocates a unique id: the index of the current entry, or the next unused number if that is
+    /// taken. Never returns 0 or 1, because 1 is the id of the node that founds a cluster.
     pub(crate) fn mint(&mut self) -> u64 {
         self.minted = self.applied.0.max(self.minted.saturating_add(1)).max(2);
         self.minted
     }
 
-    /// The worker, if it holds a lease under this epoch.
+    /// Returns the worker, if it holds a lease under this epoch.
     pub(crate) fn live_worker(&self, worker: WorkerId, epoch: Epoch) -> Result<&Worker, Rejection> {
         let found = self.workers.get(&worker).ok_or(Rejection::NoSuchWorker { worker })?;
         if found.is_live() && found.epoch == epoch {
@@ -482,22 +494,22 @@ impl State {
         }
     }
 
-    /// A task that is known to exist, to be changed. Marks its run as changed.
+    /// Returns a task for changing, and marks its run as changed. The task must exist.
     pub(crate) fn task_mut(&mut self, id: TaskId) -> &mut Task {
         let run = self.run_mut(id.run);
-        run.tasks.get_mut(id.position()).expect("whoever changes a task has looked it up")
+        run.tasks.get_mut(id.position()).expect("the caller checked that the task exists")
     }
 
-    /// A run that is known to be live, to be changed. Marks it as changed.
+    /// Returns a run for changing, and marks it as changed. The run must be live.
     pub(crate) fn run_mut(&mut self, id: RunId) -> &mut Run {
         let changed = self.mark();
-        let run = self.runs.get_mut(&id).expect("whoever changes a run has looked it up");
+        let run = self.runs.get_mut(&id).expect("the caller checked that the run is live");
         let run = Arc::make_mut(run);
         run.changed = changed;
         run
     }
 
-    /// Counts one more use of a definition, and stores it if this is the first.
+    /// Increments the reference count of a definition, and stores it on first use.
     pub(crate) fn hold_definition(
         &mut self,
         id: DefinitionId,
@@ -511,7 +523,7 @@ impl State {
         stored.uses = stored.uses.saturating_add(1);
     }
 
-    /// Counts one use of a definition less, and drops it with the last.
+    /// Decrements the reference count of a definition, and drops it at zero.
     pub(crate) fn release_definition(&mut self, id: DefinitionId) {
         let Some(stored) = self.definitions.get_mut(&id) else { return };
         stored.uses = stored.uses.saturating_sub(1);
@@ -524,7 +536,7 @@ impl State {
         self.timers.insert((at, timer));
     }
 
-    /// Takes a timer back whose reason is gone. One that has fired is not there any more.
+    /// Cancels a timer. Does nothing if it has already fired.
     pub(crate) fn unset_timer(&mut self, at: UnixMs, timer: Timer) {
         self.timers.remove(&(at, timer));
     }
@@ -534,7 +546,7 @@ impl State {
         if due { self.timers.pop_first().map(|(_, timer)| timer) } else { None }
     }
 
-    /// Whether nothing more of a live run starts for now: it is paused, or makes way for others.
+    /// Whether a live run is paused or preempted, so that none of its tasks may start.
     #[must_use]
     pub fn is_held(&self, run: RunId) -> bool {
         self.runs.get(&run).is_some_and(|found| found.is_held())
@@ -543,7 +555,7 @@ impl State {
     /// Moves a finished run out of the live state.
     pub(crate) fn retire_run(&mut self, output: &mut Output, id: RunId) {
         let Some(run) = self.runs.remove(&id) else { return };
-        let applied = self.applied;
+        let applied = self.applied();
         if let Some(workflow) = self.workflows.get_mut(&run.workflow) {
             workflow.left = applied;
         }
@@ -558,22 +570,22 @@ impl State {
         output.retired.push(Retired { id, run, definition });
     }
 
-    /// The tasks of `run` that have not ended.
+    /// Returns the unfinished tasks of `run`.
     pub(crate) fn open_tasks(&self, run: RunId) -> Vec<TaskId> {
         self.tasks_where(run, |task| !matches!(task.status, TaskStatus::Ended(_)))
     }
 
-    /// The tasks of `run` that a worker has.
+    /// Returns the tasks of `run` that are assigned to a worker.
     pub(crate) fn running_tasks(&self, run: RunId) -> Vec<TaskId> {
         self.tasks_where(run, |task| task.flight().is_some())
     }
 
-    /// The tasks of `run` that have ended.
+    /// Returns the finished tasks of `run`.
     pub(crate) fn ended_tasks(&self, run: RunId) -> Vec<TaskId> {
         self.tasks_where(run, |task| task.end().is_some())
     }
 
-    /// The tasks of `run` whose turn has come, whether or not it is paused.
+    /// Returns the ready and deciding tasks of `run`, even if it is paused.
     pub(crate) fn due_tasks(&self, run: RunId) -> Vec<TaskId> {
         self.tasks_where(run, |task| {
             matches!(task.status, TaskStatus::Ready | TaskStatus::Deciding)

@@ -1,4 +1,4 @@
-//! Workers, as the cluster knows them.
+//! Workers and their registrations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -8,21 +8,21 @@ use serde::{Deserialize, Serialize};
 use crate::workflow::Resources;
 use crate::{DurationMs, Epoch, Mark, Name, TaskId, UnixMs, WorkerId};
 
-/// How long a worker is remembered after its lease ended: a day, so that whoever comes in
-/// the next morning sees what is missing.
+/// How long a worker is kept after its lease ends. One day lets an operator see the next morning
+/// which workers are missing.
 const FORGET_AFTER: DurationMs = DurationMs(24 * 3_600_000);
 
 /// A node that executes tasks.
 ///
-/// Whether it can be heard is not here: leases are timed by the leader on its own clock,
-/// and only their end is an entry.
+/// Reachability is not part of the state. The leader times leases on its own clock, and writes a
+/// log entry only when a lease ends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Worker {
     /// Display name; not unique.
     pub name: Name,
-    /// Matched against those that tasks ask for.
+    /// Labels to match against the requirements of tasks.
     pub labels: BTreeMap<Name, String>,
-    /// How many tasks it runs at once. At least 1.
+    /// Maximum number of concurrent tasks. At least 1.
     pub slots: u32,
     /// Total CPU and memory available to tasks that request resources.
     pub resources: Resources,
@@ -30,52 +30,52 @@ pub struct Worker {
     pub taken: Resources,
     /// How the worker contains the processes of a task.
     pub containment: Containment,
-    /// How long it may go unheard before its lease can end.
+    /// How long the worker may be unreachable before its lease can end.
     pub lease: DurationMs,
     /// The epoch of the current registration.
     pub epoch: Epoch,
-    /// When it last registered, and by which entry.
+    /// The log entry of the latest registration.
     pub registered: Mark,
-    /// Whether the registration still counts.
+    /// Whether the registration is still valid.
     pub status: WorkerStatus,
-    /// The tasks assigned to it. Once its lease has ended, those that go on without a leader.
+    /// The assigned tasks. After the lease ends, only those that continue without a leader.
     pub running: BTreeSet<TaskId>,
-    /// Somebody wants it to be given nothing more. Outlives its registrations.
+    /// Set if a user has drained the worker. Survives a new registration.
     pub drain: Option<Drain>,
-    /// It says that it stops, and takes nothing more. Ends with its registration.
+    /// Set if the worker has reported that it is shutting down. A new registration clears it.
     pub leaving: Option<Mark>,
-    /// Its clock cannot be trusted with a lease. Outlives its registrations.
+    /// Set if the worker's clock drifts too much to time a lease. Survives a new registration.
     pub quarantine: Option<Quarantine>,
-    /// What last changed it, but for its tasks.
+    /// The last change to the worker, not counting task assignments.
     pub changed: Mark,
 }
 
-/// Why a worker is given nothing more, by whoever wants that.
+/// A user's request to assign no more tasks to a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Drain {
-    /// In their words; may be empty.
+    /// The reason that the user gave; may be empty.
     pub reason: String,
-    /// Who, as they called themselves; may be empty.
+    /// The name that the user gave; may be empty.
     pub by: String,
-    /// Since when, and by which entry.
+    /// The log entry that drained the worker.
     pub mark: Mark,
 }
 
-/// A clock that runs too fast or too slow beside the leader's.
+/// Records that a worker's clock runs too fast or too slow compared with the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Quarantine {
     /// Clock drift in parts per million: positive if the clock is fast, negative if it is slow.
     pub drift_ppm: i32,
-    /// Since when, and by which entry.
+    /// The log entry that quarantined the worker.
     pub mark: Mark,
 }
 
-/// One registration of a worker: who, and the epoch that it was given.
+/// Identifies one registration of a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Registration {
-    /// Who.
+    /// The worker id.
     pub worker: WorkerId,
-    /// Void once the worker has a newer one.
+    /// The epoch of the registration. A newer epoch invalidates it.
     pub epoch: Epoch,
 }
 
@@ -93,10 +93,10 @@ pub enum Containment {
 }
 
 impl Containment {
-    /// Each of them, the strongest first.
+    /// All methods, strongest first.
     pub const ALL: [Self; 3] = [Self::Pidns, Self::Cgroup, Self::Pgroup];
 
-    /// The word for it, in metrics, tables and views.
+    /// Returns the name used in metrics, tables and the API.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -126,11 +126,11 @@ impl FromStr for Containment {
 pub enum WorkerStatus {
     /// The worker holds a lease.
     Live,
-    /// Its lease ended. It must register again.
+    /// The lease has ended. The worker must register again.
     Gone {
-        /// When, and by which entry.
+        /// The log entry that ended the lease.
         mark: Mark,
-        /// Why.
+        /// The reason the lease ended.
         cause: LeaseEnd,
     },
 }
@@ -146,25 +146,25 @@ pub enum LeaseEnd {
 }
 
 impl Worker {
-    /// Returns the current registration.
+    /// Returns the epoch of the current registration.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Whether it holds a lease.
+    /// Whether the worker holds a lease.
     #[must_use]
     pub fn is_live(&self) -> bool {
         matches!(self.status, WorkerStatus::Live)
     }
 
-    /// Whether nothing speaks against giving it work, as long as it holds a lease.
+    /// Whether the worker is not drained, shutting down or quarantined. Ignores the lease.
     #[must_use]
     pub fn is_eligible(&self) -> bool {
         self.drain.is_none() && self.leaving.is_none() && self.quarantine.is_none()
     }
 
-    /// How many more tasks it can be given.
+    /// Returns how many more tasks can be assigned to the worker.
     #[must_use]
     pub fn slots_free(&self) -> usize {
         if self.is_live() && self.is_eligible() {
@@ -174,13 +174,13 @@ impl Worker {
         }
     }
 
-    /// What it has left for tasks that say how much they take.
+    /// Returns the CPU and memory that no running task has reserved.
     #[must_use]
     pub fn resources_free(&self) -> Resources {
         self.resources.minus(self.taken)
     }
 
-    /// When it is forgotten, if its lease has ended and nothing goes on there without a leader.
+    /// Returns when the worker is removed, if it has no lease and no task that continues there.
     pub(crate) fn forgotten_at(&self) -> Option<UnixMs> {
         match self.status {
             WorkerStatus::Gone { mark, .. } if self.running.is_empty() => {
@@ -190,7 +190,7 @@ impl Worker {
         }
     }
 
-    /// Whether it has every label that a task asks for.
+    /// Whether the worker has all the given labels.
     #[must_use]
     pub fn has_labels(&self, wanted: &BTreeMap<Name, String>) -> bool {
         wanted.iter().all(|(name, value)| self.labels.get(name) == Some(value))

@@ -1,4 +1,4 @@
-//! The commands: every way the state can change, one file each.
+//! Commands: every way to change the state, one file each.
 
 mod advance_backfill;
 mod advance_clock;
@@ -119,9 +119,11 @@ use crate::{
 
 pub use crate::rejection::Rejection;
 
-/// A change to the replicated state. Append-only: a variant, once released,
-/// keeps its place, its name, its fields and its meaning.
-#[expect(clippy::large_enum_variant, reason = "workflows are put one by one, and rarely")]
+/// A change to the replicated state.
+///
+/// This enum is append-only: a released variant keeps its position, name, fields and meaning. That
+/// is why some variants have a different name from the struct they hold.
+#[expect(clippy::large_enum_variant, reason = "the large variant, PutWorkflow, is rare")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// See [`PutWorkflow`].
@@ -235,11 +237,11 @@ pub enum Command {
     UpgradeCluster(UpgradeCluster),
 }
 
-/// The longest reason that is kept, in bytes; what is beyond is cut off. It is for people,
-/// and stays in memory with its run.
+/// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
+/// their run, so longer ones are truncated.
 pub const REASON_BYTES_MAX: usize = 4 * 1024;
 
-/// Cuts a reason that is too long. A refusal would help nobody: what happened, happened.
+/// Truncates a long reason. Rejecting the command instead would lose the event that it reports.
 fn cut(mut reason: String) -> String {
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     reason
@@ -255,13 +257,14 @@ impl Command {
         Ok(reply)
     }
 
-    /// Whether it starts a run because something happened. Refused, that may happen later.
+    /// Whether the command starts a run for an event. Its rejection is not cached, so that the
+    /// event can still start the run later.
     pub(crate) fn is_of_event(&self) -> bool {
         let Self::StartRun(start) = self else { return false };
         matches!(start.trigger, Trigger::Event { .. })
     }
 
-    /// Whether it changes what is set by name, for all workflows.
+    /// Whether the command changes a cluster-wide object, such as a pool, setting or token.
     fn is_setting(&self) -> bool {
         matches!(
             self,
@@ -337,67 +340,67 @@ impl Command {
     }
 }
 
-/// The answer to an accepted command.
+/// The result of an accepted command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Reply {
-    /// Nothing to say.
+    /// The command has no result value.
     Done,
-    /// A workflow was put.
+    /// A workflow was stored.
     WorkflowPut {
-        /// Its newest version now.
+        /// The tag of the latest version.
         tag: VersionTag,
         /// Whether that version is new.
         changed: bool,
     },
     /// A run was started.
     RunStarted {
-        /// Its id, as the command gave it.
+        /// The run id from the command.
         run: RunId,
-        /// The version it executes.
+        /// The workflow version that the run executes.
         version: u32,
     },
     /// A task was assigned.
     Assigned {
-        /// Which try this is.
+        /// The attempt number.
         attempt: Attempt,
-        /// The authority to run it.
+        /// The fencing token of the attempt.
         token: FencingToken,
     },
     /// A worker was registered.
     Registered {
-        /// Its id; new if it came without one.
+        /// The worker id, newly allocated on a first registration.
         worker: WorkerId,
-        /// Its registration. Every earlier one is void.
+        /// The new epoch, which invalidates all earlier ones.
         epoch: Epoch,
     },
-    /// An id that no node had before.
+    /// A node id was allocated.
     Minted {
-        /// Never given out again.
+        /// The id, which is never reused.
         id: u64,
     },
     /// A backfill was started.
     BackfillStarted {
-        /// Its id.
+        /// The backfill id.
         backfill: BackfillId,
     },
-    /// Something was set by name.
+    /// A setting or a pool was stored.
     SettingPut {
-        /// Its version now.
+        /// The tag of the current version.
         tag: VersionTag,
         /// Whether that version is new.
         changed: bool,
     },
-    /// Somebody does what is no command, and has yet to say what came of it.
+    /// An operation outside the log was claimed, and its result is not recorded yet.
     DeedBegun {
-        /// Tells who.
+        /// Identifies the owner of the claim.
         claim: u64,
-        /// From then on the key is free again: whoever began has gone.
+        /// When the claim expires. The owner is then presumed dead, and the key is free again.
         until: UnixMs,
     },
 }
 
 impl Reply {
-    /// Whether anything is different now, as far as the reply tells.
+    /// Returns `false` if the reply shows that the command changed nothing.
     pub(crate) fn changed(&self) -> bool {
         match self {
             Self::WorkflowPut { changed, .. } | Self::SettingPut { changed, .. } => *changed,

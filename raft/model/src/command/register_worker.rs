@@ -12,33 +12,33 @@ use crate::{
     Worker, WorkerId, WorkerStatus, alert, fate,
 };
 
-/// More slots than any machine can use; keeps a typing error from taking all work.
+/// Maximum number of slots per worker. Keeps a worker with a mistyped value from taking all tasks.
 pub const SLOTS_MAX: u32 = 10_000;
 
 /// Registers a worker and gives it a new epoch.
 ///
-/// A worker that was registered before says by this that nothing it was assigned under that
-/// registration runs any more, so those attempts are lost with this entry and need not wait
-/// for the lease. It names the registration that it speaks of: should it have a newer one
-/// when the entry is applied, the words came late, and would declare lost what it runs by now.
+/// By registering again, a worker declares that no attempt of its previous registration is still
+/// running. This entry therefore ends those attempts as lost, without waiting for the lease. The
+/// command names that registration and is rejected if a newer one exists, because a delayed command
+/// would otherwise declare running attempts lost.
 ///
-/// Of what goes on without a leader this says nothing: the worker keeps it, is told of it, and
-/// reports what it does not have.
+/// Attempts that continue without a leader are exempt. They stay assigned, the leader sends them to
+/// the worker again, and the worker reports those that it no longer has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterWorker {
-    /// The registration that it held last, if any. Must be the last that it was given.
+    /// The worker's previous registration, if any. Must be its latest one.
     pub last: Option<Registration>,
-    /// For people.
+    /// Display name.
     pub name: Name,
-    /// Matched against those that tasks ask for.
+    /// Labels to match against the requirements of tasks.
     pub labels: BTreeMap<Name, String>,
-    /// How many tasks it runs at once; 1 to [`SLOTS_MAX`].
+    /// Maximum number of concurrent tasks; 1 to [`SLOTS_MAX`].
     pub slots: u32,
-    /// What it has for tasks that say how much they take.
+    /// Total CPU and memory available to tasks that request resources.
     pub resources: Resources,
-    /// How it holds the processes of a task together.
+    /// How the worker contains the processes of a task.
     pub containment: Containment,
-    /// How long it may go unheard. In the log, so that every leader reckons with the same.
+    /// The lease duration. It is in the log so that every leader uses the same value.
     pub lease: DurationMs,
 }
 
@@ -57,7 +57,7 @@ impl RegisterWorker {
 
         let worker = last.map(|last| last.worker);
         let known = worker.and_then(|worker| state.workers.get(&worker));
-        // What others decided of it, a restart does not undo.
+        // A drain or a quarantine survives a restart of the worker.
         let drain = known.and_then(|known| known.drain.clone());
         let quarantine = known.and_then(|known| known.quarantine);
         let status = known.map(|known| known.status);
@@ -87,7 +87,7 @@ impl RegisterWorker {
     }
 }
 
-/// Takes back that a worker is to be forgotten.
+/// Cancels the timer that would remove the worker.
 fn keep_worker(state: &mut State, worker: WorkerId) {
     let gone = state.workers.get(&worker).and_then(|old| Some((old.forgotten_at()?, old.epoch)));
     if let Some((at, epoch)) = gone {

@@ -1,7 +1,7 @@
-//! What a workflow is: its definition, as stored, and its versions.
+//! Workflows: their compiled definitions and their versions.
 //!
-//! Knows nothing of files: `quorate-api` turns YAML into a [`Definition`], and points at
-//! lines when it can't. What a task kind does with its `params` is the worker's business.
+//! This module does not read files. `quorate-api` compiles YAML into a [`Definition`] and reports
+//! source positions. The `params` of a task are opaque here; the worker interprets them.
 
 mod action;
 mod called;
@@ -42,35 +42,35 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DefinitionId(pub u128);
 
-/// A workflow under its name.
+/// A named workflow: its versions, and the state of its schedules and triggers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Workflow {
-    /// Every version kept, by number. Never empty.
+    /// The retained versions, by number. Never empty.
     pub versions: BTreeMap<u32, Version>,
-    /// Its runs and its schedules start nothing until it is resumed.
+    /// Set while the workflow is paused. Its runs start no tasks and its schedules start no runs.
     pub pause: Option<Pause>,
-    /// Those that the newest version has, by name.
+    /// The schedules of the latest version, by name.
     pub schedules: BTreeMap<Name, Arc<Schedule>>,
-    /// The entry by which a run of it last left for the history; that which put it first, if
-    /// none has since.
+    /// The log entry that last moved a run of this workflow to the history, or else the entry that
+    /// created the workflow.
     pub left: LogIndex,
-    /// The triggers that the newest version has, by name.
+    /// The triggers of the latest version, by name.
     pub triggers: BTreeMap<Name, TriggerState>,
 }
 
 impl Workflow {
-    /// The newest version.
+    /// Returns the latest version and its number.
     ///
     /// # Panics
     ///
-    /// If there is none, which no command leaves behind.
+    /// If the workflow has no version. No command leaves a workflow in that state.
     #[must_use]
     pub fn latest(&self) -> (u32, &Version) {
         let (&number, version) = self.versions.last_key_value().expect("a workflow has a version");
         (number, version)
     }
 
-    /// How those name the newest version who have seen it.
+    /// Returns the tag of the latest version, for optimistic concurrency control.
     #[must_use]
     pub fn tag(&self) -> VersionTag {
         let (number, version) = self.latest();
@@ -81,7 +81,7 @@ impl Workflow {
 /// One version of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Version {
-    /// What it says.
+    /// The id of the version's definition.
     pub definition: DefinitionId,
     /// When the version was created.
     pub created_at: UnixMs,
@@ -89,7 +89,7 @@ pub struct Version {
     pub created_index: LogIndex,
 }
 
-/// What a workflow does, checked and with its references resolved.
+/// A compiled workflow: validated, and with its references resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Definition {
     /// Human-readable description.
@@ -98,29 +98,29 @@ pub struct Definition {
     pub labels: BTreeMap<Name, String>,
     /// The parameters that a run accepts.
     pub params: BTreeMap<Name, Param>,
-    /// What `vars.NAME` comes to in it, unless a run says otherwise.
+    /// The values of `vars.NAME`. A run may override them.
     pub vars: BTreeMap<Name, Json>,
-    /// The environment that every task begins with, by name. May be a template.
+    /// The name of the base environment for all tasks. May be a template.
     pub environment: Option<String>,
-    /// For every task. Values may be templates.
+    /// Environment variables for all tasks. Values may be templates.
     pub env: BTreeMap<String, String>,
-    /// Where its days begin: an IANA name, checked by whoever made this. `None` is UTC.
+    /// An IANA time zone name, validated by the compiler. `None` means UTC.
     pub timezone: Option<String>,
     /// How long a run may take before it is killed.
     pub timeout: Option<DurationMs>,
-    /// How long a run may take before it is said to be late. Nothing is killed then.
+    /// How long a run may take before it is marked as late. A late run continues.
     pub deadline: Option<DurationMs>,
     /// How a task failure affects tasks that do not depend on it.
     pub on_failure: OnFailure,
-    /// How many runs go at once; any number if `None`.
+    /// The concurrency limit; `None` means unlimited.
     pub concurrency: Option<Concurrency>,
-    /// Ready tasks of a run with a greater one come first. A run may have another.
+    /// The default priority of runs. Tasks of a run with a higher priority are dispatched first.
     pub priority: i32,
     /// The schedules that start runs.
     pub schedules: Vec<ScheduleDefinition>,
-    /// Who is told of what. `None`: whatever each channel asks for by itself.
+    /// Alert routing rules. With `None`, each channel's own subscriptions apply.
     pub alerts: Option<Vec<AlertRule>>,
-    /// What else has them begin.
+    /// The event triggers that start runs.
     pub triggers: Vec<TriggerDefinition>,
     /// The DAG. Its edges are [`TaskDefinition::needs`].
     pub tasks: Vec<TaskDefinition>,
@@ -130,19 +130,19 @@ pub struct Definition {
     pub source: String,
 }
 
-/// Bytes that a task takes, as it is written to identify a definition; most say little.
+/// The estimated JSON size of a task in bytes, used to size the buffer for hashing.
 const ID_BYTES: usize = 1_024;
 
 impl Definition {
-    /// Identifies what this says, its source text included.
+    /// Returns the content hash of the definition, including its source text.
     ///
     /// # Panics
     ///
-    /// Not for any value of this type: all its keys are text.
+    /// Never: serializing to JSON fails only for map keys that are not strings.
     #[must_use]
     pub fn id(&self) -> DefinitionId {
-        // JSON: the one encoding that is self-describing, ordered and here to stay. With room for all
-        // of it from the start: a log of many workflows is gone through at each start of a node.
+        // Hash the JSON form because it is self-describing, ordered and stable. Preallocate because
+        // a node that starts may replay a log with many workflows.
         let mut text = Vec::with_capacity(self.source.len() + ID_BYTES * (1 + self.tasks.len()));
         // In format 1 a field that was added later appears only if it is set, so ids never change.
         let written = FormatVersion::V1.scope(|| serde_json::to_writer(&mut text, self));
@@ -159,31 +159,31 @@ impl Definition {
         waits.flat_map(Wait::dependencies).any(|found| found.workflow == *workflow)
     }
 
-    /// The position of the task with this id.
+    /// Returns the position of the task with this id.
     #[must_use]
     pub fn position(&self, id: &str) -> Option<usize> {
         self.tasks.iter().position(|task| task.id.as_str() == id)
     }
 }
 
-/// A parameter that a run may be given.
+/// A parameter of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Param {
     /// The parameter type.
     pub kind: ParamKind,
-    /// Its value where the run gives none. Without one, a run must.
-    /// Strings in it may be templates over the run and other parameters.
+    /// The default value. Without one, the parameter is required. Its strings may be templates
+    /// over the run and other parameters.
     pub default: Option<Json>,
-    /// What a value must keep besides. Checked before the log, like the type.
+    /// Constraints on the value. Like the type, they are checked before a run is proposed.
     pub rules: Rules,
     /// Human-readable description.
     pub description: String,
 }
 
-/// What the values of a parameter must keep besides their type.
+/// Constraints on the value of a parameter, in addition to its type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rules {
-    /// The values that it takes; any, if empty.
+    /// The allowed values. If empty, any value is allowed.
     pub choices: Vec<Json>,
     /// A regular expression that the whole string must match.
     pub pattern: Option<String>,
@@ -226,66 +226,66 @@ pub enum ParamKind {
 pub struct TaskDefinition {
     /// Unique within the workflow.
     pub id: Name,
-    /// For people; the id where it is empty.
+    /// Display name. If empty, the id is shown.
     pub title: String,
     /// The run event that starts this task, if it is a hook outside the DAG.
     pub hook: Option<Hook>,
     /// The positions of its predecessors, ascending.
     pub needs: Vec<u32>,
-    /// What its predecessors must have come to.
+    /// The results that the predecessors must have for the task to start.
     pub trigger_rule: TriggerRule,
-    /// What it does.
+    /// The action to perform.
     pub action: Action,
-    /// For what it does it, if that is more than once.
+    /// The items, if the action runs once per item.
     pub for_each: Option<ForEach>,
-    /// A condition, asked once, when it is its turn: if it does not hold, the task is skipped.
+    /// A condition, evaluated once after the trigger rule is met. If false, the task is skipped.
     pub when: Option<String>,
-    /// The predecessors whose state its conditions look at, ascending: their failure is what
-    /// it may be there for.
+    /// The positions of the predecessors whose state the task's conditions read, ascending. The
+    /// task may count as the handler of their failures.
     pub judges: Vec<u32>,
-    /// Whether it is left out. What comes after it goes on as if it had succeeded.
+    /// Whether the task is disabled. Downstream tasks continue as if it had succeeded.
     pub disabled: bool,
-    /// Whether its own failure counts as a success for what comes after it, and for the run.
+    /// Whether the task's own failure counts as a success for downstream tasks and for the run.
     pub continue_on_failure: bool,
     /// An environment added to the workflow's `env`, by name. May be a template.
     pub environment: Option<String>,
-    /// Added to all of that. Values may be templates. Of a workflow that it runs, it is for the
-    /// tasks, as far as neither they nor their workflow say otherwise.
+    /// Environment variables added on top of `environment`. Values may be templates. A sub-workflow
+    /// passes them to its tasks, whose own values and workflow values take precedence.
     pub env: BTreeMap<String, String>,
-    /// How long it waits once its turn has come.
+    /// The start delay, counted from when the trigger rule is met.
     pub delay: DurationMs,
     /// The retry policy.
     pub retry: Retry,
-    /// What happens when nobody knows how an attempt ended.
+    /// The policy for an attempt whose result is unknown.
     pub on_lost: OnLost,
-    /// What becomes of an attempt when no leader is heard for longer than its worker's lease.
+    /// The policy for an attempt whose worker cannot reach a leader before its lease expires.
     pub on_master_loss: OnMasterLoss,
     /// How long one attempt may take before it is killed.
     pub timeout: Option<DurationMs>,
-    /// How long one attempt may take before the task is said to be late. Nothing is killed then.
+    /// How long one attempt may take before the task is marked as late. A late task continues.
     pub deadline: Option<DurationMs>,
-    /// What it asks for of whoever carries it out. Of a workflow that it runs, the labels are for
-    /// the tasks that ask for none with that name.
+    /// The required worker labels, resources and pool slots. A sub-workflow passes each label to
+    /// those of its tasks that do not set it.
     pub demand: Demand,
-    /// Of the ready tasks of runs with one priority, those with a greater one come first.
+    /// Among runs of equal priority, ready tasks with a higher priority are dispatched first.
     pub priority: i32,
-    /// How long it may wait for a worker, each time it is ready, before it has failed.
+    /// How long the task may wait for a worker, each time it is ready, before it fails.
     pub dispatch_timeout: Option<DurationMs>,
-    /// Files in its working directory that are kept with the run.
+    /// Files in the task's working directory that are stored with the run.
     pub artifacts: Vec<String>,
-    /// It looks for something, or waits for what a worker looks for: a failure means that this is
-    /// not there yet.
+    /// Polling settings, if the task is a sensor or waits for sensors. A failed attempt then means
+    /// that the condition is not met yet.
     pub poll: Option<Poll>,
 }
 
 impl TaskDefinition {
-    /// Whether it is a run of its own that can do the rest of what an earlier one has begun.
+    /// Whether the task's child run can reuse the results of an earlier, unfinished child run.
     pub(crate) fn goes_on(&self) -> bool {
         let is_awaited = matches!(&self.action, Action::Workflow(call) if call.is_awaited);
         self.for_each.is_some() || is_awaited
     }
 
-    /// A task that needs nothing and asks for nothing special.
+    /// Creates a task with no dependencies and default settings.
     #[must_use]
     pub fn new(id: Name, action: Action) -> Self {
         Self {
@@ -316,14 +316,14 @@ impl TaskDefinition {
         }
     }
 
-    /// Whether the leader has something to decide before it can begin.
+    /// Whether the task needs a decision by the leader before it can start.
     pub(crate) fn is_conditional(&self) -> bool {
         let decides =
             matches!(self.action, Action::Switch(_) | Action::Approval(_) | Action::Wait(_));
         self.when.is_some() || decides || self.is_nested()
     }
 
-    /// Whether a run carries it out, and no worker.
+    /// Whether the task is executed by a child run instead of a worker.
     pub(crate) fn is_nested(&self) -> bool {
         self.for_each.is_some() || matches!(self.action, Action::Workflow(_))
     }
@@ -371,11 +371,11 @@ pub enum Hook {
 }
 
 impl Hook {
-    /// Every one, in the order in which they come.
+    /// All hooks, in execution order.
     pub const ALL: [Self; 5] =
         [Self::Start, Self::Success, Self::Failure, Self::Cancel, Self::Finally];
 
-    /// Whether it comes when a run has come to this.
+    /// Whether the hook runs after a run with this result.
     pub(crate) fn is_for(self, end: RunEnd) -> bool {
         match self {
             Self::Start => false,
