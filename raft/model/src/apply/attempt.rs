@@ -1,12 +1,17 @@
 //! Handles the end of an attempt: the task finishes, is retried, or is held.
 
-use crate::settle::{end_task, make_ready};
-use crate::state::{Output, State, Timer};
-use crate::workflow::{OnLost, OnMasterLoss, Poll};
-use crate::{
-    AlertKind, AttemptRecord, Event, Flight, LOSSES_MAX, Outcome, Ruling, StopReason, TaskEnd,
-    TaskId, TaskStatus, Usage, WorkerId, alert, mutant, preemption, task::ATTEMPTS_KEPT_MAX, wait,
-};
+
+
+use crate::mutant;
+use crate::apply::{alert, preemption, wait};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::alert::AlertKind;
+use crate::types::effect::Event;
+use crate::types::id::{TaskId, WorkerId};
+use crate::types::task::{ATTEMPTS_KEPT_MAX, AttemptRecord, ForcedResult, LOSSES_MAX, Outcome, RunningAttempt, StopReason, TaskEnd, TaskStatus, Usage};
+use crate::types::timer::Timer;
+use crate::types::workflow::{OnLost, Poll};
 
 /// Ends all attempts of a worker as lost.
 pub(crate) fn lose_all(state: &mut State, output: &mut Output, worker: WorkerId) {
@@ -33,14 +38,6 @@ fn lose_if(
     }
 }
 
-impl State {
-    /// Whether the task's attempts continue without a leader.
-    pub(crate) fn outlives_lease(&self, task: TaskId) -> bool {
-        let said = self.task_definition(task).map(|said| said.on_master_loss);
-        said == Ok(OnMasterLoss::Continue)
-    }
-}
-
 /// Ends a task's running attempt and decides what happens to the task.
 pub(crate) fn end_attempt(
     state: &mut State,
@@ -49,31 +46,31 @@ pub(crate) fn end_attempt(
     mut outcome: Outcome,
     usage: Usage,
 ) {
-    let Some(flight) = land(state, task) else { return };
-    wait::weigh(state, task, flight.ruling.as_ref(), &mut outcome);
+    let Some(flight) = take_running_attempt(state, task) else { return };
+    wait::discard_stale_success(state, task, flight.ruling.as_ref(), &mut outcome);
     if (&outcome, flight.stop) == (&Outcome::Stopped, Some(StopReason::Preempted)) {
         outcome = Outcome::Preempted;
     }
     let said = state.task_definition(task).map(|found| (found.on_lost, found.poll));
     let (on_lost, poll) = said.unwrap_or_default();
-    let mut fate = fate(&outcome, flight.stop, on_lost);
-    if let (Fate::Failure(_), Some(poll)) = (fate, poll)
+    let mut fate = disposition(&outcome, flight.stop, on_lost);
+    if let (Disposition::Failure(_), Some(poll)) = (fate, poll)
         && !matches!(outcome, Outcome::Broken { .. })
     {
-        fate = Fate::Absence(poll);
+        fate = Disposition::Absence(poll);
     }
-    let Flight { attempt, worker, token, assigned_at, ruling, .. } = flight;
-    let (ended, found) = (state.mark(), state.task_mut(task));
+    let RunningAttempt { attempt, worker, token, assigned_at, ruling, .. } = flight;
+    let (ended, found) = (state.stamp(), state.task_mut(task));
     if let Outcome::Succeeded { outputs } = &mut outcome {
         found.outputs = outputs.take();
         // Clear the reason for a forced result that no longer applies.
         found.note = None;
-    } else if let Some(Ruling { end, outputs }) = ruling {
+    } else if let Some(ForcedResult { end, outputs }) = ruling {
         found.outputs = outputs;
-        fate = Fate::End(end);
+        fate = Disposition::End(end);
     }
     // Keep only the latest of many sensor checks that found nothing.
-    let has_looked = matches!(fate, Fate::Absence(_)) && !found.attempts.is_empty();
+    let has_looked = matches!(fate, Disposition::Absence(_)) && !found.attempts.is_empty();
     if found.attempts.len() >= ATTEMPTS_KEPT_MAX || has_looked {
         found.attempts.remove(0);
     }
@@ -81,13 +78,13 @@ pub(crate) fn end_attempt(
     found.attempts.push(AttemptRecord {
         attempt, worker, token, assigned_at, ended, outcome, late: false, usage,
     });
-    meet(state, output, task, fate);
-    preemption::leave(state, output, task.run);
+    apply_disposition(state, output, task, fate);
+    preemption::free_place_if_idle(state, output, task.run);
 }
 
 /// Applies a late report for the last attempt of a held task. Returns `false` if the report adds no
 /// information.
-pub(crate) fn end_late(
+pub(crate) fn apply_late_report(
     state: &mut State,
     output: &mut Output,
     task: TaskId,
@@ -95,56 +92,56 @@ pub(crate) fn end_late(
     usage: Usage,
 ) -> bool {
     let fate = match outcome {
-        Outcome::Succeeded { .. } => Fate::End(TaskEnd::Succeeded),
+        Outcome::Succeeded { .. } => Disposition::End(TaskEnd::Succeeded),
         Outcome::Exited { .. } | Outcome::Signalled { .. } | Outcome::Broken { .. } => {
-            Fate::Failure(TaskEnd::Failed)
+            Disposition::Failure(TaskEnd::Failed)
         }
-        Outcome::Returned => Fate::Return,
+        Outcome::Returned => Disposition::Return,
         Outcome::Stopped | Outcome::Preempted | Outcome::Lost => return false,
     };
-    let ended = state.mark();
+    let ended = state.stamp();
     let found = state.task_mut(task);
     let Some(record) = found.attempts.last_mut() else { return false };
     if let Outcome::Succeeded { outputs } = &mut outcome {
         found.outputs = outputs.take();
     }
     *record = AttemptRecord { ended, outcome, late: true, usage, ..record.clone() };
-    meet(state, output, task, fate);
+    apply_disposition(state, output, task, fate);
     true
 }
 
 /// Does to a task what the end of its attempt means for it.
-fn meet(state: &mut State, output: &mut Output, task: TaskId, fate: Fate) {
+fn apply_disposition(state: &mut State, output: &mut Output, task: TaskId, fate: Disposition) {
     match fate {
-        Fate::End(end) => end_task(state, output, task, end),
-        Fate::Failure(end) => fail(state, output, task, end),
-        Fate::Loss(on_lost) => lose(state, output, task, on_lost),
-        Fate::Return => make_ready(state, output, task),
-        Fate::Absence(poll) => wait::look_again(state, output, task, poll),
+        Disposition::End(end) => end_task(state, output, task, end),
+        Disposition::Failure(end) => retry_or_fail(state, output, task, end),
+        Disposition::Loss(on_lost) => handle_loss(state, output, task, on_lost),
+        Disposition::Return => make_ready(state, output, task),
+        Disposition::Absence(poll) => wait::schedule_next_poll(state, output, task, poll),
     }
 }
 
 /// Removes a task's running attempt from its worker and cancels its timers.
-fn land(state: &mut State, task: TaskId) -> Option<Flight> {
+fn take_running_attempt(state: &mut State, task: TaskId) -> Option<RunningAttempt> {
     let said = state.task_definition(task).ok()?;
     let (timeout, deadline) = (said.timeout, said.deadline);
-    state.task(task).ok()?.flight()?;
+    state.task(task).ok()?.running_attempt()?;
     // A placeholder: the caller sets the real status immediately.
     let status = std::mem::replace(&mut state.task_mut(task).status, TaskStatus::Ready);
     let TaskStatus::Running(flight) = status else { return None };
-    if let Some(at) = flight.overdue_at(timeout) {
+    if let Some(at) = flight.timeout_at(timeout) {
         state.unset_timer(at, Timer::TaskTimeout(task, flight.attempt));
     }
-    if let Some(at) = flight.late_at(deadline) {
+    if let Some(at) = flight.deadline_at(deadline) {
         state.unset_timer(at, Timer::TaskDeadline(task, flight.attempt));
     }
-    state.give_back(flight.worker, task);
+    state.release_capacity(flight.worker, task);
     Some(flight)
 }
 
 /// What an outcome means for its task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Disposition {
     End(TaskEnd),
     Failure(TaskEnd),
     Loss(OnLost),
@@ -153,35 +150,35 @@ enum Fate {
     Absence(Poll),
 }
 
-fn fate(outcome: &Outcome, stop: Option<StopReason>, on_lost: OnLost) -> Fate {
+fn disposition(outcome: &Outcome, stop: Option<StopReason>, on_lost: OnLost) -> Disposition {
     match (outcome, stop) {
         // A success counts even if a stop request was already in flight.
-        (Outcome::Succeeded { .. }, _) => Fate::End(TaskEnd::Succeeded),
+        (Outcome::Succeeded { .. }, _) => Disposition::End(TaskEnd::Succeeded),
         (_, Some(StopReason::Cancelled | StopReason::CancelledWithin(_))) => {
-            Fate::End(TaskEnd::Cancelled)
+            Disposition::End(TaskEnd::Cancelled)
         }
         // A returned attempt is not the task's failure, however late the worker reports it.
         (Outcome::Returned, Some(StopReason::TimedOut | StopReason::Preempted) | None) => {
-            Fate::Return
+            Disposition::Return
         }
-        (Outcome::Stopped | Outcome::Preempted, Some(StopReason::Preempted)) => Fate::Return,
+        (Outcome::Stopped | Outcome::Preempted, Some(StopReason::Preempted)) => Disposition::Return,
         // The attempt may have finished before the stop request arrived, so the result is unknown.
         (Outcome::Lost, Some(StopReason::TimedOut)) if on_lost != OnLost::Retry => {
-            Fate::Loss(on_lost)
+            Disposition::Loss(on_lost)
         }
-        (_, Some(StopReason::TimedOut)) => Fate::Failure(TaskEnd::TimedOut),
+        (_, Some(StopReason::TimedOut)) => Disposition::Failure(TaskEnd::TimedOut),
         // The attempt may have failed on its own just before it was preempted.
         (
             Outcome::Exited { .. } | Outcome::Signalled { .. } | Outcome::Broken { .. },
             Some(StopReason::Preempted) | None,
-        ) => Fate::Failure(TaskEnd::Failed),
+        ) => Disposition::Failure(TaskEnd::Failed),
         (Outcome::Lost, Some(StopReason::Preempted) | None)
-        | (Outcome::Stopped | Outcome::Preempted, None) => Fate::Loss(on_lost),
+        | (Outcome::Stopped | Outcome::Preempted, None) => Disposition::Loss(on_lost),
     }
 }
 
 /// Retries a task that failed or timed out, or ends it if no retry applies.
-pub(crate) fn fail(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
+pub(crate) fn retry_or_fail(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
     let Ok(retry) = state.task_definition(task).map(|found| found.retry.clone()) else { return };
     let now = state.now();
     let found = state.task_mut(task);
@@ -203,13 +200,13 @@ pub(crate) fn fail(state: &mut State, output: &mut Output, task: TaskId, end: Ta
     output.events.push(Event::Task(task));
 }
 
-fn lose(state: &mut State, output: &mut Output, task: TaskId, on_lost: OnLost) {
-    let held = state.mark();
+fn handle_loss(state: &mut State, output: &mut Output, task: TaskId, on_lost: OnLost) {
+    let held = state.stamp();
     let found = state.task_mut(task);
     found.losses = found.losses.saturating_add(1);
     let is_last = found.losses >= LOSSES_MAX;
     if is_last || on_lost != OnLost::Retry {
-        alert::of_task(state, task, AlertKind::Lost, "");
+        alert::for_task(state, task, AlertKind::Lost, "");
     }
     match on_lost {
         OnLost::Retry if is_last => end_task(state, output, task, TaskEnd::Lost),

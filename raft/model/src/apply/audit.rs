@@ -3,73 +3,29 @@
 //! A request carries the caller's identity, and the entry that applies it creates the audit record.
 //! Records therefore match exactly what happened. They are kept in the history, not in the state.
 
-use std::fmt::Display;
 
-use serde::{Deserialize, Serialize};
 
-use crate::{
-    BackfillId, BackfillStatus, Command, Mark, Name, RunId, ScheduleId, State, TaskId, TaskStatus,
-    Trigger, Verdict,
-};
-
-/// The caller's identity, as seen by the node that received the request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Asker {
-    /// The name of the caller's token; empty if authentication is off.
-    pub who: String,
-    /// The caller's address; empty if unknown.
-    pub from: String,
-}
-
-/// An audit record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deed {
-    /// The sequence number, starting at 1.
-    pub number: u64,
-    /// When the action was applied.
-    pub mark: Mark,
-    /// The caller.
-    pub asker: Asker,
-    /// The action.
-    pub gist: Gist,
-}
-
-/// A summary of an audited action.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gist {
-    /// The verb, such as `cancel`.
-    pub verb: String,
-    /// The affected object, such as `run/ID`.
-    pub subject: String,
-    /// The affected workflow; `None` for cluster-wide objects.
-    pub workflow: Option<Name>,
-}
-
-impl Gist {
-    /// Describes an action on a cluster-wide object.
-    #[must_use]
-    pub fn new(verb: &str, kind: &(impl Display + ?Sized), id: &impl Display) -> Self {
-        // Stored text: part of format 1, do not reword.
-        Self { verb: verb.to_owned(), subject: format!("{kind}/{id}"), workflow: None }
-    }
-
-    fn of(self, workflow: Option<&Name>) -> Self {
-        Self { workflow: workflow.cloned(), ..self }
-    }
-}
+use crate::apply::command::Command;
+use crate::state::State;
+use crate::types::audit::AuditAction;
+use crate::types::backfill::BackfillStatus;
+use crate::types::id::{BackfillId, Name, RunId, TaskId};
+use crate::types::run::Trigger;
+use crate::types::schedule::ScheduleId;
+use crate::types::task::{ManualAction, TaskStatus};
 
 impl Command {
     /// Summarizes the command for the audit trail. Returns `None` for internal commands.
     #[must_use]
-    pub fn gist(&self, state: &State) -> Option<Gist> {
+    pub fn audit_action(&self, state: &State) -> Option<AuditAction> {
         // Stored text: part of format 1, do not reword.
         let run = |verb, id: &RunId| {
             let found = state.runs().get(id);
-            Gist::new(verb, "run", id).of(found.map(|found| &found.workflow))
+            AuditAction::new(verb, "run", id).of(found.map(|found| &found.workflow))
         };
-        let workflow = |verb, name: &Name| Gist::new(verb, "workflow", name).of(Some(name));
+        let workflow = |verb, name: &Name| AuditAction::new(verb, "workflow", name).of(Some(name));
         let schedule =
-            |verb, id: &ScheduleId| Gist::new(verb, "schedule", id).of(Some(&id.workflow));
+            |verb, id: &ScheduleId| AuditAction::new(verb, "schedule", id).of(Some(&id.workflow));
         Some(match self {
             Self::PutWorkflow(put) => workflow("put", &put.name),
             Self::DeleteWorkflow(delete) => workflow("delete", &delete.name),
@@ -85,24 +41,24 @@ impl Command {
             Self::ResumeRun(resume) => run("resume", &resume.run),
             Self::AmendRun(amend) => run("amend", &amend.run).of(Some(&amend.workflow)),
             Self::DeleteRun(delete) => run("delete", &delete.run).of(Some(&delete.workflow)),
-            Self::DecideTask(decide) => of_task(state, decide.task, decide.verdict),
+            Self::DecideTask(decide) => task_action(state, decide.task, decide.verdict),
             Self::PauseSchedule(pause) => schedule("pause", &pause.schedule),
             Self::ResumeSchedule(resume) => schedule("resume", &resume.schedule),
             Self::StartBackfill(start) => schedule("backfill", &start.first.schedule),
-            Self::SteerBackfill(steer) => of_backfill(state, steer.backfill, steer.to),
+            Self::SteerBackfill(steer) => backfill_action(state, steer.backfill, steer.to),
             Self::SetEligibility(set) if set.is_eligible => {
-                Gist::new("eligible", "worker", &set.worker)
+                AuditAction::new("eligible", "worker", &set.worker)
             }
-            Self::SetEligibility(set) => Gist::new("drain", "worker", &set.worker),
-            Self::ForgetWorker(forget) => Gist::new("forget", "worker", &forget.worker),
-            Self::SetPool(set) => Gist::new("set", "pool", &set.name),
-            Self::DeletePool(delete) => Gist::new("delete", "pool", &delete.name),
-            Self::PutSetting(put) => Gist::new("set", &put.value.kind(), &put.name),
-            Self::DeleteSetting(delete) => Gist::new("delete", &delete.kind, &delete.name),
-            Self::RewrapSecrets(rewrap) => Gist::new("rotate", "secret-key", &rewrap.key),
-            Self::CreateToken(create) => Gist::new("create", "token", &create.name),
-            Self::RevokeToken(revoke) => Gist::new("revoke", "token", &revoke.name),
-            Self::UpgradeCluster(upgrade) => Gist::new("upgrade", "cluster", &upgrade.to),
+            Self::SetEligibility(set) => AuditAction::new("drain", "worker", &set.worker),
+            Self::ForgetWorker(forget) => AuditAction::new("forget", "worker", &forget.worker),
+            Self::SetPool(set) => AuditAction::new("set", "pool", &set.name),
+            Self::DeletePool(delete) => AuditAction::new("delete", "pool", &delete.name),
+            Self::PutSetting(put) => AuditAction::new("set", &put.value.kind(), &put.name),
+            Self::DeleteSetting(delete) => AuditAction::new("delete", &delete.kind, &delete.name),
+            Self::RewrapSecrets(rewrap) => AuditAction::new("rotate", "secret-key", &rewrap.key),
+            Self::CreateToken(create) => AuditAction::new("create", "token", &create.name),
+            Self::RevokeToken(revoke) => AuditAction::new("revoke", "token", &revoke.name),
+            Self::UpgradeCluster(upgrade) => AuditAction::new("upgrade", "cluster", &upgrade.to),
             Self::NoteDeed(note) => note.gist.clone(),
             Self::BeginDeed(begin) => begin.gist.clone(),
             Self::AssignTask(_)
@@ -136,29 +92,29 @@ impl Command {
     }
 }
 
-fn of_task(state: &State, task: TaskId, verdict: Verdict) -> Gist {
+fn task_action(state: &State, task: TaskId, verdict: ManualAction) -> AuditAction {
     let asks =
         state.task(task).is_ok_and(|found| matches!(found.status, TaskStatus::Asking { .. }));
     // Stored text: part of format 1, do not reword.
     let verb = match verdict {
-        Verdict::Retry => "retry",
-        Verdict::Succeeded if asks => "approve",
-        Verdict::Succeeded => "mark-success",
-        Verdict::Failed if asks => "reject",
-        Verdict::Failed => "mark-failed",
-        Verdict::Skipped => "skip",
-        Verdict::Killed => "kill",
+        ManualAction::Retry => "retry",
+        ManualAction::Succeeded if asks => "approve",
+        ManualAction::Succeeded => "mark-success",
+        ManualAction::Failed if asks => "reject",
+        ManualAction::Failed => "mark-failed",
+        ManualAction::Skipped => "skip",
+        ManualAction::Killed => "kill",
     };
     let found = state.runs().get(&task.run);
     // Stored text: part of format 1, do not reword.
     let gist = match state.task_definition(task) {
-        Ok(said) => Gist::new(verb, "task", &format!("{}/{}", task.run, said.id)),
-        Err(_) => Gist::new(verb, "task", &task),
+        Ok(said) => AuditAction::new(verb, "task", &format!("{}/{}", task.run, said.id)),
+        Err(_) => AuditAction::new(verb, "task", &task),
     };
     gist.of(found.map(|found| &found.workflow))
 }
 
-fn of_backfill(state: &State, backfill: BackfillId, to: BackfillStatus) -> Gist {
+fn backfill_action(state: &State, backfill: BackfillId, to: BackfillStatus) -> AuditAction {
     // Stored text: part of format 1, do not reword.
     let verb = match to {
         BackfillStatus::Going => "resume",
@@ -166,5 +122,5 @@ fn of_backfill(state: &State, backfill: BackfillId, to: BackfillStatus) -> Gist 
         BackfillStatus::Cancelled => "cancel",
     };
     let found = state.backfills().get(&backfill);
-    Gist::new(verb, "backfill", &backfill).of(found.map(|found| &found.schedule.workflow))
+    AuditAction::new(verb, "backfill", &backfill).of(found.map(|found| &found.schedule.workflow))
 }

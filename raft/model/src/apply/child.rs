@@ -3,121 +3,23 @@
 //! A child is an ordinary run. This module links it to its parent: the task waits for the child,
 //! and stopping or pausing the parent run propagates to the child.
 
-use std::iter::successors;
-use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 
-use crate::state::{Output, State, Timer};
-use crate::workflow::Definition;
-use crate::{
-    Attempt, DurationMs, Event, Json, LogIndex, Mark, Name, OUTPUT_BYTES_MAX, Pause, PauseScope,
-    Ruling, Run, RunEnd, RunId, RunStatus, RunStop, Task, TaskEnd, TaskId, TaskStatus, fate,
-    intervention, lane, settle,
-};
-
-/// Maximum nesting depth, not counting the outermost run: five sub-workflows, each with `for_each`.
-/// Deeper nesting probably means that a workflow calls itself.
-pub const NESTING_MAX: u32 = 10;
-
-/// Maximum total size in bytes of the outputs of a task's items. The collected list stays in memory
-/// with the run, but is not written to the log.
-pub const COLLECTED_BYTES_MAX: usize = 1024 * 1024;
-
-/// The output budget in bytes that a task's items share equally while they run. Outputs stay in
-/// memory until their total is checked against [`COLLECTED_BYTES_MAX`].
-const HELD_BYTES_MAX: usize = 16 * COLLECTED_BYTES_MAX;
-
-/// An attempt that is executed as a child run.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Child {
-    /// The attempt number.
-    pub attempt: Attempt,
-    /// The child run.
-    pub run: RunId,
-    /// When the child run was created.
-    pub begun: Mark,
-    /// The result and when it was recorded. Always `None` if the task does not wait for the run.
-    pub ended: Option<(RunEnd, Mark)>,
-    /// The forced result that applies once the child run has stopped.
-    pub ruling: Option<Ruling>,
-}
-
-/// The parent task of a child run.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Parent {
-    /// The task.
-    pub task: TaskId,
-    /// The task id within its workflow.
-    pub name: Name,
-    /// The attempt number.
-    pub attempt: Attempt,
-    /// The number of ancestor runs; at most [`NESTING_MAX`].
-    pub depth: u32,
-    /// Whether the task waits for the run. If not, the run is independent from the start.
-    pub is_awaited: bool,
-    /// The task's timeout for the run. A shorter timeout of the run's own workflow still applies.
-    pub timeout: Option<DurationMs>,
-    /// The task's deadline, which overrides that of the run's workflow and marks both as late.
-    pub deadline: Option<DurationMs>,
-    /// The items, if the parent is a `for_each` task.
-    pub items: Option<Items>,
-}
-
-/// The items of a `for_each` task. Each is one task of the child run.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Items {
-    /// The items, in task order.
-    pub values: Arc<[Json]>,
-    /// How many items may run in parallel. Default: all.
-    pub parallel: Option<u32>,
-    /// How many items have been admitted, in order, if parallelism is limited.
-    pub let_in: u32,
-    /// How many items an operator ended before they were admitted.
-    pub passed_over: u32,
-}
-
-impl Run {
-    /// Returns the items, if this is a `for_each` child run. Such a run is part of its parent and
-    /// does not count as a run of the workflow.
-    #[must_use]
-    pub fn items(&self) -> Option<&Items> {
-        self.parent.as_ref()?.items.as_ref()
-    }
-
-    /// Returns the output limit for one task of this run, in bytes.
-    pub(crate) fn output_bytes_max(&self) -> usize {
-        let share = self.items().map(|items| HELD_BYTES_MAX / items.values.len().max(1));
-        share.map_or(OUTPUT_BYTES_MAX, |share| share.min(OUTPUT_BYTES_MAX))
-    }
-
-    /// Whether a parent task waits for this run.
-    #[must_use]
-    pub fn is_awaited(&self) -> bool {
-        self.parent.as_ref().is_some_and(|parent| parent.is_awaited)
-    }
-}
-
-impl State {
-    /// Returns a live run, followed by the chain of ancestors that wait for it.
-    pub(crate) fn outwards(&self, run: RunId) -> impl Iterator<Item = (RunId, &Run)> {
-        let live = |id: RunId| Some((id, &**self.runs.get(&id)?));
-        successors(live(run), move |(_, run)| {
-            let parent = run.parent.as_ref().filter(|parent| parent.is_awaited)?;
-            live(parent.task.run)
-        })
-    }
-
-    /// Returns the child runs that a live run's tasks wait for.
-    pub(crate) fn children_of(&self, run: RunId) -> Vec<RunId> {
-        let tasks = self.runs.get(&run).map_or(&[][..], |found| &found.tasks);
-        tasks.iter().filter_map(|task| task.child()).map(|child| child.run).collect()
-    }
-}
+use crate::apply::{attempt, concurrency, intervention, propagate};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::child::{COLLECTED_BYTES_MAX, Child, Items, Parent};
+use crate::types::effect::Event;
+use crate::types::id::{Json, LogIndex, RunId, TaskId};
+use crate::types::intervention::{Pause, PauseScope};
+use crate::types::run::{Run, RunEnd, RunStatus, RunStop};
+use crate::types::task::{ForcedResult, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
+use crate::types::timer::Timer;
+use crate::types::workflow::Definition;
 
 /// Starts a child run as the next attempt of a task, which must already be dequeued.
 pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run, of: Parent) {
-    let begun = state.mark();
+    let begun = state.stamp();
     let Parent { task, attempt, is_awaited, .. } = of;
     let found = state.task_mut(task);
     found.attempts_begun = attempt;
@@ -128,9 +30,9 @@ pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run,
         found.status = TaskStatus::Nested;
         output.events.push(Event::Task(task));
     } else {
-        settle::end_task(state, output, task, TaskEnd::Succeeded);
+        propagate::end_task(state, output, task, TaskEnd::Succeeded);
     }
-    settle::start(state, output, id, Run { parent: Some(Box::new(of)), ..run });
+    propagate::create_run(state, output, id, Run { parent: Some(Box::new(of)), ..run });
 }
 
 /// Passes the result of a child run to the task that waits for it.
@@ -139,19 +41,19 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
     let Some(parent) = &run.parent else { return };
     let (task, is_whole) = (parent.task, parent.items.is_none());
     let definition = state.definition(run.definition);
-    let collected = (!is_whole && end == RunEnd::Succeeded).then(|| collect(run));
+    let collected = (!is_whole && end == RunEnd::Succeeded).then(|| collect_outputs(run));
     let puts_out = !definition.outputs.is_empty();
-    let (why, retires_at) = (why(run, definition, end), run.retires_at());
-    let mark = state.mark();
+    let (why, retires_at) = (failure_summary(run, definition, end), run.archives_at());
+    let mark = state.stamp();
     let found = state.task_mut(task);
     let mut ruling = None;
     if let Some(child) = found.children.last_mut() {
         child.ended = Some((end, mark));
         ruling = child.ruling.take();
     }
-    if let Some(Ruling { end, outputs }) = ruling.filter(|_| end != RunEnd::Succeeded) {
+    if let Some(ForcedResult { end, outputs }) = ruling.filter(|_| end != RunEnd::Succeeded) {
         found.outputs = outputs;
-        settle::end_task(state, output, task, end);
+        propagate::end_task(state, output, task, end);
         return;
     }
     found.note = why;
@@ -166,19 +68,19 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
         }
         RunEnd::Succeeded => succeed(state, output, task, collected, COLLECTED_BYTES_MAX),
         // Items have their own retries, and a cancelled run should not be retried.
-        RunEnd::Failed if is_whole => fate::fail(state, output, task, TaskEnd::Failed),
-        RunEnd::TimedOut => fate::fail(state, output, task, TaskEnd::TimedOut),
+        RunEnd::Failed if is_whole => attempt::retry_or_fail(state, output, task, TaskEnd::Failed),
+        RunEnd::TimedOut => attempt::retry_or_fail(state, output, task, TaskEnd::TimedOut),
         RunEnd::Failed | RunEnd::Cancelled => {
-            settle::end_task(state, output, task, TaskEnd::Failed);
+            propagate::end_task(state, output, task, TaskEnd::Failed);
         }
     }
 }
 
 /// Completes a task with the evaluated outputs of its child run.
 pub(crate) fn take_outputs(state: &mut State, output: &mut Output, task: TaskId, outputs: Json) {
-    state.unmark_ready(task);
+    state.dequeue(task);
     let child = state.task(task).ok().and_then(|found| found.child()).map(|child| child.run);
-    let run = child.and_then(|id| Some((id, state.runs.get(&id)?.retires_at()?)));
+    let run = child.and_then(|id| Some((id, state.runs.get(&id)?.archives_at()?)));
     if let Some((id, at)) = run {
         state.set_timer(at, Timer::Retire(id));
     }
@@ -201,21 +103,21 @@ fn succeed(
         let way_out = "put less out, or keep it as artifacts";
         found.note =
             Some(format!("its outputs take {bytes} bytes; {bytes_max} is the most: {way_out}"));
-        settle::end_task(state, output, task, TaskEnd::Failed);
+        propagate::end_task(state, output, task, TaskEnd::Failed);
         return;
     }
     found.outputs = outputs;
-    settle::end_task(state, output, task, TaskEnd::Succeeded);
+    propagate::end_task(state, output, task, TaskEnd::Succeeded);
 }
 
 /// Collects the outputs of a run's tasks into a list, in task order.
-fn collect(run: &Run) -> Json {
+fn collect_outputs(run: &Run) -> Json {
     let nothing = Json::new(&serde_json::Value::Object(serde_json::Map::new()));
     Json::list(run.tasks.iter().map(|task| task.outputs.as_ref().unwrap_or(&nothing)))
 }
 
 /// Explains why a run did not succeed, for the parent task's note or a failure alert.
-pub(crate) fn why(run: &Run, definition: &Definition, end: RunEnd) -> Option<String> {
+pub(crate) fn failure_summary(run: &Run, definition: &Definition, end: RunEnd) -> Option<String> {
     let ended = |so: fn(TaskEnd) -> bool| {
         let tasks = run.tasks.iter().zip(&definition.tasks);
         tasks.filter(move |(task, _)| task.end().is_some_and(so)).map(|(_, said)| &said.id)
@@ -240,7 +142,7 @@ pub(crate) fn why(run: &Run, definition: &Definition, end: RunEnd) -> Option<Str
 
 /// Forces a task's result once its child run has stopped. If the child succeeds first, the success
 /// counts.
-pub(crate) fn overrule(state: &mut State, output: &mut Output, task: TaskId, ruling: Ruling) {
+pub(crate) fn force_result(state: &mut State, output: &mut Output, task: TaskId, ruling: ForcedResult) {
     if let Some(child) = state.task_mut(task).children.last_mut() {
         child.ruling = Some(ruling);
     }
@@ -248,7 +150,7 @@ pub(crate) fn overrule(state: &mut State, output: &mut Output, task: TaskId, rul
 }
 
 /// Counts an item that ends before it was admitted under a parallelism limit.
-pub(crate) fn pass_over(state: &mut State, task: TaskId) {
+pub(crate) fn count_skipped_item(state: &mut State, task: TaskId) {
     let waits = |found: &Task| matches!(found.status, TaskStatus::Waiting(_));
     if state.task(task).is_ok_and(waits)
         && let Some(items) = items_mut(state, task.run)
@@ -275,9 +177,9 @@ pub(crate) fn stop(state: &mut State, output: &mut Output, task: TaskId) {
     if let Some(child) = state.task_mut(task).children.last_mut()
         && child.ended.is_none()
     {
-        child.ruling.get_or_insert(Ruling { end: TaskEnd::Cancelled, outputs: None });
+        child.ruling.get_or_insert(ForcedResult { end: TaskEnd::Cancelled, outputs: None });
     }
-    settle::stop_run(state, output, id, RunStop::Cancelled { reason });
+    propagate::stop_run(state, output, id, RunStop::Cancelled { reason });
 }
 
 /// Pauses the awaited child runs of a run.
@@ -291,7 +193,7 @@ pub(crate) fn pause(state: &mut State, output: &mut Output, run: RunId, pause: &
             // Its own child runs may have been resumed individually.
             self::pause(state, output, child, pause);
         } else {
-            let (scope, mark) = (PauseScope::Parent, state.mark());
+            let (scope, mark) = (PauseScope::Parent, state.stamp());
             let pause = Pause { scope, mark, ..pause.clone() };
             intervention::pause_run(state, output, child, pause);
         }
@@ -302,11 +204,11 @@ pub(crate) fn pause(state: &mut State, output: &mut Output, run: RunId, pause: &
 pub(crate) fn resume(state: &mut State, output: &mut Output, run: RunId) {
     for child in state.children_of(run) {
         // The child may have given up its place and be waiting for its parent to resume.
-        lane::file(state, output, child);
+        concurrency::reindex(state, output, child);
         let Some(found) = state.runs.get(&child) else { continue };
         let Some(pause) = found.pause.as_ref().filter(|pause| pause.scope == PauseScope::Parent)
         else {
-            release(state, output, child);
+            resume_descendants(state, output, child);
             continue;
         };
         let workflow = state.workflows.get(&found.workflow).filter(|_| found.items().is_none());
@@ -321,7 +223,7 @@ pub(crate) fn resume(state: &mut State, output: &mut Output, run: RunId) {
 
 /// Resumes descendants that were paused with an ancestor of `run` instead of with `run` itself.
 /// They had been resumed individually, or are running cleanup hooks.
-pub(crate) fn release(state: &mut State, output: &mut Output, run: RunId) {
+pub(crate) fn resume_descendants(state: &mut State, output: &mut Output, run: RunId) {
     let pause = state.runs.get(&run).and_then(|found| found.pause.as_ref());
     let since = pause.map_or(LogIndex(0), |pause| pause.mark.index);
     for child in state.children_of(run) {
@@ -330,14 +232,14 @@ pub(crate) fn release(state: &mut State, output: &mut Output, run: RunId) {
         if held.is_some_and(|pause| pause.mark.index > since || found.is_ending()) {
             intervention::resume_run(state, output, child);
         } else {
-            lane::file(state, output, child);
-            release(state, output, child);
+            concurrency::reindex(state, output, child);
+            resume_descendants(state, output, child);
         }
     }
 }
 
 /// Starts waiting items in order, up to the run's parallelism limit.
-pub(crate) fn admit(state: &mut State, output: &mut Output, definition: &Definition, id: RunId) {
+pub(crate) fn admit_items(state: &mut State, output: &mut Output, definition: &Definition, id: RunId) {
     loop {
         let Some(run) = state.runs.get(&id).filter(|run| run.status == RunStatus::Running) else {
             return;
@@ -361,7 +263,7 @@ pub(crate) fn admit(state: &mut State, output: &mut Output, definition: &Definit
             items.passed_over -= u32::from(is_passed_over);
         }
         if !is_passed_over {
-            settle::begin(state, output, TaskId::new(id, next), said);
+            propagate::start_task(state, output, TaskId::new(id, next), said);
         }
     }
 }

@@ -4,32 +4,37 @@
 //! Commands call this within the entry that made the change, so no state has a finished task whose
 //! successors are out of date. The cost depends on the number of successors, not on the DAG's size.
 
+
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::rule::{self, Judgement};
-use crate::state::{Output, State, StoredDefinition, Timer};
-use crate::workflow::{Action, Definition, Graph, Hook, OnFailure, TaskDefinition};
-use crate::{
-    Attempt, Dispatch, Effect, Event, Ruling, Run, RunEnd, RunId, RunStatus, RunStop, StopReason,
-    Tally, Task, TaskEnd, TaskId, TaskStatus, alert, child, lane, preemption, wait,
-};
+use crate::apply::{alert, child, concurrency, preemption, wait};
+use crate::apply::output::Output;
+use crate::state::{State, StoredDefinition};
+use crate::state::trigger_rule::{Readiness, self};
+use crate::types::effect::{Dispatch, Effect, Event};
+use crate::types::id::{Attempt, RunId, TaskId};
+use crate::types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop};
+use crate::types::task::{ForcedResult, StopReason, Task, TaskEnd, TaskStatus, UpstreamCounts};
+use crate::types::timer::Timer;
+use crate::types::workflow::{Action, Definition, Graph, Hook, OnFailure, TaskDefinition};
 
 /// Creates a run and starts its first tasks, unless the concurrency limit queues it.
-pub(crate) fn start(state: &mut State, output: &mut Output, id: RunId, run: Run) {
+pub(crate) fn create_run(state: &mut State, output: &mut Output, id: RunId, run: Run) {
     state.runs_of.entry(run.workflow.clone()).or_default().insert(id);
     state.runs.insert(id, Arc::new(run));
-    wait::stir(state, output, id);
+    wait::mark_changed(state, output, id);
     state.set_run_deadline(id);
-    lane::enter(state, output, id);
+    concurrency::enter(state, output, id);
 }
 
 /// Starts the first tasks of a new run, and the successors of tasks that are already finished.
-pub(crate) fn open(state: &mut State, output: &mut Output, run: RunId) {
-    let Some((definition, graph)) = plan_of(state, run) else { return };
+pub(crate) fn start_first_tasks(state: &mut State, output: &mut Output, run: RunId) {
+    let Some((definition, graph)) = dag_of(state, run) else { return };
     let Some(found) = state.runs.get(&run) else { return };
     let first = found.first;
-    // Under a parallelism limit, `child::admit` starts the items one by one instead.
+    // Under a parallelism limit, `child::admit_items` starts the items one by one instead.
     let is_limited = found.items().is_some_and(|items| items.parallel.is_some());
     // Includes tasks that an operator ended while the run was queued.
     let mut ended = VecDeque::from(state.ended_tasks(run));
@@ -37,22 +42,22 @@ pub(crate) fn open(state: &mut State, output: &mut Output, run: RunId) {
         let task = TaskId::new(run, position);
         let is_late = said.hook.is_some_and(|hook| hook != Hook::Start);
         let may_begin =
-            first == Some(task.index) || rule::judge(said, Tally::default()) == Judgement::Ready;
+            first == Some(task.index) || trigger_rule::evaluate(said, UpstreamCounts::default()) == Readiness::Ready;
         if !is_late && may_begin && state.task(task).is_ok_and(|found| found.end().is_none()) {
-            ended.extend(begin(state, output, task, said).then_some(task));
+            ended.extend(start_task(state, output, task, said).then_some(task));
         }
     }
-    let ended = spread(state, output, &definition, &graph, ended);
-    go_on(state, output, run, &ended);
+    let ended = propagate(state, output, &definition, &graph, ended);
+    advance_run(state, output, run, &ended);
 }
 
-pub(crate) fn plan_of(state: &State, run: RunId) -> Option<(Arc<Definition>, Arc<Graph>)> {
+pub(crate) fn dag_of(state: &State, run: RunId) -> Option<(Arc<Definition>, Arc<Graph>)> {
     let stored = state.stored(state.runs.get(&run)?.definition);
     Some((Arc::clone(&stored.definition), Arc::clone(&stored.graph)))
 }
 
 /// Starts a task whose trigger rule is met. Returns `true` if the task finished immediately.
-pub(crate) fn begin(
+pub(crate) fn start_task(
     state: &mut State,
     output: &mut Output,
     task: TaskId,
@@ -63,7 +68,7 @@ pub(crate) fn begin(
         return true;
     }
     if said.delay.0 == 0 {
-        return begin_now(state, output, task, said);
+        return start_task_now(state, output, task, said);
     }
     let at = state.now().after(said.delay);
     state.task_mut(task).status = TaskStatus::Delayed { at };
@@ -78,11 +83,11 @@ pub(crate) fn wake(state: &mut State, output: &mut Output, task: TaskId) {
     // A sensor between checks has already passed the steps before its first attempt.
     let is_delayed =
         matches!(found.status, TaskStatus::Delayed { .. }) && found.attempts_begun == Attempt(0);
-    let Some((definition, graph)) = plan_of(state, task.run) else { return };
+    let Some((definition, graph)) = dag_of(state, task.run) else { return };
     match definition.tasks.get(task.position()) {
         Some(said) if is_delayed => {
-            if begin_now(state, output, task, said) {
-                spread(state, output, &definition, &graph, VecDeque::from([task]));
+            if start_task_now(state, output, task, said) {
+                propagate(state, output, &definition, &graph, VecDeque::from([task]));
                 end_run_if_done(state, output, task.run);
             }
         }
@@ -90,7 +95,7 @@ pub(crate) fn wake(state: &mut State, output: &mut Output, task: TaskId) {
     }
 }
 
-fn begin_now(state: &mut State, output: &mut Output, task: TaskId, said: &TaskDefinition) -> bool {
+fn start_task_now(state: &mut State, output: &mut Output, task: TaskId, said: &TaskDefinition) -> bool {
     if said.is_conditional() {
         queue(state, output, task, TaskStatus::Deciding);
         return false;
@@ -112,7 +117,7 @@ fn begin_now(state: &mut State, output: &mut Output, task: TaskId, said: &TaskDe
 }
 
 /// Releases a task whose condition is true. The task must already be dequeued.
-pub(crate) fn pass(state: &mut State, output: &mut Output, task: TaskId) {
+pub(crate) fn release_task(state: &mut State, output: &mut Output, task: TaskId) {
     let does_nothing = state.task_definition(task).is_ok_and(|said| said.action == Action::Noop);
     if does_nothing {
         end_task(state, output, task, TaskEnd::Succeeded);
@@ -125,7 +130,7 @@ pub(crate) fn pass(state: &mut State, output: &mut Output, task: TaskId) {
 /// already waiting continues its wait.
 pub(crate) fn make_ready(state: &mut State, output: &mut Output, task: TaskId) {
     if state.task(task).is_ok_and(|found| found.awaited.is_some()) {
-        wait::go_on(state, output, task);
+        wait::resume(state, output, task);
         return;
     }
     let is_decided = |said: &TaskDefinition| said.is_nested() || said.action.wait().is_some();
@@ -135,13 +140,13 @@ pub(crate) fn make_ready(state: &mut State, output: &mut Output, task: TaskId) {
 }
 
 pub(crate) fn queue(state: &mut State, output: &mut Output, task: TaskId, status: TaskStatus) {
-    let mark = state.mark();
+    let mark = state.stamp();
     let looks_again = state.task_definition(task).is_ok_and(|said| said.poll.is_some());
     let found = state.task_mut(task);
     found.status = status;
     // A sensor's wait counts from its first check.
     found.ready = found.ready.filter(|_| looks_again).or(Some(mark));
-    if state.runs.get(&task.run).is_some_and(|run| run.is_going()) {
+    if state.runs.get(&task.run).is_some_and(|run| run.can_start_tasks()) {
         state.enqueue(task);
     }
     output.events.push(Event::Task(task));
@@ -151,15 +156,15 @@ pub(crate) fn queue(state: &mut State, output: &mut Output, task: TaskId, status
 ///
 /// A ready or running task must already be dequeued or removed from its worker.
 pub(crate) fn end_task(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
-    let Some((definition, graph)) = plan_of(state, task.run) else { return };
+    let Some((definition, graph)) = dag_of(state, task.run) else { return };
     mark_ended(state, output, task, end);
-    let ended = spread(state, output, &definition, &graph, VecDeque::from([task]));
-    go_on(state, output, task.run, &ended);
+    let ended = propagate(state, output, &definition, &graph, VecDeque::from([task]));
+    advance_run(state, output, task.run, &ended);
 }
 
 /// Updates a run after some tasks ended: it continues, finishes, or stops on a failure if the
 /// workflow is configured to.
-fn go_on(state: &mut State, output: &mut Output, id: RunId, ended: &[TaskId]) {
+fn advance_run(state: &mut State, output: &mut Output, id: RunId, ended: &[TaskId]) {
     let Some(run) = state.runs.get(&id) else { return };
     let stored = state.stored(run.definition);
     let stops = run.status == RunStatus::Running && stored.definition.on_failure == OnFailure::Stop;
@@ -169,19 +174,19 @@ fn go_on(state: &mut State, output: &mut Output, id: RunId, ended: &[TaskId]) {
         let needs = stored.definition.tasks.get(at as usize).map_or(&[][..], |said| &said.needs);
         std::iter::once(at).chain(needs.iter().copied())
     };
-    let failed = failures(stored, run, ended.flat_map(before)).next();
+    let failed = unhandled_failures(stored, run, ended.flat_map(before)).next();
     let definition = Arc::clone(&stored.definition);
     match failed.and_then(|at| definition.tasks.get(at as usize)) {
         Some(said) => stop_run(state, output, id, RunStop::Failed { task: said.id.clone() }),
         None => {
-            child::admit(state, output, &definition, id);
+            child::admit_items(state, output, &definition, id);
             end_run_if_done(state, output, id);
         }
     }
 }
 
 /// Propagates results to successors. Returns all tasks that ended, including the given ones.
-fn spread(
+fn propagate(
     state: &mut State,
     output: &mut Output,
     definition: &Definition,
@@ -194,16 +199,16 @@ fn spread(
         for &after in graph.successors(before.position()) {
             let Some(said) = definition.tasks.get(after as usize) else { continue };
             let Some(run) = state.runs.get(&before.run) else { return all };
-            let Some(edge) = rule::edge(definition, run, before.index, after) else { continue };
+            let Some(edge) = trigger_rule::upstream_result(definition, run, before.index, after) else { continue };
             let after = TaskId { run: before.run, index: after };
             let TaskStatus::Waiting(tally) = &mut state.task_mut(after).status else { continue };
             tally.count(edge);
             // End the successor now, not when it is popped. Otherwise a second predecessor in the
             // queue would find it still waiting and propagate its result twice.
-            let has_ended = match rule::judge(said, *tally) {
-                Judgement::Wait => false,
-                Judgement::Ready => begin(state, output, after, said),
-                Judgement::Never(end) => {
+            let has_ended = match trigger_rule::evaluate(said, *tally) {
+                Readiness::Wait => false,
+                Readiness::Ready => start_task(state, output, after, said),
+                Readiness::Never(end) => {
                     mark_ended(state, output, after, end);
                     true
                 }
@@ -215,8 +220,8 @@ fn spread(
 }
 
 fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
-    wait::leave(state, task);
-    let mark = state.mark();
+    wait::unregister(state, task);
+    let mark = state.stamp();
     let run = state.run_mut(task.run);
     let Some(found) = run.tasks.get_mut(task.position()) else { return };
     found.status = TaskStatus::Ended(end);
@@ -225,11 +230,11 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     found.origin = found.origin.filter(|_| end == TaskEnd::Cancelled);
     run.tasks_open = run.tasks_open.saturating_sub(1);
     output.events.push(Event::Task(task));
-    wait::stir(state, output, task.run);
+    wait::mark_changed(state, output, task.run);
 }
 
 fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
-    let mark = state.mark();
+    let mark = state.stamp();
     let Some(run) = state.runs.get(&id) else { return };
     let hooks = waiting_hooks(state, id);
     if run.tasks_open as usize > hooks.len() || run.has_ended() {
@@ -237,7 +242,7 @@ fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
     }
     let any_failed = || {
         let all = (0..).take(run.tasks.len());
-        failures(state.stored(run.definition), run, all).next().is_some()
+        unhandled_failures(state.stored(run.definition), run, all).next().is_some()
     };
     let (end, stop) = match &run.status {
         RunStatus::Stopping(stop @ (RunStop::Cancelled { .. } | RunStop::Replaced { .. })) => {
@@ -256,39 +261,39 @@ fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
     let stop = stop.cloned();
     state.unset_run_timeout(id);
     state.unset_run_deadline(id);
-    alert::of_end(state, id, end);
+    alert::run_ended(state, id, end);
     unpause(state, output, id);
     let run = state.run_mut(id);
     if hooks.iter().any(|(_, hook)| hook.is_for(end)) {
         run.status = RunStatus::Ending { end, stop };
         output.events.push(Event::Run(id));
-        begin_hooks(state, output, &hooks, end);
+        start_hooks(state, output, &hooks, end);
         return;
     }
-    begin_hooks(state, output, &hooks, end);
+    start_hooks(state, output, &hooks, end);
     let run = state.run_mut(id);
     run.status = RunStatus::Ended { end, mark, stop };
     run.pause = None;
     if let Some(turn) = &mut run.turn {
         turn.preemption = None;
     }
-    if let Some(at) = run.retires_at() {
+    if let Some(at) = run.archives_at() {
         state.set_timer(at, Timer::Retire(id));
     }
-    lane::file(state, output, id);
-    state.end_run_of_backfill(output, id, end);
+    concurrency::reindex(state, output, id);
+    state.record_backfill_result(output, id, end);
     output.events.push(Event::Run(id));
-    wait::stir(state, output, id);
-    state.note_outcome(id, end);
+    wait::mark_changed(state, output, id);
+    state.queue_run_triggers(id, end);
     child::end(state, output, id, end);
-    preemption::leave(state, output, id);
+    preemption::free_place_if_idle(state, output, id);
 }
 
 /// Clears the pause of a run that is ending. Under a preempted ancestor, its hooks keep waiting.
 fn unpause(state: &mut State, output: &mut Output, id: RunId) {
     if !state.is_within_preempted(id) {
         state.run_mut(id).pause = None;
-        lane::file(state, output, id);
+        concurrency::reindex(state, output, id);
     }
 }
 
@@ -304,7 +309,7 @@ fn waiting_hooks(state: &State, id: RunId) -> Vec<(TaskId, Hook)> {
 }
 
 /// Starts the hooks that match the run's result and skips the others.
-fn begin_hooks(state: &mut State, output: &mut Output, hooks: &[(TaskId, Hook)], end: RunEnd) {
+fn start_hooks(state: &mut State, output: &mut Output, hooks: &[(TaskId, Hook)], end: RunEnd) {
     for &(task, hook) in hooks {
         if hook.is_for(end) {
             make_ready(state, output, task);
@@ -315,14 +320,14 @@ fn begin_hooks(state: &mut State, output: &mut Output, hooks: &[(TaskId, Hook)],
 }
 
 /// Returns the unhandled failures among `tasks`.
-fn failures(
+fn unhandled_failures(
     stored: &StoredDefinition,
     run: &Run,
     tasks: impl Iterator<Item = u32>,
 ) -> impl Iterator<Item = u32> {
     tasks.filter(|&at| {
         let end = run.tasks.get(at as usize).and_then(Task::end).filter(|end| end.is_failure());
-        end.is_some_and(|end| !rule::is_handled(&stored.definition, &stored.graph, run, at, end))
+        end.is_some_and(|end| !trigger_rule::is_handled(&stored.definition, &stored.graph, run, at, end))
     })
 }
 
@@ -365,13 +370,13 @@ fn stop_task(state: &mut State, output: &mut Output, task: TaskId) {
 
 /// Forces a task's result, for an operator or a decided wait condition. A running attempt is killed
 /// first, and the result applies once it has exited.
-pub(crate) fn overrule(state: &mut State, output: &mut Output, task: TaskId, ruling: Ruling) {
+pub(crate) fn force_result(state: &mut State, output: &mut Output, task: TaskId, ruling: ForcedResult) {
     if state.task(task).is_ok_and(|found| found.child().is_some()) {
-        child::overrule(state, output, task, ruling);
+        child::force_result(state, output, task, ruling);
         return;
     }
     withdraw(state, output, task);
-    child::pass_over(state, task);
+    child::count_skipped_item(state, task);
     let found = state.task_mut(task);
     if let TaskStatus::Running(flight) = &mut found.status {
         flight.ruling = Some(ruling);
@@ -389,7 +394,7 @@ pub(crate) fn overrule(state: &mut State, output: &mut Output, task: TaskId, rul
 /// Dequeues a task and cancels its timers. Returns `true` if it has a running attempt or a child
 /// run; that is asked to stop, and the task ends once it has.
 pub(crate) fn withdraw(state: &mut State, output: &mut Output, task: TaskId) -> bool {
-    wait::leave(state, task);
+    wait::unregister(state, task);
     match &mut state.task_mut(task).status {
         TaskStatus::Running(flight) => {
             // Override an earlier stop for a timeout, because the task's result differs.
@@ -399,7 +404,7 @@ pub(crate) fn withdraw(state: &mut State, output: &mut Output, task: TaskId) -> 
             output.events.push(Event::Task(task));
             return true;
         }
-        TaskStatus::Ready | TaskStatus::Deciding => state.unmark_ready(task),
+        TaskStatus::Ready | TaskStatus::Deciding => state.dequeue(task),
         &mut (TaskStatus::Retrying { at } | TaskStatus::Delayed { at }) => {
             state.unset_timer(at, Timer::Ready(task));
         }
@@ -416,4 +421,24 @@ pub(crate) fn withdraw(state: &mut State, output: &mut Output, task: TaskId) -> 
         }
     }
     false
+}
+
+impl State {
+    /// Moves a finished run out of the live state.
+    pub(crate) fn archive_run(&mut self, output: &mut Output, id: RunId) {
+        let Some(run) = self.runs.remove(&id) else { return };
+        let applied = self.applied();
+        if let Some(workflow) = self.workflows.get_mut(&run.workflow) {
+            workflow.left = applied;
+        }
+        if let Some(others) = self.runs_of.get_mut(&run.workflow) {
+            others.remove(&id);
+            if others.is_empty() {
+                self.runs_of.remove(&run.workflow);
+            }
+        }
+        let definition = Arc::clone(self.definition(run.definition));
+        self.release_definition(run.definition);
+        output.retired.push(ArchivedRun { id, run, definition });
+    }
 }

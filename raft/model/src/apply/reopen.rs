@@ -1,8 +1,15 @@
 //! Reopens a failed task while its run is still active.
 
-use crate::rule::{self, Judgement};
-use crate::state::{Output, State};
-use crate::{Event, RunStatus, Task, TaskEnd, TaskId, TaskStatus, settle, wait};
+
+
+use crate::apply::{propagate, wait};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::state::trigger_rule::{Readiness, self};
+use crate::types::effect::Event;
+use crate::types::id::TaskId;
+use crate::types::run::RunStatus;
+use crate::types::task::{Task, TaskEnd, TaskStatus};
 
 /// Whether the task itself failed and its run is still active. An item under a parallelism limit
 /// cannot be reopened, because another item has taken its place.
@@ -15,18 +22,18 @@ pub(crate) fn is_possible(state: &State, task: TaskId) -> bool {
 }
 
 /// Reopens and restarts a task with all its retries.
-pub(crate) fn begin(state: &mut State, output: &mut Output, task: TaskId) {
-    undo(state, output, task);
-    settle::wake(state, output, task);
+pub(crate) fn restart(state: &mut State, output: &mut Output, task: TaskId) {
+    reset(state, output, task);
+    propagate::wake(state, output, task);
 }
 
 /// Resets a task to the point where its dependencies were met. Downstream tasks that the failure
 /// blocked wait for it again. Tasks that started because of the failure continue.
-pub(crate) fn undo(state: &mut State, output: &mut Output, task: TaskId) {
-    let Some((definition, graph)) = settle::plan_of(state, task.run) else { return };
+pub(crate) fn reset(state: &mut State, output: &mut Output, task: TaskId) {
+    let Some((definition, graph)) = propagate::dag_of(state, task.run) else { return };
     // Treat the task as if its delay had just elapsed.
     let at = state.now();
-    open(state, output, task, TaskStatus::Delayed { at });
+    clear_result(state, output, task, TaskStatus::Delayed { at });
     let mut opened = vec![task];
     while let Some(before) = opened.pop() {
         for &index in graph.successors(before.position()) {
@@ -36,29 +43,29 @@ pub(crate) fn undo(state: &mut State, output: &mut Output, task: TaskId) {
             else {
                 continue;
             };
-            let tally = rule::tally(&definition, run, index);
+            let tally = trigger_rule::count_upstream(&definition, run, index);
             let status = TaskStatus::Waiting(tally);
             let Some(found) = run.tasks.get(after.position()) else { continue };
             if matches!(found.status, TaskStatus::Waiting(_)) {
                 state.task_mut(after).status = status;
-            } else if never_had_its_turn(found) && rule::judge(said, tally) == Judgement::Wait {
-                open(state, output, after, status);
+            } else if was_ended_by_rule(found) && trigger_rule::evaluate(said, tally) == Readiness::Wait {
+                clear_result(state, output, after, status);
                 opened.push(after);
             }
         }
     }
     // Tasks that wait for this run have seen the failure and need an update.
-    wait::stir(state, output, task.run);
+    wait::mark_changed(state, output, task.run);
 }
 
 /// Whether the task was ended by its trigger rule.
-fn never_had_its_turn(task: &Task) -> bool {
+fn was_ended_by_rule(task: &Task) -> bool {
     let is_by_rule = matches!(task.end(), Some(TaskEnd::UpstreamFailed | TaskEnd::Skipped));
     is_by_rule && task.ready.is_none() && task.decision.is_none() && task.origin.is_none()
 }
 
 /// Clears a task's result but keeps its attempts.
-fn open(state: &mut State, output: &mut Output, id: TaskId, status: TaskStatus) {
+fn clear_result(state: &mut State, output: &mut Output, id: TaskId, status: TaskStatus) {
     let run = state.run_mut(id.run);
     let Some(task) = run.tasks.get_mut(id.position()) else { return };
     let Task { attempts, attempts_begun, children, late, held, decision, .. } =

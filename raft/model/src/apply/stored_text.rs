@@ -2,15 +2,15 @@
 //!
 //! Every node must store the same bytes for the same log entry, whichever release it runs. These
 //! texts, and the limits they quote, are therefore part of format 1: do not reword them. Apply must
-//! format a [`Rejection`], [`DefinitionError`] or [`Obstacle`] with this module and never with
+//! format a [`Rejection`], [`DefinitionError`] or [`BlockedReason`] with this module and never with
 //! `Display`, whose text is for users and may change.
 
-use crate::workflow::validate::{
-    ARMS_MAX, CATCH_UP_MAX, CONDITION_BYTES_MAX, DefinitionError, EDGES_MAX, ENV_BYTES_MAX,
-    INSTANTS_MAX, PATTERN_BYTES_MAX, RETRIES_MAX, SCHEDULES_MAX, TASKS_MAX, TRIGGERS_MAX,
-};
-use crate::workflow::{LIMIT_MAX, POOL_SLOTS_MAX, Resources};
-use crate::{Obstacle, Rejection};
+
+
+use crate::state::blocker::BlockedReason;
+use crate::types::rejection::Rejection;
+use crate::types::workflow::{LIMIT_MAX, POOL_SLOTS_MAX, Resources};
+use crate::types::workflow::validate::{ARMS_MAX, CATCH_UP_MAX, CONDITION_BYTES_MAX, DefinitionError, EDGES_MAX, ENV_BYTES_MAX, INSTANTS_MAX, PATTERN_BYTES_MAX, RETRIES_MAX, SCHEDULES_MAX, TASKS_MAX, TRIGGERS_MAX};
 
 /// Returns the stored reason why a run could not start.
 ///
@@ -106,30 +106,30 @@ fn definition_error(error: &DefinitionError) -> String {
 }
 
 /// Returns the stored description of what a task waited for until its dispatch timeout.
-pub(crate) fn obstacle(obstacle: &Obstacle) -> String {
+pub(crate) fn blocked_reason(obstacle: &BlockedReason) -> String {
     match obstacle {
-        Obstacle::NoSuchPool { pool } => format!("the pool {pool}, which does not exist"),
-        Obstacle::PoolTooSmall { pool, slots: 0, .. } => {
+        BlockedReason::NoSuchPool { pool } => format!("the pool {pool}, which does not exist"),
+        BlockedReason::PoolTooSmall { pool, slots: 0, .. } => {
             format!("a slot of the pool {pool}, which is closed: it has none")
         }
-        Obstacle::PoolTooSmall { pool, wanted, slots } => {
+        BlockedReason::PoolTooSmall { pool, wanted, slots } => {
             format!("{wanted} slots of the pool {pool}, which has {slots}")
         }
-        Obstacle::PoolTaken { pool, taken, slots } => {
+        BlockedReason::PoolTaken { pool, taken, slots } => {
             format!("a slot of the pool {pool}; {taken} of {slots} are taken")
         }
-        Obstacle::NoWorker => "a worker; none is live".to_owned(),
-        Obstacle::NoLabels { labels } => format!("a worker with {labels}; there is none"),
-        Obstacle::TooLarge { wanted } => format!("a worker with {wanted}; there is none"),
-        Obstacle::Barred => {
+        BlockedReason::NoWorker => "a worker; none is live".to_owned(),
+        BlockedReason::NoLabels { labels } => format!("a worker with {labels}; there is none"),
+        BlockedReason::TooLarge { wanted } => format!("a worker with {wanted}; there is none"),
+        BlockedReason::Barred => {
             "a worker that takes tasks; those that suit are drained or leaving".to_owned()
         }
-        Obstacle::Away { worker, name } => format!(
+        BlockedReason::Away { worker, name } => format!(
             "the worker {name}, which cannot be reached: it goes on there, and begins nowhere \
              else. If that machine is off for good: quorate worker forget {worker}"
         ),
-        Obstacle::Spared => "room beside what is kept free for what comes due meanwhile".to_owned(),
-        Obstacle::Full { labels, resources } => {
+        BlockedReason::Spared => "room beside what is kept free for what comes due meanwhile".to_owned(),
+        BlockedReason::Full { labels, resources } => {
             let slot = if *resources == Resources::default() {
                 "a free slot".to_owned()
             } else {
@@ -145,7 +145,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::{Name, RunId, WorkerId};
+    use crate::types::id::{Name, RunId, WorkerId};
 
     const RUN: RunId = RunId(Uuid::from_u128(7));
 
@@ -267,37 +267,37 @@ mod tests {
 
     #[test]
     fn obstacle_texts_are_frozen() {
-        let pin = |found: &Obstacle, text: &str| assert_eq!(obstacle(found), text);
+        let pin = |found: &BlockedReason, text: &str| assert_eq!(blocked_reason(found), text);
         let (none, some) =
             (Resources::default(), Resources { cpu_millis: 1_500, memory_bytes: 64 << 20 });
         let full =
-            |labels: &str, resources| Obstacle::Full { labels: labels.to_owned(), resources };
-        pin(&Obstacle::NoSuchPool { pool: name() }, "the pool etl, which does not exist");
+            |labels: &str, resources| BlockedReason::Full { labels: labels.to_owned(), resources };
+        pin(&BlockedReason::NoSuchPool { pool: name() }, "the pool etl, which does not exist");
         pin(
-            &Obstacle::PoolTooSmall { pool: name(), wanted: 1, slots: 0 },
+            &BlockedReason::PoolTooSmall { pool: name(), wanted: 1, slots: 0 },
             "a slot of the pool etl, which is closed: it has none",
         );
         pin(
-            &Obstacle::PoolTooSmall { pool: name(), wanted: 3, slots: 2 },
+            &BlockedReason::PoolTooSmall { pool: name(), wanted: 3, slots: 2 },
             "3 slots of the pool etl, which has 2",
         );
         pin(
-            &Obstacle::PoolTaken { pool: name(), taken: 2, slots: 3 },
+            &BlockedReason::PoolTaken { pool: name(), taken: 2, slots: 3 },
             "a slot of the pool etl; 2 of 3 are taken",
         );
-        pin(&Obstacle::NoWorker, "a worker; none is live");
-        pin(&Obstacle::NoLabels { labels: "a=b".to_owned() }, "a worker with a=b; there is none");
+        pin(&BlockedReason::NoWorker, "a worker; none is live");
+        pin(&BlockedReason::NoLabels { labels: "a=b".to_owned() }, "a worker with a=b; there is none");
         pin(
-            &Obstacle::TooLarge { wanted: some },
+            &BlockedReason::TooLarge { wanted: some },
             "a worker with 1.5 cores and 64 MiB; there is none",
         );
-        pin(&Obstacle::Barred, "a worker that takes tasks; those that suit are drained or leaving");
+        pin(&BlockedReason::Barred, "a worker that takes tasks; those that suit are drained or leaving");
         pin(
-            &Obstacle::Away { worker: WorkerId(7), name: name() },
+            &BlockedReason::Away { worker: WorkerId(7), name: name() },
             "the worker etl, which cannot be reached: it goes on there, and begins nowhere \
              else. If that machine is off for good: quorate worker forget w7",
         );
-        pin(&Obstacle::Spared, "room beside what is kept free for what comes due meanwhile");
+        pin(&BlockedReason::Spared, "room beside what is kept free for what comes due meanwhile");
         pin(&full("", none), "a free slot");
         pin(&full("", some), "a free slot and 1.5 cores and 64 MiB");
         pin(&full("a=b", none), "a free slot on a worker with a=b");

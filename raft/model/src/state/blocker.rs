@@ -1,13 +1,19 @@
 //! Explains why a ready task does not start, or why a running task cannot report its result.
 
+
+
+
 use std::fmt;
 
-use crate::workflow::{Demand, Resources};
-use crate::{Flight, Name, State, TaskId, Worker, WorkerId};
+use crate::state::State;
+use crate::types::id::{Name, TaskId, WorkerId};
+use crate::types::task::RunningAttempt;
+use crate::types::worker::Worker;
+use crate::types::workflow::{Requirements, Resources};
 
 /// The reason a ready or running task is blocked. Its `Display` text completes "waiting for ...".
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum BlockedReason {
     /// The task's pool does not exist.
     NoSuchPool {
         /// The pool name.
@@ -64,16 +70,16 @@ pub enum Obstacle {
     },
 }
 
-impl Obstacle {
-    /// Returns the obstacle of a task that only has to wait for free capacity.
+impl BlockedReason {
+    /// Returns the blocked reason of a task that only has to wait for free capacity.
     #[must_use]
-    pub fn full(demand: &Demand) -> Self {
-        Self::Full { labels: demand.shown(), resources: demand.resources }
+    pub fn full(demand: &Requirements) -> Self {
+        Self::Full { labels: demand.format_labels(), resources: demand.resources }
     }
 
     /// Whether an operator has to act, because waiting will not unblock the task.
     #[must_use]
-    pub fn is_lasting(&self) -> bool {
+    pub fn needs_operator(&self) -> bool {
         match self {
             Self::NoSuchPool { .. }
             | Self::PoolTooSmall { .. }
@@ -88,57 +94,57 @@ impl Obstacle {
 
 impl State {
     /// Returns what a ready task waits for. Returns `None` if the task does not exist or runs on a
-    /// live worker, and [`Obstacle::Full`] if the next plan will start it. Linear in the number of
+    /// live worker, and [`BlockedReason::Full`] if the next plan will start it. Linear in the number of
     /// workers.
     #[must_use]
-    pub fn obstacle(&self, task: TaskId) -> Option<Obstacle> {
-        if let Some(&Flight { worker, .. }) = self.task(task).ok()?.flight() {
+    pub fn blocked_reason(&self, task: TaskId) -> Option<BlockedReason> {
+        if let Some(&RunningAttempt { worker, .. }) = self.task(task).ok()?.running_attempt() {
             let away = self.workers().get(&worker).filter(|holder| !holder.is_live())?;
-            return Some(Obstacle::Away { worker, name: away.name.clone() });
+            return Some(BlockedReason::Away { worker, name: away.name.clone() });
         }
         let demand = &self.task_definition(task).ok()?.demand;
-        let gives_way = self.runs().get(&task.run).is_some_and(|run| run.gives_way());
-        Some(self.obstacle_to(demand, gives_way))
+        let gives_way = self.runs().get(&task.run).is_some_and(|run| run.is_preemptible());
+        Some(self.blocked_reason_for(demand, gives_way))
     }
 
-    fn obstacle_to(&self, demand: &Demand, gives_way: bool) -> Obstacle {
-        let Demand { labels, resources, .. } = demand;
-        if let Some(obstacle) = self.obstacle_of_pool(demand, gives_way) {
+    fn blocked_reason_for(&self, demand: &Requirements, gives_way: bool) -> BlockedReason {
+        let Requirements { labels, resources, .. } = demand;
+        if let Some(obstacle) = self.pool_blocker(demand, gives_way) {
             return obstacle;
         }
         let live = || self.workers().values().filter(|worker| worker.is_live());
         let suited = || live().filter(|worker| worker.has_labels(labels));
         let large_enough = |worker: &&Worker| resources.fit_in(worker.resources);
         if live().next().is_none() {
-            Obstacle::NoWorker
+            BlockedReason::NoWorker
         } else if suited().next().is_none() {
-            Obstacle::NoLabels { labels: demand.shown() }
+            BlockedReason::NoLabels { labels: demand.format_labels() }
         } else if !suited().any(|worker| large_enough(&worker)) {
-            Obstacle::TooLarge { wanted: *resources }
+            BlockedReason::TooLarge { wanted: *resources }
         } else if !suited().filter(large_enough).any(Worker::is_eligible) {
-            Obstacle::Barred
+            BlockedReason::Barred
         } else if gives_way && suited().any(|worker| is_last_slot(worker, *resources)) {
-            Obstacle::Spared
+            BlockedReason::Spared
         } else {
-            Obstacle::full(demand)
+            BlockedReason::full(demand)
         }
     }
 
-    fn obstacle_of_pool(&self, demand: &Demand, gives_way: bool) -> Option<Obstacle> {
+    fn pool_blocker(&self, demand: &Requirements, gives_way: bool) -> Option<BlockedReason> {
         let share = demand.pool.as_ref()?;
         let name = || share.name.clone();
         let Some(pool) = self.pools().get(&share.name) else {
-            return Some(Obstacle::NoSuchPool { pool: name() });
+            return Some(BlockedReason::NoSuchPool { pool: name() });
         };
         let (slots, wanted) = (pool.slots, share.slots);
         if wanted > slots {
-            return Some(Obstacle::PoolTooSmall { pool: name(), wanted, slots });
+            return Some(BlockedReason::PoolTooSmall { pool: name(), wanted, slots });
         }
         let taken = pool.taken;
         if gives_way && wanted < slots && taken + wanted == slots {
-            return Some(Obstacle::Spared);
+            return Some(BlockedReason::Spared);
         }
-        (!pool.has_room_for(share)).then(|| Obstacle::PoolTaken { pool: name(), taken, slots })
+        (!pool.has_room_for(share)).then(|| BlockedReason::PoolTaken { pool: name(), taken, slots })
     }
 }
 
@@ -149,8 +155,8 @@ fn is_last_slot(worker: &Worker, wanted: Resources) -> bool {
     worker.slots_free() > 0 && wanted.fit_in(free) && fits_once
 }
 
-// Apply must not store this text; it uses `stored_text::obstacle`.
-impl fmt::Display for Obstacle {
+// Apply must not store this text; it uses `stored_text::blocked_reason`.
+impl fmt::Display for BlockedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoSuchPool { pool } => write!(f, "pool {pool}, which does not exist"),

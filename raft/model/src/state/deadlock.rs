@@ -4,39 +4,45 @@
 //! with limits call each other, these waits can form a cycle. A cycle closes only when a task
 //! starts a child run that has to queue, so the check happens there.
 
+
+
+
 use std::collections::BTreeSet;
 
-use super::{Lane, LaneName, Place, limits, name};
-use crate::workflow::{Concurrency, OnConflict};
-use crate::{Run, RunId, State, preemption};
+use crate::state::State;
+use crate::state::concurrency::{ConcurrencyGroup, GroupKey, RunKey, concurrency_of, group_key};
+use crate::state::preemption::{can_yield_promptly, yields_place};
+use crate::types::id::RunId;
+use crate::types::run::Run;
+use crate::types::workflow::{Concurrency, OnConflict};
 
-/// Returns the run that would block a new child run in lane `wanted` forever, given that `around`
+/// Returns the run that would block a new child run in group `wanted` forever, given that `around`
 /// waits for the child. Returns `None` if the child would eventually start.
-pub(crate) fn closed_by(
+pub(crate) fn find_deadlock(
     state: &State,
     around: RunId,
-    wanted: &LaneName,
+    wanted: &GroupKey,
     concurrency: Option<&Concurrency>,
     gives_way: bool,
 ) -> Option<RunId> {
-    let lane = state.lanes.by_name.get(wanted)?;
+    let lane = state.groups.by_name.get(wanted)?;
     // Under `skip` a run may queue too, behind preemptible runs.
     let waits =
         |said: &&Concurrency| matches!(said.on_conflict, OnConflict::Queue | OnConflict::Skip);
     let said = concurrency.filter(waits)?;
     let limit = said.limit as usize;
-    let has_room = lane.in_order().next().is_none() && lane.begun.len() < limit;
+    let has_room = lane.in_order().next().is_none() && lane.active.len() < limit;
     if has_room || !is_waited_for(state, around) {
         return None;
     }
     // Assume that all runs are stuck, then remove those that can progress until nothing changes.
     let mut stuck: BTreeSet<RunId> = state.runs.keys().copied().collect();
     loop {
-        let mut still = stuck_within(state, &stuck);
-        for (of, lane) in &state.lanes.by_name {
-            let first = stuck_in_lane(state, lane, &stuck, &mut still);
+        let mut still = parents_of_stuck(state, &stuck);
+        for (of, lane) in &state.groups.by_name {
+            let first = stuck_in_group(state, lane, &stuck, &mut still);
             let is_behind = first.is_some_and(|first| gives_way || !first.gives_way);
-            if of == wanted && (is_behind || held(state, lane, &stuck, gives_way) >= limit) {
+            if of == wanted && (is_behind || places_held(state, lane, &stuck, gives_way) >= limit) {
                 still.insert(around);
             }
         }
@@ -45,7 +51,7 @@ pub(crate) fn closed_by(
         }
         stuck = still;
     }
-    let mut begun = lane.begun.values().filter(|run| stuck.contains(run));
+    let mut begun = lane.active.values().filter(|run| stuck.contains(run));
     stuck.contains(&around).then(|| begun.next().copied()).flatten()
 }
 
@@ -53,48 +59,48 @@ pub(crate) fn closed_by(
 /// check lets most starts skip the full search.
 fn is_waited_for(state: &State, id: RunId) -> bool {
     let is_awaited = |id: &RunId| state.runs.get(id).is_some_and(|run| run.is_awaited());
-    state.outwards(id).any(|(_, run)| {
-        let lane = name(run).and_then(|name| state.lanes.by_name.get(&name));
-        lane.is_some_and(|lane| lane.in_order().chain(&lane.parked).any(|(_, run)| is_awaited(run)))
+    state.self_and_ancestors(id).any(|(_, run)| {
+        let lane = group_key(run).and_then(|name| state.groups.by_name.get(&name));
+        lane.is_some_and(|lane| lane.in_order().chain(&lane.paused).any(|(_, run)| is_awaited(run)))
     })
 }
 
 /// Returns the parent that waits for `run`.
-fn awaiting(run: &Run) -> Option<RunId> {
+fn waiting_parent(run: &Run) -> Option<RunId> {
     run.parent.as_ref().filter(|parent| parent.is_awaited).map(|parent| parent.task.run)
 }
 
 /// Returns the runs that wait for a stuck child run.
-fn stuck_within(state: &State, stuck: &BTreeSet<RunId>) -> BTreeSet<RunId> {
+fn parents_of_stuck(state: &State, stuck: &BTreeSet<RunId>) -> BTreeSet<RunId> {
     let runs = stuck.iter().filter_map(|id| state.runs.get(id));
-    runs.filter(|run| !run.has_ended()).filter_map(|run| awaiting(run)).collect()
+    runs.filter(|run| !run.has_ended()).filter_map(|run| waiting_parent(run)).collect()
 }
 
 /// Counts the places that stuck runs hold. A preemptible run that would yield its place to the
 /// waiting run does not count.
-fn held(state: &State, lane: &Lane, stuck: &BTreeSet<RunId>, gives_way: bool) -> usize {
-    let leaves = |place: &Place, run: &RunId| {
-        let yields = || preemption::yields(state, *run) && preemption::can_leave(state, *run);
+fn places_held(state: &State, lane: &ConcurrencyGroup, stuck: &BTreeSet<RunId>, gives_way: bool) -> usize {
+    let leaves = |place: &RunKey, run: &RunId| {
+        let yields = || yields_place(state, *run) && can_yield_promptly(state, *run);
         place.gives_way && !gives_way && yields()
     };
-    let held = |(place, run): &(&Place, &RunId)| stuck.contains(run) && !leaves(place, run);
-    lane.begun.iter().filter(held).count()
+    let held = |(place, run): &(&RunKey, &RunId)| stuck.contains(run) && !leaves(place, run);
+    lane.active.iter().filter(held).count()
 }
 
-/// Adds the runs of a lane that can never start to `still`. Returns the position of the first such
+/// Adds the runs of a group that can never start to `still`. Returns the position of the first such
 /// queued run, which also blocks every run behind it.
-fn stuck_in_lane(
+fn stuck_in_group(
     state: &State,
-    lane: &Lane,
+    lane: &ConcurrencyGroup,
     stuck: &BTreeSet<RunId>,
     still: &mut BTreeSet<RunId>,
-) -> Option<Place> {
-    let held = [false, true].map(|gives_way| held(state, lane, stuck, gives_way));
-    let has_no_room = |(place, run): &(&Place, &RunId)| {
+) -> Option<RunKey> {
+    let held = [false, true].map(|gives_way| places_held(state, lane, stuck, gives_way));
+    let has_no_room = |(place, run): &(&RunKey, &RunId)| {
         let held = held[usize::from(place.gives_way)];
-        limits(state, **run).is_some_and(|said| held >= said.limit as usize)
+        concurrency_of(state, **run).is_some_and(|said| held >= said.limit as usize)
     };
-    still.extend(lane.parked.iter().filter(has_no_room).map(|(_, run)| run));
+    still.extend(lane.paused.iter().filter(has_no_room).map(|(_, run)| run));
     let mut queued = lane.in_order().skip_while(|next| !has_no_room(next)).peekable();
     let first = queued.peek().map(|(place, _)| **place);
     still.extend(queued.map(|(_, run)| run));

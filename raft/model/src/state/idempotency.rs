@@ -3,20 +3,26 @@
 //! Keys are kept in generations. Expiry then has no per-key cost and needs no timer in the log, and
 //! a snapshot's copy of the state shares all but the newest generation.
 
+
+
+
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{DurationMs, Rejection, Reply, UnixMs};
+use crate::types::id::{DurationMs, UnixMs};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
 
 /// The longest idempotency key, in bytes.
 pub const KEY_BYTES_MAX: usize = 255;
 
 /// The minimum time that a reply is kept: the customary one day.
-const KEY_KEPT: DurationMs = DurationMs(24 * 3_600_000);
+const KEY_TTL: DurationMs = DurationMs(24 * 3_600_000);
 
-/// How long a generation accepts keys, and so how long a key may outlive [`KEY_KEPT`].
+/// How long a generation accepts keys, and so how long a key may outlive [`KEY_TTL`].
 const GENERATION_SPAN: DurationMs = DurationMs(3_600_000);
 
 /// Maximum number of keys per generation. Bounds what a request copies after a snapshot.
@@ -37,7 +43,7 @@ pub struct IdempotencyKey {
 
 /// The recently used keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Keys {
+pub(crate) struct IdempotencyCache {
     /// Oldest first.
     generations: VecDeque<Generation>,
 }
@@ -56,18 +62,18 @@ struct Record {
 
 impl Record {
     /// Whether the record is only a claim on an operation, and that claim has expired.
-    fn has_lapsed(&self, now: UnixMs) -> bool {
+    fn is_expired_claim(&self, now: UnixMs) -> bool {
         matches!(self.reply, Ok(Reply::DeedBegun { until, .. }) if until <= now)
     }
 }
 
-impl Keys {
+impl IdempotencyCache {
     /// Returns the cached reply, if the request was seen before.
     ///
     /// # Errors
     ///
     /// Fails if the key is invalid, or was used for a different request.
-    pub(crate) fn answered(
+    pub(crate) fn cached_answer(
         &self,
         now: UnixMs,
         key: &IdempotencyKey,
@@ -77,7 +83,7 @@ impl Keys {
             let bytes_max = u32::try_from(KEY_BYTES_MAX).unwrap_or(u32::MAX);
             return Err(Rejection::BadKey { bytes_max });
         }
-        match self.record(key).filter(|record| !record.has_lapsed(now)) {
+        match self.record(key).filter(|record| !record.is_expired_claim(now)) {
             Some(record) if record.request_hash != *request_hash => {
                 Err(Rejection::KeyReused { key: key.clone() })
             }
@@ -87,7 +93,7 @@ impl Keys {
     }
 
     /// Caches the reply to a new request.
-    pub(crate) fn remember(
+    pub(crate) fn insert(
         &mut self,
         now: UnixMs,
         key: IdempotencyKey,
@@ -106,7 +112,7 @@ impl Keys {
     }
 
     /// Replaces a claim with the operation's result, if `claim` still owns it.
-    pub(crate) fn settle(
+    pub(crate) fn complete_claim(
         &mut self,
         now: UnixMs,
         key: String,
@@ -120,7 +126,7 @@ impl Keys {
         };
         if *known == claim {
             let request_hash = *request_hash;
-            self.remember(now, IdempotencyKey { key, request_hash }, reply);
+            self.insert(now, IdempotencyKey { key, request_hash }, reply);
         }
     }
 
@@ -130,8 +136,8 @@ impl Keys {
     }
 
     /// Drops expired generations.
-    pub(crate) fn forget(&mut self, now: UnixMs) {
-        let is_over = |old: &Generation| now.since(old.begun).0 >= KEY_KEPT.0 + GENERATION_SPAN.0;
+    pub(crate) fn evict_expired(&mut self, now: UnixMs) {
+        let is_over = |old: &Generation| now.since(old.begun).0 >= KEY_TTL.0 + GENERATION_SPAN.0;
         while self.generations.len() > GENERATIONS_MAX
             || self.generations.front().is_some_and(is_over)
         {
@@ -165,26 +171,26 @@ mod tests {
 
     #[test]
     fn oldest_keys_are_evicted_beyond_a_million() {
-        let mut keys = Keys::default();
+        let mut keys = IdempotencyCache::default();
         let most = GENERATION_KEYS_MAX * GENERATIONS_MAX;
         for number in 0..=most {
-            keys.forget(UnixMs(0));
-            keys.remember(UnixMs(0), key(number), Ok(Reply::Done));
+            keys.evict_expired(UnixMs(0));
+            keys.insert(UnixMs(0), key(number), Ok(Reply::Done));
         }
-        keys.forget(UnixMs(0));
+        keys.evict_expired(UnixMs(0));
         assert!(keys.count() <= most);
-        assert_eq!(keys.answered(UnixMs(0), &key(0)), Ok(None));
-        assert_eq!(keys.answered(UnixMs(0), &key(most)), Ok(Some(Ok(Reply::Done))));
+        assert_eq!(keys.cached_answer(UnixMs(0), &key(0)), Ok(None));
+        assert_eq!(keys.cached_answer(UnixMs(0), &key(most)), Ok(Some(Ok(Reply::Done))));
     }
 
     #[test]
     fn clone_shares_all_but_the_newest_generation() {
-        let mut keys = Keys::default();
+        let mut keys = IdempotencyCache::default();
         for number in 0..=GENERATION_KEYS_MAX {
-            keys.remember(UnixMs(0), key(number), Ok(Reply::Done));
+            keys.insert(UnixMs(0), key(number), Ok(Reply::Done));
         }
         let copy = keys.clone();
-        keys.remember(UnixMs(0), key(usize::MAX), Ok(Reply::Done));
+        keys.insert(UnixMs(0), key(usize::MAX), Ok(Reply::Done));
         let shared =
             |at: usize| Arc::ptr_eq(&keys.generations[at].records, &copy.generations[at].records);
         assert!(shared(0) && !shared(1));

@@ -1,17 +1,24 @@
 //! Invariants that hold after every entry. Checked by every test and by the simulation.
 
+
+
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::lane;
-use crate::rule::{self, Judgement};
 use crate::state::State;
-use crate::workflow::{Action, DefinitionId, Hook, PoolShare, Resources, TaskDefinition};
-use crate::{
-    Attempt, AttemptRecord, Child, Flight, LogIndex, Message, Name, Outcome, Run, RunId, RunStatus,
-    ScheduleId, SettingKind, TOKENS_MAX, Tally, Task, TaskEnd, TaskId, TaskStatus, Timer, UnixMs,
-    Verdict,
-};
+use crate::state::concurrency::check_groups;
+use crate::state::trigger_rule::{Readiness, self};
+use crate::types::alert_outbox::NotificationBatch;
+use crate::types::child::Child;
+use crate::types::id::{Attempt, LogIndex, Name, RunId, TaskId, UnixMs};
+use crate::types::run::{Run, RunStatus};
+use crate::types::schedule::ScheduleId;
+use crate::types::setting::SettingKind;
+use crate::types::task::{AttemptRecord, ManualAction, Outcome, RunningAttempt, Task, TaskEnd, TaskStatus, UpstreamCounts};
+use crate::types::timer::Timer;
+use crate::types::token::TOKENS_MAX;
+use crate::types::workflow::{Action, DefinitionId, Hook, PoolShare, Resources, TaskDefinition};
 
 impl State {
     /// Checks every invariant. The cost grows with the size of the state.
@@ -25,11 +32,11 @@ impl State {
         self.check_workers()?;
         self.check_pools()?;
         self.check_timers()?;
-        lane::check(self)?;
+        check_groups(self)?;
         self.check_schedules()?;
         self.check_backfills()?;
         self.check_secrets()?;
-        self.check_mailboxes()?;
+        self.check_outboxes()?;
         self.check_tokens()?;
         self.check_runs_of()?;
         self.check_triggers()?;
@@ -65,12 +72,12 @@ impl State {
         for (queue, status) in queues {
             for (index, id) in queue {
                 let belongs = self.task(id).is_ok_and(|task| {
-                    let is_it = task.status == status || is_done_inside(task);
+                    let is_it = task.status == status || has_pending_outputs(task);
                     is_it && task.ready.is_some_and(|r| r.index == index)
                 });
                 ensure(belongs, || format!("{id} is in a queue at {index} but not {status}"))?;
-                let goes = self.runs.get(&id.run).is_some_and(|run| run.is_going())
-                    || self.task(id).is_ok_and(is_done_inside);
+                let goes = self.runs.get(&id.run).is_some_and(|run| run.can_start_tasks())
+                    || self.task(id).is_ok_and(has_pending_outputs);
                 ensure(goes, || format!("{id} is in a queue but its run is not active"))?;
             }
         }
@@ -84,7 +91,7 @@ impl State {
         for (&id, worker) in &self.workers {
             let mut has_older = false;
             for &task in &worker.running {
-                let flight = self.task(task).ok().and_then(Task::flight);
+                let flight = self.task(task).ok().and_then(Task::running_attempt);
                 let epoch = flight.filter(|flight| flight.worker == id).map(|flight| flight.epoch);
                 let is_present = worker.is_live() && epoch == Some(worker.epoch);
                 let is_known = epoch.is_some_and(|epoch| epoch <= worker.epoch);
@@ -103,7 +110,7 @@ impl State {
                 format!("the tasks of {id} use {taken}, and it records {}", worker.taken)
             })?;
             let forget = Timer::ForgetWorker(id, worker.epoch);
-            let forgotten = worker.forgotten_at().is_none_or(|at| self.has_timer(at, forget));
+            let forgotten = worker.removed_at().is_none_or(|at| self.has_timer(at, forget));
             ensure(forgotten, || format!("{id} is gone but never forgotten"))?;
         }
         Ok(())
@@ -145,8 +152,8 @@ impl State {
         ensure(runs_of == self.runs_of, || {
             format!("the run index should be {runs_of:?}, not {:?}", self.runs_of)
         })?;
-        ensure(awaited == self.awaited, || {
-            format!("the wait index should be {awaited:?}, not {:?}", self.awaited)
+        ensure(awaited == self.waiters, || {
+            format!("the wait index should be {awaited:?}, not {:?}", self.waiters)
         })
     }
 
@@ -162,15 +169,15 @@ impl State {
 
     /// Each message is being sent or has a timer. Only a pending message behind one in flight may
     /// have neither.
-    fn check_mailboxes(&self) -> Result<(), String> {
-        for (name, found) in &self.mailboxes {
+    fn check_outboxes(&self) -> Result<(), String> {
+        for (name, found) in &self.outboxes {
             ensure(self.channel(name.as_str()).is_some(), || {
-                format!("channel {name} has a mailbox but does not exist")
+                format!("channel {name} has an outbox but does not exist")
             })?;
             let one_goes = found.going.is_some();
             let is_behind = found.gathering.as_ref().is_none_or(|next| next.due.is_none());
             ensure(is_behind || !one_goes, || format!("{name} has two messages in flight"))?;
-            for Message { id, due, .. } in found.messages() {
+            for NotificationBatch { id, due, .. } in found.messages() {
                 let waits = due.map_or(one_goes, |at| self.has_timer(at, Timer::Tell(*id)));
                 ensure(waits, || format!("message {id} of {name} will never be sent"))?;
             }
@@ -189,21 +196,21 @@ impl State {
     fn check_timers(&self) -> Result<(), String> {
         for &(at, timer) in &self.timers {
             let due = match timer {
-                Timer::Ready(task) => self.task(task).ok().and_then(goes_on_at),
+                Timer::Ready(task) => self.task(task).ok().and_then(delayed_until),
                 Timer::Offer(task) => self.task(task).ok().and_then(|found| found.offered_until),
-                Timer::Answer(task) => self.task(task).ok().and_then(asks_until),
+                Timer::Answer(task) => self.task(task).ok().and_then(approval_timeout),
                 Timer::Wait(task) => self.task(task).ok().and_then(wakes_at),
-                Timer::TaskTimeout(task, attempt) => self.attempt_overdue_at(task, attempt),
-                Timer::TaskDeadline(task, attempt) => self.attempt_late_at(task, attempt),
-                Timer::RunTimeout(run) => self.run_overdue_at(run),
-                Timer::RunDeadline(run) => self.run_late_at(run),
-                Timer::Retire(run) => self.runs.get(&run).and_then(|found| found.retires_at()),
+                Timer::TaskTimeout(task, attempt) => self.attempt_timeout_at(task, attempt),
+                Timer::TaskDeadline(task, attempt) => self.attempt_deadline_at(task, attempt),
+                Timer::RunTimeout(run) => self.run_timeout_at(run),
+                Timer::RunDeadline(run) => self.pending_run_deadline(run),
+                Timer::Retire(run) => self.runs.get(&run).and_then(|found| found.archives_at()),
                 Timer::ForgetWorker(worker, epoch) => {
                     let found = self.workers.get(&worker).filter(|found| found.epoch == epoch);
-                    found.and_then(|found| found.forgotten_at())
+                    found.and_then(|found| found.removed_at())
                 }
                 Timer::Tell(message) => {
-                    self.mailboxes.values().find_map(|found| found.message(message)?.due)
+                    self.outboxes.values().find_map(|found| found.message(message)?.due)
                 }
             };
             ensure(due == Some(at), || format!("{timer:?} at {at} should be at {due:?}"))?;
@@ -248,7 +255,7 @@ impl State {
                 format!("{id} has the wrong due state: {is_due}")
             })?;
             let after = backfill.after.map(|after| self.backfills.get(&after));
-            let waits = after.is_none_or(|after| after.is_some_and(|after| !after.is_over()));
+            let waits = after.is_none_or(|after| after.is_some_and(|after| !after.is_finished()));
             ensure(waits, || format!("{id} waits for finished backfill {:?}", backfill.after))?;
             for run in backfill.live.keys() {
                 let runs = self.runs.get(run).is_some_and(|run| !run.has_ended());
@@ -263,21 +270,21 @@ impl State {
         self.timers.contains(&(at, timer))
     }
 
-    fn attempt_overdue_at(&self, id: TaskId, attempt: Attempt) -> Option<UnixMs> {
-        let flight = self.task(id).ok()?.flight().filter(|flight| flight.attempt == attempt)?;
-        flight.overdue_at(self.task_definition(id).ok()?.timeout)
+    fn attempt_timeout_at(&self, id: TaskId, attempt: Attempt) -> Option<UnixMs> {
+        let flight = self.task(id).ok()?.running_attempt().filter(|flight| flight.attempt == attempt)?;
+        flight.timeout_at(self.task_definition(id).ok()?.timeout)
     }
 
-    fn attempt_late_at(&self, id: TaskId, attempt: Attempt) -> Option<UnixMs> {
-        let flight = self.task(id).ok()?.flight().filter(|flight| flight.attempt == attempt)?;
-        flight.late_at(self.task_definition(id).ok()?.deadline)
+    fn attempt_deadline_at(&self, id: TaskId, attempt: Attempt) -> Option<UnixMs> {
+        let flight = self.task(id).ok()?.running_attempt().filter(|flight| flight.attempt == attempt)?;
+        flight.deadline_at(self.task_definition(id).ok()?.deadline)
     }
 
-    fn run_late_at(&self, id: RunId) -> Option<UnixMs> {
+    fn pending_run_deadline(&self, id: RunId) -> Option<UnixMs> {
         let is_open =
             |run: &&Arc<Run>| matches!(run.status, RunStatus::Queued | RunStatus::Running);
         let run = self.runs.get(&id).filter(is_open)?;
-        run.late_at(self.definition(run.definition).deadline)
+        run.deadline_at(self.definition(run.definition).deadline)
     }
 
     fn check_run(&self, id: RunId, run: &Run) -> Result<(), String> {
@@ -291,18 +298,18 @@ impl State {
         ensure(run.has_ended() || !run.is_awaited() || is_awaited, || {
             format!("the parent task of run {id} does not refer to it")
         })?;
-        let retires = run.retires_at().is_none_or(|at| self.has_timer(at, Timer::Retire(id)));
+        let retires = run.archives_at().is_none_or(|at| self.has_timer(at, Timer::Retire(id)));
         ensure(retires || is_awaited, || format!("run {id} ended but never retires"))?;
-        ensure(keeps_to_its_places(run), || {
+        ensure(respects_parallelism(run), || {
             format!("run {id} has the wrong number of active items")
         })?;
         let may_wait = matches!(run.status, RunStatus::Queued | RunStatus::Running)
             || run.is_ending() && self.is_within_preempted(id);
         let idle = run.pause.is_none() || may_wait;
         ensure(idle, || format!("run {id} is paused and {}", run.status))?;
-        let overdue_at = self.run_overdue_at(id);
+        let overdue_at = self.run_timeout_at(id);
         let is_watched = |at| run.late.is_some() || self.has_timer(at, Timer::RunDeadline(id));
-        let late_at = self.run_late_at(id);
+        let late_at = self.pending_run_deadline(id);
         ensure(late_at.is_none_or(is_watched), || format!("run {id} has no deadline timer"))?;
         let stops = overdue_at.is_none_or(|at| self.has_timer(at, Timer::RunTimeout(id)));
         ensure(stops, || format!("run {id} never times out"))?;
@@ -317,29 +324,29 @@ impl State {
         let stopping = matches!(run.status, RunStatus::Stopping(_));
         let waits = match &task.status {
             TaskStatus::Waiting(tally) if run.status == RunStatus::Queued => {
-                *tally == Tally::default()
+                *tally == UpstreamCounts::default()
             }
-            TaskStatus::Waiting(_) if self.is_late_hook(id, run) => {
+            TaskStatus::Waiting(_) if self.is_final_hook(id, run) => {
                 matches!(run.status, RunStatus::Running | RunStatus::Stopping(_))
             }
-            // The item waits for a free place, which `keeps_to_its_places` checks.
+            // The item waits for a free place, which `respects_parallelism` checks.
             TaskStatus::Waiting(_) if run.items().is_some() => !stopping,
             TaskStatus::Waiting(tally) => !stopping && self.is_undecided(id, run, *tally),
             TaskStatus::Ready => {
-                let queued = self.place(id).is_some_and(|(place, said)| {
+                let queued = self.queue_key(id).is_some_and(|(place, said)| {
                     self.ready.contains(&said.tasks[id.position()].demand, place)
                 });
-                !stopping && queued == run.is_going() && self.is_offered(id, task, queued)
+                !stopping && queued == run.can_start_tasks() && self.has_dispatch_timer(id, task, queued)
             }
             TaskStatus::Deciding => {
                 let queued = task.ready.is_some_and(|r| self.deciding.contains(&(r.index, id)));
-                !stopping && queued == run.is_going()
+                !stopping && queued == run.can_start_tasks()
             }
             TaskStatus::Running(flight) => {
                 let holder = self.workers.get(&flight.worker);
                 holder.is_some_and(|worker| worker.running.contains(&id))
                     && (!stopping || flight.stop.is_some())
-                    && self.is_timed(id, flight)
+                    && self.has_timeout_timer(id, flight)
             }
             TaskStatus::Retrying { at } | TaskStatus::Delayed { at } => {
                 !stopping && self.has_timer(*at, Timer::Ready(id))
@@ -348,9 +355,9 @@ impl State {
                 let is_timed = until.is_none_or(|at| self.has_timer(at, Timer::Answer(id)));
                 !stopping && is_timed && task.question.is_some()
             }
-            TaskStatus::Held => !stopping && task.held.is_some() && is_unknown(task),
+            TaskStatus::Held => !stopping && task.held.is_some() && has_unknown_result(task),
             TaskStatus::Awaiting => !stopping && task.awaited.is_some(),
-            TaskStatus::Nested => self.is_carried_out(id, task, stopping),
+            TaskStatus::Nested => self.has_live_child(id, task, stopping),
             TaskStatus::Ended(_) => task.ended.is_some(),
         };
         ensure(waits, || format!("{id} is {} and nothing will change that", task.status))?;
@@ -368,7 +375,7 @@ impl State {
     }
 
     /// Whether the task's child run is active, or has outputs that the leader will evaluate.
-    fn is_carried_out(&self, id: TaskId, task: &Task, stopping: bool) -> bool {
+    fn has_live_child(&self, id: TaskId, task: &Task, stopping: bool) -> bool {
         let Some(child) = task.child() else { return false };
         let Some(run) = self.runs.get(&child.run) else { return false };
         let is_its = run.parent.as_ref().is_some_and(|parent| parent.task == id);
@@ -379,7 +386,7 @@ impl State {
     }
 
     /// Whether a task with a dispatch timeout has its timer exactly while it is queued.
-    fn is_offered(&self, id: TaskId, task: &Task, queued: bool) -> bool {
+    fn has_dispatch_timer(&self, id: TaskId, task: &Task, queued: bool) -> bool {
         let has_limit = self.dispatch_timeout(id).is_some();
         let is_timed = |at| self.has_timer(at, Timer::Offer(id));
         task.offered_until.is_some() == (has_limit && queued)
@@ -387,34 +394,34 @@ impl State {
     }
 
     /// Whether a task is a hook that runs after all other tasks.
-    fn is_late_hook(&self, id: TaskId, run: &Run) -> bool {
+    fn is_final_hook(&self, id: TaskId, run: &Run) -> bool {
         let said = &self.definition(run.definition).tasks[id.position()];
         said.hook.is_some_and(|hook| hook != Hook::Start)
     }
 
-    /// Whether the tally matches the predecessors, and the trigger rule is still undecided.
-    fn is_undecided(&self, id: TaskId, run: &Run, tally: Tally) -> bool {
+    /// Whether the counts match the predecessors, and the trigger rule is still undecided.
+    fn is_undecided(&self, id: TaskId, run: &Run, tally: UpstreamCounts) -> bool {
         let definition = self.definition(run.definition);
         let task = &definition.tasks[id.position()];
-        rule::tally(definition, run, id.index) == tally
-            && rule::judge(task, tally) == Judgement::Wait
+        trigger_rule::count_upstream(definition, run, id.index) == tally
+            && trigger_rule::evaluate(task, tally) == Readiness::Wait
     }
 
     /// Whether an attempt that has a timeout has its timer, or was stopped already.
-    fn is_timed(&self, id: TaskId, flight: &Flight) -> bool {
-        let overdue_at = self.attempt_overdue_at(id, flight.attempt);
+    fn has_timeout_timer(&self, id: TaskId, flight: &RunningAttempt) -> bool {
+        let overdue_at = self.attempt_timeout_at(id, flight.attempt);
         let timer = || Timer::TaskTimeout(id, flight.attempt);
         flight.stop.is_some() || overdue_at.is_none_or(|at| self.has_timer(at, timer()))
     }
 }
 
 /// Whether the task's child run succeeded and the leader has yet to evaluate its outputs.
-fn is_done_inside(task: &Task) -> bool {
+fn has_pending_outputs(task: &Task) -> bool {
     task.child().is_some_and(|child| child.ended.is_some())
 }
 
 /// Whether active items stay within the parallelism limit, and items wait only at that limit.
-fn keeps_to_its_places(run: &Run) -> bool {
+fn respects_parallelism(run: &Run) -> bool {
     let Some(parallel) = run.items().and_then(|items| items.parallel) else { return true };
     let waits = |task: &&Task| matches!(task.status, TaskStatus::Waiting(_));
     let waiting = run.tasks.iter().filter(waits).count();
@@ -423,7 +430,7 @@ fn keeps_to_its_places(run: &Run) -> bool {
     under_way <= limit && (waiting == 0 || under_way == limit)
 }
 
-fn goes_on_at(task: &Task) -> Option<UnixMs> {
+fn delayed_until(task: &Task) -> Option<UnixMs> {
     match task.status {
         TaskStatus::Retrying { at } | TaskStatus::Delayed { at } => Some(at),
         TaskStatus::Waiting(_)
@@ -442,12 +449,12 @@ fn wakes_at(task: &Task) -> Option<UnixMs> {
     task.awaited.as_ref()?.wakes
 }
 
-fn asks_until(task: &Task) -> Option<UnixMs> {
+fn approval_timeout(task: &Task) -> Option<UnixMs> {
     if let TaskStatus::Asking { until } = task.status { until } else { None }
 }
 
 /// Whether the result of the last attempt is unknown.
-fn is_unknown(task: &Task) -> bool {
+fn has_unknown_result(task: &Task) -> bool {
     let last = task.attempts.last().map(|past| &past.outcome);
     matches!(last, Some(Outcome::Lost | Outcome::Stopped))
 }
@@ -459,17 +466,17 @@ fn check_attempts(id: TaskId, task: &Task, said: &TaskDefinition) -> Result<(), 
     let is_success = |past: &AttemptRecord| matches!(past.outcome, Outcome::Succeeded { .. });
     let successes = task.attempts.iter().filter(|past| is_success(past)).count();
     let works = matches!(said.action, Action::Work { .. }) && !said.is_nested();
-    let declared = task.decision.as_ref().is_some_and(|made| made.verdict == Verdict::Succeeded);
+    let declared = task.decision.as_ref().is_some_and(|made| made.verdict == ManualAction::Succeeded);
     // A running attempt may succeed on its own after an operator marks the task as succeeded.
     let least = usize::from(succeeded && works && !declared && task.origin.is_none());
     ensure((least..=usize::from(succeeded)).contains(&successes), || {
         format!("{id} succeeded {successes} times")
     })?;
-    let kept = task.attempts.len() + usize::from(task.flight().is_some());
+    let kept = task.attempts.len() + usize::from(task.running_attempt().is_some());
     let begun = task.attempts_begun.0 as usize;
     ensure(kept <= begun, || format!("{id} has {kept} attempts on record of {begun}"))?;
     let tried = task.attempts.iter().map(|past| (past.attempt, past.token));
-    let tried: Vec<_> = tried.chain(task.flight().map(|now| (now.attempt, now.token))).collect();
+    let tried: Vec<_> = tried.chain(task.running_attempt().map(|now| (now.attempt, now.token))).collect();
     let rise = tried.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1);
     ensure(rise, || format!("the attempt numbers or fencing tokens of {id} do not increase"))?;
     let is_child = |(child, at): (&Child, u32)| child.attempt == Attempt(at);

@@ -1,7 +1,28 @@
-//! The state and its one entry point.
+//! The replicated [`State`]: its container, its indexes, and the queries that read them.
+//!
+//! The state holds only live data: workflows, unfinished runs, workers and settings. A finished run
+//! moves to the history, which this crate never reads. All collections are ordered, so iteration,
+//! snapshots and the state hash are the same on every node.
+//!
+//! Indexes such as the ready queue and the timers must match the data after every log entry, and
+//! [`State::check`] verifies that. The few methods here that change the state each maintain one such
+//! index. Deciding when to change the state is left to the `apply` layer.
+
+pub(crate) mod blocker;
+pub(crate) mod concurrency;
+pub(crate) mod deadlock;
+pub(crate) mod idempotency;
+mod invariants;
+pub(crate) mod preemption;
+pub(crate) mod ready_queue;
+pub(crate) mod run;
+pub(crate) mod schedule;
+pub(crate) mod setting;
+pub(crate) mod trigger;
+pub(crate) mod trigger_rule;
+pub(crate) mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -9,109 +30,27 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::format::{FormatVersion, Since};
-use crate::keys::Keys;
-use crate::lane::{self, LaneName, Lanes};
-use crate::queue::Queue;
-use crate::workflow::{Definition, DefinitionId, Graph, TaskDefinition, Workflow};
-use crate::{
-    Amendment, Asker, Attempt, Backfill, BackfillId, Command, Deed, Dispatch, Effect, Epoch, Event,
-    IdempotencyKey, LogIndex, Mailbox, Mark, MessageId, Name, Pool, Rejection, Reply, Run, RunId,
-    ScheduleId, SettingKind, Settings, StopReason, Task, TaskId, TaskStatus, Token, TriggerName,
-    UnixMs, Worker, WorkerId, wait,
-};
+use crate::state::concurrency::ConcurrencyGroups;
+use crate::state::idempotency::{IdempotencyCache, IdempotencyKey};
+use crate::state::ready_queue::ReadyQueue;
+use crate::types::alert_outbox::{AlertOutbox, NotificationBatch};
+use crate::types::backfill::Backfill;
+use crate::types::effect::{Dispatch, Effect};
+use crate::types::id::{BackfillId, Epoch, LogIndex, Name, RunId, TaskId, UnixMs, WorkerId};
+use crate::types::pool::Pool;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Answer;
+use crate::types::run::Run;
+use crate::types::schedule::ScheduleId;
+use crate::types::setting::{SettingKind, Settings};
+use crate::types::task::{LogStamp, Task, TaskStatus};
+use crate::types::timer::Timer;
+use crate::types::token::Token;
+use crate::types::trigger::TriggerName;
+use crate::types::worker::Worker;
+use crate::types::workflow::{Definition, DefinitionId, Graph, TaskDefinition, Workflow};
 
-/// One log entry: a batch of requests and the time they were proposed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
-    /// The leader's clock when it proposed the entry.
-    pub proposed_at: UnixMs,
-    /// The requests, in the order they are applied.
-    pub requests: Vec<Request>,
-}
 
-/// A command with its idempotency key and its caller.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
-    /// If this key was seen before, the cached reply is returned and the command is not applied.
-    pub key: Option<IdempotencyKey>,
-    /// The caller, for the audit trail. `None` if the cluster itself proposed the command.
-    pub asker: Option<Asker>,
-    /// The command to apply.
-    pub command: Command,
-}
-
-impl From<Command> for Request {
-    fn from(command: Command) -> Self {
-        Self { key: None, asker: None, command }
-    }
-}
-
-/// The results of applying one entry.
-#[derive(Debug, Default)]
-pub struct Applied {
-    /// One answer per request, in order.
-    pub answers: Vec<Answer>,
-    /// Side effects for the leader to perform, in order.
-    pub effects: Vec<Effect>,
-    /// Change notifications for watchers.
-    pub events: Vec<Event>,
-    /// Finished runs that left the live state, to be stored in the history.
-    pub retired: Vec<Retired>,
-    /// Runs to delete from the history.
-    pub pruned: Vec<RunId>,
-    /// Amendments to runs that are not live. The history ignores those for unknown runs.
-    pub amended: Vec<(RunId, Amendment, Mark)>,
-    /// Audit records, to be stored in the history.
-    pub deeds: Vec<Deed>,
-}
-
-/// The answer to one request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answer {
-    /// The result, for the proposer of the command.
-    pub reply: Result<Reply, Rejection>,
-    /// Whether this is the cached answer to an earlier request with the same idempotency key.
-    pub replayed: bool,
-}
-
-/// A finished run with its definition, as stored in the history.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retired {
-    /// The run id.
-    pub id: RunId,
-    /// The final state of the run.
-    pub run: Arc<Run>,
-    /// The definition that the run executed.
-    pub definition: Arc<Definition>,
-}
-
-/// Collects everything that the commands of an entry produce besides their replies.
-#[derive(Debug, Default)]
-pub(crate) struct Output {
-    pub(crate) effects: Vec<Effect>,
-    pub(crate) events: Vec<Event>,
-    pub(crate) retired: Vec<Retired>,
-    pub(crate) pruned: Vec<RunId>,
-    pub(crate) amended: Vec<(RunId, Amendment, Mark)>,
-    pub(crate) deeds: Vec<Deed>,
-    /// Whether a schedule or a backfill made progress.
-    pub(crate) schedules_went_on: bool,
-    /// Concurrency groups in which a queued run may now be able to start.
-    pub(crate) lanes: BTreeSet<LaneName>,
-    /// Changed runs whose waiting tasks have not been notified yet.
-    pub(crate) stirred: BTreeSet<RunId>,
-}
-
-impl Output {
-    /// Adds an effect that stops an attempt, replacing an earlier one for the same attempt.
-    pub(crate) fn stop(&mut self, dispatch: Dispatch, why: StopReason) {
-        let is_it = |effect: &&mut Effect| matches!(effect, Effect::Stop(stopped, _) if *stopped == dispatch);
-        match self.effects.iter_mut().find(is_it) {
-            Some(said) => *said = Effect::Stop(dispatch, why),
-            None => self.effects.push(Effect::Stop(dispatch, why)),
-        }
-    }
-}
 
 /// The replicated state of a cluster.
 ///
@@ -124,29 +63,35 @@ pub struct State {
     /// The last entry applied.
     applied: LogIndex,
     /// The last id allocated.
-    minted: u64,
+    #[serde(rename = "minted")]
+    last_id: u64,
     definitions: BTreeMap<DefinitionId, StoredDefinition>,
     pub(crate) workflows: BTreeMap<Name, Workflow>,
     pub(crate) settings: BTreeMap<SettingKind, Settings>,
     pub(crate) tokens: BTreeMap<Name, Token>,
     /// The number of audit records written so far.
-    deeds: u64,
+    #[serde(rename = "deeds")]
+    audit_count: u64,
     pub(crate) runs: BTreeMap<RunId, Arc<Run>>,
     /// The ids of the live runs, by workflow.
     pub(crate) runs_of: BTreeMap<Name, BTreeSet<RunId>>,
     /// Tasks that wait for runs, by the upstream workflow.
-    pub(crate) awaited: BTreeMap<Name, BTreeSet<TaskId>>,
+    #[serde(rename = "awaited")]
+    pub(crate) waiters: BTreeMap<Name, BTreeSet<TaskId>>,
     /// Triggers that fire when a run ends, by the workflow of that run.
-    pub(crate) listeners: BTreeMap<Name, BTreeSet<TriggerName>>,
+    #[serde(rename = "listeners")]
+    pub(crate) run_triggers: BTreeMap<Name, BTreeSet<TriggerName>>,
     /// Triggers that fire when a file appears.
-    pub(crate) watched: BTreeSet<TriggerName>,
+    #[serde(rename = "watched")]
+    pub(crate) file_triggers: BTreeSet<TriggerName>,
     /// Finished runs and the triggers that the leader still has to fire for them.
     pub(crate) due_triggers: BTreeSet<(RunId, TriggerName)>,
     pub(crate) workers: BTreeMap<WorkerId, Worker>,
-    pub(crate) lanes: Lanes,
+    #[serde(rename = "lanes")]
+    pub(crate) groups: ConcurrencyGroups,
     pub(crate) pools: BTreeMap<Name, Pool>,
     /// Ready tasks of active runs.
-    pub(crate) ready: Queue,
+    pub(crate) ready: ReadyQueue,
     /// Tasks that wait for the leader to evaluate something, such as a condition or the outputs of
     /// a child run. The longest waiting task is first.
     pub(crate) deciding: BTreeSet<(LogIndex, TaskId)>,
@@ -162,40 +107,15 @@ pub struct State {
     /// Backfills that can start another run.
     pub(crate) due_backfills: BTreeSet<BackfillId>,
     /// The delivery queue of each notification channel.
-    pub(crate) mailboxes: BTreeMap<Name, Mailbox>,
+    #[serde(rename = "mailboxes")]
+    pub(crate) outboxes: BTreeMap<Name, AlertOutbox>,
     /// Nodes that a leader reported as unreachable and that have not been reached since.
     pub(crate) lost_nodes: BTreeSet<u64>,
-    #[cfg_attr(mutant, serde(serialize_with = "Keys::serialize_unless_forgotten"))]
-    pub(crate) keys: Keys,
+    #[cfg_attr(mutant, serde(serialize_with = "IdempotencyCache::serialize_unless_forgotten"))]
+    #[serde(rename = "keys")]
+    pub(crate) idempotency: IdempotencyCache,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) cluster_version: Since<2, FormatVersion>,
-}
-
-/// An action that is due at a point in log time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Timer {
-    /// A task's start delay or retry delay ends.
-    Ready(TaskId),
-    /// A ready task reaches its dispatch timeout.
-    Offer(TaskId),
-    /// An approval times out.
-    Answer(TaskId),
-    /// An attempt times out.
-    TaskTimeout(TaskId, Attempt),
-    /// An attempt misses its deadline.
-    TaskDeadline(TaskId, Attempt),
-    /// A run times out.
-    RunTimeout(RunId),
-    /// A run misses its deadline.
-    RunDeadline(RunId),
-    /// A finished run moves to the history.
-    Retire(RunId),
-    /// A worker without a lease is removed.
-    ForgetWorker(WorkerId, Epoch),
-    /// A notification batch is sent or resent.
-    Tell(MessageId),
-    /// A wait condition is reevaluated.
-    Wait(TaskId),
 }
 
 /// A definition, shared by the versions and runs that use it.
@@ -208,75 +128,6 @@ pub(crate) struct StoredDefinition {
 }
 
 impl State {
-    /// Applies one committed entry.
-    ///
-    /// Runs on every node, in log order, and must leave every node in the same state. A rejected
-    /// request still counts as applied. It changes only the log time and, if it has an idempotency
-    /// key, the cache of replies.
-    ///
-    /// # Panics
-    ///
-    /// If an invariant is broken, because halting is safer than diverging. No entry can break one,
-    /// however malformed it is.
-    pub fn apply(&mut self, index: LogIndex, entry: Entry) -> Applied {
-        self.advance(index, entry.proposed_at);
-        let mut output = Output::default();
-        let answers =
-            entry.requests.into_iter().map(|request| self.answer(request, &mut output)).collect();
-        #[rustfmt::skip]
-        let Output {
-            effects, mut events, retired, pruned, amended, deeds, schedules_went_on,
-            lanes: _, stirred: _,
-        } = output;
-        events.extend(schedules_went_on.then_some(Event::Schedules));
-        Applied { answers, effects, events, retired, pruned, amended, deeds }
-    }
-
-    /// Applies a request, or returns the cached answer if it is a repeat.
-    fn answer(&mut self, request: Request, output: &mut Output) -> Answer {
-        let Request { key, asker, command } = request;
-        let Some(key) = key else {
-            return Answer { reply: self.carry_out(command, asker, output), replayed: false };
-        };
-        self.keys.forget(self.now);
-        match self.keys.answered(self.now, &key) {
-            Ok(Some(reply)) => Answer { reply, replayed: true },
-            Err(rejection) => Answer { reply: Err(rejection), replayed: false },
-            Ok(None) => {
-                let is_final = !command.is_of_event();
-                let reply = self.carry_out(command, asker, output);
-                if is_final || reply.is_ok() {
-                    self.keys.remember(self.now, key, reply.clone());
-                }
-                Answer { reply, replayed: false }
-            }
-        }
-    }
-
-    /// Applies a command and its consequences. Starting queued runs can wake waiting tasks, which
-    /// can free places for more runs, so both repeat until nothing changes.
-    fn carry_out(
-        &mut self,
-        command: Command,
-        asker: Option<Asker>,
-        output: &mut Output,
-    ) -> Result<Reply, Rejection> {
-        // Describe the action first, because the command may delete the object that it names.
-        let gist = asker.as_ref().and_then(|_| command.gist(self));
-        let reply = command.apply(self, output)?;
-        lane::fill(self, output);
-        while wait::tell(self, output) {
-            lane::fill(self, output);
-        }
-        if let (Some(asker), Some(gist)) = (asker, gist)
-            && reply.changed()
-        {
-            let number = self.next_audit_number();
-            output.deeds.push(Deed { number, mark: self.mark(), asker, gist });
-        }
-        Ok(reply)
-    }
-
     /// Moves to the next log entry. Log time never goes back, even if the leader's clock does.
     pub(crate) fn advance(&mut self, index: LogIndex, proposed_at: UnixMs) {
         self.now = self.now.max(proposed_at);
@@ -285,8 +136,8 @@ impl State {
 
     /// Allocates the sequence number of an audit record.
     pub(crate) fn next_audit_number(&mut self) -> u64 {
-        self.deeds = self.deeds.saturating_add(1);
-        self.deeds
+        self.audit_count = self.audit_count.saturating_add(1);
+        self.audit_count
     }
 
     /// Returns the effects whose results have not been reported, for a new leader to repeat.
@@ -301,7 +152,7 @@ impl State {
             .into_iter()
             .flatten()
             .filter_map(|&id| {
-                let flight = self.task(id).ok()?.flight()?;
+                let flight = self.task(id).ok()?.running_attempt()?;
                 let dispatch = Dispatch::of(id, flight);
                 Some(flight.stop.map_or(Effect::Start(dispatch), |why| Effect::Stop(dispatch, why)))
             })
@@ -380,8 +231,8 @@ impl State {
     /// Returns the answer for an idempotency key that was seen before. The API server checks this
     /// first, so that it does not reject the repeat of a request that was accepted.
     #[must_use]
-    pub fn answered(&self, key: &IdempotencyKey) -> Option<Answer> {
-        match self.keys.answered(self.now, key) {
+    pub fn cached_answer(&self, key: &IdempotencyKey) -> Option<Answer> {
+        match self.idempotency.cached_answer(self.now, key) {
             Ok(None) => None,
             Ok(Some(reply)) => Some(Answer { reply, replayed: true }),
             Err(rejection) => Some(Answer { reply: Err(rejection), replayed: false }),
@@ -391,7 +242,7 @@ impl State {
     /// Returns the number of cached idempotency keys.
     #[must_use]
     pub fn keys_count(&self) -> usize {
-        self.keys.count()
+        self.idempotency.count()
     }
 
     /// Returns the number of tasks that wait for a worker.
@@ -473,15 +324,15 @@ impl State {
         &self.definitions
     }
 
-    pub(crate) fn mark(&self) -> Mark {
-        Mark { index: self.applied, at: self.now }
+    pub(crate) fn stamp(&self) -> LogStamp {
+        LogStamp { index: self.applied, at: self.now }
     }
 
     /// Allocates a unique id: the index of the current entry, or the next unused number if that is
     /// taken. Never returns 0 or 1, because 1 is the id of the node that founds a cluster.
-    pub(crate) fn mint(&mut self) -> u64 {
-        self.minted = self.applied.0.max(self.minted.saturating_add(1)).max(2);
-        self.minted
+    pub(crate) fn allocate_id(&mut self) -> u64 {
+        self.last_id = self.applied.0.max(self.last_id.saturating_add(1)).max(2);
+        self.last_id
     }
 
     /// Returns the worker, if it holds a lease under this epoch.
@@ -502,7 +353,7 @@ impl State {
 
     /// Returns a run for changing, and marks it as changed. The run must be live.
     pub(crate) fn run_mut(&mut self, id: RunId) -> &mut Run {
-        let changed = self.mark();
+        let changed = self.stamp();
         let run = self.runs.get_mut(&id).expect("the caller checked that the run is live");
         let run = Arc::make_mut(run);
         run.changed = changed;
@@ -552,24 +403,6 @@ impl State {
         self.runs.get(&run).is_some_and(|found| found.is_held())
     }
 
-    /// Moves a finished run out of the live state.
-    pub(crate) fn retire_run(&mut self, output: &mut Output, id: RunId) {
-        let Some(run) = self.runs.remove(&id) else { return };
-        let applied = self.applied();
-        if let Some(workflow) = self.workflows.get_mut(&run.workflow) {
-            workflow.left = applied;
-        }
-        if let Some(others) = self.runs_of.get_mut(&run.workflow) {
-            others.remove(&id);
-            if others.is_empty() {
-                self.runs_of.remove(&run.workflow);
-            }
-        }
-        let definition = Arc::clone(self.definition(run.definition));
-        self.release_definition(run.definition);
-        output.retired.push(Retired { id, run, definition });
-    }
-
     /// Returns the unfinished tasks of `run`.
     pub(crate) fn open_tasks(&self, run: RunId) -> Vec<TaskId> {
         self.tasks_where(run, |task| !matches!(task.status, TaskStatus::Ended(_)))
@@ -577,7 +410,7 @@ impl State {
 
     /// Returns the tasks of `run` that are assigned to a worker.
     pub(crate) fn running_tasks(&self, run: RunId) -> Vec<TaskId> {
-        self.tasks_where(run, |task| task.flight().is_some())
+        self.tasks_where(run, |task| task.running_attempt().is_some())
     }
 
     /// Returns the finished tasks of `run`.
@@ -586,7 +419,7 @@ impl State {
     }
 
     /// Returns the ready and deciding tasks of `run`, even if it is paused.
-    pub(crate) fn due_tasks(&self, run: RunId) -> Vec<TaskId> {
+    pub(crate) fn ready_tasks(&self, run: RunId) -> Vec<TaskId> {
         self.tasks_where(run, |task| {
             matches!(task.status, TaskStatus::Ready | TaskStatus::Deciding)
         })
@@ -597,10 +430,23 @@ impl State {
         let positions = tasks.iter().enumerate().filter(|(_, task)| is_meant(task));
         positions.map(|(position, _)| TaskId::new(run, position)).collect()
     }
-}
 
-impl fmt::Display for Entry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} requests at {}", self.requests.len(), self.proposed_at)
+    /// Returns the outboxes by channel. A channel that never had an alert has no outbox.
+    #[must_use]
+    pub fn outboxes(&self) -> &BTreeMap<Name, AlertOutbox> {
+        &self.outboxes
+    }
+
+    /// Returns the messages to send now, each with its channel.
+    pub fn outgoing(&self) -> impl Iterator<Item = (&Name, &NotificationBatch)> {
+        let mailboxes = self.outboxes.iter();
+        let going = mailboxes.filter_map(|(name, found)| Some((name, found.going.as_ref()?)));
+        going.filter(|(_, message)| message.due.is_none())
+    }
+
+    /// Returns the unfinished backfills and the most recent finished ones.
+    #[must_use]
+    pub fn backfills(&self) -> &BTreeMap<BackfillId, Arc<Backfill>> {
+        &self.backfills
     }
 }

@@ -4,20 +4,26 @@
 //! of a line, none fits the rest. The cost of a plan therefore depends only on the number of lines
 //! and assignments, and tasks that no worker fits do not block others.
 
+
+
+
+
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{State, Timer};
-use crate::workflow::{Definition, Demand};
-use crate::{DurationMs, LogIndex, Outcome, TaskId, TaskStatus, UnixMs};
+use crate::state::State;
+use crate::types::id::{DurationMs, LogIndex, TaskId, UnixMs};
+use crate::types::task::{Outcome, TaskStatus};
+use crate::types::timer::Timer;
+use crate::types::workflow::{Definition, Requirements};
 
 /// The sort key of a task in the ready queue; lower is dispatched first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Place {
+pub struct QueueKey {
     /// The priority of the run, then that of the task.
     urgency: (Reverse<i32>, Reverse<i32>),
     /// The log entry that made the task ready.
@@ -26,7 +32,7 @@ pub struct Place {
     pub task: TaskId,
 }
 
-impl Place {
+impl QueueKey {
     pub(crate) fn new(of_run: i32, of_task: i32, since: LogIndex, task: TaskId) -> Self {
         Self { urgency: (Reverse(of_run), Reverse(of_task)), since, task }
     }
@@ -34,13 +40,13 @@ impl Place {
 
 /// The ready tasks of active runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Queue {
+pub(crate) struct ReadyQueue {
     /// No line is empty.
-    lines: BTreeMap<Demand, BTreeSet<Place>>,
+    lines: BTreeMap<Requirements, BTreeSet<QueueKey>>,
 }
 
-impl Queue {
-    pub(crate) fn insert(&mut self, demand: &Demand, place: Place) {
+impl ReadyQueue {
+    pub(crate) fn insert(&mut self, demand: &Requirements, place: QueueKey) {
         if let Some(line) = self.lines.get_mut(demand) {
             line.insert(place);
         } else {
@@ -48,7 +54,7 @@ impl Queue {
         }
     }
 
-    pub(crate) fn remove(&mut self, demand: &Demand, place: Place) {
+    pub(crate) fn remove(&mut self, demand: &Requirements, place: QueueKey) {
         let Some(line) = self.lines.get_mut(demand) else { return };
         line.remove(&place);
         if line.is_empty() {
@@ -56,7 +62,7 @@ impl Queue {
         }
     }
 
-    pub(crate) fn contains(&self, demand: &Demand, place: Place) -> bool {
+    pub(crate) fn contains(&self, demand: &Requirements, place: QueueKey) -> bool {
         self.lines.get(demand).is_some_and(|line| line.contains(&place))
     }
 
@@ -65,13 +71,13 @@ impl Queue {
     }
 
     /// Returns each line with its requirements.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = (&Demand, &BTreeSet<Place>)> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = (&Requirements, &BTreeSet<QueueKey>)> {
         self.lines.iter()
     }
 
     /// Returns all tasks in dispatch order. Sorts the whole queue.
-    pub(crate) fn sorted(&self) -> Vec<Place> {
-        let mut all: Vec<Place> = self.lines.values().flatten().copied().collect();
+    pub(crate) fn sorted(&self) -> Vec<QueueKey> {
+        let mut all: Vec<QueueKey> = self.lines.values().flatten().copied().collect();
         all.sort_unstable();
         all
     }
@@ -80,20 +86,20 @@ impl Queue {
 impl State {
     /// Returns the ready tasks by priority, then longest waiting first. Sorts the whole queue.
     pub fn ready(&self) -> impl Iterator<Item = TaskId> + '_ {
-        self.ready_places().into_iter().map(|place| place.task)
+        self.ready_keys().into_iter().map(|place| place.task)
     }
 
     /// Like [`ready`](Self::ready), but returns the sort keys.
     #[must_use]
-    pub fn ready_places(&self) -> Vec<Place> {
+    pub fn ready_keys(&self) -> Vec<QueueKey> {
         self.ready.sorted()
     }
 
     /// Returns the first task of each line, in dispatch order. If no worker fits one of them, none
     /// fits the tasks behind it. The cost depends only on the number of lines.
     #[must_use]
-    pub fn ready_fronts(&self) -> Vec<Place> {
-        let mut fronts: Vec<Place> =
+    pub fn ready_heads(&self) -> Vec<QueueKey> {
+        let mut fronts: Vec<QueueKey> =
             self.ready.lines().filter_map(|(_, line)| line.first().copied()).collect();
         fronts.sort_unstable();
         fronts
@@ -109,7 +115,7 @@ impl State {
 
     /// Queues a task for a worker or for a decision by the leader.
     pub(crate) fn enqueue(&mut self, task: TaskId) {
-        let Some((place, said)) = self.place(task) else { return };
+        let Some((place, said)) = self.queue_key(task) else { return };
         if self.task(task).is_ok_and(|found| found.status != TaskStatus::Ready) {
             self.deciding.insert((place.since, task));
             return;
@@ -129,8 +135,8 @@ impl State {
     }
 
     /// Removes a task from the ready queue or the decision queue.
-    pub(crate) fn unmark_ready(&mut self, task: TaskId) {
-        let Some((place, said)) = self.place(task) else { return };
+    pub(crate) fn dequeue(&mut self, task: TaskId) {
+        let Some((place, said)) = self.queue_key(task) else { return };
         self.deciding.remove(&(place.since, task));
         self.ready.remove(&said.tasks[task.position()].demand, place);
         if self.task(task).is_ok_and(|found| found.offered_until.is_some())
@@ -141,11 +147,11 @@ impl State {
     }
 
     /// Returns a ready task's sort key and the definition of its run.
-    pub(crate) fn place(&self, id: TaskId) -> Option<(Place, Arc<Definition>)> {
+    pub(crate) fn queue_key(&self, id: TaskId) -> Option<(QueueKey, Arc<Definition>)> {
         let run = self.runs.get(&id.run)?;
         let definition = self.definition(run.definition);
         let of_task = definition.tasks.get(id.position())?.priority;
         let since = run.tasks.get(id.position())?.ready?.index;
-        Some((Place::new(run.priority, of_task, since, id), Arc::clone(definition)))
+        Some((QueueKey::new(run.priority, of_task, since, id), Arc::clone(definition)))
     }
 }

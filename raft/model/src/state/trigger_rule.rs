@@ -3,54 +3,42 @@
 //! The invariant checks repeat these evaluations, so they must depend only on the definition and
 //! the current tasks.
 
-use crate::workflow::{Definition, Graph, TaskDefinition, TriggerRule};
-use crate::{Run, Tally, Task, TaskEnd};
 
-/// How an upstream task's result counts for a downstream task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Edge {
-    /// The upstream task succeeded, or counts as succeeded.
-    Succeeded,
-    /// The upstream task failed.
-    Failed,
-    /// The upstream task was skipped.
-    Skipped,
-    /// The upstream task is a switch that chose other targets.
-    Untaken,
-    /// The upstream task is a switch that chose this task. Counts as neither success nor failure.
-    Taken,
-}
+
+use crate::types::run::Run;
+use crate::types::task::{Task, TaskEnd, UpstreamCounts, UpstreamResult};
+use crate::types::workflow::{Definition, Graph, TaskDefinition, TriggerRule};
 
 /// Returns how task `before` counts for task `after`; `None` while it is unfinished.
-pub(crate) fn edge(definition: &Definition, run: &Run, before: u32, after: u32) -> Option<Edge> {
+pub(crate) fn upstream_result(definition: &Definition, run: &Run, before: u32, after: u32) -> Option<UpstreamResult> {
     let task = run.tasks.get(before as usize)?;
     let said = definition.tasks.get(before as usize)?;
     Some(match task.end()? {
-        TaskEnd::Succeeded if leaves_out(said, task, after) => Edge::Untaken,
-        TaskEnd::Succeeded | TaskEnd::Disabled if names(said, after) => Edge::Taken,
-        TaskEnd::Succeeded | TaskEnd::Disabled => Edge::Succeeded,
-        end if is_its_own(end) && said.continue_on_failure => Edge::Succeeded,
+        TaskEnd::Succeeded if is_untaken_target(said, task, after) => UpstreamResult::Untaken,
+        TaskEnd::Succeeded | TaskEnd::Disabled if is_switch_target(said, after) => UpstreamResult::Taken,
+        TaskEnd::Succeeded | TaskEnd::Disabled => UpstreamResult::Succeeded,
+        end if is_own_failure(end) && said.continue_on_failure => UpstreamResult::Succeeded,
         TaskEnd::Failed
         | TaskEnd::TimedOut
         | TaskEnd::Lost
         | TaskEnd::Cancelled
-        | TaskEnd::UpstreamFailed => Edge::Failed,
-        TaskEnd::Skipped => Edge::Skipped,
+        | TaskEnd::UpstreamFailed => UpstreamResult::Failed,
+        TaskEnd::Skipped => UpstreamResult::Skipped,
     })
 }
 
 /// Whether the task itself failed, as opposed to an upstream task.
-fn is_its_own(end: TaskEnd) -> bool {
+fn is_own_failure(end: TaskEnd) -> bool {
     end.is_failure() && end != TaskEnd::UpstreamFailed
 }
 
-fn leaves_out(said: &TaskDefinition, task: &Task, after: u32) -> bool {
+fn is_untaken_target(said: &TaskDefinition, task: &Task, after: u32) -> bool {
     let choice = said.action.switch().zip(task.branch);
-    choice.is_some_and(|(switch, arm)| switch.leaves_out(arm, after))
+    choice.is_some_and(|(switch, arm)| switch.is_untaken(arm, after))
 }
 
-fn names(said: &TaskDefinition, after: u32) -> bool {
-    said.action.switch().is_some_and(|switch| switch.names(after))
+fn is_switch_target(said: &TaskDefinition, after: u32) -> bool {
+    said.action.switch().is_some_and(|switch| switch.is_target(after))
 }
 
 /// Whether a task's failure is handled and so does not fail the run. That is the case if the task
@@ -66,12 +54,12 @@ pub(crate) fn is_handled(
     if said.hook.is_some() {
         return true;
     }
-    if is_its_own(end) && said.continue_on_failure {
+    if is_own_failure(end) && said.continue_on_failure {
         return true;
     }
     let after = graph.successors(task as usize);
     let asks = |&after: &u32| {
-        definition.tasks.get(after as usize).is_some_and(|after| asks_for_failure(after, task))
+        definition.tasks.get(after as usize).is_some_and(|after| handles_failure(after, task))
     };
     let is_left_out = |&after: &u32| {
         run.tasks.get(after as usize).is_some_and(|after| after.end() == Some(TaskEnd::Skipped))
@@ -81,7 +69,7 @@ pub(crate) fn is_handled(
 
 /// Whether `after` handles the failure of `before`. A rule that only allows it to start after a
 /// failure is not enough, because cleanup tasks use such rules.
-fn asks_for_failure(after: &TaskDefinition, before: u32) -> bool {
+fn handles_failure(after: &TaskDefinition, before: u32) -> bool {
     match after.trigger_rule {
         _ if after.disabled => false,
         TriggerRule::OneFailed | TriggerRule::AllFailed => true,
@@ -94,10 +82,10 @@ fn asks_for_failure(after: &TaskDefinition, before: u32) -> bool {
 }
 
 /// Counts the results of a task's finished predecessors.
-pub(crate) fn tally(definition: &Definition, run: &Run, task: u32) -> Tally {
+pub(crate) fn count_upstream(definition: &Definition, run: &Run, task: u32) -> UpstreamCounts {
     let needs = definition.tasks.get(task as usize).map_or(&[][..], |said| &said.needs);
-    let mut tally = Tally::default();
-    for edge in needs.iter().filter_map(|&before| edge(definition, run, before, task)) {
+    let mut tally = UpstreamCounts::default();
+    for edge in needs.iter().filter_map(|&before| upstream_result(definition, run, before, task)) {
         tally.count(edge);
     }
     tally
@@ -105,35 +93,35 @@ pub(crate) fn tally(definition: &Definition, run: &Run, task: u32) -> Tally {
 
 /// The result of evaluating a trigger rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Judgement {
+pub(crate) enum Readiness {
     Wait,
     Ready,
     Never(TaskEnd),
 }
 
 /// Evaluates a task's trigger rule.
-pub(crate) fn judge(task: &TaskDefinition, tally: Tally) -> Judgement {
+pub(crate) fn evaluate(task: &TaskDefinition, tally: UpstreamCounts) -> Readiness {
     let needs = u32::try_from(task.needs.len()).unwrap_or(u32::MAX);
-    judge_rule(task.trigger_rule, tally, needs)
+    evaluate_rule(task.trigger_rule, tally, needs)
 }
 
 /// The result does not depend on the order in which the predecessors ended: what is decided
 /// early holds however the rest ends.
-fn judge_rule(rule: TriggerRule, tally: Tally, needs: u32) -> Judgement {
+fn evaluate_rule(rule: TriggerRule, tally: UpstreamCounts, needs: u32) -> Readiness {
     let any_failed = tally.failed > 0;
     let early = match rule {
-        TriggerRule::Always => Some(Judgement::Ready),
+        TriggerRule::Always => Some(Readiness::Ready),
         TriggerRule::AllSuccess
         | TriggerRule::NoneFailed
         | TriggerRule::NoneFailedMinOneSuccess
             if any_failed =>
         {
-            Some(Judgement::Never(TaskEnd::UpstreamFailed))
+            Some(Readiness::Never(TaskEnd::UpstreamFailed))
         }
-        TriggerRule::OneSuccess if tally.succeeded > 0 => Some(Judgement::Ready),
-        TriggerRule::OneFailed if any_failed => Some(Judgement::Ready),
+        TriggerRule::OneSuccess if tally.succeeded > 0 => Some(Readiness::Ready),
+        TriggerRule::OneFailed if any_failed => Some(Readiness::Ready),
         TriggerRule::AllFailed if tally.ended() > tally.failed.saturating_add(tally.taken) => {
-            Some(Judgement::Never(TaskEnd::Skipped))
+            Some(Readiness::Never(TaskEnd::Skipped))
         }
         TriggerRule::AllSuccess
         | TriggerRule::AllDone
@@ -143,33 +131,33 @@ fn judge_rule(rule: TriggerRule, tally: Tally, needs: u32) -> Judgement {
         | TriggerRule::NoneFailed
         | TriggerRule::NoneFailedMinOneSuccess => None,
     };
-    let late = || if tally.ended() < needs { Judgement::Wait } else { judge_late(rule, tally) };
+    let late = || if tally.ended() < needs { Readiness::Wait } else { evaluate_at_end(rule, tally) };
     early.unwrap_or_else(late)
 }
 
 /// Evaluates a rule that was still undecided when the last predecessor finished.
-fn judge_late(rule: TriggerRule, tally: Tally) -> Judgement {
+fn evaluate_at_end(rule: TriggerRule, tally: UpstreamCounts) -> Readiness {
     // If the only predecessors are switches that chose the task, every rule is met.
     if tally.ended() == tally.taken {
-        return Judgement::Ready;
+        return Readiness::Ready;
     }
     // A switch chose other targets and no other predecessor ran, so every rule skips the task.
     if tally.untaken > 0 && tally.succeeded + tally.failed + tally.taken == 0 {
-        return Judgement::Never(TaskEnd::Skipped);
+        return Readiness::Never(TaskEnd::Skipped);
     }
     match rule {
-        TriggerRule::OneSuccess if tally.failed > 0 => Judgement::Never(TaskEnd::UpstreamFailed),
-        TriggerRule::OneSuccess | TriggerRule::OneFailed => Judgement::Never(TaskEnd::Skipped),
-        TriggerRule::AllSuccess if tally.skipped > 0 => Judgement::Never(TaskEnd::Skipped),
+        TriggerRule::OneSuccess if tally.failed > 0 => Readiness::Never(TaskEnd::UpstreamFailed),
+        TriggerRule::OneSuccess | TriggerRule::OneFailed => Readiness::Never(TaskEnd::Skipped),
+        TriggerRule::AllSuccess if tally.skipped > 0 => Readiness::Never(TaskEnd::Skipped),
         TriggerRule::NoneFailedMinOneSuccess if tally.succeeded == 0 => {
-            Judgement::Never(TaskEnd::Skipped)
+            Readiness::Never(TaskEnd::Skipped)
         }
         TriggerRule::AllSuccess
         | TriggerRule::AllDone
         | TriggerRule::AllFailed
         | TriggerRule::NoneFailed
         | TriggerRule::NoneFailedMinOneSuccess
-        | TriggerRule::Always => Judgement::Ready,
+        | TriggerRule::Always => Readiness::Ready,
     }
 }
 
@@ -188,20 +176,20 @@ mod tests {
         TriggerRule::Always,
     ];
 
-    const ENDS: [Edge; 5] =
-        [Edge::Succeeded, Edge::Failed, Edge::Skipped, Edge::Untaken, Edge::Taken];
+    const ENDS: [UpstreamResult; 5] =
+        [UpstreamResult::Succeeded, UpstreamResult::Failed, UpstreamResult::Skipped, UpstreamResult::Untaken, UpstreamResult::Taken];
 
     /// Evaluates a rule after each of four predecessors ends, and returns the first decision.
-    fn decided(rule: TriggerRule, ends: &[Edge]) -> Judgement {
-        let mut tally = Tally::default();
+    fn decided(rule: TriggerRule, ends: &[UpstreamResult]) -> Readiness {
+        let mut tally = UpstreamCounts::default();
         for &end in ends {
             tally.count(end);
-            let verdict = judge_rule(rule, tally, 4);
-            if verdict != Judgement::Wait {
+            let verdict = evaluate_rule(rule, tally, 4);
+            if verdict != Readiness::Wait {
                 return verdict;
             }
         }
-        Judgement::Wait
+        Readiness::Wait
     }
 
     #[test]
@@ -213,7 +201,7 @@ mod tests {
                 sorted.sort_unstable();
                 let verdict = decided(rule, &ends);
                 assert_eq!(verdict, decided(rule, &sorted), "{rule:?} of {ends:?}");
-                assert_ne!(verdict, Judgement::Wait, "{rule:?} of {ends:?} is never decided");
+                assert_ne!(verdict, Readiness::Wait, "{rule:?} of {ends:?} is never decided");
             }
         }
     }
@@ -221,40 +209,40 @@ mod tests {
     #[test]
     fn every_rule_starts_a_task_that_needs_nothing() {
         for rule in RULES {
-            assert_eq!(judge_rule(rule, Tally::default(), 0), Judgement::Ready, "{rule:?}");
+            assert_eq!(evaluate_rule(rule, UpstreamCounts::default(), 0), Readiness::Ready, "{rule:?}");
         }
     }
 
     /// Otherwise the switch alone could start a task, regardless of its other dependencies.
     #[test]
     fn taken_branch_counts_as_neither_success_nor_failure() {
-        let taken = |tally: Tally| Tally { taken: 1, ..tally };
+        let taken = |tally: UpstreamCounts| UpstreamCounts { taken: 1, ..tally };
         for rule in RULES {
-            assert_eq!(judge_rule(rule, taken(Tally::default()), 1), Judgement::Ready, "{rule:?}");
+            assert_eq!(evaluate_rule(rule, taken(UpstreamCounts::default()), 1), Readiness::Ready, "{rule:?}");
         }
-        let failed = taken(Tally { failed: 1, ..Tally::default() });
-        assert_eq!(judge_rule(TriggerRule::AllFailed, failed, 2), Judgement::Ready);
+        let failed = taken(UpstreamCounts { failed: 1, ..UpstreamCounts::default() });
+        assert_eq!(evaluate_rule(TriggerRule::AllFailed, failed, 2), Readiness::Ready);
         assert_eq!(
-            judge_rule(TriggerRule::OneSuccess, taken(Tally::default()), 2),
-            Judgement::Wait
+            evaluate_rule(TriggerRule::OneSuccess, taken(UpstreamCounts::default()), 2),
+            Readiness::Wait
         );
-        let skipped = taken(Tally { skipped: 1, ..Tally::default() });
-        let never = Judgement::Never(TaskEnd::Skipped);
-        assert_eq!(judge_rule(TriggerRule::NoneFailedMinOneSuccess, skipped, 2), never);
+        let skipped = taken(UpstreamCounts { skipped: 1, ..UpstreamCounts::default() });
+        let never = Readiness::Never(TaskEnd::Skipped);
+        assert_eq!(evaluate_rule(TriggerRule::NoneFailedMinOneSuccess, skipped, 2), never);
     }
 
     #[test]
     fn untaken_branch_is_skipped_unless_another_predecessor_ran() {
-        let untaken = Tally { skipped: 1, untaken: 1, ..Tally::default() };
+        let untaken = UpstreamCounts { skipped: 1, untaken: 1, ..UpstreamCounts::default() };
         for rule in RULES.into_iter().filter(|&rule| rule != TriggerRule::Always) {
-            let skipped = Judgement::Never(TaskEnd::Skipped);
-            assert_eq!(judge_rule(rule, untaken, 1), skipped, "{rule:?}");
+            let skipped = Readiness::Never(TaskEnd::Skipped);
+            assert_eq!(evaluate_rule(rule, untaken, 1), skipped, "{rule:?}");
         }
-        let joined = Tally { succeeded: 1, ..untaken };
-        assert_eq!(judge_rule(TriggerRule::NoneFailed, joined, 2), Judgement::Ready);
+        let joined = UpstreamCounts { succeeded: 1, ..untaken };
+        assert_eq!(evaluate_rule(TriggerRule::NoneFailed, joined, 2), Readiness::Ready);
         assert_eq!(
-            judge_rule(TriggerRule::AllSuccess, joined, 2),
-            Judgement::Never(TaskEnd::Skipped)
+            evaluate_rule(TriggerRule::AllSuccess, joined, 2),
+            Readiness::Never(TaskEnd::Skipped)
         );
     }
 }

@@ -10,6 +10,8 @@
 //! The scheduled times and their order are fixed in the log when the backfill is created. Each
 //! finished run frees a place for the next, so a new leader continues where the old one stopped.
 
+
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -17,12 +19,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::schedule::{ScheduleId, instant_id};
-use crate::state::{Output, State};
-use crate::{BackfillId, Json, Mark, RunEnd, RunId, Trigger, UnixMs};
+use crate::types::id::{BackfillId, Json, RunId, UnixMs};
+use crate::types::intervention::Attribution;
+use crate::types::schedule::{ScheduleId, instant_id};
+use crate::types::task::LogStamp;
 
 /// Maximum number of scheduled times per request: enough for a year of hourly runs.
-pub const BACKFILL_INSTANTS_MAX: usize = 10_000;
+pub const BACKFILL_TIMES_MAX: usize = 10_000;
 
 /// Maximum number of parallel runs of a backfill.
 pub const PARALLEL_MAX: u32 = 1_000;
@@ -41,7 +44,7 @@ pub struct Backfill {
     /// The workflow version that the runs execute.
     pub version: u32,
     /// The scheduled times, in the order they run.
-    pub instants: Arc<[PastInstant]>,
+    pub instants: Arc<[BackfillTime]>,
     /// The parameters of the runs, as a JSON object.
     pub params: Json,
     /// The maximum number of parallel runs.
@@ -59,14 +62,14 @@ pub struct Backfill {
     /// The unfinished backfill that this one depends on. No run starts until it finishes.
     pub after: Option<BackfillId>,
     /// Who created the backfill or last changed its status, and why.
-    pub word: Word,
+    pub word: Attribution,
     /// When the backfill was created.
-    pub created: Mark,
+    pub created: LogStamp,
 }
 
 /// A past scheduled time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct PastInstant {
+pub struct BackfillTime {
     /// The logical date of the run.
     pub at: UnixMs,
     /// The start of the data interval: the previous scheduled time.
@@ -85,15 +88,6 @@ pub enum BackfillStatus {
     Cancelled,
 }
 
-/// Who performed an action, and why.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Word {
-    /// The self-reported name of the user; may be empty.
-    pub by: String,
-    /// The reason given; may be empty.
-    pub reason: String,
-}
-
 impl fmt::Display for BackfillStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -107,7 +101,7 @@ impl fmt::Display for BackfillStatus {
 impl Backfill {
     /// Whether the backfill has no active runs and will start no more.
     #[must_use]
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         let has_more = self.status != BackfillStatus::Cancelled && self.has_more();
         self.live.is_empty() && !has_more
     }
@@ -136,57 +130,5 @@ impl Backfill {
         // Stored text: part of format 1, do not reword.
         let digest = Sha256::digest(format!("{id}\n{}\n{position}", self.created.index));
         instant_id(at.unwrap_or_default(), &digest)
-    }
-}
-
-impl State {
-    /// Returns the unfinished backfills and the most recent finished ones.
-    #[must_use]
-    pub fn backfills(&self) -> &BTreeMap<BackfillId, Arc<Backfill>> {
-        &self.backfills
-    }
-
-    /// Changes a backfill and updates the due index. If the backfill finishes, its dependent is
-    /// released. If it was cancelled, the dependent is cancelled too.
-    pub(crate) fn change_backfill(&mut self, id: BackfillId, change: impl FnOnce(&mut Backfill)) {
-        let (mut id, mut ended) = (id, self.change_one_backfill(id, change));
-        while let Some(status) = ended {
-            let next = self.backfills.iter().find(|(_, next)| next.after == Some(id));
-            let Some((&next, _)) = next else { return };
-            id = next;
-            ended = self.change_one_backfill(id, |next| {
-                next.after = None;
-                if status == BackfillStatus::Cancelled {
-                    next.status = status;
-                }
-            });
-        }
-    }
-
-    /// Returns the backfill's status if it is finished after the change.
-    fn change_one_backfill(
-        &mut self,
-        id: BackfillId,
-        change: impl FnOnce(&mut Backfill),
-    ) -> Option<BackfillStatus> {
-        let found = Arc::make_mut(self.backfills.get_mut(&id)?);
-        change(found);
-        if found.is_due() {
-            self.due_backfills.insert(id);
-        } else {
-            self.due_backfills.remove(&id);
-        }
-        found.is_over().then_some(found.status)
-    }
-
-    /// Records the result of a run, if it belongs to a backfill.
-    pub(crate) fn end_run_of_backfill(&mut self, output: &mut Output, run: RunId, end: RunEnd) {
-        let trigger = self.runs.get(&run).map(|found| &found.trigger);
-        let Some(&Trigger::Backfill { backfill, .. }) = trigger else { return };
-        self.change_backfill(backfill, |found| {
-            let position = found.live.remove(&run);
-            found.failed.extend(position.filter(|_| end != RunEnd::Succeeded));
-        });
-        output.schedules_went_on = true;
     }
 }

@@ -1,10 +1,15 @@
 //! Side effects that the leader performs after apply, and change events for watchers.
 
+
+
+
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Attempt, Epoch, FencingToken, Flight, RunId, StopReason, TaskId, WorkerId};
+use crate::types::id::{Attempt, Epoch, FencingToken, RunId, TaskId, WorkerId};
+use crate::types::task::{RunningAttempt, StopReason};
 
 /// A side effect. Every node emits it, but only the leader performs it.
 ///
@@ -36,8 +41,8 @@ pub struct Dispatch {
 
 impl Dispatch {
     /// Describes the running attempt of `task`.
-    pub(crate) fn of(task: TaskId, flight: &Flight) -> Self {
-        let Flight { attempt, worker, epoch, token, .. } = *flight;
+    pub(crate) fn of(task: TaskId, flight: &RunningAttempt) -> Self {
+        let RunningAttempt { attempt, worker, epoch, token, .. } = *flight;
         Self { task, attempt, token, worker, epoch }
     }
 }

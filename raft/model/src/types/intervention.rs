@@ -1,15 +1,15 @@
 //! Manual actions on runs and workflows, and their records.
 
+
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Output, State};
-use crate::{
-    Dispatch, DurationMs, Event, Mark, Name, Run, RunId, StopReason, TaskId, TaskStatus, UnixMs,
-    child, lane,
-};
+use crate::types::id::Name;
+use crate::types::run::Run;
+use crate::types::task::LogStamp;
 
 /// Maximum number of manual actions kept per run; the oldest is dropped. Users perform few, and a
 /// script that performs many adds little information with each.
@@ -19,19 +19,19 @@ pub const INTERVENTIONS_KEPT_MAX: usize = 32;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Intervention {
     /// The action.
-    pub act: Act,
+    pub act: InterventionKind,
     /// The self-reported name of the user; may be empty.
     pub by: String,
     /// The reason given; may be empty.
     pub reason: String,
     /// When the action was applied.
-    pub mark: Mark,
+    pub mark: LogStamp,
 }
 
 /// A manual action on a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Act {
+pub enum InterventionKind {
     /// The run was paused.
     Pause,
     /// The run was resumed.
@@ -67,9 +67,9 @@ impl Amendment {
 
 impl Run {
     /// Applies and records an amendment. Idempotent, because entries are replayed after a crash.
-    pub fn amend(&mut self, amendment: &Amendment, mark: Mark) {
+    pub fn amend(&mut self, amendment: &Amendment, mark: LogStamp) {
         let Amendment { note, labels, priority, by } = amendment.clone();
-        let made = Intervention { act: Act::Amend, by, reason: note, mark };
+        let made = Intervention { act: InterventionKind::Amend, by, reason: note, mark };
         for (name, value) in labels {
             match value {
                 Some(value) => drop(self.labels.insert(name, value)),
@@ -94,7 +94,7 @@ pub struct Pause {
     /// The reason given; may be empty.
     pub reason: String,
     /// When the pause began.
-    pub mark: Mark,
+    pub mark: LogStamp,
 }
 
 /// The object that was paused.
@@ -111,7 +111,7 @@ pub enum PauseScope {
     Parent,
 }
 
-impl fmt::Display for Act {
+impl fmt::Display for InterventionKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Pause => "pause",
@@ -122,76 +122,11 @@ impl fmt::Display for Act {
     }
 }
 
-/// Pauses a run. Its ready tasks leave the queue but keep their status.
-pub(crate) fn pause_run(state: &mut State, output: &mut Output, run: RunId, pause: Pause) {
-    hold(state, run);
-    let found = state.run_mut(run);
-    // Keep the original pause time, so that the timeout is extended by the whole pause.
-    let mark = found.pause.take().map_or(pause.mark, |before| before.mark);
-    let pause = Pause { mark, ..pause };
-    found.pause = Some(pause.clone());
-    lane::file(state, output, run);
-    output.events.push(Event::Run(run));
-    child::pause(state, output, run, &pause);
-}
-
-/// Removes a run's ready tasks from the queue and suspends its timeout.
-pub(crate) fn hold(state: &mut State, run: RunId) {
-    state.unset_run_timeout(run);
-    for task in state.due_tasks(run) {
-        state.unmark_ready(task);
-    }
-}
-
-/// Resumes a paused run. It stays held if it or an ancestor is preempted.
-pub(crate) fn resume_run(state: &mut State, output: &mut Output, run: RunId) {
-    let is_within = state.is_within_preempted(run);
-    let found = state.run_mut(run);
-    if let Some(pause) = found.pause.as_mut().filter(|_| is_within) {
-        pause.scope = PauseScope::Parent;
-        return;
-    }
-    let Some(pause) = found.pause.take() else { return };
-    if let Some(preemption) = found.preemption_mut() {
-        preemption.since = preemption.since.min(pause.mark.at);
-        lane::file(state, output, run);
-        output.events.push(Event::Run(run));
-    } else {
-        go_on(state, output, run, pause.mark.at);
-    }
-}
-
-/// Continues a run that was held from `since`. Its ready tasks regain their queue positions.
-pub(crate) fn go_on(state: &mut State, output: &mut Output, run: RunId, since: UnixMs) {
-    let now = state.now();
-    let found = state.run_mut(run);
-    found.timed_from = found.timed_from.after(now.since(since));
-    state.set_run_timeout(run);
-    for task in state.due_tasks(run) {
-        state.enqueue(task);
-    }
-    lane::file(state, output, run);
-    output.events.push(Event::Run(run));
-    child::resume(state, output, run);
-}
-
-/// Sets the grace period of the run's stopping attempts, including those of awaited child runs. An
-/// attempt never gets more time than it already had.
-pub(crate) fn hurry(state: &mut State, output: &mut Output, run: RunId, grace: DurationMs) {
-    let tasks = state.runs.get(&run).map_or(0, |found| found.tasks.len());
-    for task in (0..tasks).map(|position| TaskId::new(run, position)) {
-        let child = state.task(task).ok().and_then(|found| found.child()).map(|child| child.run);
-        if let Some(child) = child {
-            hurry(state, output, child, grace);
-        } else if state
-            .task(task)
-            .is_ok_and(|found| found.flight().is_some_and(|f| f.stop.is_some()))
-            && let TaskStatus::Running(flight) = &mut state.task_mut(task).status
-        {
-            let why = StopReason::CancelledWithin(grace);
-            flight.stop = Some(why);
-            output.stop(Dispatch::of(task, flight), why);
-            output.events.push(Event::Task(task));
-        }
-    }
+/// Who performed an action, and why.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Attribution {
+    /// The self-reported name of the user; may be empty.
+    pub by: String,
+    /// The reason given; may be empty.
+    pub reason: String,
 }

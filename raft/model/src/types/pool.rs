@@ -1,12 +1,16 @@
 //! Pools: slots that tasks of all workflows share.
 
+
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{State, Timer};
-use crate::workflow::PoolShare;
-use crate::{Mark, Name, Rejection, TaskId, VersionTag, WorkerId};
+use crate::types::id::{Name, TaskId};
+use crate::types::rejection::Rejection;
+use crate::types::task::LogStamp;
+use crate::types::version_tag::VersionTag;
+use crate::types::workflow::PoolShare;
 
 /// Slots that tasks of all workflows share. A task runs only while it holds the slots it needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -20,7 +24,7 @@ pub struct Pool {
     /// Starts at 1 and increases each time the pool is set.
     pub version: u32,
     /// When the pool was last set.
-    pub changed: Mark,
+    pub changed: LogStamp,
 }
 
 impl Pool {
@@ -37,12 +41,12 @@ impl Pool {
     }
 
     /// Rejects a change if the caller expected a different version of the pool.
-    pub(crate) fn expect(
+    pub(crate) fn check_version(
         found: Option<&Self>,
         name: &Name,
         expected: Option<VersionTag>,
     ) -> Result<(), Rejection> {
-        match VersionTag::mistake(expected, found.map(Self::tag)) {
+        match VersionTag::mismatch(expected, found.map(Self::tag)) {
             Some((expected, current)) => {
                 Err(Rejection::PoolMismatch { pool: name.clone(), expected, current })
             }
@@ -58,39 +62,5 @@ impl Pool {
     pub(crate) fn release(&mut self, task: TaskId) {
         let slots = self.held.remove(&task).unwrap_or_default();
         self.taken = self.taken.saturating_sub(slots);
-    }
-}
-
-impl State {
-    /// Reserves the worker resources and pool slots that a task needs.
-    pub(crate) fn take_up(&mut self, worker: WorkerId, task: TaskId) {
-        let Ok(said) = self.task_definition(task) else { return };
-        let (resources, share) = (said.demand.resources, said.demand.pool.clone());
-        self.workers.entry(worker).and_modify(|holder| {
-            holder.running.insert(task);
-            holder.taken = holder.taken.plus(resources);
-        });
-        if let Some(PoolShare { name, slots }) = share {
-            self.pools.entry(name).and_modify(|pool| pool.take(task, slots));
-        }
-        self.weigh(task);
-    }
-
-    /// Releases a task's worker resources and pool slots, however its attempt ended.
-    pub(crate) fn give_back(&mut self, worker: WorkerId, task: TaskId) {
-        let Ok(said) = self.task_definition(task) else { return };
-        let (resources, share) = (said.demand.resources, said.demand.pool.clone());
-        if let Some(holder) = self.workers.get_mut(&worker) {
-            holder.running.remove(&task);
-            holder.taken = holder.taken.minus(resources);
-            // Once its last attempt that outlived the lease ends, the worker can be forgotten.
-            if let (Some(at), epoch) = (holder.forgotten_at(), holder.epoch) {
-                self.set_timer(at, Timer::ForgetWorker(worker, epoch));
-            }
-        }
-        if let Some(PoolShare { name, .. }) = share {
-            self.pools.entry(name).and_modify(|pool| pool.release(task));
-        }
-        self.preemptible.remove(&task);
     }
 }

@@ -4,16 +4,21 @@
 //! trigger or sub-workflow task fails to start a run, apply stores a message too. That message
 //! comes from the `stored_text` module, so the `Display` texts here are free to change.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use crate::backfill::{BACKFILL_INSTANTS_MAX, BACKFILLS_MAX, DEPENDENTS_MAX, PARALLEL_MAX};
-use crate::command::SLOTS_MAX;
-use crate::workflow::validate::DefinitionError;
-use crate::workflow::{ITEMS_BYTES_MAX, ITEMS_MAX, POOL_SLOTS_MAX};
-use crate::{
-    Attempt, BackfillId, Epoch, KeyId, MessageId, NESTING_MAX, Name, PATTERNS_MAX, RunId,
-    ScheduleId, SettingKind, TOKENS_MAX, TaskId, WorkerId,
-};
+use crate::types::backfill::{BACKFILLS_MAX, BACKFILL_TIMES_MAX, DEPENDENTS_MAX, PARALLEL_MAX};
+use crate::types::child::NESTING_MAX;
+use crate::types::id::{Attempt, BackfillId, Epoch, MessageId, Name, RunId, TaskId, WorkerId};
+use crate::types::schedule::ScheduleId;
+use crate::types::secret::KeyId;
+use crate::types::setting::SettingKind;
+use crate::types::token::{PATTERNS_MAX, TOKENS_MAX};
+use crate::types::worker::SLOTS_MAX;
+use crate::types::workflow::{ITEMS_BYTES_MAX, ITEMS_MAX, POOL_SLOTS_MAX};
+use crate::types::workflow::validate::DefinitionError;
 
 /// The reason a command was rejected. Deterministic, so every node rejects in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
@@ -35,7 +40,7 @@ pub enum Rejection {
     /// The workflow changed after the caller read it.
     #[error(
         "workflow {workflow} is at version {current}, but version {expected}{} was expected",
-        anew(*current, *expected)
+        recreated_hint(*current, *expected)
     )]
     VersionMismatch {
         /// The workflow name.
@@ -323,7 +328,7 @@ pub enum Rejection {
     },
     /// The backfill is empty or exceeds a limit.
     #[error(
-        "invalid backfill: {instants} scheduled times (allowed: 1 to {BACKFILL_INSTANTS_MAX}), \
+        "invalid backfill: {instants} scheduled times (allowed: 1 to {BACKFILL_TIMES_MAX}), \
          {parallel} parallel runs (allowed: 1 to {PARALLEL_MAX}), {dependents} dependents \
          (allowed: up to {DEPENDENTS_MAX}); split the backfill if it is too large"
     )]
@@ -370,7 +375,7 @@ pub enum Rejection {
     /// The setting changed after the caller read it.
     #[error(
         "{kind} {name} is at version {current}, but version {expected}{} was expected",
-        anew(*current, *expected)
+        recreated_hint(*current, *expected)
     )]
     SettingMismatch {
         /// The kind of setting.
@@ -482,7 +487,7 @@ pub enum Rejection {
     /// The pool changed after the caller read it.
     #[error(
         "pool {pool} is at version {current}, but version {expected}{} was expected",
-        anew(*current, *expected)
+        recreated_hint(*current, *expected)
     )]
     PoolMismatch {
         /// The pool name.
@@ -510,12 +515,12 @@ impl Rejection {
     /// Whether the rejection is intended and needs no alert: the workflow is configured to skip
     /// overlapping runs.
     #[must_use]
-    pub fn is_meant(&self) -> bool {
+    pub fn is_intended(&self) -> bool {
         matches!(self, Self::RunSkipped { .. })
     }
 }
 
 /// Explains a mismatch between equal version numbers: the object was deleted and created again.
-fn anew(current: u32, expected: u32) -> &'static str {
+fn recreated_hint(current: u32, expected: u32) -> &'static str {
     if current == expected { " of a deleted object with the same name" } else { "" }
 }

@@ -1,19 +1,22 @@
 //! Tasks that are already finished when a run starts: reused results and excluded tasks.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use crate::workflow::Definition;
-use crate::{
-    COLLECTED_BYTES_MAX, Json, Mark, OUTPUT_BYTES_MAX, Rejection, RunId, Task, TaskEnd, TaskStatus,
-    UnixMs,
-};
+use crate::types::child::COLLECTED_BYTES_MAX;
+use crate::types::id::{Json, RunId, UnixMs};
+use crate::types::rejection::Rejection;
+use crate::types::task::{LogStamp, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
+use crate::types::workflow::Definition;
 
 /// The work that a new run can skip. Computed before the log by
 /// [`plan::repeat`](crate::plan::repeat) or [`plan::part`](crate::plan::part).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeadStart {
+pub struct ReusedTasks {
     /// The tasks that are already finished. Never includes hooks, which execute in every run.
-    pub ended: Vec<Carried>,
+    pub ended: Vec<ReusedTask>,
     /// The position of the task to start with. Its trigger rule is ignored, because the user chose
     /// the task explicitly.
     pub first: Option<u32>,
@@ -21,7 +24,7 @@ pub struct HeadStart {
 
 /// A task that is already finished when its run starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Carried {
+pub struct ReusedTask {
     /// The task's position in the definition.
     pub task: u32,
     /// The result; [`TaskEnd::Disabled`] for an excluded task. [`TaskEnd::Cancelled`] means that
@@ -47,20 +50,20 @@ pub struct Origin {
     pub exit_code: Option<i32>,
 }
 
-impl HeadStart {
+impl ReusedTasks {
     /// Builds the initial tasks of a new run.
     ///
     /// # Errors
     ///
-    /// Fails if the head start does not match the definition.
-    pub(crate) fn tasks(self, definition: &Definition, now: Mark) -> Result<Vec<Task>, Rejection> {
+    /// Fails if the reused tasks do not match the definition.
+    pub(crate) fn tasks(self, definition: &Definition, now: LogStamp) -> Result<Vec<Task>, Rejection> {
         let Self { ended, first } = self;
         let mut tasks = vec![Task::waiting(); definition.tasks.len()];
         for carried in ended {
             let position = carried.task;
             let task = tasks.get_mut(position as usize).filter(|task| task.end().is_none());
             match task {
-                Some(task) if carried.fits(definition) => *task = carried.over(now),
+                Some(task) if carried.is_valid_for(definition) => *task = carried.into_task(now),
                 Some(_) | None => return Err(Rejection::BadHeadStart { position }),
             }
         }
@@ -75,8 +78,8 @@ impl HeadStart {
     }
 }
 
-impl Carried {
-    fn fits(&self, definition: &Definition) -> bool {
+impl ReusedTask {
+    fn is_valid_for(&self, definition: &Definition) -> bool {
         let Self { task, end, branch, outputs, origin } = self;
         let Some(said) = definition.tasks.get(*task as usize) else { return false };
         let arms = said.action.switch().map(|switch| switch.arms.len());
@@ -85,7 +88,7 @@ impl Carried {
             if said.for_each.is_some() { COLLECTED_BYTES_MAX } else { OUTPUT_BYTES_MAX };
         let fits =
             |outputs: &Json| *end == TaskEnd::Succeeded && outputs.as_str().len() <= bytes_max;
-        let is_begun = || said.goes_on() && branch.is_none();
+        let is_begun = || said.can_reuse_results() && branch.is_none();
         said.hook.is_none()
             && (*end != TaskEnd::Cancelled || is_begun())
             && (origin.is_some() || *end == TaskEnd::Disabled)
@@ -93,7 +96,7 @@ impl Carried {
             && outputs.as_ref().is_none_or(fits)
     }
 
-    fn over(self, now: Mark) -> Task {
+    fn into_task(self, now: LogStamp) -> Task {
         let Self { task: _, end, branch, outputs, origin } = self;
         if end == TaskEnd::Cancelled {
             return Task { origin, ..Task::waiting() };

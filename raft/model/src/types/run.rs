@@ -1,20 +1,24 @@
 //! The state of one run of a workflow.
 
+
+
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::intervention::INTERVENTIONS_KEPT_MAX;
-use crate::state::{State, Timer};
-use crate::workflow::{DefinitionId, gives_way};
-use crate::{
-    Alert, BackfillId, DurationMs, Intervention, Json, Mark, Name, Parent, Pause, Preemption,
-    RunId, ScheduleId, Task, Turn, UnixMs,
-};
+use crate::types::alert::Alert;
+use crate::types::child::Parent;
+use crate::types::concurrency::{ConcurrencyTicket, Preemption};
+use crate::types::id::{BackfillId, DurationMs, Json, Name, RunId, UnixMs};
+use crate::types::intervention::{INTERVENTIONS_KEPT_MAX, Intervention, Pause};
+use crate::types::schedule::ScheduleId;
+use crate::types::task::{LogStamp, Task};
+use crate::types::workflow::{Definition, DefinitionId, is_preemptible};
 
 /// How long a finished run stays in the live state, so that waiting clients can see the result.
-const RETIRE_AFTER: DurationMs = DurationMs(10_000);
+const ARCHIVE_AFTER: DurationMs = DurationMs(10_000);
 
 /// One execution of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -39,15 +43,15 @@ pub struct Run {
     /// time.
     pub logical_time: UnixMs,
     /// When the run was submitted.
-    pub created: Mark,
+    pub created: LogStamp,
     /// The last change to the run or one of its tasks.
-    pub changed: Mark,
+    pub changed: LogStamp,
     /// When the run missed its deadline, if it did.
-    pub late: Option<Mark>,
+    pub late: Option<LogStamp>,
     /// The current status.
     pub status: RunStatus,
     /// The run's position in its concurrency group; `None` if it belongs to no group.
-    pub turn: Option<Turn>,
+    pub turn: Option<ConcurrencyTicket>,
     /// Set while the run is paused. No task starts until it is resumed.
     pub pause: Option<Pause>,
     /// The start of the timeout period: the start time plus the time spent paused.
@@ -91,7 +95,7 @@ pub enum RunStatus {
         /// The result.
         end: RunEnd,
         /// When the run finished.
-        mark: Mark,
+        mark: LogStamp,
         /// Why the run was stopped, if it was.
         stop: Option<RunStop>,
     },
@@ -221,7 +225,7 @@ impl Run {
         version: u32,
         definition: DefinitionId,
         tasks: Vec<Task>,
-        created: Mark,
+        created: LogStamp,
     ) -> Self {
         let open = tasks.iter().filter(|task| task.end().is_none()).count();
         Self {
@@ -259,8 +263,8 @@ impl Run {
     /// Whether the run is preemptible. Backfill runs are, and so are runs derived from them, unless
     /// their priority was raised.
     #[must_use]
-    pub fn gives_way(&self) -> bool {
-        gives_way(self.priority)
+    pub fn is_preemptible(&self) -> bool {
+        is_preemptible(self.priority)
     }
 
     /// Returns the start of the data interval, which ends at the logical date. For a run without an
@@ -312,7 +316,7 @@ impl Run {
 impl Run {
     /// Whether ready tasks may start: the run or its hooks are running, and it is not held.
     #[must_use]
-    pub fn is_going(&self) -> bool {
+    pub fn can_start_tasks(&self) -> bool {
         let has_begun = matches!(self.status, RunStatus::Running | RunStatus::Ending { .. });
         has_begun && !self.is_held()
     }
@@ -346,7 +350,7 @@ impl Run {
     }
 
     /// Returns when the run times out. The timeout is suspended while the run is held.
-    pub(crate) fn overdue_at(&self, timeout: Option<DurationMs>) -> Option<UnixMs> {
+    pub(crate) fn timeout_at(&self, timeout: Option<DurationMs>) -> Option<UnixMs> {
         let is_timed = self.status == RunStatus::Running && !self.is_held();
         let given = self.parent.as_ref().and_then(|parent| parent.timeout);
         let timeout = timeout.into_iter().chain(given).min();
@@ -362,52 +366,14 @@ impl Run {
     }
 
     /// Returns when the run misses its deadline.
-    pub(crate) fn late_at(&self, deadline: Option<DurationMs>) -> Option<UnixMs> {
+    pub(crate) fn deadline_at(&self, deadline: Option<DurationMs>) -> Option<UnixMs> {
         let given = self.parent.as_ref().and_then(|parent| parent.deadline);
         given.or(deadline).map(|deadline| self.created.at.after(deadline))
     }
 
     /// Returns when a finished run leaves the live state.
-    pub(crate) fn retires_at(&self) -> Option<UnixMs> {
-        self.ended_at().map(|at| at.after(RETIRE_AFTER))
-    }
-}
-
-impl State {
-    /// Sets the timer that stops the run at its timeout.
-    pub(crate) fn set_run_timeout(&mut self, id: RunId) {
-        if let Some(at) = self.run_overdue_at(id) {
-            self.set_timer(at, Timer::RunTimeout(id));
-        }
-    }
-
-    pub(crate) fn unset_run_timeout(&mut self, id: RunId) {
-        if let Some(at) = self.run_overdue_at(id) {
-            self.unset_timer(at, Timer::RunTimeout(id));
-        }
-    }
-
-    /// Sets the timer that marks the run as late. Time spent queued counts.
-    pub(crate) fn set_run_deadline(&mut self, id: RunId) {
-        if let Some(at) = self.run_deadline(id) {
-            self.set_timer(at, Timer::RunDeadline(id));
-        }
-    }
-
-    pub(crate) fn unset_run_deadline(&mut self, id: RunId) {
-        if let Some(at) = self.run_deadline(id) {
-            self.unset_timer(at, Timer::RunDeadline(id));
-        }
-    }
-
-    pub(crate) fn run_overdue_at(&self, id: RunId) -> Option<UnixMs> {
-        let run = self.runs.get(&id)?;
-        run.overdue_at(self.definition(run.definition).timeout)
-    }
-
-    fn run_deadline(&self, id: RunId) -> Option<UnixMs> {
-        let run = self.runs.get(&id)?;
-        run.late_at(self.definition(run.definition).deadline)
+    pub(crate) fn archives_at(&self) -> Option<UnixMs> {
+        self.ended_at().map(|at| at.after(ARCHIVE_AFTER))
     }
 }
 
@@ -432,4 +398,15 @@ impl fmt::Display for RunEnd {
             Self::TimedOut => "timed_out",
         })
     }
+}
+
+/// A finished run with its definition, as stored in the history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchivedRun {
+    /// The run id.
+    pub id: RunId,
+    /// The final state of the run.
+    pub run: Arc<Run>,
+    /// The definition that the run executed.
+    pub definition: Arc<Definition>,
 }

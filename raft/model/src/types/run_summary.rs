@@ -1,10 +1,13 @@
 //! A compact summary of a finished run.
 
-use crate::{DurationMs, Run, RunEnd, RunId, UnixMs};
+
+
+use crate::types::id::{DurationMs, RunId, UnixMs};
+use crate::types::run::{Run, RunEnd};
 
 /// A summary of a finished run, small enough to chart thousands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Course {
+pub struct RunSummary {
     /// The run id.
     pub run: RunId,
     /// When the run was created.
@@ -17,7 +20,7 @@ pub struct Course {
     pub took: DurationMs,
 }
 
-impl Course {
+impl RunSummary {
     /// Summarizes a run. Returns `None` if it has not finished.
     #[must_use]
     pub fn of(id: RunId, run: &Run) -> Option<Self> {

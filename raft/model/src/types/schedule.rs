@@ -10,17 +10,18 @@
 //! apply checks that it is unprocessed. Each time is therefore processed once, despite leader
 //! changes and repeated proposals.
 
+
+
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use uuid::{Builder, Variant, Version};
 
-use crate::state::State;
-use crate::workflow::{ScheduleDefinition, Workflow};
-use crate::{DurationMs, Mark, Name, NameError, Pause, RunId, UnixMs};
+use crate::types::id::{DurationMs, Name, NameError, RunId, UnixMs};
+use crate::types::intervention::Pause;
+use crate::types::task::LogStamp;
 
 /// Maximum number of fired times kept per schedule; the oldest is dropped. Its run can still be
 /// found in the history by the scheduled time.
@@ -28,11 +29,11 @@ const FIRED_KEPT_MAX: usize = 50;
 
 /// Maximum number of skip records kept per schedule; each covers one or more consecutive times.
 /// They leave no other trace, so fired times do not evict them.
-const PASSED_KEPT_MAX: usize = 100;
+const SKIPPED_KEPT_MAX: usize = 100;
 
 /// Maximum number of earlier versions with unprocessed times. If a paused workflow is edited more
 /// often, the most recent of them also covers the versions in between.
-const BEFORE_MAX: usize = 20;
+const PRIOR_VERSIONS_MAX: usize = 20;
 
 /// How late a scheduled time may be processed and still count as on time, regardless of the
 /// catch-up policy. Allows for an election, a restart, or many schedules that are due at once.
@@ -112,9 +113,9 @@ pub struct Schedule {
     /// Since when the schedule or its workflow has been paused.
     pub rests_since: Option<UnixMs>,
     /// The most recent paused interval.
-    pub rested: Option<Rest>,
+    pub rested: Option<PausedInterval>,
     /// Earlier versions that still have unprocessed times, oldest first; at most 20.
-    pub before: Vec<Before>,
+    pub before: Vec<PriorVersion>,
     /// Totals of all processed times, by result.
     pub counts: TickCounts,
     /// Recent results, oldest first: the last 50 that started a run and the last 100 that did not.
@@ -143,7 +144,7 @@ pub struct Upcoming {
 
 /// An interval during which a schedule was paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Rest {
+pub struct PausedInterval {
     /// The start of the interval.
     pub from: UnixMs,
     /// The end of the interval.
@@ -152,7 +153,7 @@ pub struct Rest {
 
 /// An earlier version of a schedule that had unprocessed times when it was replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Before {
+pub struct PriorVersion {
     /// The workflow version.
     pub version: u32,
     /// When the version was replaced.
@@ -182,7 +183,7 @@ pub struct Tick {
     /// The result.
     pub end: TickEnd,
     /// When the last time was processed.
-    pub mark: Mark,
+    pub mark: LogStamp,
 }
 
 /// The result of a scheduled time.
@@ -194,12 +195,12 @@ pub enum TickEnd {
         run: RunId,
     },
     /// No run was started.
-    Passed(Pass),
+    Passed(SkipReason),
 }
 
 /// The reason a scheduled time started no run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Pass {
+pub enum SkipReason {
     /// The cluster had no leader at that time, and catch-up is off.
     Missed,
     /// The schedule was paused at that time, and catch-up is off.
@@ -225,7 +226,7 @@ pub enum Pass {
 
 impl Schedule {
     /// Creates a schedule that starts at `now`.
-    fn new(now: UnixMs) -> Self {
+    pub(crate) fn new(now: UnixMs) -> Self {
         Self {
             cursor: now,
             next: Next::Unknown,
@@ -250,7 +251,7 @@ impl Schedule {
 
     /// Returns the time up to which nothing is left to process, which may be later than the last
     /// scheduled time. A new version's times apply from there on.
-    fn decided_to(&self, now: UnixMs) -> UnixMs {
+    fn processed_until(&self, now: UnixMs) -> UnixMs {
         match self.next {
             Next::Unknown => self.cursor,
             Next::At(next) => now.min(UnixMs(next.at.0.saturating_sub(1))).max(self.cursor),
@@ -259,39 +260,39 @@ impl Schedule {
     }
 
     /// Switches to a new version. Unprocessed times up to `now` still belong to version `before`.
-    fn follow(&mut self, before: Option<u32>, now: UnixMs) {
-        self.look_again(now);
+    pub(crate) fn switch_version(&mut self, before: Option<u32>, now: UnixMs) {
+        self.invalidate_next(now);
         if let Some(version) = before.filter(|_| self.cursor < now) {
-            self.before.truncate(BEFORE_MAX - 1);
-            self.before.push(Before { version, until: now });
+            self.before.truncate(PRIOR_VERSIONS_MAX - 1);
+            self.before.push(PriorVersion { version, until: now });
         }
     }
 
     /// Discards the next time so that the leader recomputes it, without reopening past times.
-    pub(crate) fn look_again(&mut self, now: UnixMs) {
-        self.cursor = self.decided_to(now);
+    pub(crate) fn invalidate_next(&mut self, now: UnixMs) {
+        self.cursor = self.processed_until(now);
         self.next = Next::Unknown;
     }
 
     /// Returns the cursor after `last` is processed and `next` follows. The cursor moves past
     /// earlier versions that had no more times before they were replaced.
-    pub(crate) fn decided_by(&self, last: UnixMs, next: Option<Upcoming>) -> UnixMs {
-        let is_over = |before: &&Before| next.is_none_or(|next| next.at > before.until);
+    pub(crate) fn cursor_after(&self, last: UnixMs, next: Option<Upcoming>) -> UnixMs {
+        let is_over = |before: &&PriorVersion| next.is_none_or(|next| next.at > before.until);
         self.before.iter().filter(is_over).map(|before| before.until).fold(last, UnixMs::max)
     }
 
     /// Records the next time, as computed by the leader.
-    pub(crate) fn expect(&mut self, next: Option<Upcoming>) {
-        self.cursor = self.decided_by(self.cursor, next);
+    pub(crate) fn set_next(&mut self, next: Option<Upcoming>) {
+        self.cursor = self.cursor_after(self.cursor, next);
         self.before.retain(|before| next.is_some_and(|next| next.at <= before.until));
         self.next = next.map_or(Next::Never, Next::At);
     }
 
     /// Records a paused interval, merging it with the previous one if that is not fully processed.
-    pub(crate) fn end_rest(&mut self, from: UnixMs, to: UnixMs) {
+    pub(crate) fn record_pause(&mut self, from: UnixMs, to: UnixMs) {
         let earlier = self.rested.filter(|before| before.to >= self.cursor);
         let from = earlier.map_or(from, |before| before.from.min(from));
-        self.rested = Some(Rest { from, to });
+        self.rested = Some(PausedInterval { from, to });
     }
 
     /// Whether a scheduled time started a run. A time older than the last 50 fired times is assumed
@@ -307,19 +308,19 @@ impl Schedule {
     }
 
     /// Records the result of scheduled times and moves the cursor past them.
-    pub(crate) fn decide(&mut self, tick: Tick) {
+    pub(crate) fn record(&mut self, tick: Tick) {
         let Self { cursor, counts, ticks, .. } = self;
         *cursor = tick.last;
         let counter = match &tick.end {
             TickEnd::Fired { .. } => &mut counts.fired,
-            TickEnd::Passed(Pass::Missed) => &mut counts.missed,
+            TickEnd::Passed(SkipReason::Missed) => &mut counts.missed,
             TickEnd::Passed(
-                Pass::Paused
-                | Pass::BeyondCatchUp
-                | Pass::Refused { .. }
-                | Pass::LeftOut { .. }
-                | Pass::Replaced
-                | Pass::MadeUpFor,
+                SkipReason::Paused
+                | SkipReason::BeyondCatchUp
+                | SkipReason::Refused { .. }
+                | SkipReason::LeftOut { .. }
+                | SkipReason::Replaced
+                | SkipReason::MadeUpFor,
             ) => &mut counts.skipped,
         };
         *counter = counter.saturating_add(tick.count);
@@ -330,7 +331,7 @@ impl Schedule {
         }
         let has_fired = matches!(tick.end, TickEnd::Fired { .. });
         let is_alike = |other: &Tick| matches!(other.end, TickEnd::Fired { .. }) == has_fired;
-        let kept_max = if has_fired { FIRED_KEPT_MAX } else { PASSED_KEPT_MAX };
+        let kept_max = if has_fired { FIRED_KEPT_MAX } else { SKIPPED_KEPT_MAX };
         if ticks.iter().filter(|other| is_alike(other)).count() >= kept_max
             && let Some(oldest) = ticks.iter().position(is_alike)
         {
@@ -340,128 +341,10 @@ impl Schedule {
     }
 }
 
-impl State {
-    /// Returns a schedule by id.
-    #[must_use]
-    pub fn schedule(&self, id: &ScheduleId) -> Option<&Arc<Schedule>> {
-        self.workflows.get(&id.workflow)?.schedules.get(&id.name)
-    }
-
-    /// Returns when the leader next has to process any schedule.
-    #[must_use]
-    pub fn next_schedule(&self) -> Option<UnixMs> {
-        self.due_schedules.first().map(|&(due, _)| due)
-    }
-
-    /// Returns the upcoming schedules with their due times, soonest first. A calendar may still
-    /// exclude that day when it arrives.
-    pub fn coming_schedules(&self) -> impl Iterator<Item = &(UnixMs, ScheduleId)> {
-        self.due_schedules.iter()
-    }
-
-    /// Changes a schedule and updates its paused state and its entry in the due index.
-    pub(crate) fn change_schedule(&mut self, id: &ScheduleId, change: impl FnOnce(&mut Schedule)) {
-        let now = self.now();
-        let Some(workflow) = self.workflows.get_mut(&id.workflow) else { return };
-        let Some(found) = workflow.schedules.get_mut(&id.name) else { return };
-        let found = Arc::make_mut(found);
-        if let Some(due) = found.due() {
-            self.due_schedules.remove(&(due, id.clone()));
-        }
-        change(found);
-        let rests = found.pause.is_some() || workflow.pause.is_some();
-        if rests {
-            found.rests_since.get_or_insert(now);
-        } else if let Some(from) = found.rests_since.take() {
-            found.end_rest(from, now);
-        }
-        if let Some(due) = found.due() {
-            self.due_schedules.insert((due, id.clone()));
-        }
-    }
-
-    /// Pauses or resumes a workflow's schedules to match the workflow.
-    pub(crate) fn rest_schedules(&mut self, workflow: &Name) {
-        for id in self.schedules_of(workflow) {
-            self.change_schedule(&id, |_| {});
-        }
-    }
-
-    /// Updates a workflow's schedules to its latest version. Existing schedules keep their
-    /// progress, and their unprocessed times are processed under the new version.
-    pub(crate) fn follow_schedules(&mut self, workflow: &Name) {
-        let now = self.now();
-        let Some(found) = self.workflows.get(workflow) else { return };
-        let said = Arc::clone(self.definition(found.latest().1.definition));
-        let newest = found.latest().0;
-        let before = found.versions.range(..newest).next_back().map(|(&version, _)| version);
-        let is_said = |name: &Name| said.schedules.iter().any(|one| one.name == *name);
-        for id in self.schedules_of(workflow) {
-            if is_said(&id.name) {
-                self.change_schedule(&id, |schedule| schedule.follow(before, now));
-            } else {
-                self.drop_schedule(&id);
-            }
-        }
-        for schedule in &said.schedules {
-            let id = ScheduleId { workflow: workflow.clone(), name: schedule.name.clone() };
-            if self.schedule(&id).is_none() {
-                let new = Arc::new(Schedule::new(now));
-                let workflow = self.workflows.get_mut(workflow);
-                workflow.map(|found| found.schedules.insert(id.name.clone(), new));
-                self.due_schedules.insert((UnixMs(0), id.clone()));
-                self.change_schedule(&id, |_| {});
-            }
-        }
-    }
-
-    /// Removes a schedule.
-    pub(crate) fn drop_schedule(&mut self, id: &ScheduleId) {
-        let workflow = self.workflows.get_mut(&id.workflow);
-        let dropped = workflow.and_then(|found| found.schedules.remove(&id.name));
-        if let Some(due) = dropped.and_then(|schedule| schedule.due()) {
-            self.due_schedules.remove(&(due, id.clone()));
-        }
-    }
-
-    /// Returns a workflow whose latest version has a schedule that uses `calendar`, if any.
-    pub(crate) fn going_by(&self, calendar: &Name) -> Option<&Name> {
-        let names = |schedule: &ScheduleDefinition| schedule.calendar.as_ref() == Some(calendar);
-        let found = self.workflows.iter().find(|(_, workflow)| {
-            self.definition(workflow.latest().1.definition).schedules.iter().any(names)
-        });
-        found.map(|(name, _)| name)
-    }
-
-    /// Returns a schedule with unprocessed times from an earlier version that uses `calendar`.
-    pub(crate) fn undecided_by(&self, calendar: &Name) -> Option<ScheduleId> {
-        let went_by_it = |workflow: &Workflow, name: &Name, before: &Before| {
-            let version = workflow.versions.get(&before.version);
-            version.is_some_and(|version| {
-                let mut said = self.definition(version.definition).schedules.iter();
-                said.any(|said| said.name == *name && said.calendar.as_ref() == Some(calendar))
-            })
-        };
-        self.workflows.iter().find_map(|(id, workflow)| {
-            let mut schedules = workflow.schedules.iter();
-            let found = schedules.find(|(name, schedule)| {
-                schedule.before.iter().any(|before| went_by_it(workflow, name, before))
-            });
-            let (name, _) = found?;
-            Some(ScheduleId { workflow: id.clone(), name: name.clone() })
-        })
-    }
-
-    pub(crate) fn schedules_of(&self, workflow: &Name) -> Vec<ScheduleId> {
-        let names =
-            self.workflows.get(workflow).into_iter().flat_map(|found| found.schedules.keys());
-        names.map(|name| ScheduleId { workflow: workflow.clone(), name: name.clone() }).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::id::LogIndex;
 
     #[test]
     fn run_id_of_a_scheduled_time_is_stable() {
@@ -477,14 +360,14 @@ mod tests {
     fn fired_times_do_not_evict_a_missed_time() {
         let mut schedule = Schedule::new(UnixMs(0));
         let mut decide = |at: u64, end: TickEnd| {
-            let mark = Mark { index: crate::LogIndex(at), at: UnixMs(at) };
-            schedule.decide(Tick { first: UnixMs(at), last: UnixMs(at), count: 1, end, mark });
+            let mark = LogStamp { index: LogIndex(at), at: UnixMs(at) };
+            schedule.record(Tick { first: UnixMs(at), last: UnixMs(at), count: 1, end, mark });
         };
-        decide(1, TickEnd::Passed(Pass::Missed));
+        decide(1, TickEnd::Passed(SkipReason::Missed));
         let id: ScheduleId = "etl".parse().unwrap();
         (2..1_000).for_each(|at| decide(at, TickEnd::Fired { run: id.run(1, UnixMs(at)) }));
         assert_eq!(schedule.ticks.len(), 1 + FIRED_KEPT_MAX);
-        assert_eq!(schedule.ticks[0].end, TickEnd::Passed(Pass::Missed));
+        assert_eq!(schedule.ticks[0].end, TickEnd::Passed(SkipReason::Missed));
         assert_eq!(schedule.counts, TickCounts { fired: 998, skipped: 0, missed: 1 });
     }
 

@@ -1,10 +1,12 @@
 //! Secrets as the log stores them: names, placeholders and ciphertext.
 
+
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Name, SettingKind, SettingValue, State};
+use crate::types::id::Name;
 
 /// Identifies an encryption key without revealing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -46,25 +48,4 @@ pub enum SecretPlace {
     Env(String),
     /// A string in the parameters, identified by a JSON pointer.
     Params(String),
-}
-
-impl State {
-    /// Looks up a secret by name.
-    #[must_use]
-    pub fn secret(&self, name: &str) -> Option<&Sealed> {
-        match &self.settings.get(&SettingKind::Secret)?.get(name)?.value {
-            SettingValue::Secret(sealed) => Some(sealed),
-            SettingValue::Variable(_)
-            | SettingValue::Environment(_)
-            | SettingValue::Channel(_)
-            | SettingValue::Calendar(_) => None,
-        }
-    }
-
-    /// Returns the key that all secrets use, or `None` if there are no secrets.
-    #[must_use]
-    pub fn secret_key(&self) -> Option<KeyId> {
-        let (name, _) = self.settings.get(&SettingKind::Secret)?.first_key_value()?;
-        self.secret(name.as_str()).map(|sealed| sealed.key)
-    }
 }

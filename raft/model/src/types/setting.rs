@@ -1,12 +1,19 @@
 //! Settings: named values that all workflows share, managed outside workflow files.
 
+
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CHANNELS_MAX, Calendar, Channel, Json, Mark, Name, Sealed, State, VersionTag};
+use crate::types::alert_outbox::{CHANNELS_MAX, Channel};
+use crate::types::calendar::Calendar;
+use crate::types::id::{Json, Name};
+use crate::types::secret::Sealed;
+use crate::types::task::LogStamp;
+use crate::types::version_tag::VersionTag;
 
 /// Maximum number of settings of one kind. Every node and every snapshot holds all of them.
 pub const SETTINGS_MAX: usize = 10_000;
@@ -102,7 +109,7 @@ pub struct Setting {
     /// Starts at 1 and increases with each change.
     pub version: u32,
     /// When the setting was last changed.
-    pub changed: Mark,
+    pub changed: LogStamp,
 }
 
 impl Setting {
@@ -115,23 +122,3 @@ impl Setting {
 
 /// The settings of one kind, by name. Shared, so that the planner can read them without copying.
 pub type Settings = Arc<BTreeMap<Name, Setting>>;
-
-impl State {
-    /// All settings of a kind.
-    #[must_use]
-    pub fn settings(&self, kind: SettingKind) -> Settings {
-        self.settings.get(&kind).cloned().unwrap_or_default()
-    }
-
-    /// Looks up an environment by name.
-    #[must_use]
-    pub fn environment(&self, name: &str) -> Option<&BTreeMap<String, String>> {
-        match &self.settings.get(&SettingKind::Environment)?.get(name)?.value {
-            SettingValue::Environment(env) => Some(env),
-            SettingValue::Variable(_)
-            | SettingValue::Secret(_)
-            | SettingValue::Channel(_)
-            | SettingValue::Calendar(_) => None,
-        }
-    }
-}

@@ -1,14 +1,17 @@
 //! The state of one task of a run.
 
+
+
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Attempt, Awaited, Child, DurationMs, Edge, Epoch, FencingToken, Json, LogIndex, Origin,
-    SecretSlot, UnixMs, WorkerId,
-};
-use std::collections::BTreeMap;
+use crate::types::child::Child;
+use crate::types::id::{Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId};
+use crate::types::reuse::Origin;
+use crate::types::secret::SecretSlot;
+use crate::types::wait::WaitState;
 
 /// Maximum number of finished attempts kept per task; the oldest is dropped. The definition limits
 /// retries, but not lost workers.
@@ -24,11 +27,11 @@ pub struct Task {
     /// The current status.
     pub status: TaskStatus,
     /// When the task last became ready.
-    pub ready: Option<Mark>,
+    pub ready: Option<LogStamp>,
     /// The dispatch deadline, while the task waits for a worker.
     pub offered_until: Option<UnixMs>,
     /// When the task reached its final status.
-    pub ended: Option<Mark>,
+    pub ended: Option<LogStamp>,
     /// The finished attempts, oldest first.
     pub attempts: Vec<AttemptRecord>,
     /// The attempts that are child runs, oldest first, including an active one. None is dropped,
@@ -41,11 +44,11 @@ pub struct Task {
     /// The number of attempts whose worker was lost; not counted against the retry limit.
     pub losses: u32,
     /// When an attempt first missed its deadline.
-    pub late: Option<Mark>,
+    pub late: Option<LogStamp>,
     /// When the task was last held.
-    pub held: Option<Mark>,
+    pub held: Option<LogStamp>,
     /// The progress of the wait condition until it is decided, including while a sensor runs.
-    pub awaited: Option<Box<Awaited>>,
+    pub awaited: Option<Box<WaitState>>,
     /// The message of the approval request.
     pub question: Option<String>,
     /// The latest manual action on the task, or the answer to its approval.
@@ -66,7 +69,7 @@ impl Task {
     #[must_use]
     pub fn waiting() -> Self {
         Self {
-            status: TaskStatus::Waiting(Tally::default()),
+            status: TaskStatus::Waiting(UpstreamCounts::default()),
             ready: None,
             offered_until: None,
             ended: None,
@@ -89,13 +92,13 @@ impl Task {
 
     /// Returns the run that completed the task, if the result was reused from another run.
     #[must_use]
-    pub fn done_by(&self) -> Option<Origin> {
+    pub fn reused_from(&self) -> Option<Origin> {
         self.origin.filter(|_| self.end().is_some_and(|end| end != TaskEnd::Cancelled))
     }
 
     /// Returns the running attempt.
     #[must_use]
-    pub fn flight(&self) -> Option<&Flight> {
+    pub fn running_attempt(&self) -> Option<&RunningAttempt> {
         match &self.status {
             TaskStatus::Running(flight) => Some(flight),
             TaskStatus::Waiting(_)
@@ -138,7 +141,7 @@ impl Task {
 
 /// A log index and its timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Mark {
+pub struct LogStamp {
     /// The index of the log entry.
     pub index: LogIndex,
     /// When the entry was proposed.
@@ -168,13 +171,13 @@ pub struct Mark {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TaskStatus {
     /// Some upstream tasks have not finished.
-    Waiting(Tally),
+    Waiting(UpstreamCounts),
     /// The leader has to decide whether the task starts, or which branch it takes.
     Deciding,
     /// Ready to start and waiting for a worker.
     Ready,
     /// Assigned to a worker.
-    Running(Flight),
+    Running(RunningAttempt),
     /// The dependencies are met, but the task's delay has not elapsed.
     Delayed {
         /// When the delay ends.
@@ -207,19 +210,19 @@ pub enum TaskStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Decision {
     /// The action.
-    pub verdict: Verdict,
+    pub verdict: ManualAction,
     /// The self-reported name of the user; may be empty.
     pub by: String,
     /// The user's comment; may be empty.
     pub comment: String,
     /// When the action was applied.
-    pub mark: Mark,
+    pub mark: LogStamp,
 }
 
 /// A manual action on a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum ManualAction {
     /// Retry the task. If a retry is already scheduled, start it now.
     Retry,
     /// Mark the task as succeeded.
@@ -269,7 +272,7 @@ impl TaskEnd {
 
 /// Counts the results of a waiting task's finished upstream tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Tally {
+pub struct UpstreamCounts {
     /// Upstream tasks that succeeded or count as succeeded.
     pub succeeded: u32,
     /// Upstream tasks that failed.
@@ -282,17 +285,17 @@ pub struct Tally {
     pub taken: u32,
 }
 
-impl Tally {
+impl UpstreamCounts {
     /// Counts one more predecessor.
-    pub fn count(&mut self, edge: Edge) {
+    pub fn count(&mut self, edge: UpstreamResult) {
         let counter = match edge {
-            Edge::Succeeded => &mut self.succeeded,
-            Edge::Failed => &mut self.failed,
-            Edge::Skipped | Edge::Untaken => &mut self.skipped,
-            Edge::Taken => &mut self.taken,
+            UpstreamResult::Succeeded => &mut self.succeeded,
+            UpstreamResult::Failed => &mut self.failed,
+            UpstreamResult::Skipped | UpstreamResult::Untaken => &mut self.skipped,
+            UpstreamResult::Taken => &mut self.taken,
         };
         *counter = counter.saturating_add(1);
-        if edge == Edge::Untaken {
+        if edge == UpstreamResult::Untaken {
             self.untaken = self.untaken.saturating_add(1);
         }
     }
@@ -307,7 +310,7 @@ impl Tally {
 
 /// A running attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Flight {
+pub struct RunningAttempt {
     /// The attempt number.
     pub attempt: Attempt,
     /// The assigned worker.
@@ -323,26 +326,26 @@ pub struct Flight {
     /// Set once the worker has been asked to stop the attempt.
     pub stop: Option<StopReason>,
     /// The forced result that applies once the attempt has stopped.
-    pub ruling: Option<Ruling>,
+    pub ruling: Option<ForcedResult>,
 }
 
 /// A task result forced by an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Ruling {
+pub struct ForcedResult {
     /// The result.
     pub end: TaskEnd,
     /// The outputs to record for a success, as a JSON object.
     pub outputs: Option<Json>,
 }
 
-impl Flight {
+impl RunningAttempt {
     /// Returns when the attempt misses its deadline.
-    pub(crate) fn late_at(&self, deadline: Option<DurationMs>) -> Option<UnixMs> {
+    pub(crate) fn deadline_at(&self, deadline: Option<DurationMs>) -> Option<UnixMs> {
         deadline.map(|deadline| self.assigned_at.after(deadline))
     }
 
     /// Returns when the attempt times out.
-    pub(crate) fn overdue_at(&self, timeout: Option<DurationMs>) -> Option<UnixMs> {
+    pub(crate) fn timeout_at(&self, timeout: Option<DurationMs>) -> Option<UnixMs> {
         timeout.map(|timeout| self.assigned_at.after(timeout))
     }
 }
@@ -384,7 +387,7 @@ pub struct AttemptRecord {
     /// When the attempt was assigned.
     pub assigned_at: UnixMs,
     /// When the outcome was recorded.
-    pub ended: Mark,
+    pub ended: LogStamp,
     /// How the attempt ended.
     pub outcome: Outcome,
     /// Whether the worker reported the outcome after the attempt was declared lost.
@@ -463,7 +466,7 @@ impl fmt::Display for TaskStatus {
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for ManualAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Retry => "retry",
@@ -489,4 +492,19 @@ impl fmt::Display for TaskEnd {
             Self::Lost => "lost",
         })
     }
+}
+
+/// How an upstream task's result counts for a downstream task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum UpstreamResult {
+    /// The upstream task succeeded, or counts as succeeded.
+    Succeeded,
+    /// The upstream task failed.
+    Failed,
+    /// The upstream task was skipped.
+    Skipped,
+    /// The upstream task is a switch that chose other targets.
+    Untaken,
+    /// The upstream task is a switch that chose this task. Counts as neither success nor failure.
+    Taken,
 }

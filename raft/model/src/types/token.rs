@@ -1,12 +1,15 @@
 //! API tokens and roles. The log stores only the digests of tokens.
 
+
+
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::{Mark, Name, NameError, State, UnixMs};
+use crate::types::id::{Name, NameError, UnixMs};
+use crate::types::task::LogStamp;
 
 /// Maximum number of unexpired tokens. Every node keeps them in memory and scans them on each
 /// request, which takes a few microseconds at this size.
@@ -133,7 +136,7 @@ pub struct Token {
     /// When the token expires.
     pub expires_at: Option<UnixMs>,
     /// When the token was created.
-    pub created: Mark,
+    pub created: LogStamp,
     /// When the token was last used, accurate to an hour.
     pub used_at: Option<UnixMs>,
 }
@@ -143,14 +146,6 @@ impl Token {
     #[must_use]
     pub fn has_expired(&self, now: UnixMs) -> bool {
         self.expires_at.is_some_and(|at| at <= now)
-    }
-}
-
-impl State {
-    /// Returns the token with this digest, and its name.
-    #[must_use]
-    pub fn token(&self, digest: TokenDigest) -> Option<(&Name, &Token)> {
-        self.tokens.iter().find(|(_, token)| token.digest == digest)
     }
 }
 

@@ -1,10 +1,14 @@
 //! Version tags for optimistic concurrency control (`If-Match`).
 
+
+
+
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::LogIndex;
+use crate::types::id::LogIndex;
 
 /// Identifies a version of a named object.
 ///
@@ -26,7 +30,7 @@ impl VersionTag {
     }
 
     /// Returns the expected and the actual version number if the tags do not match.
-    pub(crate) fn mistake(expected: Option<Self>, found: Option<Self>) -> Option<(u32, u32)> {
+    pub(crate) fn mismatch(expected: Option<Self>, found: Option<Self>) -> Option<(u32, u32)> {
         let (expected, found) = (expected?, found.unwrap_or_default());
         let is_it = expected.version == found.version
             && (expected.index.is_none() || expected.index == found.index);

@@ -1,12 +1,18 @@
 //! Workers and their registrations.
 
+
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::workflow::Resources;
-use crate::{DurationMs, Epoch, Mark, Name, TaskId, UnixMs, WorkerId};
+use crate::types::id::{DurationMs, Epoch, Name, TaskId, UnixMs, WorkerId};
+use crate::types::task::LogStamp;
+use crate::types::workflow::Resources;
+
+/// Maximum number of slots per worker. Keeps a worker with a mistyped value from taking all tasks.
+pub const SLOTS_MAX: u32 = 10_000;
 
 /// How long a worker is kept after its lease ends. One day lets an operator see the next morning
 /// which workers are missing.
@@ -35,7 +41,7 @@ pub struct Worker {
     /// The epoch of the current registration.
     pub epoch: Epoch,
     /// The log entry of the latest registration.
-    pub registered: Mark,
+    pub registered: LogStamp,
     /// Whether the registration is still valid.
     pub status: WorkerStatus,
     /// The assigned tasks. After the lease ends, only those that continue without a leader.
@@ -43,11 +49,11 @@ pub struct Worker {
     /// Set if a user has drained the worker. Survives a new registration.
     pub drain: Option<Drain>,
     /// Set if the worker has reported that it is shutting down. A new registration clears it.
-    pub leaving: Option<Mark>,
+    pub leaving: Option<LogStamp>,
     /// Set if the worker's clock drifts too much to time a lease. Survives a new registration.
     pub quarantine: Option<Quarantine>,
     /// The last change to the worker, not counting task assignments.
-    pub changed: Mark,
+    pub changed: LogStamp,
 }
 
 /// A user's request to assign no more tasks to a worker.
@@ -58,7 +64,7 @@ pub struct Drain {
     /// The name that the user gave; may be empty.
     pub by: String,
     /// The log entry that drained the worker.
-    pub mark: Mark,
+    pub mark: LogStamp,
 }
 
 /// Records that a worker's clock runs too fast or too slow compared with the leader's.
@@ -67,7 +73,7 @@ pub struct Quarantine {
     /// Clock drift in parts per million: positive if the clock is fast, negative if it is slow.
     pub drift_ppm: i32,
     /// The log entry that quarantined the worker.
-    pub mark: Mark,
+    pub mark: LogStamp,
 }
 
 /// Identifies one registration of a worker.
@@ -129,7 +135,7 @@ pub enum WorkerStatus {
     /// The lease has ended. The worker must register again.
     Gone {
         /// The log entry that ended the lease.
-        mark: Mark,
+        mark: LogStamp,
         /// The reason the lease ended.
         cause: LeaseEnd,
     },
@@ -181,7 +187,7 @@ impl Worker {
     }
 
     /// Returns when the worker is removed, if it has no lease and no task that continues there.
-    pub(crate) fn forgotten_at(&self) -> Option<UnixMs> {
+    pub(crate) fn removed_at(&self) -> Option<UnixMs> {
         match self.status {
             WorkerStatus::Gone { mark, .. } if self.running.is_empty() => {
                 Some(mark.at.after(FORGET_AFTER))

@@ -1,13 +1,22 @@
 //! Start the next run of a backfill.
 
+
+
+
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Given, Rejection, Reply, StartRun, WorkflowSource};
-use crate::state::{Output, State};
-use crate::workflow::PRIORITY_MAX;
-use crate::{BackfillId, Trigger, stored_text};
+use crate::apply::stored_text;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::BackfillId;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::Trigger;
+use crate::types::workflow::PRIORITY_MAX;
+use super::{ResolvedParams, StartRun, WorkflowSource};
 
 /// Starts the next run of a backfill. Proposed by the leader, which evaluates the parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +26,7 @@ pub struct AdvanceBackfill {
     /// The position of the scheduled time. Must be the next one, so that each time gets one run.
     pub position: u32,
     /// The run's inputs, or the reason it cannot start.
-    pub given: Result<Given, String>,
+    pub given: Result<ResolvedParams, String>,
 }
 
 impl AdvanceBackfill {
@@ -31,7 +40,7 @@ impl AdvanceBackfill {
         };
 
         let run = found.run(backfill, position);
-        let started = given.and_then(|Given { params, concurrency_key }| {
+        let started = given.and_then(|ResolvedParams { params, concurrency_key }| {
             let source = WorkflowSource::Stored {
                 name: found.schedule.workflow.clone(),
                 version: found.version,
@@ -65,9 +74,9 @@ impl AdvanceBackfill {
             found.refusal = started.err().or_else(|| found.refusal.take());
         });
         if let Some(end) = end.filter(|_| has_ended) {
-            state.end_run_of_backfill(output, run, end);
+            state.record_backfill_result(output, run, end);
         }
-        output.schedules_went_on = true;
+        output.schedules_advanced = true;
         Ok(Reply::Done)
     }
 }

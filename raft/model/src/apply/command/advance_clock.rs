@@ -1,14 +1,22 @@
 //! Fire due timers.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State, Timer};
-use crate::workflow::{Action, OnTimeout};
-use crate::{
-    AlertKind, Dispatch, Effect, Event, RunStop, StopReason, TaskEnd, TaskId, TaskStatus, alert,
-    settle, stored_text, wait,
-};
+use crate::apply::{alert, propagate, stored_text, wait};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::alert::AlertKind;
+use crate::types::effect::{Dispatch, Effect, Event};
+use crate::types::id::TaskId;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::RunStop;
+use crate::types::task::{StopReason, TaskEnd, TaskStatus};
+use crate::types::timer::Timer;
+use crate::types::workflow::{Action, OnTimeout};
 
 /// Maximum number of timers that one entry fires, so that no entry blocks apply for long. Remaining
 /// timers make the next entry due immediately.
@@ -32,54 +40,54 @@ impl AdvanceClock {
 /// Fires a timer. Its cause still exists, or the timer would have been removed.
 fn fire(state: &mut State, output: &mut Output, timer: Timer) {
     match timer {
-        Timer::Ready(task) => settle::wake(state, output, task),
-        Timer::Offer(task) => give_up(state, output, task),
-        Timer::Answer(task) => go_on_unanswered(state, output, task),
-        Timer::Wait(task) => wait::look(state, output, task),
+        Timer::Ready(task) => propagate::wake(state, output, task),
+        Timer::Offer(task) => time_out_dispatch(state, output, task),
+        Timer::Answer(task) => time_out_approval(state, output, task),
+        Timer::Wait(task) => wait::reevaluate(state, output, task),
         Timer::TaskTimeout(task, _) => time_out_task(state, output, task),
         Timer::TaskDeadline(task, _) => {
-            let mark = state.mark();
+            let mark = state.stamp();
             if state.task_mut(task).late.is_none() {
                 state.task_mut(task).late = Some(mark);
-                alert::of_task(state, task, AlertKind::Deadline, "");
+                alert::for_task(state, task, AlertKind::Deadline, "");
             }
             output.events.push(Event::Task(task));
         }
         Timer::RunDeadline(run) => {
-            let mark = state.mark();
+            let mark = state.stamp();
             let found = state.run_mut(run);
             found.late = Some(mark);
             let of = found.parent.as_ref().filter(|of| of.is_awaited && of.deadline.is_some());
             let task = of.map(|of| of.task);
-            alert::of_late_run(state, run);
+            alert::run_late(state, run);
             output.events.push(Event::Run(run));
             if let Some(task) = task {
                 state.task_mut(task).late.get_or_insert(mark);
                 output.events.push(Event::Task(task));
             }
         }
-        Timer::RunTimeout(run) => settle::stop_run(state, output, run, RunStop::TimedOut),
-        Timer::Retire(run) => state.retire_run(output, run),
+        Timer::RunTimeout(run) => propagate::stop_run(state, output, run, RunStop::TimedOut),
+        Timer::Retire(run) => state.archive_run(output, run),
         Timer::ForgetWorker(worker, _) => {
             state.workers.remove(&worker);
             output.events.push(Event::Worker(worker));
         }
-        Timer::Tell(message) => state.send_out(message),
+        Timer::Tell(message) => state.mark_sendable(message),
     }
 }
 
 /// Fails a task at its dispatch timeout, and records what it waited for.
-fn give_up(state: &mut State, output: &mut Output, task: TaskId) {
-    let Some(obstacle) = state.obstacle(task) else { return };
-    state.unmark_ready(task);
-    let obstacle = stored_text::obstacle(&obstacle);
+fn time_out_dispatch(state: &mut State, output: &mut Output, task: TaskId) {
+    let Some(obstacle) = state.blocked_reason(task) else { return };
+    state.dequeue(task);
+    let obstacle = stored_text::blocked_reason(&obstacle);
     // Stored text: part of format 1, do not reword.
     state.task_mut(task).note = Some(format!("not begun in time: it waited for {obstacle}"));
-    settle::end_task(state, output, task, TaskEnd::Failed);
+    propagate::end_task(state, output, task, TaskEnd::Failed);
 }
 
 /// Applies the timeout policy of an unanswered approval.
-fn go_on_unanswered(state: &mut State, output: &mut Output, task: TaskId) {
+fn time_out_approval(state: &mut State, output: &mut Output, task: TaskId) {
     let action = state.task_definition(task).ok().map(|said| &said.action);
     let Some(Action::Approval(approval)) = action else { return };
     let (end, outputs) = match approval.on_timeout {
@@ -90,7 +98,7 @@ fn go_on_unanswered(state: &mut State, output: &mut Output, task: TaskId) {
     // Stored text: part of format 1, do not reword.
     found.note = Some("nobody answered in time".to_owned());
     found.outputs = outputs;
-    settle::end_task(state, output, task, end);
+    propagate::end_task(state, output, task, end);
 }
 
 /// Stops an attempt at its timeout, unless it is already being stopped.

@@ -1,11 +1,21 @@
 //! Process the due times of a schedule.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Given, Rejection, Reply, StartRun, WorkflowSource};
-use crate::schedule::{ON_TIME_WITHIN, Pass, ScheduleId, Tick, TickEnd, Upcoming};
-use crate::state::{Output, State};
-use crate::{AlertKind, DurationMs, Trigger, UnixMs, alert, mutant, stored_text};
+use crate::mutant;
+use crate::apply::{alert, stored_text};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::alert::AlertKind;
+use crate::types::id::{DurationMs, UnixMs};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::Trigger;
+use crate::types::schedule::{ON_TIME_WITHIN, ScheduleId, SkipReason, Tick, TickEnd, Upcoming};
+use super::{ResolvedParams, StartRun, WorkflowSource};
 
 /// Processes the next due times of a schedule and records the following one. Proposed by the
 /// leader, which interprets calendars and clocks.
@@ -24,14 +34,14 @@ pub struct AdvanceSchedule {
     /// may be ahead, if a clock once was.
     pub late: DurationMs,
     /// What to do with the due times.
-    pub turn: Turn,
+    pub turn: TickDecision,
     /// The following scheduled time, if any.
     pub next: Option<Upcoming>,
 }
 
 /// The leader's decision about the next scheduled times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Turn {
+pub enum TickDecision {
     /// Nothing is due. The command only records the next time.
     Wait,
     /// Start a run for one scheduled time.
@@ -41,7 +51,7 @@ pub enum Turn {
         /// The start of the data interval: the previous scheduled time.
         since: UnixMs,
         /// The run's inputs.
-        given: Given,
+        given: ResolvedParams,
     },
     /// Skip consecutive scheduled times.
     Pass {
@@ -52,11 +62,11 @@ pub enum Turn {
         /// The number of skipped times.
         count: u64,
         /// The reason.
-        why: Pass,
+        why: SkipReason,
     },
 }
 
-impl Turn {
+impl TickDecision {
     /// Returns the first and last scheduled time that the decision covers.
     fn span(&self) -> Option<(UnixMs, UnixMs)> {
         match self {
@@ -86,45 +96,45 @@ impl AdvanceSchedule {
         }
 
         let tick = match turn {
-            Turn::Wait => None,
-            Turn::Fire { at, since, given } => {
+            TickDecision::Wait => None,
+            TickDecision::Fire { at, since, given } => {
                 let end = fire(state, output, &schedule, version, (at, since), given);
                 if let (true, &TickEnd::Fired { run }) = (late >= ON_TIME_WITHIN, &end) {
                     let (kind, span) = (AlertKind::LateStart, (at, 1));
-                    alert::of_schedule(state, &schedule, kind, span, Some(run), "");
+                    alert::for_schedule(state, &schedule, kind, span, Some(run), "");
                 }
                 Some((at, at, 1, end))
             }
-            Turn::Pass { first, last, count, why } => {
-                tell(state, &schedule, (first, count), &why);
+            TickDecision::Pass { first, last, count, why } => {
+                alert_if_missed(state, &schedule, (first, count), &why);
                 Some((first, last, count, TickEnd::Passed(why)))
             }
         };
-        let mark = state.mark();
+        let mark = state.stamp();
         state.change_schedule(&schedule, |found| {
             if let Some((first, last, count, end)) = tick {
-                found.decide(Tick { first, last, count, end, mark });
+                found.record(Tick { first, last, count, end, mark });
             }
-            found.expect(next);
+            found.set_next(next);
         });
-        output.schedules_went_on = true;
+        output.schedules_advanced = true;
         Ok(Reply::Done)
     }
 }
 
 /// Raises an alert for scheduled times that should have started a run.
-fn tell(state: &mut State, schedule: &ScheduleId, span: (UnixMs, u64), why: &Pass) {
+fn alert_if_missed(state: &mut State, schedule: &ScheduleId, span: (UnixMs, u64), why: &SkipReason) {
     let reason = match why {
         // Stored text: part of format 1, do not reword.
-        Pass::Missed => "nobody was there to start it",
-        Pass::Refused { reason } => reason,
-        Pass::Paused
-        | Pass::BeyondCatchUp
-        | Pass::LeftOut { .. }
-        | Pass::Replaced
-        | Pass::MadeUpFor => return,
+        SkipReason::Missed => "nobody was there to start it",
+        SkipReason::Refused { reason } => reason,
+        SkipReason::Paused
+        | SkipReason::BeyondCatchUp
+        | SkipReason::LeftOut { .. }
+        | SkipReason::Replaced
+        | SkipReason::MadeUpFor => return,
     };
-    alert::of_schedule(state, schedule, AlertKind::Missed, span, None, reason);
+    alert::for_schedule(state, schedule, AlertKind::Missed, span, None, reason);
 }
 
 /// Starts the run for a scheduled time. If the run is rejected, the time still counts as processed.
@@ -134,7 +144,7 @@ fn fire(
     schedule: &ScheduleId,
     version: u32,
     (at, since): (UnixMs, UnixMs),
-    given: Given,
+    given: ResolvedParams,
 ) -> TickEnd {
     let ScheduleId { workflow, name } = schedule.clone();
     let run = schedule.run(version, at);
@@ -142,7 +152,7 @@ fn fire(
     let labels = latest.map(|id| state.definition(id).labels.clone()).unwrap_or_default();
     let trigger = Trigger::Schedule { schedule: name, since };
     let new = StartRun::new(run, WorkflowSource::Stored { name: workflow, version });
-    let Given { params, concurrency_key } = given;
+    let ResolvedParams { params, concurrency_key } = given;
     #[rustfmt::skip]
     let start = StartRun {
         params, labels, trigger, logical_time: at, concurrency_key, ..new
@@ -150,9 +160,9 @@ fn fire(
     match start.apply(state, output) {
         Ok(_) => TickEnd::Fired { run },
         Err(rejection) => {
-            let why = Pass::Refused { reason: stored_text::rejection(&rejection) };
-            if !rejection.is_meant() {
-                tell(state, schedule, (at, 1), &why);
+            let why = SkipReason::Refused { reason: stored_text::rejection(&rejection) };
+            if !rejection.is_intended() {
+                alert_if_missed(state, schedule, (at, 1), &why);
             }
             TickEnd::Passed(why)
         }

@@ -1,10 +1,20 @@
 //! Change a run's note, labels or priority.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{PARAMS_BYTES_MAX, Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{Amendment, Event, Name, RunId, TaskStatus, lane};
+use crate::apply::concurrency;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::{Name, RunId};
+use crate::types::intervention::Amendment;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::task::TaskStatus;
+use super::{PARAMS_BYTES_MAX, truncate_reason};
 
 /// Adds a note to a run, or changes its labels or priority. Its work and results are unchanged.
 ///
@@ -23,7 +33,7 @@ pub struct AmendRun {
 impl AmendRun {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { run, workflow: _, amendment } = self;
-        let (note, by) = (cut(amendment.note), cut(amendment.by));
+        let (note, by) = (truncate_reason(amendment.note), truncate_reason(amendment.by));
         let amendment = Amendment { note, by, ..amendment };
         let bytes = amendment.label_bytes();
         if bytes > PARAMS_BYTES_MAX {
@@ -37,7 +47,7 @@ impl AmendRun {
                 return Err(Rejection::RunEnded { run });
             }
         }
-        let mark = state.mark();
+        let mark = state.stamp();
         let Some(found) = found else {
             output.amended.push((run, amendment, mark));
             return Ok(Reply::Done);
@@ -54,14 +64,14 @@ impl AmendRun {
 
 /// Sets the priority of a run and its awaited child runs, and requeues their ready tasks.
 fn prioritize(state: &mut State, output: &mut Output, run: RunId, priority: i32) {
-    let is_going = state.runs.get(&run).is_some_and(|found| found.is_going());
-    let mut queued = if is_going { state.due_tasks(run) } else { Vec::new() };
+    let is_going = state.runs.get(&run).is_some_and(|found| found.can_start_tasks());
+    let mut queued = if is_going { state.ready_tasks(run) } else { Vec::new() };
     queued.retain(|&id| state.task(id).is_ok_and(|task| task.status == TaskStatus::Ready));
-    queued.iter().for_each(|&task| state.unmark_ready(task));
+    queued.iter().for_each(|&task| state.dequeue(task));
     state.run_mut(run).priority = priority;
     queued.into_iter().for_each(|task| state.enqueue(task));
-    state.running_tasks(run).into_iter().for_each(|task| state.weigh(task));
-    lane::file(state, output, run);
+    state.running_tasks(run).into_iter().for_each(|task| state.update_preemptible(task));
+    concurrency::reindex(state, output, run);
     for child in state.children_of(run) {
         prioritize(state, output, child, priority);
     }

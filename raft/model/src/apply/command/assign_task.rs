@@ -1,14 +1,20 @@
 //! Assign a ready task to a worker.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State, Timer};
-use crate::workflow::Demand;
-use crate::{
-    Attempt, Dispatch, Effect, Epoch, Event, FencingToken, Flight, Rendered, TaskId, TaskStatus,
-    Worker, WorkerId,
-};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::{Dispatch, Effect, Event};
+use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::task::{Rendered, RunningAttempt, TaskStatus};
+use crate::types::timer::Timer;
+use crate::types::worker::Worker;
+use crate::types::workflow::Requirements;
 
 /// Assigns a ready task to a worker. Proposed by the planner.
 ///
@@ -29,7 +35,7 @@ pub struct AssignTask {
 impl AssignTask {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { task, worker, epoch, rendered } = self;
-        let mark = state.mark();
+        let mark = state.stamp();
         let token = FencingToken(mark.index.0);
         let found = state.task(task)?;
         if found.status != TaskStatus::Ready {
@@ -52,24 +58,24 @@ impl AssignTask {
         if holder.slots_free() == 0 {
             return Err(Rejection::NoFreeSlot { worker });
         }
-        check_demand(state, task, &said.demand, (worker, holder))?;
+        check_requirements(state, task, &said.demand, (worker, holder))?;
 
-        state.unmark_ready(task);
+        state.dequeue(task);
         let assigned_at = mark.at;
         #[rustfmt::skip]
-        let flight = Flight {
+        let flight = RunningAttempt {
             attempt, worker, epoch, token, assigned_at, rendered, stop: None, ruling: None,
         };
-        if let Some(at) = flight.overdue_at(timeout) {
+        if let Some(at) = flight.timeout_at(timeout) {
             state.set_timer(at, Timer::TaskTimeout(task, attempt));
         }
-        if let Some(at) = flight.late_at(deadline) {
+        if let Some(at) = flight.deadline_at(deadline) {
             state.set_timer(at, Timer::TaskDeadline(task, attempt));
         }
         let found = state.task_mut(task);
         found.attempts_begun = attempt;
         found.status = TaskStatus::Running(flight);
-        state.take_up(worker, task);
+        state.reserve_capacity(worker, task);
         output.effects.push(Effect::Start(Dispatch { task, attempt, token, worker, epoch }));
         output.events.push(Event::Task(task));
         Ok(Reply::Assigned { attempt, token })
@@ -77,13 +83,13 @@ impl AssignTask {
 }
 
 /// Checks the task's requirements against the worker and the pool.
-fn check_demand(
+fn check_requirements(
     state: &State,
     task: TaskId,
-    demand: &Demand,
+    demand: &Requirements,
     (worker, holder): (WorkerId, &Worker),
 ) -> Result<(), Rejection> {
-    let Demand { labels, resources, pool } = demand;
+    let Requirements { labels, resources, pool } = demand;
     if !holder.has_labels(labels) {
         return Err(Rejection::LabelsDiffer { worker, task });
     }

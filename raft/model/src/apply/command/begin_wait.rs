@@ -1,12 +1,18 @@
 //! Start a task's wait.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State};
-use crate::wait::{Progress, STRETCHES_MAX, Stretch};
-use crate::workflow::{Action, Term, Wait};
-use crate::{LogIndex, TaskId, wait};
+use crate::apply::wait;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::{LogIndex, TaskId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::wait::{DEPENDENCY_WINDOWS_MAX, DependencyWindow, Progress};
+use crate::types::workflow::{Action, Term, Wait};
 
 /// Makes a task wait for a time, for runs of other workflows, or for sensors. Proposed by the
 /// planner, which interprets the condition and searches the history.
@@ -41,7 +47,7 @@ impl BeginWait {
             }
         }
 
-        state.unmark_ready(task);
+        state.dequeue(task);
         wait::begin(state, output, task, terms);
         Ok(Reply::Done)
     }
@@ -51,15 +57,15 @@ fn fits(said: &Wait, terms: &[Progress]) -> bool {
     let fits = |(term, progress): (&Term, &Progress)| match (term, progress) {
         (Term::For(_) | Term::Until(_), Progress::Time(_))
         | (Term::Look { .. }, Progress::Look) => true,
-        (Term::Runs(_), Progress::Runs(stretches)) => are_apart(stretches),
+        (Term::Runs(_), Progress::Runs(stretches)) => are_disjoint(stretches),
         (Term::For(_) | Term::Until(_) | Term::Runs(_) | Term::Look { .. }, _) => false,
     };
     said.terms().count() == terms.len() && said.terms().zip(terms).all(fits)
 }
 
 /// Whether the windows are non-empty, sorted and disjoint, so that a run matches at most one.
-fn are_apart(stretches: &[Stretch]) -> bool {
+fn are_disjoint(stretches: &[DependencyWindow]) -> bool {
     let are_whole = stretches.iter().all(|stretch| stretch.from < stretch.to);
     let in_order = stretches.windows(2).all(|pair| pair[0].to <= pair[1].from);
-    (1..=STRETCHES_MAX).contains(&stretches.len()) && are_whole && in_order
+    (1..=DEPENDENCY_WINDOWS_MAX).contains(&stretches.len()) && are_whole && in_order
 }

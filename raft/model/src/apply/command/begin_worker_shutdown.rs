@@ -1,29 +1,35 @@
 //! Mark a worker as shutting down.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State};
-use crate::{Epoch, Event, WorkerId};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::{Epoch, WorkerId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
 
 /// Stops assigning tasks to a worker that reports a shutdown. Proposed by the leader.
 ///
 /// Running tasks continue as long as the worker allows. The mark lasts until the registration ends,
-/// or until [`ReturnWorker`](super::ReturnWorker).
+/// or until [`CancelWorkerShutdown`](super::CancelWorkerShutdown).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WithdrawWorker {
+pub struct BeginWorkerShutdown {
     /// Must hold a lease.
     pub worker: WorkerId,
     /// The worker's current registration.
     pub epoch: Epoch,
 }
 
-impl WithdrawWorker {
+impl BeginWorkerShutdown {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { worker, epoch } = self;
         state.live_worker(worker, epoch)?;
 
-        let mark = state.mark();
+        let mark = state.stamp();
         if let Some(found) = state.workers.get_mut(&worker).filter(|found| found.leaving.is_none())
         {
             found.leaving = Some(mark);

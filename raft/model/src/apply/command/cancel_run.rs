@@ -1,10 +1,19 @@
 //! Cancel a run.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{Act, DurationMs, Intervention, RunId, RunStatus, RunStop, intervention, settle};
+use crate::apply::{intervention, propagate};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::{DurationMs, RunId};
+use crate::types::intervention::{Intervention, InterventionKind};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::{RunStatus, RunStop};
+use super::truncate_reason;
 
 /// Cancels a run: no more tasks start, and running tasks are killed.
 ///
@@ -30,14 +39,14 @@ impl CancelRun {
             RunStatus::Ended { .. } => return Err(Rejection::RunEnded { run }),
             RunStatus::Stopping(_) => {}
             RunStatus::Queued | RunStatus::Running | RunStatus::Ending { .. } => {
-                let (by, reason, mark) = (cut(by), cut(reason), state.mark());
+                let (by, reason, mark) = (truncate_reason(by), truncate_reason(reason), state.stamp());
                 let stop = RunStop::Cancelled { reason: reason.clone() };
-                state.run_mut(run).note(Intervention { act: Act::Cancel, by, reason, mark });
-                settle::stop_run(state, output, run, stop);
+                state.run_mut(run).note(Intervention { act: InterventionKind::Cancel, by, reason, mark });
+                propagate::stop_run(state, output, run, stop);
             }
         }
         if let Some(grace) = grace {
-            intervention::hurry(state, output, run, grace);
+            intervention::limit_grace_period(state, output, run, grace);
         }
         Ok(Reply::Done)
     }

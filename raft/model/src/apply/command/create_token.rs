@@ -1,10 +1,15 @@
 //! Create a token.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
 use crate::state::State;
-use crate::{Name, PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenDigest, UnixMs, WorkflowPattern};
+use crate::types::id::{Name, UnixMs};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::token::{PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenDigest, WorkflowPattern};
 
 /// Creates an API token and removes expired ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +32,7 @@ impl CreateToken {
         if workflows.len() > PATTERNS_MAX || (role == Role::Admin && !workflows.is_empty()) {
             return Err(Rejection::BadScope { token: name });
         }
-        let (now, created) = (state.now(), state.mark());
+        let (now, created) = (state.now(), state.stamp());
         let live = || state.tokens.iter().filter(|(_, token)| !token.has_expired(now));
         if live().any(|(known, token)| *known == name || token.digest == digest) {
             return Err(Rejection::TokenExists { token: name });

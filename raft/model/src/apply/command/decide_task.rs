@@ -1,13 +1,19 @@
 //! Apply a manual action to a task.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{
-    Decision, Json, OUTPUT_BYTES_MAX, Ruling, RunStatus, TaskEnd, TaskId, TaskStatus, Verdict,
-    revival, settle,
-};
+use crate::apply::{propagate, reopen};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::{Json, TaskId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::RunStatus;
+use crate::types::task::{Decision, ForcedResult, ManualAction, OUTPUT_BYTES_MAX, TaskEnd, TaskStatus};
+use super::truncate_reason;
 
 /// Applies a user's action to a task: resolving a held task, answering an approval, retrying, or
 /// forcing a result.
@@ -21,11 +27,11 @@ pub struct DecideTask {
     /// held or waiting for a retry.
     pub task: TaskId,
     /// The action.
-    pub verdict: Verdict,
+    pub verdict: ManualAction,
     /// Reject the action unless the task is held or waiting for approval. If another user acted
     /// first, this keeps the action from affecting a newer attempt.
     pub only_held: bool,
-    /// The outputs for [`Verdict::Succeeded`]: a JSON object of at most [`OUTPUT_BYTES_MAX`] bytes.
+    /// The outputs for [`ManualAction::Succeeded`]: a JSON object of at most [`OUTPUT_BYTES_MAX`] bytes.
     /// Unused for other actions.
     pub outputs: Option<Json>,
     /// The self-reported name of the user; may be empty. Truncated to
@@ -45,40 +51,40 @@ impl DecideTask {
             return Err(Rejection::OutputsTooLarge { bytes, bytes_max });
         }
 
-        let mark = state.mark();
-        let decision = Decision { verdict, by: cut(by), comment: cut(comment), mark };
+        let mark = state.stamp();
+        let decision = Decision { verdict, by: truncate_reason(by), comment: truncate_reason(comment), mark };
         state.task_mut(task).decision = Some(decision);
         let has_failed = state.task(task)?.end().is_some();
-        if has_failed && verdict == Verdict::Retry {
-            revival::begin(state, output, task);
+        if has_failed && verdict == ManualAction::Retry {
+            reopen::restart(state, output, task);
             return Ok(Reply::Done);
         }
         if has_failed {
-            revival::undo(state, output, task);
+            reopen::reset(state, output, task);
         }
         let (end, outputs) = match verdict {
-            Verdict::Retry => {
-                settle::withdraw(state, output, task);
-                settle::make_ready(state, output, task);
+            ManualAction::Retry => {
+                propagate::withdraw(state, output, task);
+                propagate::make_ready(state, output, task);
                 return Ok(Reply::Done);
             }
-            Verdict::Succeeded => (TaskEnd::Succeeded, outputs),
-            Verdict::Failed => (TaskEnd::Failed, None),
-            Verdict::Skipped => (TaskEnd::Skipped, None),
-            Verdict::Killed => (TaskEnd::Cancelled, None),
+            ManualAction::Succeeded => (TaskEnd::Succeeded, outputs),
+            ManualAction::Failed => (TaskEnd::Failed, None),
+            ManualAction::Skipped => (TaskEnd::Skipped, None),
+            ManualAction::Killed => (TaskEnd::Cancelled, None),
         };
-        settle::overrule(state, output, task, Ruling { end, outputs });
+        propagate::force_result(state, output, task, ForcedResult { end, outputs });
         Ok(Reply::Done)
     }
 }
 
-fn check(state: &State, task: TaskId, verdict: Verdict, only_held: bool) -> Result<(), Rejection> {
+fn check(state: &State, task: TaskId, verdict: ManualAction, only_held: bool) -> Result<(), Rejection> {
     let found = state.task(task)?;
     // Stored text: part of format 1, do not reword.
     let status = || found.status.to_string();
     if found.end().is_some() {
-        let is_better = matches!(verdict, Verdict::Retry | Verdict::Succeeded | Verdict::Skipped);
-        if is_better && !only_held && revival::is_possible(state, task) {
+        let is_better = matches!(verdict, ManualAction::Retry | ManualAction::Succeeded | ManualAction::Skipped);
+        if is_better && !only_held && reopen::is_possible(state, task) {
             return Ok(());
         }
         return Err(Rejection::TaskEnded { task, status: status() });
@@ -89,8 +95,8 @@ fn check(state: &State, task: TaskId, verdict: Verdict, only_held: bool) -> Resu
     }
     let fits = match found.status {
         TaskStatus::Held => true,
-        TaskStatus::Asking { .. } => verdict != Verdict::Retry,
-        TaskStatus::Retrying { .. } => verdict == Verdict::Retry || !only_held,
+        TaskStatus::Asking { .. } => verdict != ManualAction::Retry,
+        TaskStatus::Retrying { .. } => verdict == ManualAction::Retry || !only_held,
         TaskStatus::Waiting(_)
         | TaskStatus::Deciding
         | TaskStatus::Delayed { .. }
@@ -98,7 +104,7 @@ fn check(state: &State, task: TaskId, verdict: Verdict, only_held: bool) -> Resu
         | TaskStatus::Running(_)
         | TaskStatus::Nested
         | TaskStatus::Awaiting
-        | TaskStatus::Ended(_) => verdict != Verdict::Retry && !only_held,
+        | TaskStatus::Ended(_) => verdict != ManualAction::Retry && !only_held,
     };
     if fits { Ok(()) } else { Err(Rejection::NotHeld { task, status: status() }) }
 }

@@ -1,10 +1,16 @@
 //! Delete a pool.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
 use crate::state::State;
-use crate::{Name, Pool, VersionTag};
+use crate::types::id::Name;
+use crate::types::pool::Pool;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::version_tag::VersionTag;
 
 /// Deletes an unused pool. Tasks that need it wait until it is created again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +27,7 @@ impl DeletePool {
         let Some(pool) = state.pools.get(&name) else {
             return Err(Rejection::NoSuchPool { pool: name });
         };
-        Pool::expect(Some(pool), &name, expected)?;
+        Pool::check_version(Some(pool), &name, expected)?;
         if !pool.held.is_empty() {
             return Err(Rejection::PoolInUse { pool: name });
         }

@@ -1,10 +1,17 @@
 //! Delete a run.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State, Timer};
-use crate::{Event, Name, RunId, UnixMs};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::{Name, RunId, UnixMs};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::timer::Timer;
 
 /// Deletes a finished run and its awaited child runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,34 +26,34 @@ pub struct DeleteRun {
 impl DeleteRun {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { run, workflow: _ } = self;
-        if state.runs.contains_key(&run) && retires(state, run).is_none() {
+        if state.runs.contains_key(&run) && archive_timer(state, run).is_none() {
             return Err(Rejection::RunGoesOn { run });
         }
 
-        retire(state, output, run);
+        archive_now(state, output, run);
         output.pruned.push(run);
         Ok(Reply::Done)
     }
 }
 
 /// Returns the timer that moves a live run to the history, if it is set.
-fn retires(state: &State, run: RunId) -> Option<(UnixMs, Timer)> {
-    let at = state.runs.get(&run)?.retires_at()?;
+fn archive_timer(state: &State, run: RunId) -> Option<(UnixMs, Timer)> {
+    let at = state.runs.get(&run)?.archives_at()?;
     Some((at, Timer::Retire(run))).filter(|timer| state.timers.contains(timer))
 }
 
 /// Moves a run and its child runs to the history now, because deletion looks for them there.
-fn retire(state: &mut State, output: &mut Output, id: RunId) {
-    let Some((at, timer)) = retires(state, id) else { return };
+fn archive_now(state: &mut State, output: &mut Output, id: RunId) {
+    let Some((at, timer)) = archive_timer(state, id) else { return };
     let tasks = state.runs.get(&id).map_or(&[][..], |run| &run.tasks);
     let children: Vec<RunId> =
         tasks.iter().flat_map(|task| &task.children).map(|child| child.run).collect();
     for child in children {
         if state.runs.get(&child).is_some_and(|run| run.is_awaited()) {
-            retire(state, output, child);
+            archive_now(state, output, child);
         }
     }
     state.unset_timer(at, timer);
-    state.retire_run(output, id);
+    state.archive_run(output, id);
     output.events.push(Event::Run(id));
 }

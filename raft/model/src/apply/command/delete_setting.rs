@@ -1,12 +1,19 @@
 //! Delete a variable, an environment, a secret, a channel or a calendar.
 
+
+
+
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
 use crate::state::State;
-use crate::{Name, Setting, SettingKind, VersionTag};
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::setting::{Setting, SettingKind};
+use crate::types::version_tag::VersionTag;
 
 /// Deletes a setting. If it is set again, it restarts at version 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,28 +33,28 @@ impl DeleteSetting {
         if found.is_none() {
             return Err(Rejection::NoSuchSetting { kind, name });
         }
-        if let Some((expected, current)) = VersionTag::mistake(expected, found) {
+        if let Some((expected, current)) = VersionTag::mismatch(expected, found) {
             return Err(Rejection::SettingMismatch { kind, name, expected, current });
         }
         let user = match kind {
-            SettingKind::Channel => state.alerting(&name),
-            SettingKind::Calendar => state.going_by(&name),
+            SettingKind::Channel => state.workflow_using_channel(&name),
+            SettingKind::Calendar => state.workflow_using_calendar(&name),
             SettingKind::Variable | SettingKind::Environment | SettingKind::Secret => None,
         };
         if let Some(workflow) = user.cloned() {
             return Err(Rejection::SettingInUse { kind, name, workflow });
         }
         if kind == SettingKind::Calendar
-            && let Some(schedule) = state.undecided_by(&name)
+            && let Some(schedule) = state.schedule_needing_calendar(&name)
         {
             return Err(Rejection::CalendarNeeded { calendar: name, schedule });
         }
 
         Arc::make_mut(state.settings.entry(kind).or_default()).remove(&name);
         if kind == SettingKind::Channel {
-            state.drop_mailbox(&name);
+            state.drop_outbox(&name);
         }
-        state.follow_calendar(kind, &name);
+        state.on_calendar_changed(kind, &name);
         Ok(Reply::Done)
     }
 }

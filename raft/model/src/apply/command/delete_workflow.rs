@@ -1,10 +1,18 @@
 //! Delete a workflow.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State};
-use crate::{Event, Name, VersionTag, wait};
+use crate::apply::wait;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::version_tag::VersionTag;
 
 /// Deletes a workflow with all its versions and schedules. Its runs continue and are kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,20 +29,20 @@ impl DeleteWorkflow {
         let Some(found) = state.workflows.get(&name) else {
             return Err(Rejection::NoSuchWorkflow { workflow: name });
         };
-        if let Some((expected, current)) = VersionTag::mistake(expected, Some(found.tag())) {
+        if let Some((expected, current)) = VersionTag::mismatch(expected, Some(found.tag())) {
             return Err(Rejection::VersionMismatch { workflow: name, expected, current });
         }
 
         for schedule in state.schedules_of(&name) {
             state.drop_schedule(&schedule);
         }
-        state.drop_triggers(&name);
+        state.unregister_triggers(&name);
         let workflow = state.workflows.remove(&name);
         for version in workflow.iter().flat_map(|found| found.versions.values()) {
             state.release_definition(version.definition);
         }
         output.events.push(Event::Workflows);
-        wait::lose_workflow(state, output, &name);
+        wait::on_workflow_deleted(state, output, &name);
         Ok(Reply::Done)
     }
 }

@@ -1,10 +1,20 @@
 //! End the lease of a worker.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State, Timer};
-use crate::{AlertKind, Epoch, Event, LeaseEnd, Subject, WorkerId, WorkerStatus, alert, fate};
+use crate::apply::{alert, attempt};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::alert::{AlertKind, Subject};
+use crate::types::effect::Event;
+use crate::types::id::{Epoch, WorkerId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::timer::Timer;
+use crate::types::worker::{LeaseEnd, WorkerStatus};
 
 /// Ends a worker's lease. Its attempts are lost and may restart elsewhere. Attempts that continue
 /// without a leader are exempt, unless the worker released the lease itself.
@@ -27,17 +37,17 @@ impl EndLease {
         let name = state.live_worker(worker, epoch)?.name.clone();
 
         if cause == LeaseEnd::Released {
-            fate::lose_all(state, output, worker);
+            attempt::lose_all(state, output, worker);
         } else {
-            fate::lose_leased(state, output, worker);
+            attempt::lose_leased(state, output, worker);
             let about = Subject::Worker { worker, name };
-            alert::of_cluster(state, AlertKind::WorkerLost, about, String::new());
+            alert::for_cluster(state, AlertKind::WorkerLost, about, String::new());
         }
-        let mark = state.mark();
+        let mark = state.stamp();
         if let Some(found) = state.workers.get_mut(&worker) {
             found.status = WorkerStatus::Gone { mark, cause };
             found.changed = mark;
-            if let Some(at) = found.forgotten_at() {
+            if let Some(at) = found.removed_at() {
                 state.set_timer(at, Timer::ForgetWorker(worker, epoch));
             }
         }

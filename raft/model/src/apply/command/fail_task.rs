@@ -1,10 +1,18 @@
 //! Fail a task that cannot be started.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{TaskEnd, TaskId, TaskStatus, settle};
+use crate::apply::propagate;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::TaskId;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::task::{TaskEnd, TaskStatus};
+use super::truncate_reason;
 
 /// Fails a task whose template or condition cannot be evaluated. Proposed by the planner. The task
 /// is not retried, because a retry would fail the same way.
@@ -28,9 +36,9 @@ impl FailTask {
             return Err(Rejection::RunPaused { run: task.run });
         }
 
-        state.unmark_ready(task);
-        state.task_mut(task).note = Some(cut(reason));
-        settle::end_task(state, output, task, TaskEnd::Failed);
+        state.dequeue(task);
+        state.task_mut(task).note = Some(truncate_reason(reason));
+        propagate::end_task(state, output, task, TaskEnd::Failed);
         Ok(Reply::Done)
     }
 }

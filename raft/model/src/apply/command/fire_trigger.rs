@@ -1,10 +1,17 @@
 //! Start a run because another run has finished.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{RefuseEvent, Rejection, Reply, StartRun};
-use crate::state::{Output, State};
-use crate::{Name, RunId, stored_text};
+use crate::apply::stored_text;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::{Name, RunId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use super::{RefuseEvent, StartRun};
 
 /// Fires a trigger for a finished run. Proposed by the leader, which evaluates the parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +36,7 @@ impl FireTrigger {
         // This entry consumes the event, whether or not the run starts.
         let (reason, is_meant) = match start.map(|start| start.apply(state, output)) {
             Ok(Ok(_)) => return Ok(Reply::Done),
-            Ok(Err(rejection)) => (stored_text::rejection(&rejection), rejection.is_meant()),
+            Ok(Err(rejection)) => (stored_text::rejection(&rejection), rejection.is_intended()),
             Err(reason) => (reason, false),
         };
         RefuseEvent { workflow, trigger, reason, is_meant }.apply(state, output)

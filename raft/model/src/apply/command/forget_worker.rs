@@ -1,10 +1,18 @@
 //! Forget a worker that is gone.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State, Timer};
-use crate::{Event, WorkerId, fate};
+use crate::apply::attempt;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::WorkerId;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::timer::Timer;
 
 /// Removes a worker that has no lease, without waiting the usual day. If it returns, it registers
 /// as a new worker. Attempts that continued there without a leader are declared lost, so the caller
@@ -23,9 +31,9 @@ impl ForgetWorker {
             return Err(Rejection::WorkerLive { worker });
         }
 
-        fate::lose_all(state, output, worker);
+        attempt::lose_all(state, output, worker);
         let gone = state.workers.remove(&worker);
-        if let Some((at, epoch)) = gone.and_then(|gone| Some((gone.forgotten_at()?, gone.epoch))) {
+        if let Some((at, epoch)) = gone.and_then(|gone| Some((gone.removed_at()?, gone.epoch))) {
             state.unset_timer(at, Timer::ForgetWorker(worker, epoch));
         }
         output.events.push(Event::Worker(worker));

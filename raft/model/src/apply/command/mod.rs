@@ -1,12 +1,13 @@
 //! Commands: every way to change the state, one file each.
 
+
 mod advance_backfill;
 mod advance_clock;
 mod advance_schedule;
 mod amend_run;
-mod ask_person;
+mod request_approval;
 mod assign_task;
-mod begin_deed;
+mod begin_external_op;
 mod begin_wait;
 mod cancel_run;
 mod create_token;
@@ -15,16 +16,16 @@ mod delete_pool;
 mod delete_run;
 mod delete_setting;
 mod delete_workflow;
-mod end_deed;
+mod complete_external_op;
 mod end_lease;
 mod fail_task;
 mod fire_trigger;
 mod forget_worker;
-mod judge_clock;
+mod record_clock_drift;
 mod mint_node_id;
-mod note_deed;
+mod record_audit;
 mod note_token_use;
-mod pass_task;
+mod release_task;
 mod pause_run;
 mod pause_schedule;
 mod pause_workflow;
@@ -40,7 +41,7 @@ mod report_task;
 mod resume_run;
 mod resume_schedule;
 mod resume_workflow;
-mod return_worker;
+mod cancel_worker_shutdown;
 mod revoke_token;
 mod rewrap_secrets;
 mod set_eligibility;
@@ -49,21 +50,28 @@ mod skip_task;
 mod start_backfill;
 mod start_child;
 mod start_run;
-mod steer_backfill;
+mod set_backfill_status;
 mod take_branch;
 mod take_outputs;
 mod upgrade_cluster;
-mod withdraw_worker;
+mod begin_worker_shutdown;
 
 use serde::{Deserialize, Serialize};
 
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::Trigger;
+
 pub use advance_backfill::AdvanceBackfill;
 pub use advance_clock::{AdvanceClock, TIMERS_PER_ENTRY_MAX};
-pub use advance_schedule::{AdvanceSchedule, Turn};
+pub use advance_schedule::{AdvanceSchedule, TickDecision};
 pub use amend_run::AmendRun;
-pub use ask_person::AskPerson;
+pub use request_approval::RequestApproval;
 pub use assign_task::AssignTask;
-pub use begin_deed::BeginDeed;
+pub use begin_external_op::BeginExternalOp;
 pub use begin_wait::BeginWait;
 pub use cancel_run::CancelRun;
 pub use create_token::CreateToken;
@@ -72,16 +80,16 @@ pub use delete_pool::DeletePool;
 pub use delete_run::DeleteRun;
 pub use delete_setting::DeleteSetting;
 pub use delete_workflow::DeleteWorkflow;
-pub use end_deed::EndDeed;
+pub use complete_external_op::CompleteExternalOp;
 pub use end_lease::EndLease;
 pub use fail_task::FailTask;
 pub use fire_trigger::FireTrigger;
 pub use forget_worker::ForgetWorker;
-pub use judge_clock::JudgeClock;
+pub use record_clock_drift::RecordClockDrift;
 pub use mint_node_id::MintNodeId;
-pub use note_deed::NoteDeed;
+pub use record_audit::RecordAudit;
 pub use note_token_use::NoteTokenUse;
-pub use pass_task::PassTask;
+pub use release_task::ReleaseTask;
 pub use pause_run::PauseRun;
 pub use pause_schedule::PauseSchedule;
 pub use pause_workflow::PauseWorkflow;
@@ -97,27 +105,20 @@ pub use report_task::ReportTask;
 pub use resume_run::ResumeRun;
 pub use resume_schedule::ResumeSchedule;
 pub use resume_workflow::ResumeWorkflow;
-pub use return_worker::ReturnWorker;
+pub use cancel_worker_shutdown::CancelWorkerShutdown;
 pub use revoke_token::RevokeToken;
 pub use rewrap_secrets::RewrapSecrets;
 pub use set_eligibility::SetEligibility;
 pub use set_pool::SetPool;
 pub use skip_task::SkipTask;
-pub use start_backfill::{Portion, StartBackfill};
+pub use start_backfill::{BackfillSegment, StartBackfill};
 pub use start_child::{ChildWork, StartChild};
-pub use start_run::{Given, PARAMS_BYTES_MAX, StartRun, WorkflowSource};
-pub use steer_backfill::SteerBackfill;
+pub use start_run::{ResolvedParams, PARAMS_BYTES_MAX, StartRun, WorkflowSource};
+pub use set_backfill_status::SetBackfillStatus;
 pub use take_branch::TakeBranch;
 pub use take_outputs::TakeOutputs;
 pub use upgrade_cluster::UpgradeCluster;
-pub use withdraw_worker::WithdrawWorker;
-
-use crate::state::{Output, State};
-use crate::{
-    Attempt, BackfillId, Epoch, Event, FencingToken, RunId, Trigger, UnixMs, VersionTag, WorkerId,
-};
-
-pub use crate::rejection::Rejection;
+pub use begin_worker_shutdown::BeginWorkerShutdown;
 
 /// A change to the replicated state.
 ///
@@ -154,12 +155,12 @@ pub enum Command {
     DecideTask(DecideTask),
     /// See [`SetEligibility`].
     SetEligibility(SetEligibility),
-    /// See [`WithdrawWorker`].
-    WithdrawWorker(WithdrawWorker),
-    /// See [`JudgeClock`].
-    JudgeClock(JudgeClock),
-    /// See [`PassTask`].
-    PassTask(PassTask),
+    /// See [`BeginWorkerShutdown`].
+    WithdrawWorker(BeginWorkerShutdown),
+    /// See [`RecordClockDrift`].
+    JudgeClock(RecordClockDrift),
+    /// See [`ReleaseTask`].
+    PassTask(ReleaseTask),
     /// See [`SkipTask`].
     SkipTask(SkipTask),
     /// See [`TakeBranch`].
@@ -172,8 +173,8 @@ pub enum Command {
     PauseWorkflow(PauseWorkflow),
     /// See [`ResumeWorkflow`].
     ResumeWorkflow(ResumeWorkflow),
-    /// See [`AskPerson`].
-    AskPerson(AskPerson),
+    /// See [`RequestApproval`].
+    AskPerson(RequestApproval),
     /// See [`SetPool`].
     SetPool(SetPool),
     /// See [`DeletePool`].
@@ -188,8 +189,8 @@ pub enum Command {
     StartBackfill(Box<StartBackfill>),
     /// See [`AdvanceBackfill`].
     AdvanceBackfill(AdvanceBackfill),
-    /// See [`SteerBackfill`].
-    SteerBackfill(SteerBackfill),
+    /// See [`SetBackfillStatus`].
+    SteerBackfill(SetBackfillStatus),
     /// See [`StartChild`].
     StartChild(StartChild),
     /// See [`TakeOutputs`].
@@ -210,8 +211,8 @@ pub enum Command {
     RevokeToken(RevokeToken),
     /// See [`NoteTokenUse`].
     NoteTokenUse(NoteTokenUse),
-    /// See [`NoteDeed`].
-    NoteDeed(NoteDeed),
+    /// See [`RecordAudit`].
+    NoteDeed(RecordAudit),
     /// See [`BeginWait`].
     BeginWait(BeginWait),
     /// See [`FireTrigger`].
@@ -224,12 +225,12 @@ pub enum Command {
     ForgetWorker(ForgetWorker),
     /// See [`RefuseEvent`].
     RefuseEvent(RefuseEvent),
-    /// See [`ReturnWorker`].
-    ReturnWorker(ReturnWorker),
-    /// See [`BeginDeed`].
-    BeginDeed(BeginDeed),
-    /// See [`EndDeed`].
-    EndDeed(EndDeed),
+    /// See [`CancelWorkerShutdown`].
+    ReturnWorker(CancelWorkerShutdown),
+    /// See [`BeginExternalOp`].
+    BeginDeed(BeginExternalOp),
+    /// See [`CompleteExternalOp`].
+    EndDeed(CompleteExternalOp),
     /// See [`PreemptTask`].
     PreemptTask(PreemptTask),
     /// See [`UpgradeCluster`].
@@ -242,7 +243,7 @@ pub enum Command {
 pub const REASON_BYTES_MAX: usize = 4 * 1024;
 
 /// Truncates a long reason. Rejecting the command instead would lose the event that it reports.
-fn cut(mut reason: String) -> String {
+fn truncate_reason(mut reason: String) -> String {
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     reason
 }
@@ -250,7 +251,7 @@ fn cut(mut reason: String) -> String {
 impl Command {
     pub(crate) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let is_setting = self.is_setting();
-        let reply = self.carry_out(state, output)?;
+        let reply = self.dispatch(state, output)?;
         if is_setting {
             output.events.push(Event::Settings);
         }
@@ -259,7 +260,7 @@ impl Command {
 
     /// Whether the command starts a run for an event. Its rejection is not cached, so that the
     /// event can still start the run later.
-    pub(crate) fn is_of_event(&self) -> bool {
+    pub(crate) fn is_event_start(&self) -> bool {
         let Self::StartRun(start) = self else { return false };
         matches!(start.trigger, Trigger::Event { .. })
     }
@@ -280,7 +281,7 @@ impl Command {
         )
     }
 
-    fn carry_out(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+    fn dispatch(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         match self {
             Self::PutWorkflow(c) => c.apply(state, output),
             Self::DeleteWorkflow(c) => c.apply(state, output),
@@ -336,81 +337,6 @@ impl Command {
             Self::EndDeed(c) => c.apply(state),
             Self::PreemptTask(c) => c.apply(state, output),
             Self::UpgradeCluster(c) => c.apply(state, output),
-        }
-    }
-}
-
-/// The result of an accepted command.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Reply {
-    /// The command has no result value.
-    Done,
-    /// A workflow was stored.
-    WorkflowPut {
-        /// The tag of the latest version.
-        tag: VersionTag,
-        /// Whether that version is new.
-        changed: bool,
-    },
-    /// A run was started.
-    RunStarted {
-        /// The run id from the command.
-        run: RunId,
-        /// The workflow version that the run executes.
-        version: u32,
-    },
-    /// A task was assigned.
-    Assigned {
-        /// The attempt number.
-        attempt: Attempt,
-        /// The fencing token of the attempt.
-        token: FencingToken,
-    },
-    /// A worker was registered.
-    Registered {
-        /// The worker id, newly allocated on a first registration.
-        worker: WorkerId,
-        /// The new epoch, which invalidates all earlier ones.
-        epoch: Epoch,
-    },
-    /// A node id was allocated.
-    Minted {
-        /// The id, which is never reused.
-        id: u64,
-    },
-    /// A backfill was started.
-    BackfillStarted {
-        /// The backfill id.
-        backfill: BackfillId,
-    },
-    /// A setting or a pool was stored.
-    SettingPut {
-        /// The tag of the current version.
-        tag: VersionTag,
-        /// Whether that version is new.
-        changed: bool,
-    },
-    /// An operation outside the log was claimed, and its result is not recorded yet.
-    DeedBegun {
-        /// Identifies the owner of the claim.
-        claim: u64,
-        /// When the claim expires. The owner is then presumed dead, and the key is free again.
-        until: UnixMs,
-    },
-}
-
-impl Reply {
-    /// Returns `false` if the reply shows that the command changed nothing.
-    pub(crate) fn changed(&self) -> bool {
-        match self {
-            Self::WorkflowPut { changed, .. } | Self::SettingPut { changed, .. } => *changed,
-            Self::Done
-            | Self::RunStarted { .. }
-            | Self::Assigned { .. }
-            | Self::Registered { .. }
-            | Self::Minted { .. }
-            | Self::BackfillStarted { .. }
-            | Self::DeedBegun { .. } => true,
         }
     }
 }

@@ -1,10 +1,14 @@
 //! Record that a token was used.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::Name;
 use crate::state::State;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
 
 /// Updates a token's last-used time, which helps operators decide whether to revoke it. Proposed at
 /// most once an hour by the node that sees the token.

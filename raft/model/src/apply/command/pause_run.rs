@@ -1,10 +1,19 @@
 //! Pause a run.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{Act, Intervention, Pause, PauseScope, RunId, RunStatus, intervention};
+use crate::apply::intervention;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::RunId;
+use crate::types::intervention::{Intervention, InterventionKind, Pause, PauseScope};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::RunStatus;
+use super::truncate_reason;
 
 /// Pauses a run. Running tasks finish and their results count. Due retries wait, and the run's
 /// timeout is suspended.
@@ -36,10 +45,10 @@ impl PauseRun {
             return Ok(Reply::Done);
         }
 
-        let (by, reason, mark) = (cut(by), cut(reason), state.mark());
+        let (by, reason, mark) = (truncate_reason(by), truncate_reason(reason), state.stamp());
         let pause = Pause { scope: PauseScope::Run, by: by.clone(), reason: reason.clone(), mark };
         intervention::pause_run(state, output, run, pause);
-        state.run_mut(run).note(Intervention { act: Act::Pause, by, reason, mark });
+        state.run_mut(run).note(Intervention { act: InterventionKind::Pause, by, reason, mark });
         Ok(Reply::Done)
     }
 }

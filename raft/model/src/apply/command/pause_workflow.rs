@@ -1,10 +1,20 @@
 //! Pause a workflow.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{Event, Name, Pause, PauseScope, Run, RunId, RunStatus, intervention};
+use crate::apply::intervention;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::{Name, RunId};
+use crate::types::intervention::{Pause, PauseScope};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::{Run, RunStatus};
+use super::truncate_reason;
 
 /// Pauses a workflow. New runs are accepted, but no run starts tasks and no schedule starts runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +31,7 @@ pub struct PauseWorkflow {
 impl PauseWorkflow {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { workflow, by, reason } = self;
-        let mark = state.mark();
+        let mark = state.stamp();
         let Some(found) = state.workflows.get_mut(&workflow) else {
             return Err(Rejection::NoSuchWorkflow { workflow });
         };
@@ -29,10 +39,10 @@ impl PauseWorkflow {
             return Ok(Reply::Done);
         }
 
-        let (by, reason) = (cut(by), cut(reason));
+        let (by, reason) = (truncate_reason(by), truncate_reason(reason));
         let pause = Pause { scope: PauseScope::Workflow, by, reason, mark };
         found.pause = Some(pause.clone());
-        state.rest_schedules(&workflow);
+        state.sync_schedule_pauses(&workflow);
         output.events.push(Event::Workflows);
         // A `for_each` child run is paused through its parent.
         let is_open = |run: &Run| matches!(run.status, RunStatus::Queued | RunStatus::Running);

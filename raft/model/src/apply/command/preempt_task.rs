@@ -1,10 +1,16 @@
 //! Preempt a task for a more urgent one.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State};
-use crate::{Attempt, TaskId, preemption};
+use crate::apply::preemption;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::{Attempt, TaskId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
 
 /// Stops a preemptible attempt to free capacity for a more urgent task. The task restarts when
 /// capacity is available. Proposed by the planner. Does nothing if the run's priority has been
@@ -21,12 +27,12 @@ impl PreemptTask {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { task, attempt } = self;
         let found = state.task(task)?;
-        if found.flight().is_none_or(|flight| flight.attempt != attempt) {
+        if found.running_attempt().is_none_or(|flight| flight.attempt != attempt) {
             let current = found.attempts_begun;
             return Err(Rejection::StaleAttempt { task, attempt, current });
         }
         if state.preemptible.contains(&task) {
-            preemption::stop(state, output, task);
+            preemption::preempt_attempt(state, output, task);
         }
         Ok(Reply::Done)
     }

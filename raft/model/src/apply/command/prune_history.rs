@@ -1,10 +1,14 @@
 //! Delete finished runs from the history.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::RunId;
-use crate::state::Output;
+use crate::apply::output::Output;
+use crate::types::id::RunId;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
 
 /// Permanently deletes finished runs, as selected by the leader's retention policy. Runs that are
 /// not in the history are ignored.

@@ -1,12 +1,19 @@
 //! Set a variable, an environment, a secret, a channel or a calendar.
 
+
+
+
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
 use crate::state::State;
-use crate::{Name, SETTING_BYTES_MAX, Setting, SettingKind, SettingValue, VersionTag};
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::setting::{SETTING_BYTES_MAX, Setting, SettingKind, SettingValue};
+use crate::types::version_tag::VersionTag;
 
 /// Creates or updates a setting. An unchanged value keeps its version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +36,7 @@ impl PutSetting {
         }
         let settings = state.settings(kind);
         let found = settings.get(&name);
-        if let Some((expected, current)) = VersionTag::mistake(expected, found.map(Setting::tag)) {
+        if let Some((expected, current)) = VersionTag::mismatch(expected, found.map(Setting::tag)) {
             return Err(Rejection::SettingMismatch { kind, name, expected, current });
         }
         if found.is_none() && settings.len() >= kind.count_max() {
@@ -46,15 +53,15 @@ impl PutSetting {
             return Err(Rejection::OtherKey { key, other: sealed.key });
         }
 
-        let (version, changed) = (current.saturating_add(1), state.mark());
+        let (version, changed) = (current.saturating_add(1), state.stamp());
         let settings = Arc::make_mut(state.settings.entry(kind).or_default());
         let setting = Setting { value, version, changed };
         let tag = setting.tag();
         settings.insert(name.clone(), setting);
         if kind == SettingKind::Channel {
-            state.hurry_delivery(&name);
+            state.cancel_retry_delay(&name);
         }
-        state.follow_calendar(kind, &name);
+        state.on_calendar_changed(kind, &name);
         Ok(Reply::SettingPut { tag, changed: true })
     }
 }

@@ -1,11 +1,18 @@
 //! Store a workflow.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State};
-use crate::workflow::{Definition, Version, Workflow};
-use crate::{Event, Name, VersionTag};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::version_tag::VersionTag;
+use crate::types::workflow::{Definition, Version, Workflow};
 
 /// Maximum number of versions kept per workflow. A run keeps its definition regardless of age.
 pub const VERSIONS_KEPT_MAX: usize = 100;
@@ -26,7 +33,7 @@ impl PutWorkflow {
         let Self { name, definition, expected } = self;
         definition.validate().map_err(Rejection::BadDefinition)?;
         let found = state.workflows.get(&name).map(Workflow::tag);
-        if let Some((expected, current)) = VersionTag::mistake(expected, found) {
+        if let Some((expected, current)) = VersionTag::mismatch(expected, found) {
             return Err(Rejection::VersionMismatch { workflow: name, expected, current });
         }
 
@@ -48,10 +55,10 @@ pub(super) fn put(
         return (VersionTag::new(version, found.created_index), false);
     }
     let number = latest.map_or(1, |(version, _)| version.saturating_add(1));
-    let mark = state.mark();
+    let mark = state.stamp();
     let version = Version { definition: id, created_at: mark.at, created_index: mark.index };
     state.hold_definition(id, || definition);
-    state.drop_triggers(name);
+    state.unregister_triggers(name);
     let found = state.workflows.entry(name.clone()).or_insert_with(|| Workflow {
         versions: [].into(),
         pause: None,
@@ -68,8 +75,8 @@ pub(super) fn put(
     if let Some(id) = dropped {
         state.release_definition(id);
     }
-    state.follow_schedules(name);
-    state.follow_triggers(name);
+    state.sync_schedules(name);
+    state.register_triggers(name);
     output.events.push(Event::Workflows);
     (VersionTag::new(number, mark.index), true)
 }

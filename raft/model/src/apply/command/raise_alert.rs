@@ -1,10 +1,15 @@
 //! Raise an alert about a node.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
+use crate::apply::alert;
 use crate::state::State;
-use crate::{AlertKind, Subject, alert};
+use crate::types::alert::{AlertKind, Subject};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
 
 /// Raises an alert about a node's health, which no other entry records. The node proposes it under
 /// an idempotency key, because it may never learn that the entry was committed. Lost nodes are kept
@@ -36,7 +41,7 @@ impl RaiseAlert {
         if is_known {
             return Ok(Reply::Done);
         }
-        alert::of_cluster(state, kind, Subject::Node(node), detail);
+        alert::for_cluster(state, kind, Subject::Node(node), detail);
         Ok(Reply::Done)
     }
 }

@@ -1,10 +1,17 @@
 //! Record a worker's clock drift.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State};
-use crate::{Epoch, Event, Quarantine, WorkerId};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::{Epoch, WorkerId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::worker::Quarantine;
 
 /// Quarantines a worker whose clock runs too fast or too slow, or releases it. Proposed by the
 /// leader, which measures the drift against its own clock.
@@ -12,7 +19,7 @@ use crate::{Epoch, Event, Quarantine, WorkerId};
 /// Both sides time a lease on their own clocks. With too much drift, it could expire on the leader
 /// before it expires on the worker. Running tasks continue, because the lease has safety margins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JudgeClock {
+pub struct RecordClockDrift {
     /// Must hold a lease.
     pub worker: WorkerId,
     /// The worker's current registration.
@@ -23,7 +30,7 @@ pub struct JudgeClock {
     pub is_sound: bool,
 }
 
-impl JudgeClock {
+impl RecordClockDrift {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { worker, epoch, drift_ppm, is_sound } = self;
         let found = state.live_worker(worker, epoch)?;
@@ -31,7 +38,7 @@ impl JudgeClock {
             return Ok(Reply::Done);
         }
 
-        let mark = state.mark();
+        let mark = state.stamp();
         if let Some(found) = state.workers.get_mut(&worker) {
             found.quarantine = (!is_sound).then_some(Quarantine { drift_ppm, mark });
             found.changed = mark;

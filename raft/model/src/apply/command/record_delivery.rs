@@ -1,10 +1,15 @@
 //! Record the result of a message delivery.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
 use crate::state::State;
-use crate::{MessageId, Name};
+use crate::types::id::{MessageId, Name};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use super::truncate_reason;
 
 /// Records whether a message was delivered. Proposed by the leader that sent it. Every leader
 /// resends the message until a successful delivery is recorded.
@@ -22,14 +27,14 @@ pub struct RecordDelivery {
 impl RecordDelivery {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
         let Self { channel, message, failure } = self;
-        let going = state.mailboxes.get(&channel).and_then(|found| found.going.as_ref());
+        let going = state.outboxes.get(&channel).and_then(|found| found.going.as_ref());
         if going.is_none_or(|going| going.id != message) {
             return Err(Rejection::NoSuchMessage { channel, message });
         }
 
         match failure {
             None => state.end_delivery(&channel),
-            Some(reason) => state.repeat_delivery(&channel, cut(reason)),
+            Some(reason) => state.retry_delivery(&channel, truncate_reason(reason)),
         }
         Ok(Reply::Done)
     }

@@ -1,10 +1,19 @@
 //! Record why an event started no run.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{Event, Name, Refusal, alert};
+use crate::apply::alert;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::trigger::Refusal;
+use super::truncate_reason;
 
 /// Records on a trigger why an event started no run, and raises an alert. Proposed by the node that
 /// observed the event.
@@ -24,15 +33,15 @@ pub struct RefuseEvent {
 impl RefuseEvent {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { workflow, trigger, reason, is_meant } = self;
-        let (mark, reason) = (state.mark(), cut(reason));
+        let (mark, reason) = (state.stamp(), truncate_reason(reason));
         let found = state.trigger(&workflow, &trigger);
-        let Some(found) = found.filter(|found| !found.says(&reason, mark.at)) else {
+        let Some(found) = found.filter(|found| !found.has_recent_refusal(&reason, mark.at)) else {
             return Ok(Reply::Done);
         };
         found.refusal = Some(Refusal { reason: reason.clone(), mark });
         output.events.push(Event::Workflows);
         if !is_meant {
-            alert::of_trigger(state, &workflow, trigger, reason);
+            alert::for_trigger(state, &workflow, trigger, reason);
         }
         Ok(Reply::Done)
     }

@@ -1,19 +1,22 @@
 //! Register a worker.
 
+
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State, Timer};
-use crate::workflow::Resources;
-use crate::{
-    AlertKind, Containment, DurationMs, Epoch, Event, LeaseEnd, Name, Registration, Subject,
-    Worker, WorkerId, WorkerStatus, alert, fate,
-};
-
-/// Maximum number of slots per worker. Keeps a worker with a mistyped value from taking all tasks.
-pub const SLOTS_MAX: u32 = 10_000;
+use crate::apply::{alert, attempt};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::alert::{AlertKind, Subject};
+use crate::types::effect::Event;
+use crate::types::id::{DurationMs, Epoch, Name, WorkerId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::timer::Timer;
+use crate::types::worker::{Containment, LeaseEnd, Registration, SLOTS_MAX, Worker, WorkerStatus};
+use crate::types::workflow::Resources;
 
 /// Registers a worker and gives it a new epoch.
 ///
@@ -63,19 +66,19 @@ impl RegisterWorker {
         let status = known.map(|known| known.status);
         let was_lost = matches!(status, Some(WorkerStatus::Gone { cause: LeaseEnd::Expired, .. }));
         if let Some(worker) = worker {
-            fate::lose_leased(state, output, worker);
-            keep_worker(state, worker);
+            attempt::lose_leased(state, output, worker);
+            cancel_removal(state, worker);
         }
         let kept = worker.and_then(|worker| state.workers.get(&worker));
         let (running, taken) =
             kept.map(|kept| (kept.running.clone(), kept.taken)).unwrap_or_default();
-        let minted = state.mint();
+        let minted = state.allocate_id();
         let (worker, epoch) = (worker.unwrap_or(WorkerId(minted)), Epoch(minted));
         if was_lost {
             let about = Subject::Worker { worker, name: name.clone() };
-            alert::of_cluster(state, AlertKind::WorkerBack, about, String::new());
+            alert::for_cluster(state, AlertKind::WorkerBack, about, String::new());
         }
-        let (registered, status) = (state.mark(), WorkerStatus::Live);
+        let (registered, status) = (state.stamp(), WorkerStatus::Live);
         #[rustfmt::skip]
         let new = Worker {
             name, labels, slots, resources, taken, containment, lease, epoch, registered, status, running,
@@ -88,8 +91,8 @@ impl RegisterWorker {
 }
 
 /// Cancels the timer that would remove the worker.
-fn keep_worker(state: &mut State, worker: WorkerId) {
-    let gone = state.workers.get(&worker).and_then(|old| Some((old.forgotten_at()?, old.epoch)));
+fn cancel_removal(state: &mut State, worker: WorkerId) {
+    let gone = state.workers.get(&worker).and_then(|old| Some((old.removed_at()?, old.epoch)));
     if let Some((at, epoch)) = gone {
         state.unset_timer(at, Timer::ForgetWorker(worker, epoch));
     }

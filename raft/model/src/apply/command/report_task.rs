@@ -1,12 +1,19 @@
 //! Record how an attempt ended.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{
-    Attempt, Epoch, FencingToken, Outcome, TaskId, TaskStatus, Usage, WorkerId, fate, mutant,
-};
+use crate::mutant;
+use crate::apply::attempt;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::task::{Outcome, TaskStatus, Usage};
+use super::truncate_reason;
 
 /// Records how an attempt ended. Proposed for the worker that ran it.
 ///
@@ -40,19 +47,19 @@ impl ReportTask {
         let found = state.task(task)?;
         let current = found.attempts_begun;
         let bytes_max = state.runs.get(&task.run).map_or(0, |run| run.output_bytes_max());
-        let is_current = found.flight().is_some_and(|flight| {
+        let is_current = found.running_attempt().is_some_and(|flight| {
             let in_flight = (flight.attempt, flight.token, flight.worker, flight.epoch);
             in_flight == (attempt, token, worker, epoch) || mutant::is("M14")
         });
         if is_current {
-            fate::end_attempt(state, output, task, bounded(outcome, bytes_max), usage);
+            attempt::end_attempt(state, output, task, bounded(outcome, bytes_max), usage);
             return Ok(Reply::Done);
         }
         let is_awaited = found.status == TaskStatus::Held
             && found.attempts.last().is_some_and(|last| {
                 (last.attempt, last.token, last.worker) == (attempt, token, worker)
             });
-        if is_awaited && fate::end_late(state, output, task, bounded(outcome, bytes_max), usage) {
+        if is_awaited && attempt::apply_late_report(state, output, task, bounded(outcome, bytes_max), usage) {
             return Ok(Reply::Done);
         }
         Err(Rejection::StaleAttempt { task, attempt, current })
@@ -69,7 +76,7 @@ fn bounded(outcome: Outcome, bytes_max: usize) -> Outcome {
             let reason = format!("the outputs take {bytes} bytes; {bytes_max} is the most");
             Outcome::Broken { reason }
         }
-        Outcome::Broken { reason } => Outcome::Broken { reason: cut(reason) },
+        Outcome::Broken { reason } => Outcome::Broken { reason: truncate_reason(reason) },
         // Only the state machine decides whether an attempt was preempted.
         Outcome::Preempted => Outcome::Stopped,
         Outcome::Succeeded { .. }

@@ -1,10 +1,19 @@
 //! Resume a run.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{Act, Intervention, RunId, RunStatus, intervention};
+use crate::apply::intervention;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::RunId;
+use crate::types::intervention::{Intervention, InterventionKind};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::RunStatus;
+use super::truncate_reason;
 
 /// Resumes a paused run. If it was paused with its workflow, the workflow stays paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +42,8 @@ impl ResumeRun {
             return Ok(Reply::Done);
         }
 
-        let (by, reason, mark) = (cut(by), cut(reason), state.mark());
-        state.run_mut(run).note(Intervention { act: Act::Resume, by, reason, mark });
+        let (by, reason, mark) = (truncate_reason(by), truncate_reason(reason), state.stamp());
+        state.run_mut(run).note(Intervention { act: InterventionKind::Resume, by, reason, mark });
         intervention::resume_run(state, output, run);
         Ok(Reply::Done)
     }

@@ -1,11 +1,16 @@
 //! Resume a schedule.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::Event;
-use crate::schedule::ScheduleId;
-use crate::state::{Output, State};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::schedule::ScheduleId;
 
 /// Resumes a schedule. The catch-up policy applies to the times that passed during the pause. The
 /// schedule stays inactive while its workflow is paused.

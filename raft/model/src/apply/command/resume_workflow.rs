@@ -1,10 +1,18 @@
 //! Resume a workflow.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State};
-use crate::{Event, Name, PauseScope, RunId, intervention};
+use crate::apply::intervention;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::{Name, RunId};
+use crate::types::intervention::PauseScope;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
 
 /// Resumes a workflow, and the runs and schedules that were paused with it. Those that were paused
 /// individually stay paused.
@@ -24,7 +32,7 @@ impl ResumeWorkflow {
             return Ok(Reply::Done);
         }
 
-        state.rest_schedules(&workflow);
+        state.sync_schedule_pauses(&workflow);
         output.events.push(Event::Workflows);
         let live = state.runs.iter().filter(|(_, run)| run.workflow == workflow);
         let with_it = live.filter(|(_, run)| {

@@ -1,10 +1,14 @@
 //! Revoke a token.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::Name;
 use crate::state::State;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
 
 /// Revokes a token immediately and permanently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

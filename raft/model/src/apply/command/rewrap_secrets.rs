@@ -1,13 +1,20 @@
 //! Rotate the key of all secrets.
 
+
+
+
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
 use crate::state::State;
-use crate::{KeyId, LogIndex, Name, SettingKind, SettingValue};
+use crate::types::id::{LogIndex, Name};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::secret::KeyId;
+use crate::types::setting::{SettingKind, SettingValue};
 
 /// Wraps the data keys of all secrets with a new cluster key. The encrypted values are unchanged.
 ///

@@ -1,11 +1,17 @@
 //! Set the size of a pool.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
 use crate::state::State;
-use crate::workflow::POOL_SLOTS_MAX;
-use crate::{Name, Pool, VersionTag};
+use crate::types::id::Name;
+use crate::types::pool::Pool;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::version_tag::VersionTag;
+use crate::types::workflow::POOL_SLOTS_MAX;
 
 /// Creates or resizes a pool. Running tasks continue even if the pool shrinks below its usage; new
 /// tasks then wait until enough have finished.
@@ -25,9 +31,9 @@ impl SetPool {
         if slots > POOL_SLOTS_MAX {
             return Err(Rejection::BadPool { slots });
         }
-        Pool::expect(state.pools.get(&name), &name, expected)?;
+        Pool::check_version(state.pools.get(&name), &name, expected)?;
 
-        let changed = state.mark();
+        let changed = state.stamp();
         let pool = state.pools.entry(name).or_default();
         (pool.slots, pool.changed) = (slots, changed);
         pool.version = pool.version.saturating_add(1);

@@ -1,10 +1,18 @@
 //! Skip a task whose condition is false.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::{TaskEnd, TaskId, settle};
+use crate::apply::propagate;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::TaskId;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::task::TaskEnd;
+use super::truncate_reason;
 
 /// Skips a task whose condition is false. Proposed by the planner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,9 +28,9 @@ impl SkipTask {
         let Self { task, because } = self;
         state.deciding_task(task)?;
 
-        state.unmark_ready(task);
-        state.task_mut(task).note = Some(cut(because));
-        settle::end_task(state, output, task, TaskEnd::Skipped);
+        state.dequeue(task);
+        state.task_mut(task).note = Some(truncate_reason(because));
+        propagate::end_task(state, output, task, TaskEnd::Skipped);
         Ok(Reply::Done)
     }
 }

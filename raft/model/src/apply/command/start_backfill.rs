@@ -1,46 +1,52 @@
 //! Start a backfill.
 
+
+
+
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{PARAMS_BYTES_MAX, Rejection, Reply, cut};
-use crate::backfill::{
-    BACKFILL_INSTANTS_MAX, BACKFILLS_MAX, Backfill, BackfillStatus, DEPENDENTS_MAX, PARALLEL_MAX,
-    PastInstant, Word,
-};
-use crate::schedule::ScheduleId;
-use crate::state::{Output, State};
-use crate::{BackfillId, Event, Json};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::backfill::{BACKFILLS_MAX, BACKFILL_TIMES_MAX, Backfill, BackfillStatus, BackfillTime, DEPENDENTS_MAX, PARALLEL_MAX};
+use crate::types::effect::Event;
+use crate::types::id::{BackfillId, Json};
+use crate::types::intervention::Attribution;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::schedule::ScheduleId;
+use super::{PARAMS_BYTES_MAX, truncate_reason};
 
 /// Runs a workflow for past scheduled times in the given order, then backfills its dependents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartBackfill {
     /// The requested backfill.
-    pub first: Portion,
+    pub first: BackfillSegment,
     /// At most [`DEPENDENTS_MAX`] dependents. Each starts when the previous one has finished.
-    pub dependents: Vec<Portion>,
+    pub dependents: Vec<BackfillSegment>,
     /// The maximum number of parallel runs; 1 to [`PARALLEL_MAX`].
     pub parallel: u32,
     /// The user and the reason, each truncated to [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
-    pub word: Word,
+    pub word: Attribution,
 }
 
 /// One schedule's part of a backfill request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Portion {
+pub struct BackfillSegment {
     /// The schedule. Its workflow must exist, but the schedule itself need not.
     pub schedule: ScheduleId,
     /// The version of the workflow; pinned by the caller.
     pub version: u32,
-    /// The scheduled times: at least one, and at most [`BACKFILL_INSTANTS_MAX`] per request.
-    pub instants: Vec<PastInstant>,
+    /// The scheduled times: at least one, and at most [`BACKFILL_TIMES_MAX`] per request.
+    pub instants: Vec<BackfillTime>,
     /// Parameters in addition to those of the schedule, as a JSON object.
     pub params: Json,
 }
 
-impl Portion {
+impl BackfillSegment {
     fn check(&self, state: &State) -> Result<(), Rejection> {
         let Self { schedule, version, params, .. } = self;
         let workflow = schedule.workflow.clone();
@@ -62,12 +68,12 @@ impl Portion {
 impl StartBackfill {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { first, dependents, parallel, word } = self;
-        let portions: Vec<Portion> = std::iter::once(first).chain(dependents).collect();
+        let portions: Vec<BackfillSegment> = std::iter::once(first).chain(dependents).collect();
         portions.iter().try_for_each(|portion| portion.check(state))?;
         let counts = || portions.iter().map(|portion| portion.instants.len());
         let count = counts().fold(0, usize::saturating_add);
         let is_sound = counts().all(|count| count > 0)
-            && count <= BACKFILL_INSTANTS_MAX
+            && count <= BACKFILL_TIMES_MAX
             && portions.len() <= 1 + DEPENDENTS_MAX
             && (1..=PARALLEL_MAX).contains(&parallel);
         if !is_sound {
@@ -75,7 +81,7 @@ impl StartBackfill {
             return Err(Rejection::BadBackfill { instants: count as u64, parallel, dependents });
         }
         let surplus = (state.backfills.len() + portions.len()).saturating_sub(BACKFILLS_MAX);
-        let over = state.backfills.iter().filter(|(_, found)| found.is_over());
+        let over = state.backfills.iter().filter(|(_, found)| found.is_finished());
         let oldest: Vec<BackfillId> = over.map(|(&id, _)| id).take(surplus).collect();
         if oldest.len() < surplus {
             return Err(Rejection::TooManyBackfills);
@@ -84,10 +90,10 @@ impl StartBackfill {
         for id in oldest {
             state.backfills.remove(&id);
         }
-        let word = Word { by: cut(word.by), reason: cut(word.reason) };
+        let word = Attribution { by: truncate_reason(word.by), reason: truncate_reason(word.reason) };
         let mut begun = Vec::new();
-        for Portion { schedule, version, instants, params } in portions {
-            let backfill = BackfillId(state.mint());
+        for BackfillSegment { schedule, version, instants, params } in portions {
+            let backfill = BackfillId(state.allocate_id());
             let new = Backfill {
                 schedule,
                 version,
@@ -101,7 +107,7 @@ impl StartBackfill {
                 status: BackfillStatus::Going,
                 after: begun.last().copied(),
                 word: word.clone(),
-                created: state.mark(),
+                created: state.stamp(),
             };
             state.backfills.insert(backfill, Arc::new(new));
             state.change_backfill(backfill, |_| {});

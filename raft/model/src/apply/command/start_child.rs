@@ -1,18 +1,28 @@
 //! Start the child run of a task.
 
+
+
+
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{PARAMS_BYTES_MAX, Rejection, Reply};
-use crate::state::{Output, State};
-use crate::workflow::{
-    Action, Call, Concurrency, Definition, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition,
-};
-use crate::{
-    Attempt, Carried, HeadStart, Items, Json, NESTING_MAX, Name, Parent, Run, RunId, TaskEnd,
-    TaskId, Trigger, Turn, child, fate, lane, stored_text,
-};
+use crate::apply::{attempt, child, stored_text};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::state::concurrency::{check_admission, inherits_preemptible, is_in_group};
+use crate::state::deadlock::find_deadlock;
+use crate::types::child::{Items, NESTING_MAX, Parent};
+use crate::types::concurrency::ConcurrencyTicket;
+use crate::types::id::{Attempt, Json, Name, RunId, TaskId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::reuse::{ReusedTask, ReusedTasks};
+use crate::types::run::{Run, Trigger};
+use crate::types::task::TaskEnd;
+use crate::types::workflow::{Action, Call, Concurrency, Definition, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition};
+use super::PARAMS_BYTES_MAX;
 
 /// Starts a child run as the next attempt of a sub-workflow or `for_each` task. Proposed by the
 /// planner, which evaluates the run's inputs.
@@ -45,7 +55,7 @@ pub enum ChildWork {
         /// sub-workflow's tasks inherit it, along with the task's worker labels.
         env: BTreeMap<String, String>,
         /// Results reused from an earlier run.
-        head_start: HeadStart,
+        head_start: ReusedTasks,
     },
     /// The task itself, once per item. At most [`ITEMS_MAX`] items and [`ITEMS_BYTES_MAX`] bytes.
     Items(Vec<Json>),
@@ -54,7 +64,7 @@ pub enum ChildWork {
         /// All items.
         items: Vec<Json>,
         /// The items that are already finished, and those whose child runs are partly done.
-        ended: Vec<Carried>,
+        ended: Vec<ReusedTask>,
     },
 }
 
@@ -86,10 +96,10 @@ impl StartChild {
         };
         let (new, parent, made) = match (work, &said.action) {
             (ChildWork::Items(items), _) => {
-                for_items(state, around, said, items, Vec::new(), parent)?
+                items_run(state, around, said, items, Vec::new(), parent)?
             }
             (ChildWork::Rest { items, ended }, _) => {
-                for_items(state, around, said, items, ended, parent)?
+                items_run(state, around, said, items, ended, parent)?
             }
             (
                 ChildWork::Workflow { version, params, concurrency_key, env, head_start },
@@ -98,12 +108,12 @@ impl StartChild {
                 let (timeout, deadline) = (said.timeout, said.deadline);
                 let parent = Parent { is_awaited: call.is_awaited, timeout, deadline, ..parent };
                 let (new, made) =
-                    of_workflow(state, said, call, (version, head_start), params, &env)?;
-                let is_within = lane::is_within(state, task.run, &new.workflow, &concurrency_key);
+                    sub_workflow_run(state, said, call, (version, head_start), params, &env)?;
+                let is_within = is_in_group(state, task.run, &new.workflow, &concurrency_key);
                 let counts = !(parent.is_awaited && is_within);
-                let gives_way = lane::gives_way_within(state, task.run);
+                let gives_way = inherits_preemptible(state, task.run);
                 let (key, number, preemption) = (concurrency_key, 0, None);
-                let turn = counts.then_some(Turn { key, number, gives_way, preemption });
+                let turn = counts.then_some(ConcurrencyTicket { key, number, gives_way, preemption });
                 (Run { turn, ..new }, parent, made)
             }
             (ChildWork::Workflow { .. }, _) => return Err(Rejection::NoSuchBranch { task }),
@@ -113,18 +123,18 @@ impl StartChild {
         let priority = around.priority;
         let mut new = Run { priority, trigger, logical_time, ..new };
 
-        state.unmark_ready(task);
+        state.dequeue(task);
         if let Some(turn) = &mut new.turn {
             let said = made.as_ref().unwrap_or_else(|| state.definition(new.definition));
             let around = parent.is_awaited.then_some(task.run);
             let lane = (&new.workflow, &*turn);
-            if let Err(refused) = check_turn(state, around, lane, said.concurrency.as_ref()) {
+            if let Err(refused) = check_can_start(state, around, lane, said.concurrency.as_ref()) {
                 // A retry may find a free place.
                 state.task_mut(task).note = Some(refused);
-                fate::fail(state, output, task, TaskEnd::Failed);
+                attempt::retry_or_fail(state, output, task, TaskEnd::Failed);
                 return Ok(Reply::Done);
             }
-            turn.number = state.lanes.next_number();
+            turn.number = state.groups.next_number();
         }
         state.hold_definition(new.definition, || made.expect("a version holds its definition"));
         child::begin(state, output, run, new, parent);
@@ -133,17 +143,17 @@ impl StartChild {
 }
 
 /// Checks that the new run will eventually start. `around` is the parent that would wait for it.
-fn check_turn(
+fn check_can_start(
     state: &State,
     around: Option<RunId>,
-    (workflow, turn): (&Name, &Turn),
+    (workflow, turn): (&Name, &ConcurrencyTicket),
     concurrency: Option<&Concurrency>,
 ) -> Result<(), String> {
-    lane::admit(state, (workflow, &turn.key), turn.gives_way, concurrency)
+    check_admission(state, (workflow, &turn.key), turn.gives_way, concurrency)
         .map_err(|refused| stored_text::rejection(&refused))?;
     let lane = (workflow.clone(), turn.key.clone());
     let first =
-        around.and_then(|run| lane::closed_by(state, run, &lane, concurrency, turn.gives_way));
+        around.and_then(|run| find_deadlock(state, run, &lane, concurrency, turn.gives_way));
     first.map_or(Ok(()), |first| {
         // Stored text: part of format 1, do not reword.
         Err(format!(
@@ -154,12 +164,12 @@ fn check_turn(
 }
 
 /// Builds the child run and the definition for a `for_each` task.
-fn for_items(
+fn items_run(
     state: &State,
     around: &Run,
     said: &TaskDefinition,
     items: Vec<Json>,
-    ended: Vec<Carried>,
+    ended: Vec<ReusedTask>,
     parent: Parent,
 ) -> Result<(Run, Parent, Option<Definition>), Rejection> {
     let task = parent.task;
@@ -170,11 +180,11 @@ fn for_items(
     }
     let definition = state.definition(around.definition).for_each(said, each, items.len());
     let (workflow, version) = (around.workflow.clone(), around.version);
-    let is_over = |done: &&Carried| done.end != TaskEnd::Cancelled;
+    let is_over = |done: &&ReusedTask| done.end != TaskEnd::Cancelled;
     let passed_over = ended.iter().filter(is_over).count();
     let passed_over = u32::try_from(passed_over).unwrap_or(u32::MAX);
-    let tasks = HeadStart { ended, first: None }.tasks(&definition, state.mark())?;
-    let new = Run::new(workflow, version, definition.id(), tasks, state.mark());
+    let tasks = ReusedTasks { ended, first: None }.tasks(&definition, state.stamp())?;
+    let new = Run::new(workflow, version, definition.id(), tasks, state.stamp());
     let items =
         Some(Items { values: items.into(), parallel: each.parallel, let_in: 0, passed_over });
     let labels = around.labels.clone();
@@ -183,11 +193,11 @@ fn for_items(
 
 /// Builds the run of a sub-workflow. Also returns a modified definition if the task passes labels
 /// or environment variables down.
-fn of_workflow(
+fn sub_workflow_run(
     state: &State,
     said: &TaskDefinition,
     call: &Call,
-    (version, head_start): (u32, HeadStart),
+    (version, head_start): (u32, ReusedTasks),
     params: Json,
     env: &BTreeMap<String, String>,
 ) -> Result<(Run, Option<Definition>), Rejection> {
@@ -205,9 +215,9 @@ fn of_workflow(
     let definition = state.definition(pinned.definition);
     let (labels, pause) = (definition.labels.clone(), found.pause.clone());
     let first = head_start.first;
-    let tasks = head_start.tasks(definition, state.mark())?;
+    let tasks = head_start.tasks(definition, state.stamp())?;
     let made = definition.called_by(said, env).map_err(Rejection::BadDefinition)?;
     let id = made.as_ref().map_or(pinned.definition, Definition::id);
-    let new = Run::new(workflow, version, id, tasks, state.mark());
+    let new = Run::new(workflow, version, id, tasks, state.stamp());
     Ok((Run { params, labels, pause, first, ..new }, made))
 }

@@ -1,16 +1,27 @@
 //! Start a run.
 
+
+
+
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::apply::propagate;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::state::concurrency::check_admission;
+use crate::types::concurrency::ConcurrencyTicket;
+use crate::types::id::{Json, Name, RunId, UnixMs};
+use crate::types::intervention::{Attribution, Intervention, InterventionKind};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::reuse::ReusedTasks;
+use crate::types::run::{Run, Trigger};
+use crate::types::workflow::{Definition, DefinitionId, is_preemptible};
+use super::truncate_reason;
 use super::put_workflow::put;
-use super::{Rejection, Reply, cut};
-use crate::state::{Output, State};
-use crate::workflow::{Definition, DefinitionId, gives_way};
-use crate::{
-    Act, HeadStart, Intervention, Json, Name, Run, RunId, Trigger, Turn, UnixMs, Word, lane, settle,
-};
 
 /// Maximum total size in bytes of a run's parameters, variables, labels and concurrency key. They
 /// stay in memory while the run is live.
@@ -45,29 +56,29 @@ pub struct StartRun {
     /// is no key.
     pub concurrency_key: String,
     /// The tasks that need not run.
-    pub head_start: HeadStart,
+    pub head_start: ReusedTasks,
     /// A note to record on the run, and its author; may be empty.
-    pub note: Word,
+    pub note: Attribution,
 }
 
 /// The inputs of a run that depend on its logical date. Like all templates, they are evaluated
 /// before the command is written to the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Given {
+pub struct ResolvedParams {
     /// See [`StartRun::params`].
     pub params: Json,
     /// See [`StartRun::concurrency_key`].
     pub concurrency_key: String,
 }
 
-impl Given {
+impl ResolvedParams {
     /// Returns the size in the log, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         (self.params.as_str().len() + self.concurrency_key.len()) as u64
     }
 }
 
-impl From<Json> for Given {
+impl From<Json> for ResolvedParams {
     fn from(params: Json) -> Self {
         Self { params, concurrency_key: String::new() }
     }
@@ -128,8 +139,8 @@ impl StartRun {
             trigger: Trigger::Manual,
             logical_time: UnixMs(0),
             concurrency_key: String::new(),
-            head_start: HeadStart::default(),
-            note: Word::default(),
+            head_start: ReusedTasks::default(),
+            note: Attribution::default(),
         }
     }
 
@@ -144,7 +155,7 @@ impl StartRun {
         };
         let (workflow, trigger, event) =
             (self.source.name().clone(), trigger.clone(), event.clone());
-        if state.trigger(&workflow, &trigger).is_some_and(|found| found.has_begun(&event)) {
+        if state.trigger(&workflow, &trigger).is_some_and(|found| found.has_started_run(&event)) {
             return Err(Rejection::EventRepeated { workflow, trigger });
         }
         let reply = self.apply(state, output)?;
@@ -172,17 +183,17 @@ impl StartRun {
             let (bytes, bytes_max) = (bytes as u64, PARAMS_BYTES_MAX as u64);
             return Err(Rejection::ParamsTooLarge { bytes, bytes_max });
         }
-        let (created, first) = (state.mark(), head_start.first);
+        let (created, first) = (state.stamp(), head_start.first);
         let said = look_up(state, &source)?;
         let tasks = head_start.tasks(said, created)?;
         let lane = (source.name(), concurrency_key.as_str());
         let priority = priority.unwrap_or(said.priority);
-        let gives_way = gives_way(priority);
-        lane::admit(state, lane, gives_way, said.concurrency.as_ref())?;
+        let gives_way = is_preemptible(priority);
+        check_admission(state, lane, gives_way, said.concurrency.as_ref())?;
 
-        let (workflow, version, definition) = take(state, output, source);
-        let number = state.lanes.next_number();
-        let turn = Some(Turn { key: concurrency_key, number, gives_way, preemption: None });
+        let (workflow, version, definition) = retain_definition(state, output, source);
+        let number = state.groups.next_number();
+        let turn = Some(ConcurrencyTicket { key: concurrency_key, number, gives_way, preemption: None });
         let trigger = bounded(trigger);
         let pause = state.workflows.get(&workflow).and_then(|found| found.pause.clone());
         let new = Run::new(workflow, version, definition, tasks, created);
@@ -191,10 +202,10 @@ impl StartRun {
             params, vars, labels, priority, trigger, logical_time, turn, pause, first, ..new
         };
         if !note.reason.is_empty() {
-            let (by, reason) = (cut(note.by), cut(note.reason));
-            new.note(Intervention { act: Act::Amend, by, reason, mark: created });
+            let (by, reason) = (truncate_reason(note.by), truncate_reason(note.reason));
+            new.note(Intervention { act: InterventionKind::Amend, by, reason, mark: created });
         }
-        settle::start(state, output, run, new);
+        propagate::create_run(state, output, run, new);
         Ok(Reply::RunStarted { run, version })
     }
 }
@@ -207,10 +218,10 @@ fn bounded(trigger: Trigger) -> Trigger {
         | Trigger::Backfill { .. }
         | Trigger::Task { .. } => trigger,
         Trigger::Event { trigger, event, since, depth } => {
-            Trigger::Event { trigger, event: cut(event), since, depth }
+            Trigger::Event { trigger, event: truncate_reason(event), since, depth }
         }
         Trigger::Retry { of, by, reason, since } => {
-            Trigger::Retry { of, by: cut(by), reason: cut(reason), since }
+            Trigger::Retry { of, by: truncate_reason(by), reason: truncate_reason(reason), since }
         }
     }
 }
@@ -235,7 +246,7 @@ fn look_up<'a>(state: &'a State, source: &'a WorkflowSource) -> Result<&'a Defin
 }
 
 /// Retains the definition found by `look_up`. Returns the workflow name, version and definition id.
-fn take(
+fn retain_definition(
     state: &mut State,
     output: &mut Output,
     source: WorkflowSource,

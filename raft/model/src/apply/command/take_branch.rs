@@ -1,10 +1,17 @@
 //! Take an arm of a switch.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State};
-use crate::{TaskEnd, TaskId, settle};
+use crate::apply::propagate;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::TaskId;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::task::TaskEnd;
 
 /// Records the arm that a switch chose, and marks the switch as succeeded. Proposed by the planner,
 /// which evaluates the conditions.
@@ -24,9 +31,9 @@ impl TakeBranch {
             return Err(Rejection::NoSuchBranch { task });
         }
 
-        state.unmark_ready(task);
+        state.dequeue(task);
         state.task_mut(task).branch = Some(arm);
-        settle::end_task(state, output, task, TaskEnd::Succeeded);
+        propagate::end_task(state, output, task, TaskEnd::Succeeded);
         Ok(Reply::Done)
     }
 }

@@ -1,10 +1,16 @@
 //! Complete a task with the outputs of its child run.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
-use crate::state::{Output, State};
-use crate::{Json, TaskId, child};
+use crate::apply::child;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::id::{Json, TaskId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
 
 /// Completes a task whose child run succeeded. Proposed by the planner, which evaluates the run's
 /// outputs.

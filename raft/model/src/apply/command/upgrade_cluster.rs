@@ -1,13 +1,18 @@
 //! Raise the cluster version.
 
+
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Reply};
+use crate::apply::output::Output;
 use crate::format::{FormatVersion, Since, UPGRADE_HOLD};
-use crate::state::{Output, State};
-use crate::{Event, SettingKind};
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::setting::SettingKind;
 
 /// Raises the cluster version, which never goes down.
 ///
@@ -31,19 +36,5 @@ impl UpgradeCluster {
             output.events.push(Event::Settings);
         }
         Ok(Reply::Done)
-    }
-}
-
-impl State {
-    /// The newest format that the nodes of this cluster may write.
-    #[must_use]
-    pub fn cluster_version(&self) -> FormatVersion {
-        *self.cluster_version
-    }
-
-    /// Whether an admin has told the leader not to raise the cluster version by itself.
-    #[must_use]
-    pub fn is_upgrade_held(&self) -> bool {
-        self.settings(SettingKind::Variable).contains_key(UPGRADE_HOLD)
     }
 }

@@ -1,11 +1,15 @@
 //! Task actions: what a task does when it runs.
 
+
+
+
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{LOOK, Param, Wait};
-use crate::{DurationMs, Json, Name};
+use crate::types::id::{DurationMs, Json, Name};
+use super::{Param, SENSOR_KIND, Wait};
 
 /// The action of a task. Everything that a worker executes is [`Work`](Self::Work), so a new task
 /// kind changes neither this type nor the log format.
@@ -50,7 +54,7 @@ impl Action {
     pub fn work_kind(&self) -> Option<Name> {
         match self {
             Self::Work { kind, .. } => Some(kind.clone()),
-            Self::Wait(_) => LOOK.parse().ok(),
+            Self::Wait(_) => SENSOR_KIND.parse().ok(),
             Self::Noop | Self::Switch(_) | Self::Approval(_) | Self::Workflow(_) => None,
         }
     }
@@ -164,12 +168,12 @@ impl Switch {
     }
 
     /// Whether a task is a target, but not of this arm.
-    pub(crate) fn leaves_out(&self, arm: u32, task: u32) -> bool {
-        self.targets(arm).binary_search(&task).is_err() && self.names(task)
+    pub(crate) fn is_untaken(&self, arm: u32, task: u32) -> bool {
+        self.targets(arm).binary_search(&task).is_err() && self.is_target(task)
     }
 
     /// Whether a task is a target.
-    pub(crate) fn names(&self, task: u32) -> bool {
+    pub(crate) fn is_target(&self, task: u32) -> bool {
         self.all_targets().any(|targets| targets.binary_search(&task).is_ok())
     }
 }

@@ -1,5 +1,7 @@
 //! Concurrency limits for the runs of a workflow.
 
+
+
 use serde::{Deserialize, Serialize};
 
 /// The highest concurrency limit. To allow more runs, set no limit.

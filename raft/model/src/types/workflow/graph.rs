@@ -1,5 +1,8 @@
 //! The successor lists of a DAG, and cycle detection.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
 use super::TaskDefinition;
@@ -78,8 +81,8 @@ impl Graph {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Name;
-    use crate::workflow::Action;
+    use crate::types::id::Name;
+    use crate::types::workflow::Action;
 
     fn tasks(needs: &[&[u32]]) -> Vec<TaskDefinition> {
         let task = |(at, needs): (usize, &&[u32])| TaskDefinition {

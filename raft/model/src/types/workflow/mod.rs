@@ -4,10 +4,10 @@
 //! source positions. The `params` of a task are opaque here; the worker interprets them.
 
 mod action;
-mod called;
+mod sub_workflow;
 mod concurrency;
-mod demand;
-mod each;
+mod requirements;
+mod for_each;
 mod graph;
 mod retry;
 mod schedule;
@@ -21,22 +21,30 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::format::FormatVersion;
+use crate::types::alert::AlertRule;
+use crate::types::id::{DurationMs, Json, LogIndex, Name, UnixMs};
+use crate::types::intervention::Pause;
+use crate::types::run::RunEnd;
+use crate::types::schedule::Schedule;
+use crate::types::trigger::TriggerState;
+use crate::types::version_tag::VersionTag;
+
+
+
+
 pub use action::{Action, Approval, Arm, Call, OnTimeout, Switch};
 pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
-pub use demand::{Demand, POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Resources, gives_way};
-pub use each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
+pub use requirements::{Requirements, POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Resources, is_preemptible};
+pub use for_each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 pub use graph::Graph;
 pub use retry::{Retry, RetryCause};
 pub use schedule::{
     CatchUp, CatchUpMode, ClockChange, RepeatedTime, ScheduleDefinition, SkippedTime, Timing,
 };
 pub use trigger::{EventSource, TriggerDefinition};
-pub use wait::{Dependency, LOOK, Node, OnOverdue, Poll, TERMS_MAX, Term, Wait, Wanted};
+pub use wait::{Dependency, SENSOR_KIND, Node, OnWaitTimeout, Poll, TERMS_MAX, Term, Wait, ExpectedResult};
 
-use crate::{
-    AlertRule, DurationMs, FormatVersion, Json, LogIndex, Name, Pause, RunEnd, Schedule,
-    TriggerState, UnixMs, VersionTag,
-};
 
 /// Identifies a definition by its content: the first 128 bits of its SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -266,7 +274,7 @@ pub struct TaskDefinition {
     pub deadline: Option<DurationMs>,
     /// The required worker labels, resources and pool slots. A sub-workflow passes each label to
     /// those of its tasks that do not set it.
-    pub demand: Demand,
+    pub demand: Requirements,
     /// Among runs of equal priority, ready tasks with a higher priority are dispatched first.
     pub priority: i32,
     /// How long the task may wait for a worker, each time it is ready, before it fails.
@@ -280,7 +288,7 @@ pub struct TaskDefinition {
 
 impl TaskDefinition {
     /// Whether the task's child run can reuse the results of an earlier, unfinished child run.
-    pub(crate) fn goes_on(&self) -> bool {
+    pub(crate) fn can_reuse_results(&self) -> bool {
         let is_awaited = matches!(&self.action, Action::Workflow(call) if call.is_awaited);
         self.for_each.is_some() || is_awaited
     }
@@ -308,7 +316,7 @@ impl TaskDefinition {
             on_master_loss: OnMasterLoss::default(),
             timeout: None,
             deadline: None,
-            demand: Demand::default(),
+            demand: Requirements::default(),
             priority: 0,
             dispatch_timeout: None,
             artifacts: Vec::new(),
@@ -431,9 +439,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn id_depends_on_everything_it_says() {
+    fn id_depends_on_the_whole_definition() {
         let mut definition = Definition::default();
-        // Written down, for nodes of different versions must agree on it for ever.
+        // Pinned, because nodes of all releases must compute the same id.
         let id = DefinitionId(ID_OF_NOTHING);
         assert_eq!(definition.id(), id);
         definition.source.push('#');

@@ -1,11 +1,15 @@
 //! Task requirements: worker labels, resources and pool slots.
 
+
+
+
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Name;
+use crate::types::id::Name;
 
 /// Maximum size of a pool, and maximum number of pool slots for one task.
 pub const POOL_SLOTS_MAX: u32 = 1_000_000;
@@ -15,7 +19,7 @@ pub const PRIORITY_MAX: i32 = 1_000;
 
 /// Whether work with this priority is preemptible. Only the lowest priority is; backfills use it.
 #[must_use]
-pub fn gives_way(priority: i32) -> bool {
+pub fn is_preemptible(priority: i32) -> bool {
     priority <= -PRIORITY_MAX
 }
 
@@ -33,7 +37,7 @@ const UNITS: [(&str, u64); 8] = [
 
 /// What a ready task needs in addition to a free slot. Tasks with equal requirements share a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Demand {
+pub struct Requirements {
     /// Labels that the worker must have.
     pub labels: BTreeMap<Name, String>,
     /// Worker resources that the task reserves while it runs.
@@ -62,10 +66,10 @@ pub struct PoolShare {
     pub slots: u32,
 }
 
-impl Demand {
+impl Requirements {
     /// Formats the labels, such as `disk=ssd, zone=eu`.
     #[must_use]
-    pub fn shown(&self) -> String {
+    pub fn format_labels(&self) -> String {
         // Stored text: part of format 1, do not reword.
         let labels = self.labels.iter().map(|(name, value)| format!("{name}={value}"));
         labels.collect::<Vec<_>>().join(", ")
@@ -75,7 +79,7 @@ impl Demand {
 impl Resources {
     /// Parses `4`, `0.5` or `500m` into thousandths of a core. Returns `None` if invalid or 0.
     #[must_use]
-    pub fn read_cpu(text: &str) -> Option<u32> {
+    pub fn parse_cpu(text: &str) -> Option<u32> {
         let millis = match text.strip_suffix('m') {
             Some(millis) => millis.parse().ok()?,
             None => thousandths(text)?,
@@ -85,7 +89,7 @@ impl Resources {
 
     /// Parses an amount such as `512Mi` or `1.5G` into bytes. Returns `None` if invalid or 0.
     #[must_use]
-    pub fn read_memory(text: &str) -> Option<u64> {
+    pub fn parse_memory(text: &str) -> Option<u64> {
         let at = text.find(|char: char| char.is_ascii_alphabetic())?;
         let (number, unit) = text.split_at(at);
         let (_, bytes) = UNITS.into_iter().find(|(known, _)| *known == unit)?;
@@ -165,15 +169,15 @@ mod tests {
 
     #[test]
     fn resources_are_read_with_their_units() {
-        let cores = ["2", "0.5", "500m", "1.25"].map(Resources::read_cpu);
+        let cores = ["2", "0.5", "500m", "1.25"].map(Resources::parse_cpu);
         assert_eq!(cores, [Some(2_000), Some(500), Some(500), Some(1_250)]);
-        let bytes = ["512Mi", "1.5G", "1Ki", "0.5Ti"].map(Resources::read_memory);
+        let bytes = ["512Mi", "1.5G", "1Ki", "0.5Ti"].map(Resources::parse_memory);
         assert_eq!(bytes, [Some(512 << 20), Some(1_500_000_000), Some(1_024), Some(1 << 39)]);
         for bad in ["", "0", "m", "-1", "1.", "1.0001", "1e3", "5000000000", "1 m"] {
-            assert_eq!(Resources::read_cpu(bad), None, "{bad:?}");
+            assert_eq!(Resources::parse_cpu(bad), None, "{bad:?}");
         }
         for bad in ["512", "Mi", "0Mi", "1mb", "99999999999Ti", "1 Mi", "1.Mi"] {
-            assert_eq!(Resources::read_memory(bad), None, "{bad:?}");
+            assert_eq!(Resources::parse_memory(bad), None, "{bad:?}");
         }
     }
 }

@@ -1,9 +1,13 @@
 //! Retry policies and backoff.
 
+
+
+
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{DurationMs, Outcome, TaskEnd, TaskId};
+use crate::types::id::{DurationMs, TaskId};
+use crate::types::task::{Outcome, TaskEnd};
 
 /// The retry policy for attempts that fail or time out.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -109,7 +113,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::RunId;
+    use crate::types::id::RunId;
 
     fn retry(delay: u64, backoff_permille: u32, max_delay: u64) -> Retry {
         let (delay, max_delay) = (DurationMs(delay), DurationMs(max_delay));

@@ -2,9 +2,12 @@
 //!
 //! Only [`plan`](crate::plan) interprets cron patterns. Apply never does.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use crate::{DurationMs, Json, Name, UnixMs};
+use crate::types::id::{DurationMs, Json, Name, UnixMs};
 
 /// A schedule of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -1,10 +1,13 @@
 //! Passes a task's worker labels and environment down to the sub-workflow that it calls.
 
+
+
+
 use std::collections::BTreeMap;
 
-use super::validate::DefinitionError;
+use crate::types::id::Name;
 use super::{Action, Definition, TaskDefinition};
-use crate::Name;
+use super::validate::DefinitionError;
 
 impl Definition {
     /// Returns the definition to run when `task` calls this workflow with the rendered `env`, or

@@ -1,9 +1,12 @@
 //! Definitions of event triggers, which start runs independently of schedules.
 
+
+
+
 use serde::{Deserialize, Serialize};
 
-use super::Wanted;
-use crate::{DurationMs, Json, Name};
+use crate::types::id::{DurationMs, Json, Name};
+use super::ExpectedResult;
 
 /// A trigger that starts a run for each event.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -29,7 +32,7 @@ pub enum EventSource {
         /// The upstream workflow.
         workflow: Name,
         /// The result that fires the trigger.
-        wanted: Wanted,
+        wanted: ExpectedResult,
     },
     /// A new file on a server's file system.
     File {
@@ -44,7 +47,7 @@ pub enum EventSource {
 
 impl EventSource {
     /// Whether both sources watch for the same events.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn watches_same_events(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File { path, .. }, Self::File { path: other, .. }) => path == other,
             (Self::Webhook { .. } | Self::Runs { .. } | Self::File { .. }, _) => self == other,

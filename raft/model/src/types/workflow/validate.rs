@@ -6,15 +6,16 @@
 //! The fields of a [`DefinitionError`] are stored data, including `path` and `why`. The `Display`
 //! texts are free to change: apply stores the messages of the `stored_text` module instead.
 
+
+
+
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Action, Concurrency, Definition, EventSource, Graph, LIMIT_MAX, POOL_SLOTS_MAX,
-    ScheduleDefinition, TaskDefinition, Timing, TriggerDefinition, TriggerRule, each, wait,
-};
-use crate::{DurationMs, Name};
+use crate::types::id::{DurationMs, Name};
+use super::{Action, Concurrency, Definition, EventSource, Graph, LIMIT_MAX, POOL_SLOTS_MAX, ScheduleDefinition, TaskDefinition, Timing, TriggerDefinition, TriggerRule, for_each, wait};
 
 /// Maximum number of tasks in a workflow. A live run keeps a record of each task in memory.
 pub const TASKS_MAX: usize = 10_000;
@@ -224,7 +225,7 @@ impl Definition {
             check_retries(task)?;
             check_pool(task)?;
             check_conditions(task)?;
-            each::check(task)?;
+            for_each::check(task)?;
             wait::check(task)?;
         }
         self.concurrency.as_ref().map_or(Ok(()), check_concurrency)?;
@@ -287,13 +288,13 @@ fn check_needs(task: &TaskDefinition, tasks: usize) -> Result<(), DefinitionErro
         return Err(DefinitionError::NoSuchNeed { id: task.id.clone() });
     }
     let is_judged = |judged: &u32| task.needs.binary_search(judged).is_ok();
-    if !rises(&task.needs) || !rises(&task.judges) || !task.judges.iter().all(is_judged) {
+    if !is_ascending(&task.needs) || !is_ascending(&task.judges) || !task.judges.iter().all(is_judged) {
         return Err(DefinitionError::UnorderedNeeds { id: task.id.clone() });
     }
     Ok(())
 }
 
-fn rises(positions: &[u32]) -> bool {
+fn is_ascending(positions: &[u32]) -> bool {
     positions.windows(2).all(|pair| pair[0] < pair[1])
 }
 

@@ -4,17 +4,20 @@
 //! runs. A [`Poll`] makes a task a sensor, which a worker repeats until it succeeds. A compound
 //! [`Wait`] may include sensors among its terms.
 
+
+
 use serde::{Deserialize, Serialize};
 
-use super::validate::{CONDITION_BYTES_MAX, DefinitionError, PERIOD_MIN};
+use crate::types::id::{DurationMs, Json, Name};
+use crate::types::task::TaskEnd;
 use super::{Action, TaskDefinition};
-use crate::{DurationMs, Json, Name};
+use super::validate::{CONDITION_BYTES_MAX, DefinitionError, PERIOD_MIN};
 
 /// Maximum number of terms in a wait condition. Far more than a person can read.
 pub const TERMS_MAX: usize = 100;
 
 /// The task kind that checks several sensors at once.
-pub const LOOK: &str = "look";
+pub const SENSOR_KIND: &str = "look";
 
 /// A condition that completes a task. It needs a worker only for its sensors.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -25,7 +28,7 @@ pub struct Wait {
     /// may never be satisfied.
     pub timeout: Option<DurationMs>,
     /// What happens to the task at the timeout.
-    pub on_timeout: OnOverdue,
+    pub on_timeout: OnWaitTimeout,
     /// Whether to keep waiting after a run ends with the wrong result, since it may be rerun.
     pub is_patient: bool,
 }
@@ -67,7 +70,7 @@ pub struct Dependency {
     /// If set, only the result of this task counts.
     pub task: Option<Name>,
     /// The expected result.
-    pub wanted: Wanted,
+    pub wanted: ExpectedResult,
     /// The logical dates of the upstream runs, relative to this run's, such as `same_day`. For each
     /// hour or day in the window, the most recently started run counts.
     pub window: String,
@@ -76,7 +79,7 @@ pub struct Dependency {
 /// The expected result of a run or task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Wanted {
+pub enum ExpectedResult {
     /// Success.
     #[default]
     Succeeded,
@@ -89,7 +92,7 @@ pub enum Wanted {
 /// What happens to a waiting task at its timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum OnOverdue {
+pub enum OnWaitTimeout {
     /// The task times out, which counts as a failure.
     #[default]
     Fail,
@@ -105,7 +108,7 @@ pub struct Poll {
     /// The maximum time to poll, counted from when the task became ready.
     pub timeout: DurationMs,
     /// What happens to the task at the timeout.
-    pub on_timeout: OnOverdue,
+    pub on_timeout: OnWaitTimeout,
 }
 
 impl Wait {
@@ -127,7 +130,7 @@ impl Wait {
 
     /// Returns the number of sensor terms.
     #[must_use]
-    pub fn looks(&self) -> usize {
+    pub fn sensor_count(&self) -> usize {
         self.terms().filter(|term| matches!(term, Term::Look { .. })).count()
     }
 
@@ -186,7 +189,7 @@ pub(super) fn check(task: &TaskDefinition) -> Result<(), DefinitionError> {
         let (id, why) = (task.id.clone(), why.to_owned());
         Err(DefinitionError::BadWait { id, why })
     };
-    let looks = task.action.wait().map_or(0, Wait::looks);
+    let looks = task.action.wait().map_or(0, Wait::sensor_count);
     if let Some(poll) = task.poll {
         if looks == 0 && !matches!(task.action, Action::Work { .. }) {
             // Stored text: part of format 1, do not reword.
@@ -218,4 +221,34 @@ pub(super) fn check(task: &TaskDefinition) -> Result<(), DefinitionError> {
     };
     // Stored text: part of format 1, do not reword.
     if wait.terms().any(is_long) { broken("one of its texts is too long") } else { Ok(()) }
+}
+
+impl ExpectedResult {
+    pub(crate) fn is_met(self, is_success: bool) -> bool {
+        match self {
+            Self::Succeeded => is_success,
+            Self::Failed => !is_success,
+            Self::Ended => true,
+        }
+    }
+
+    /// Returns the expected result as a verb.
+    #[must_use]
+    pub fn verb(self) -> &'static str {
+        // Stored text: part of format 1, do not reword.
+        match self {
+            Self::Succeeded => "succeed",
+            Self::Failed => "fail",
+            Self::Ended => "end",
+        }
+    }
+}
+
+impl OnWaitTimeout {
+    pub(crate) fn end(self) -> TaskEnd {
+        match self {
+            Self::Fail => TaskEnd::TimedOut,
+            Self::Skip => TaskEnd::Skipped,
+        }
+    }
 }

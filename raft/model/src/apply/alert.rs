@@ -1,0 +1,154 @@
+//! Alerts and their routing to notification channels.
+//!
+//! The log entry that causes an alert also queues it on its channels, so no alert is lost. Each
+//! channel's [outbox] handles delivery.
+//!
+//! [outbox]: crate::Mailbox
+
+
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::apply::child;
+use crate::state::State;
+use crate::types::alert::{ALERTS_KEPT_MAX, AlertKind, AlertRule, Subject};
+use crate::types::id::{Name, RunId, TaskId, UnixMs};
+use crate::types::run::{Run, RunEnd, RunStatus};
+use crate::types::schedule::ScheduleId;
+use crate::types::setting::{SettingKind, SettingValue};
+
+impl State {
+    /// Returns the channels to notify. Uses the workflow's `rules` if there are any, and otherwise
+    /// each channel's own subscriptions.
+    fn recipients(&self, rules: Option<&[AlertRule]>, kind: AlertKind) -> BTreeSet<Name> {
+        let Some(channels) = self.settings.get(&SettingKind::Channel) else {
+            return BTreeSet::new();
+        };
+        if let Some(rules) = rules {
+            let meant = rules.iter().filter(|rule| kind.is_included_in(&rule.when));
+            let named = meant.flat_map(|rule| &rule.to);
+            return named.filter(|name| channels.contains_key(*name)).cloned().collect();
+        }
+        let asks = |value: &SettingValue| match value {
+            SettingValue::Channel(channel) => kind.is_included_in(&channel.when),
+            SettingValue::Variable(_)
+            | SettingValue::Environment(_)
+            | SettingValue::Secret(_)
+            | SettingValue::Calendar(_) => false,
+        };
+        let asking = channels.iter().filter(|(_, channel)| asks(&channel.value));
+        asking.map(|(name, _)| name.clone()).collect()
+    }
+}
+
+/// Raises the alert for the start of a run.
+pub(crate) fn run_started(state: &mut State, run: RunId) {
+    for_top_level_run(state, run, AlertKind::Start, |_, _| String::new());
+}
+
+/// Raises the alert for a run's result, once, and before its hooks because they may be slow. A
+/// cancellation raises no alert, since the user who cancelled already knows.
+pub(crate) fn run_ended(state: &mut State, run: RunId, end: RunEnd) {
+    let is_told = |found: &Arc<Run>| matches!(found.status, RunStatus::Ending { .. });
+    if state.runs.get(&run).is_none_or(is_told) {
+        return;
+    }
+    match end {
+        RunEnd::Succeeded => for_top_level_run(state, run, AlertKind::Success, |_, _| String::new()),
+        RunEnd::Failed => for_top_level_run(state, run, AlertKind::Failure, |state, run| {
+            child::failure_summary(run, state.definition(run.definition), RunEnd::Failed).unwrap_or_default()
+        }),
+        RunEnd::TimedOut => for_top_level_run(state, run, AlertKind::Timeout, |_, _| String::new()),
+        RunEnd::Cancelled => {}
+    }
+}
+
+/// Raises an alert about a run, unless it is an awaited child run: its parent reports instead.
+fn for_top_level_run(
+    state: &mut State,
+    run: RunId,
+    kind: AlertKind,
+    detail: impl FnOnce(&State, &Run) -> String,
+) {
+    if state.runs.get(&run).is_some_and(|found| !found.is_awaited()) {
+        for_run(state, run, None, kind, detail);
+    }
+}
+
+/// Raises the alert for a run that missed its deadline.
+pub(crate) fn run_late(state: &mut State, run: RunId) {
+    for_run(state, run, None, AlertKind::Deadline, |_, _| String::new());
+}
+
+/// Raises an alert about a task.
+pub(crate) fn for_task(state: &mut State, task: TaskId, kind: AlertKind, detail: &str) {
+    let name = state.task_definition(task).ok().map(|said| said.id.clone());
+    for_run(state, task.run, name, kind, |_, _| detail.to_owned());
+}
+
+/// Raises an alert about a run or task. For an awaited child run, the alert names the outermost run
+/// and uses its rules.
+fn for_run(
+    state: &mut State,
+    mut id: RunId,
+    mut task: Option<Name>,
+    kind: AlertKind,
+    detail: impl FnOnce(&State, &Run) -> String,
+) {
+    let Some(mut run) = state.runs.get(&id) else { return };
+    let inner = run;
+    while let Some(parent) = run.parent.as_ref().filter(|parent| parent.is_awaited) {
+        let Some(around) = state.runs.get(&parent.task.run) else { break };
+        (id, task, run) = (parent.task.run, Some(parent.name.clone()), around);
+    }
+    let to = state.recipients(state.definition(run.definition).alerts.as_deref(), kind);
+    if to.is_empty() {
+        return;
+    }
+    let about = Subject::Run { workflow: run.workflow.clone(), run: id, task };
+    let detail = detail(state, inner);
+    let told = state.notify(&to, kind, about, detail);
+    let alerts = &mut state.run_mut(id).alerts;
+    alerts.extend(told);
+    let surplus = alerts.len().saturating_sub(ALERTS_KEPT_MAX);
+    alerts.drain(..surplus);
+}
+
+/// Raises an alert about scheduled times.
+pub(crate) fn for_schedule(
+    state: &mut State,
+    schedule: &ScheduleId,
+    kind: AlertKind,
+    (first, count): (UnixMs, u64),
+    run: Option<RunId>,
+    detail: &str,
+) {
+    let about = Subject::Schedule { schedule: schedule.clone(), first, count, run };
+    for_workflow(state, &schedule.workflow, kind, about, detail.to_owned());
+}
+
+/// Raises the alert for an event that failed to start a run.
+pub(crate) fn for_trigger(state: &mut State, workflow: &Name, trigger: Name, detail: String) {
+    let about = Subject::Trigger { workflow: workflow.clone(), trigger };
+    for_workflow(state, workflow, AlertKind::Missed, about, detail);
+}
+
+/// Raises an alert using the rules of the workflow's latest version.
+fn for_workflow(state: &mut State, name: &Name, kind: AlertKind, about: Subject, detail: String) {
+    let Some(workflow) = state.workflows.get(name) else { return };
+    let rules = state.definition(workflow.latest().1.definition).alerts.as_deref();
+    let to = state.recipients(rules, kind);
+    if !to.is_empty() {
+        state.notify(&to, kind, about, detail);
+    }
+}
+
+/// Raises a cluster alert. A channel is not notified about itself.
+pub(crate) fn for_cluster(state: &mut State, kind: AlertKind, about: Subject, detail: String) {
+    let mut to = state.recipients(None, kind);
+    if let Subject::Channel(name) = &about {
+        to.remove(name);
+    }
+    state.notify(&to, kind, about, detail);
+}

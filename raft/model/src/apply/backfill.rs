@@ -1,0 +1,57 @@
+//! Tracks the progress of backfills, and releases their dependents.
+
+
+
+use std::sync::Arc;
+
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::backfill::{Backfill, BackfillStatus};
+use crate::types::id::{BackfillId, RunId};
+use crate::types::run::{RunEnd, Trigger};
+
+impl State {
+    /// Changes a backfill and updates the due index. If the backfill finishes, its dependent is
+    /// released. If it was cancelled, the dependent is cancelled too.
+    pub(crate) fn change_backfill(&mut self, id: BackfillId, change: impl FnOnce(&mut Backfill)) {
+        let (mut id, mut ended) = (id, self.change_one_backfill(id, change));
+        while let Some(status) = ended {
+            let next = self.backfills.iter().find(|(_, next)| next.after == Some(id));
+            let Some((&next, _)) = next else { return };
+            id = next;
+            ended = self.change_one_backfill(id, |next| {
+                next.after = None;
+                if status == BackfillStatus::Cancelled {
+                    next.status = status;
+                }
+            });
+        }
+    }
+
+    /// Returns the backfill's status if it is finished after the change.
+    fn change_one_backfill(
+        &mut self,
+        id: BackfillId,
+        change: impl FnOnce(&mut Backfill),
+    ) -> Option<BackfillStatus> {
+        let found = Arc::make_mut(self.backfills.get_mut(&id)?);
+        change(found);
+        if found.is_due() {
+            self.due_backfills.insert(id);
+        } else {
+            self.due_backfills.remove(&id);
+        }
+        found.is_finished().then_some(found.status)
+    }
+
+    /// Records the result of a run, if it belongs to a backfill.
+    pub(crate) fn record_backfill_result(&mut self, output: &mut Output, run: RunId, end: RunEnd) {
+        let trigger = self.runs.get(&run).map(|found| &found.trigger);
+        let Some(&Trigger::Backfill { backfill, .. }) = trigger else { return };
+        self.change_backfill(backfill, |found| {
+            let position = found.live.remove(&run);
+            found.failed.extend(position.filter(|_| end != RunEnd::Succeeded));
+        });
+        output.schedules_advanced = true;
+    }
+}

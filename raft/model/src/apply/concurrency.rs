@@ -1,0 +1,90 @@
+//! Enforces concurrency limits: starts, queues, replaces and preempts runs.
+//!
+//! Commands only mark the groups that they affect. [`fill`] then starts whatever fits.
+
+
+
+use std::collections::BTreeMap;
+
+use crate::apply::{alert, preemption, propagate};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::state::concurrency::{ConcurrencyGroup, RunKey, concurrency_of, group_key, index_run, needlessly_preempted, next_to_start, preemption_victim};
+use crate::types::effect::Event;
+use crate::types::id::RunId;
+use crate::types::run::{RunStatus, RunStop};
+use crate::types::workflow::{Concurrency, OnConflict};
+
+/// Starts or queues a new run.
+pub(crate) fn enter(state: &mut State, output: &mut Output, id: RunId) {
+    let Some(&Concurrency { limit, on_conflict, .. }) = concurrency_of(state, id) else {
+        activate(state, output, id);
+        return;
+    };
+    if on_conflict == OnConflict::Replace {
+        replace_oldest(state, output, id, limit);
+    }
+    output.events.push(Event::Run(id));
+    reindex(state, output, id);
+}
+
+/// Stops the oldest runs of a group so that the new run fits within the limit. Runs that are already
+/// ending are left alone, since their hooks may be cleaning up. Preemptible runs neither replace
+/// other runs nor are replaced.
+fn replace_oldest(state: &mut State, output: &mut Output, by: RunId, limit: u32) {
+    let Some(new) = state.runs.get(&by) else { return };
+    let Some(lane) = group_key(new).and_then(|name| state.groups.by_name.get(&name)) else { return };
+    if RunKey::of(new).is_some_and(|place| place.gives_way) {
+        return;
+    }
+    let is_in_the_way = |(place, run): &(RunKey, RunId)| {
+        let status = state.runs.get(run).map(|run| &run.status);
+        !place.gives_way && matches!(status, Some(RunStatus::Running | RunStatus::Queued))
+    };
+    let going: BTreeMap<RunKey, RunId> = lane.all().filter(is_in_the_way).collect();
+    let surplus = (going.len() + 1).saturating_sub(limit as usize);
+    for run in going.into_values().take(surplus) {
+        propagate::stop_run(state, output, run, RunStop::Replaced { by });
+    }
+}
+
+/// Files a run in its group by status, and marks the group for [`fill`] after the command.
+pub(crate) fn reindex(state: &mut State, output: &mut Output, id: RunId) {
+    let Some(run) = state.runs.get(&id) else { return };
+    output.changed_groups.extend(index_run(&mut state.groups.by_name, id, run));
+}
+
+/// Starts queued runs where a command freed a place, and preempts runs where needed. This is a loop
+/// after the command, because a run with no work ends as it starts and frees a place again.
+pub(crate) fn fill(state: &mut State, output: &mut Output) {
+    while let Some(name) = output.changed_groups.pop_first() {
+        while let Some(run) = next_to_start(state, &name) {
+            activate(state, output, run);
+        }
+        while let Some(run) = preemption_victim(state, &name) {
+            preemption::preempt_run(state, output, run);
+        }
+        while let Some(run) = needlessly_preempted(state, &name) {
+            preemption::end_preemption(state, output, run);
+        }
+        if state.groups.by_name.get(&name).is_some_and(ConcurrencyGroup::is_empty) {
+            state.groups.by_name.remove(&name);
+        }
+    }
+}
+
+fn activate(state: &mut State, output: &mut Output, id: RunId) {
+    if state.runs.get(&id).is_some_and(|run| run.preemption().is_some()) {
+        preemption::end_preemption(state, output, id);
+        return;
+    }
+    let now = state.now();
+    let run = state.run_mut(id);
+    run.status = RunStatus::Running;
+    run.timed_from = now;
+    reindex(state, output, id);
+    state.set_run_timeout(id);
+    alert::run_started(state, id);
+    output.events.push(Event::Run(id));
+    propagate::start_first_tasks(state, output, id);
+}

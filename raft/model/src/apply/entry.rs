@@ -1,0 +1,143 @@
+//! Log entries, and [`State::apply`], which applies them.
+
+
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::apply::{concurrency, wait};
+use crate::apply::command::Command;
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::state::idempotency::IdempotencyKey;
+use crate::types::audit::{Actor, AuditRecord};
+use crate::types::effect::{Effect, Event};
+use crate::types::id::{LogIndex, RunId, UnixMs};
+use crate::types::intervention::Amendment;
+use crate::types::rejection::Rejection;
+use crate::types::reply::{Answer, Reply};
+use crate::types::run::ArchivedRun;
+use crate::types::task::LogStamp;
+
+/// One log entry: a batch of requests and the time they were proposed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// The leader's clock when it proposed the entry.
+    pub proposed_at: UnixMs,
+    /// The requests, in the order they are applied.
+    pub requests: Vec<Request>,
+}
+
+/// A command with its idempotency key and its caller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// If this key was seen before, the cached reply is returned and the command is not applied.
+    pub key: Option<IdempotencyKey>,
+    /// The caller, for the audit trail. `None` if the cluster itself proposed the command.
+    pub asker: Option<Actor>,
+    /// The command to apply.
+    pub command: Command,
+}
+
+impl From<Command> for Request {
+    fn from(command: Command) -> Self {
+        Self { key: None, asker: None, command }
+    }
+}
+
+/// The results of applying one entry.
+#[derive(Debug, Default)]
+pub struct Applied {
+    /// One answer per request, in order.
+    pub answers: Vec<Answer>,
+    /// Side effects for the leader to perform, in order.
+    pub effects: Vec<Effect>,
+    /// Change notifications for watchers.
+    pub events: Vec<Event>,
+    /// Finished runs that left the live state, to be stored in the history.
+    pub retired: Vec<ArchivedRun>,
+    /// Runs to delete from the history.
+    pub pruned: Vec<RunId>,
+    /// Amendments to runs that are not live. The history ignores those for unknown runs.
+    pub amended: Vec<(RunId, Amendment, LogStamp)>,
+    /// Audit records, to be stored in the history.
+    pub deeds: Vec<AuditRecord>,
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} requests at {}", self.requests.len(), self.proposed_at)
+    }
+}
+
+impl State {
+    /// Applies one committed entry.
+    ///
+    /// Runs on every node, in log order, and must leave every node in the same state. A rejected
+    /// request still counts as applied. It changes only the log time and, if it has an idempotency
+    /// key, the cache of replies.
+    ///
+    /// # Panics
+    ///
+    /// If an invariant is broken, because halting is safer than diverging. No entry can break one,
+    /// however malformed it is.
+    pub fn apply(&mut self, index: LogIndex, entry: Entry) -> Applied {
+        self.advance(index, entry.proposed_at);
+        let mut output = Output::default();
+        let answers =
+            entry.requests.into_iter().map(|request| self.answer(request, &mut output)).collect();
+        #[rustfmt::skip]
+        let Output {
+            effects, mut events, retired, pruned, amended, deeds, schedules_advanced,
+            changed_groups: _, changed_runs: _,
+        } = output;
+        events.extend(schedules_advanced.then_some(Event::Schedules));
+        Applied { answers, effects, events, retired, pruned, amended, deeds }
+    }
+
+    /// Applies a request, or returns the cached answer if it is a repeat.
+    fn answer(&mut self, request: Request, output: &mut Output) -> Answer {
+        let Request { key, asker, command } = request;
+        let Some(key) = key else {
+            return Answer { reply: self.execute(command, asker, output), replayed: false };
+        };
+        self.idempotency.evict_expired(self.now);
+        match self.idempotency.cached_answer(self.now, &key) {
+            Ok(Some(reply)) => Answer { reply, replayed: true },
+            Err(rejection) => Answer { reply: Err(rejection), replayed: false },
+            Ok(None) => {
+                let is_final = !command.is_event_start();
+                let reply = self.execute(command, asker, output);
+                if is_final || reply.is_ok() {
+                    self.idempotency.insert(self.now, key, reply.clone());
+                }
+                Answer { reply, replayed: false }
+            }
+        }
+    }
+
+    /// Applies a command and its consequences. Starting queued runs can wake waiting tasks, which
+    /// can free places for more runs, so both repeat until nothing changes.
+    fn execute(
+        &mut self,
+        command: Command,
+        asker: Option<Actor>,
+        output: &mut Output,
+    ) -> Result<Reply, Rejection> {
+        // Describe the action first, because the command may delete the object that it names.
+        let gist = asker.as_ref().and_then(|_| command.audit_action(self));
+        let reply = command.apply(self, output)?;
+        concurrency::fill(self, output);
+        while wait::wake_waiters(self, output) {
+            concurrency::fill(self, output);
+        }
+        if let (Some(asker), Some(gist)) = (asker, gist)
+            && reply.changed()
+        {
+            let number = self.next_audit_number();
+            output.deeds.push(AuditRecord { number, mark: self.stamp(), asker, gist });
+        }
+        Ok(reply)
+    }
+}

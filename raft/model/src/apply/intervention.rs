@@ -1,0 +1,85 @@
+//! Pausing and resuming runs, and shortening the grace period of a cancellation.
+
+
+
+use crate::apply::{child, concurrency};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::{Dispatch, Event};
+use crate::types::id::{DurationMs, RunId, TaskId, UnixMs};
+use crate::types::intervention::{Pause, PauseScope};
+use crate::types::task::{StopReason, TaskStatus};
+
+/// Pauses a run. Its ready tasks leave the queue but keep their status.
+pub(crate) fn pause_run(state: &mut State, output: &mut Output, run: RunId, pause: Pause) {
+    hold(state, run);
+    let found = state.run_mut(run);
+    // Keep the original pause time, so that the timeout is extended by the whole pause.
+    let mark = found.pause.take().map_or(pause.mark, |before| before.mark);
+    let pause = Pause { mark, ..pause };
+    found.pause = Some(pause.clone());
+    concurrency::reindex(state, output, run);
+    output.events.push(Event::Run(run));
+    child::pause(state, output, run, &pause);
+}
+
+/// Removes a run's ready tasks from the queue and suspends its timeout.
+pub(crate) fn hold(state: &mut State, run: RunId) {
+    state.unset_run_timeout(run);
+    for task in state.ready_tasks(run) {
+        state.dequeue(task);
+    }
+}
+
+/// Resumes a paused run. It stays held if it or an ancestor is preempted.
+pub(crate) fn resume_run(state: &mut State, output: &mut Output, run: RunId) {
+    let is_within = state.is_within_preempted(run);
+    let found = state.run_mut(run);
+    if let Some(pause) = found.pause.as_mut().filter(|_| is_within) {
+        pause.scope = PauseScope::Parent;
+        return;
+    }
+    let Some(pause) = found.pause.take() else { return };
+    if let Some(preemption) = found.preemption_mut() {
+        preemption.since = preemption.since.min(pause.mark.at);
+        concurrency::reindex(state, output, run);
+        output.events.push(Event::Run(run));
+    } else {
+        continue_run(state, output, run, pause.mark.at);
+    }
+}
+
+/// Continues a run that was held from `since`. Its ready tasks regain their queue positions.
+pub(crate) fn continue_run(state: &mut State, output: &mut Output, run: RunId, since: UnixMs) {
+    let now = state.now();
+    let found = state.run_mut(run);
+    found.timed_from = found.timed_from.after(now.since(since));
+    state.set_run_timeout(run);
+    for task in state.ready_tasks(run) {
+        state.enqueue(task);
+    }
+    concurrency::reindex(state, output, run);
+    output.events.push(Event::Run(run));
+    child::resume(state, output, run);
+}
+
+/// Sets the grace period of the run's stopping attempts, including those of awaited child runs. An
+/// attempt never gets more time than it already had.
+pub(crate) fn limit_grace_period(state: &mut State, output: &mut Output, run: RunId, grace: DurationMs) {
+    let tasks = state.runs.get(&run).map_or(0, |found| found.tasks.len());
+    for task in (0..tasks).map(|position| TaskId::new(run, position)) {
+        let child = state.task(task).ok().and_then(|found| found.child()).map(|child| child.run);
+        if let Some(child) = child {
+            limit_grace_period(state, output, child, grace);
+        } else if state
+            .task(task)
+            .is_ok_and(|found| found.running_attempt().is_some_and(|f| f.stop.is_some()))
+            && let TaskStatus::Running(flight) = &mut state.task_mut(task).status
+        {
+            let why = StopReason::CancelledWithin(grace);
+            flight.stop = Some(why);
+            output.stop(Dispatch::of(task, flight), why);
+            output.events.push(Event::Task(task));
+        }
+    }
+}

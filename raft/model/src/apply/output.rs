@@ -1,0 +1,41 @@
+//! The side effects and pending work that the commands of one entry accumulate.
+
+
+
+use std::collections::BTreeSet;
+
+use crate::state::concurrency::GroupKey;
+use crate::types::audit::AuditRecord;
+use crate::types::effect::{Dispatch, Effect, Event};
+use crate::types::id::RunId;
+use crate::types::intervention::Amendment;
+use crate::types::run::ArchivedRun;
+use crate::types::task::{LogStamp, StopReason};
+
+/// Collects everything that the commands of an entry produce besides their replies.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    pub(crate) effects: Vec<Effect>,
+    pub(crate) events: Vec<Event>,
+    pub(crate) retired: Vec<ArchivedRun>,
+    pub(crate) pruned: Vec<RunId>,
+    pub(crate) amended: Vec<(RunId, Amendment, LogStamp)>,
+    pub(crate) deeds: Vec<AuditRecord>,
+    /// Whether a schedule or a backfill made progress.
+    pub(crate) schedules_advanced: bool,
+    /// Concurrency groups in which a queued run may now be able to start.
+    pub(crate) changed_groups: BTreeSet<GroupKey>,
+    /// Changed runs whose waiting tasks have not been notified yet.
+    pub(crate) changed_runs: BTreeSet<RunId>,
+}
+
+impl Output {
+    /// Adds an effect that stops an attempt, replacing an earlier one for the same attempt.
+    pub(crate) fn stop(&mut self, dispatch: Dispatch, why: StopReason) {
+        let is_it = |effect: &&mut Effect| matches!(effect, Effect::Stop(stopped, _) if *stopped == dispatch);
+        match self.effects.iter_mut().find(is_it) {
+            Some(said) => *said = Effect::Stop(dispatch, why),
+            None => self.effects.push(Effect::Stop(dispatch, why)),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Keeps schedules and the due index in step with workflows, pauses and calendars.
+
+
+
+use std::sync::Arc;
+
+use crate::state::State;
+use crate::types::calendar::Shift;
+use crate::types::id::{Name, UnixMs};
+use crate::types::schedule::{Next, Schedule, ScheduleId};
+use crate::types::setting::SettingKind;
+
+impl State {
+    /// Makes the leader recompute the schedules that use a changed calendar. Linear in the number
+    /// of workflows, which is acceptable because calendars rarely change.
+    pub(crate) fn on_calendar_changed(&mut self, kind: SettingKind, calendar: &Name) {
+        if kind != SettingKind::Calendar {
+            return;
+        }
+        let workflows = self.workflows.iter().filter(|(_, found)| !found.schedules.is_empty());
+        let ids = workflows.flat_map(|(workflow, found)| {
+            let said = &self.definition(found.latest().1.definition).schedules;
+            let said = said.iter().filter(|one| one.calendar.as_ref() == Some(calendar));
+            said.map(|one| ScheduleId { workflow: workflow.clone(), name: one.name.clone() })
+        });
+        let (ids, now) = (ids.collect::<Vec<_>>(), self.now());
+        let settings = self.settings(kind);
+        let found = self::calendar(&settings, calendar.as_str());
+        // A future time that shifts back into the past must still be processed.
+        let moves_back = found.is_some_and(|found| found.shift == Shift::Previous);
+        for id in ids {
+            self.change_schedule(&id, |schedule| {
+                if moves_back {
+                    schedule.next = Next::Unknown;
+                } else {
+                    schedule.invalidate_next(now);
+                }
+            });
+        }
+    }
+
+    /// Changes a schedule and updates its paused state and its entry in the due index.
+    pub(crate) fn change_schedule(&mut self, id: &ScheduleId, change: impl FnOnce(&mut Schedule)) {
+        let now = self.now();
+        let Some(workflow) = self.workflows.get_mut(&id.workflow) else { return };
+        let Some(found) = workflow.schedules.get_mut(&id.name) else { return };
+        let found = Arc::make_mut(found);
+        if let Some(due) = found.due() {
+            self.due_schedules.remove(&(due, id.clone()));
+        }
+        change(found);
+        let rests = found.pause.is_some() || workflow.pause.is_some();
+        if rests {
+            found.rests_since.get_or_insert(now);
+        } else if let Some(from) = found.rests_since.take() {
+            found.record_pause(from, now);
+        }
+        if let Some(due) = found.due() {
+            self.due_schedules.insert((due, id.clone()));
+        }
+    }
+
+    /// Pauses or resumes a workflow's schedules to match the workflow.
+    pub(crate) fn sync_schedule_pauses(&mut self, workflow: &Name) {
+        for id in self.schedules_of(workflow) {
+            self.change_schedule(&id, |_| {});
+        }
+    }
+
+    /// Updates a workflow's schedules to its latest version. Existing schedules keep their
+    /// progress, and their unprocessed times are processed under the new version.
+    pub(crate) fn sync_schedules(&mut self, workflow: &Name) {
+        let now = self.now();
+        let Some(found) = self.workflows.get(workflow) else { return };
+        let said = Arc::clone(self.definition(found.latest().1.definition));
+        let newest = found.latest().0;
+        let before = found.versions.range(..newest).next_back().map(|(&version, _)| version);
+        let is_said = |name: &Name| said.schedules.iter().any(|one| one.name == *name);
+        for id in self.schedules_of(workflow) {
+            if is_said(&id.name) {
+                self.change_schedule(&id, |schedule| schedule.switch_version(before, now));
+            } else {
+                self.drop_schedule(&id);
+            }
+        }
+        for schedule in &said.schedules {
+            let id = ScheduleId { workflow: workflow.clone(), name: schedule.name.clone() };
+            if self.schedule(&id).is_none() {
+                let new = Arc::new(Schedule::new(now));
+                let workflow = self.workflows.get_mut(workflow);
+                workflow.map(|found| found.schedules.insert(id.name.clone(), new));
+                self.due_schedules.insert((UnixMs(0), id.clone()));
+                self.change_schedule(&id, |_| {});
+            }
+        }
+    }
+
+    /// Removes a schedule.
+    pub(crate) fn drop_schedule(&mut self, id: &ScheduleId) {
+        let workflow = self.workflows.get_mut(&id.workflow);
+        let dropped = workflow.and_then(|found| found.schedules.remove(&id.name));
+        if let Some(due) = dropped.and_then(|schedule| schedule.due()) {
+            self.due_schedules.remove(&(due, id.clone()));
+        }
+    }
+}

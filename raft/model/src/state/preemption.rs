@@ -1,0 +1,49 @@
+//! Queries that decide whether a run or an attempt can be preempted.
+
+
+
+use crate::state::State;
+use crate::types::id::{RunId, TaskId};
+use crate::types::run::{Run, RunStatus};
+use crate::types::workflow::OnLost;
+
+pub(crate) fn is_restartable(state: &State, task: TaskId) -> bool {
+    state.task_definition(task).is_ok_and(|said| said.on_lost == OnLost::Retry)
+}
+
+/// Whether a run is ending and is not held.
+pub(crate) fn is_cleaning_up(state: &State, id: RunId) -> bool {
+    state.runs.get(&id).is_some_and(|run| run.is_ending() && !run.is_held())
+}
+
+/// Whether a run that started as preemptible still yields its place. A run that is held under a
+/// preempted ancestor always does, because the ancestor may be waiting for the other runs.
+pub(crate) fn yields_place(state: &State, id: RunId) -> bool {
+    state.runs.get(&id).is_some_and(|run| {
+        let is_held_with_another = run.is_held() && state.is_within_preempted(id);
+        is_held_with_another || run.status == RunStatus::Running && run.is_preemptible()
+    })
+}
+
+/// Whether a run could give up its place promptly: neither it nor a descendant is cleaning up.
+pub(crate) fn can_yield_promptly(state: &State, id: RunId) -> bool {
+    !is_cleaning_up(state, id) && state.children_of(id).into_iter().all(|child| can_yield_promptly(state, child))
+}
+
+/// Whether a run or a descendant has work that is running or about to run.
+pub(crate) fn has_running_work(state: &State, id: RunId) -> bool {
+    let mut children = state.children_of(id).into_iter();
+    !state.running_tasks(id).is_empty()
+        || children.any(|child| is_cleaning_up(state, child) || has_running_work(state, child))
+}
+
+impl State {
+    /// Whether the run is suspended because an ancestor is preempted. The hooks of a run that was
+    /// already ending continue.
+    pub(crate) fn is_within_preempted(&self, run: RunId) -> bool {
+        let mut around = self.self_and_ancestors(run).skip(1).map(|(_, around)| around);
+        let is_cleaning_up = |around: &Run| around.is_ending() && around.pause.is_none();
+        let decisive = around.find(|around| around.preemption().is_some() || is_cleaning_up(around));
+        decisive.is_some_and(|around| around.preemption().is_some())
+    }
+}

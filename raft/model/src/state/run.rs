@@ -1,0 +1,70 @@
+//! Queries about live runs and their ancestors, and the timers of runs.
+
+
+
+use std::iter::successors;
+
+use crate::state::State;
+use crate::types::id::{RunId, TaskId, UnixMs};
+use crate::types::run::Run;
+use crate::types::timer::Timer;
+use crate::types::workflow::OnMasterLoss;
+
+impl State {
+    /// Whether the task's attempts continue without a leader.
+    pub(crate) fn outlives_lease(&self, task: TaskId) -> bool {
+        let said = self.task_definition(task).map(|said| said.on_master_loss);
+        said == Ok(OnMasterLoss::Continue)
+    }
+
+    /// Returns a live run, followed by the chain of ancestors that wait for it.
+    pub(crate) fn self_and_ancestors(&self, run: RunId) -> impl Iterator<Item = (RunId, &Run)> {
+        let live = |id: RunId| Some((id, &**self.runs.get(&id)?));
+        successors(live(run), move |(_, run)| {
+            let parent = run.parent.as_ref().filter(|parent| parent.is_awaited)?;
+            live(parent.task.run)
+        })
+    }
+
+    /// Returns the child runs that a live run's tasks wait for.
+    pub(crate) fn children_of(&self, run: RunId) -> Vec<RunId> {
+        let tasks = self.runs.get(&run).map_or(&[][..], |found| &found.tasks);
+        tasks.iter().filter_map(|task| task.child()).map(|child| child.run).collect()
+    }
+
+    /// Sets the timer that stops the run at its timeout.
+    pub(crate) fn set_run_timeout(&mut self, id: RunId) {
+        if let Some(at) = self.run_timeout_at(id) {
+            self.set_timer(at, Timer::RunTimeout(id));
+        }
+    }
+
+    pub(crate) fn unset_run_timeout(&mut self, id: RunId) {
+        if let Some(at) = self.run_timeout_at(id) {
+            self.unset_timer(at, Timer::RunTimeout(id));
+        }
+    }
+
+    /// Sets the timer that marks the run as late. Time spent queued counts.
+    pub(crate) fn set_run_deadline(&mut self, id: RunId) {
+        if let Some(at) = self.run_deadline(id) {
+            self.set_timer(at, Timer::RunDeadline(id));
+        }
+    }
+
+    pub(crate) fn unset_run_deadline(&mut self, id: RunId) {
+        if let Some(at) = self.run_deadline(id) {
+            self.unset_timer(at, Timer::RunDeadline(id));
+        }
+    }
+
+    pub(crate) fn run_timeout_at(&self, id: RunId) -> Option<UnixMs> {
+        let run = self.runs.get(&id)?;
+        run.timeout_at(self.definition(run.definition).timeout)
+    }
+
+    fn run_deadline(&self, id: RunId) -> Option<UnixMs> {
+        let run = self.runs.get(&id)?;
+        run.deadline_at(self.definition(run.definition).deadline)
+    }
+}

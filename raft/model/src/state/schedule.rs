@@ -1,0 +1,64 @@
+//! Queries about schedules and the calendars that they use.
+
+
+
+use std::sync::Arc;
+
+use crate::state::State;
+use crate::types::id::{Name, UnixMs};
+use crate::types::schedule::{PriorVersion, Schedule, ScheduleId};
+use crate::types::workflow::{ScheduleDefinition, Workflow};
+
+impl State {
+    /// Returns a schedule by id.
+    #[must_use]
+    pub fn schedule(&self, id: &ScheduleId) -> Option<&Arc<Schedule>> {
+        self.workflows.get(&id.workflow)?.schedules.get(&id.name)
+    }
+
+    /// Returns when the leader next has to process any schedule.
+    #[must_use]
+    pub fn next_schedule(&self) -> Option<UnixMs> {
+        self.due_schedules.first().map(|&(due, _)| due)
+    }
+
+    /// Returns the upcoming schedules with their due times, soonest first. A calendar may still
+    /// exclude that day when it arrives.
+    pub fn upcoming_schedules(&self) -> impl Iterator<Item = &(UnixMs, ScheduleId)> {
+        self.due_schedules.iter()
+    }
+
+    /// Returns a workflow whose latest version has a schedule that uses `calendar`, if any.
+    pub(crate) fn workflow_using_calendar(&self, calendar: &Name) -> Option<&Name> {
+        let names = |schedule: &ScheduleDefinition| schedule.calendar.as_ref() == Some(calendar);
+        let found = self.workflows.iter().find(|(_, workflow)| {
+            self.definition(workflow.latest().1.definition).schedules.iter().any(names)
+        });
+        found.map(|(name, _)| name)
+    }
+
+    /// Returns a schedule with unprocessed times from an earlier version that uses `calendar`.
+    pub(crate) fn schedule_needing_calendar(&self, calendar: &Name) -> Option<ScheduleId> {
+        let went_by_it = |workflow: &Workflow, name: &Name, before: &PriorVersion| {
+            let version = workflow.versions.get(&before.version);
+            version.is_some_and(|version| {
+                let mut said = self.definition(version.definition).schedules.iter();
+                said.any(|said| said.name == *name && said.calendar.as_ref() == Some(calendar))
+            })
+        };
+        self.workflows.iter().find_map(|(id, workflow)| {
+            let mut schedules = workflow.schedules.iter();
+            let found = schedules.find(|(name, schedule)| {
+                schedule.before.iter().any(|before| went_by_it(workflow, name, before))
+            });
+            let (name, _) = found?;
+            Some(ScheduleId { workflow: id.clone(), name: name.clone() })
+        })
+    }
+
+    pub(crate) fn schedules_of(&self, workflow: &Name) -> Vec<ScheduleId> {
+        let names =
+            self.workflows.get(workflow).into_iter().flat_map(|found| found.schedules.keys());
+        names.map(|name| ScheduleId { workflow: workflow.clone(), name: name.clone() }).collect()
+    }
+}

@@ -1,0 +1,54 @@
+//! Queries about event triggers, and the check of their indexes.
+
+
+
+use crate::state::State;
+use crate::types::id::Name;
+use crate::types::trigger::TriggerName;
+use crate::types::workflow::{EventSource, TriggerDefinition};
+
+impl State {
+    /// Whether the trigger recently recorded a refusal with this reason.
+    #[must_use]
+    pub fn has_recent_refusal(&self, workflow: &Name, trigger: &Name, reason: &str) -> bool {
+        let found = self.workflows.get(workflow).and_then(|found| found.triggers.get(trigger));
+        found.is_some_and(|found| found.has_recent_refusal(reason, self.now()))
+    }
+
+    /// Returns the triggers of the workflow's latest version.
+    pub(crate) fn triggers(&self, workflow: &Name) -> Vec<TriggerDefinition> {
+        let latest = self.workflows.get(workflow).map(|found| found.latest().1.definition);
+        latest.map(|id| self.definition(id).triggers.clone()).unwrap_or_default()
+    }
+
+    /// Returns the file triggers.
+    pub fn file_triggers(&self) -> impl Iterator<Item = &TriggerName> {
+        self.file_triggers.iter()
+    }
+
+    /// Checks that the trigger indexes match the latest workflow versions.
+    pub(crate) fn check_triggers(&self) -> Result<(), String> {
+        let mut expected = Self::default();
+        for (name, workflow) in &self.workflows {
+            let said = self.triggers(name);
+            let names: Vec<&Name> = workflow.triggers.keys().collect();
+            if said.len() != names.len() || !said.iter().all(|one| names.contains(&&one.name)) {
+                return Err(format!("workflow {name} has triggers {names:?}, expected {said:?}"));
+            }
+            for TriggerDefinition { name: trigger, source, .. } in said {
+                let id = (name.clone(), trigger);
+                match source {
+                    EventSource::Webhook { .. } => {}
+                    EventSource::File { .. } => drop(expected.file_triggers.insert(id)),
+                    EventSource::Runs { workflow: of, .. } => {
+                        expected.run_triggers.entry(of).or_default().insert(id);
+                    }
+                }
+            }
+        }
+        if expected.file_triggers == self.file_triggers && expected.run_triggers == self.run_triggers {
+            return Ok(());
+        }
+        Err(format!("wrong trigger indexes: files {:?}, runs {:?}", self.file_triggers, self.run_triggers))
+    }
+}

@@ -1,0 +1,93 @@
+//! The links between a task and the child run that executes it.
+
+
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::id::{Attempt, DurationMs, Json, Name, RunId, TaskId};
+use crate::types::run::{Run, RunEnd};
+use crate::types::task::{ForcedResult, LogStamp, OUTPUT_BYTES_MAX};
+
+/// Maximum nesting depth, not counting the outermost run: five sub-workflows, each with `for_each`.
+/// Deeper nesting probably means that a workflow calls itself.
+pub const NESTING_MAX: u32 = 10;
+
+/// Maximum total size in bytes of the outputs of a task's items. The collected list stays in memory
+/// with the run, but is not written to the log.
+pub const COLLECTED_BYTES_MAX: usize = 1024 * 1024;
+
+/// The output budget in bytes that a task's items share equally while they run. Outputs stay in
+/// memory until their total is checked against [`COLLECTED_BYTES_MAX`].
+const HELD_BYTES_MAX: usize = 16 * COLLECTED_BYTES_MAX;
+
+/// An attempt that is executed as a child run.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Child {
+    /// The attempt number.
+    pub attempt: Attempt,
+    /// The child run.
+    pub run: RunId,
+    /// When the child run was created.
+    pub begun: LogStamp,
+    /// The result and when it was recorded. Always `None` if the task does not wait for the run.
+    pub ended: Option<(RunEnd, LogStamp)>,
+    /// The forced result that applies once the child run has stopped.
+    pub ruling: Option<ForcedResult>,
+}
+
+/// The parent task of a child run.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Parent {
+    /// The task.
+    pub task: TaskId,
+    /// The task id within its workflow.
+    pub name: Name,
+    /// The attempt number.
+    pub attempt: Attempt,
+    /// The number of ancestor runs; at most [`NESTING_MAX`].
+    pub depth: u32,
+    /// Whether the task waits for the run. If not, the run is independent from the start.
+    pub is_awaited: bool,
+    /// The task's timeout for the run. A shorter timeout of the run's own workflow still applies.
+    pub timeout: Option<DurationMs>,
+    /// The task's deadline, which overrides that of the run's workflow and marks both as late.
+    pub deadline: Option<DurationMs>,
+    /// The items, if the parent is a `for_each` task.
+    pub items: Option<Items>,
+}
+
+/// The items of a `for_each` task. Each is one task of the child run.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Items {
+    /// The items, in task order.
+    pub values: Arc<[Json]>,
+    /// How many items may run in parallel. Default: all.
+    pub parallel: Option<u32>,
+    /// How many items have been admitted, in order, if parallelism is limited.
+    pub let_in: u32,
+    /// How many items an operator ended before they were admitted.
+    pub passed_over: u32,
+}
+
+impl Run {
+    /// Returns the items, if this is a `for_each` child run. Such a run is part of its parent and
+    /// does not count as a run of the workflow.
+    #[must_use]
+    pub fn items(&self) -> Option<&Items> {
+        self.parent.as_ref()?.items.as_ref()
+    }
+
+    /// Returns the output limit for one task of this run, in bytes.
+    pub(crate) fn output_bytes_max(&self) -> usize {
+        let share = self.items().map(|items| HELD_BYTES_MAX / items.values.len().max(1));
+        share.map_or(OUTPUT_BYTES_MAX, |share| share.min(OUTPUT_BYTES_MAX))
+    }
+
+    /// Whether a parent task waits for this run.
+    #[must_use]
+    pub fn is_awaited(&self) -> bool {
+        self.parent.as_ref().is_some_and(|parent| parent.is_awaited)
+    }
+}

@@ -1,0 +1,33 @@
+//! A run's position under its concurrency limit, and its preemption state.
+
+
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::id::UnixMs;
+
+/// The state of a preempted run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Preemption {
+    /// Since when the run's timeout has been suspended.
+    pub since: UnixMs,
+    /// Whether no task is running any more, so that another run may take the place.
+    pub is_quiet: bool,
+}
+
+/// Maximum number of queued runs per group. More would wait for days while using memory.
+pub const QUEUED_RUNS_MAX: usize = 10_000;
+
+/// A run's position in its concurrency group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ConcurrencyTicket {
+    /// The evaluated concurrency key; empty if the workflow has none.
+    pub key: String,
+    /// A sequence number over all runs. Queued runs start in this order.
+    pub number: u64,
+    /// Whether the run queues behind all non-preemptible runs, so that none of them waits for it.
+    /// Set from the priority at the start; a child run inherits it from its parent.
+    pub gives_way: bool,
+    /// Set from when the run is preempted until it resumes.
+    pub preemption: Option<Preemption>,
+}

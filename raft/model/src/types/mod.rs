@@ -1,0 +1,43 @@
+//! The data model: identifiers, workflow definitions, runs, tasks, workers and replies.
+//!
+//! These are plain values with methods that need nothing but their arguments. No module here knows
+//! the cluster state or the commands, so the API, the history and the worker can use them alone.
+//!
+//! Most types are stored in the log, in snapshots or in the history, which imposes two rules:
+//!
+//! - bincode is positional, so the order of fields and variants is frozen. See [`crate::format`]
+//!   for how to add one.
+//! - Field and variant names appear in JSON, and those of a workflow definition are hashed into its
+//!   id. They never change, even where the type that they hold has a clearer name.
+
+pub(crate) mod alert;
+pub(crate) mod alert_key;
+pub(crate) mod alert_outbox;
+pub(crate) mod audit;
+pub(crate) mod backfill;
+pub(crate) mod calendar;
+pub(crate) mod child;
+pub(crate) mod concurrency;
+pub(crate) mod effect;
+pub(crate) mod id;
+pub(crate) mod intervention;
+pub(crate) mod pool;
+pub(crate) mod rejection;
+pub(crate) mod reply;
+pub(crate) mod reuse;
+pub(crate) mod run;
+pub(crate) mod run_summary;
+pub(crate) mod schedule;
+pub(crate) mod secret;
+pub(crate) mod setting;
+pub(crate) mod task;
+pub(crate) mod timer;
+pub(crate) mod token;
+pub(crate) mod trigger;
+pub(crate) mod version_tag;
+pub(crate) mod wait;
+pub(crate) mod worker;
+pub(crate) mod workflow;
+
+
+
