@@ -1,91 +1,102 @@
-//! The replicated state machine: what a Quorate cluster *is*, with no I/O.
+//! The replicated state machine of a Quorate cluster.
 //!
-//! Everything here is a pure function of its arguments. Time, identifiers and placement
-//! decisions arrive inside the [`Command`]; nothing is read from the environment. See
-//! [`State::apply`] for the contract.
+//! Every node applies the same log of [`Command`]s to a [`State`] and so reaches the same state.
+//! [`State::apply`] is the only way to change it, and is a pure function: time, run ids and
+//! scheduling decisions arrive in the log entry, and nothing is read from the environment.
+//!
+//! The crate has five layers. Each imports only from those listed before it.
+//!
+//! 1. [`mod@format`]: format versions, which let stored types grow between releases.
+//! 2. `types`: plain data, such as [`Run`], [`Task`], [`Worker`] and [`workflow`] definitions.
+//! 3. `state`: the [`State`], its indexes, queries and invariants.
+//! 4. `apply`: the [`command`]s and their consequences. Runs on every node.
+//! 5. [`plan`]: the policies that choose which commands to propose. Runs on the leader.
+//!
+//! The crate does no I/O. `quorate-raft` replicates the log and stores snapshots and the history.
+//! The server performs the [`Effect`]s that apply returns, and times worker leases.
 
-mod alert;
-mod backfill;
-mod calendar;
-mod child;
-pub mod command;
-mod concern;
-mod course;
-mod deed;
-mod effect;
-mod fate;
+mod apply;
+mod compat;
 pub mod format;
-mod head_start;
-mod id;
-mod intervention;
-mod invariants;
-mod keys;
-mod lane;
-mod mailbox;
 pub mod mutant;
-mod obstacle;
 pub mod plan;
-mod pool;
-mod preemption;
-mod queue;
-mod rejection;
-mod revival;
-mod rule;
-mod run;
-mod schedule;
-mod secret;
-mod setting;
-mod settle;
 mod state;
-mod stored_text;
-mod task;
-mod token;
-mod trigger;
-mod version_tag;
-mod wait;
-mod worker;
-pub mod workflow;
+mod types;
 
-pub use alert::{ALERTS_KEPT_MAX, Alert, AlertKind, AlertRule, Notice, Subject};
-pub use backfill::{
-    BACKFILL_INSTANTS_MAX, BACKFILLS_MAX, Backfill, BackfillStatus, DEPENDENTS_MAX, PARALLEL_MAX,
-    PastInstant, Word,
-};
-pub use calendar::{Calendar, Shift, calendar};
-pub use child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, Parent};
-pub use command::{Command, Rejection, Reply};
-pub use concern::Concern;
-pub use course::Course;
-pub use deed::{Asker, Deed, Gist};
-pub use effect::{Dispatch, Effect, Event};
+/// The commands that change the state.
+pub mod command {
+    pub use crate::apply::command::*;
+    #[doc(hidden)]
+    pub use crate::compat::command::*;
+    pub use crate::types::rejection::Rejection;
+    pub use crate::types::reply::Reply;
+    pub use crate::types::worker::SLOTS_MAX;
+}
+
+/// Compiled workflow definitions, their versions and their validation.
+pub mod workflow {
+    #[doc(hidden)]
+    pub use crate::compat::workflow::*;
+    pub use crate::types::workflow::*;
+}
+
+#[doc(hidden)]
+pub use compat::root::*;
+
+pub use apply::command::Command;
+pub use apply::entry::{Applied, Entry, Request};
 pub use format::FormatVersion;
-pub use head_start::{Carried, HeadStart, Origin};
-pub use id::{
+pub use state::State;
+pub use state::blocker::BlockedReason;
+pub use state::concurrency::QueueBlockers;
+pub use state::idempotency::{IdempotencyKey, KEY_BYTES_MAX};
+pub use state::ready_queue::QueueKey;
+pub use types::alert::{ALERTS_KEPT_MAX, Alert, AlertKind, AlertRule, Notification, Subject};
+pub use types::alert_key::AlertKey;
+pub use types::alert_outbox::{
+    AlertOutbox, CHANNELS_MAX, Channel, DeliveryError, NOTIFICATIONS_MAX, NotificationBatch,
+};
+pub use types::audit::{Actor, AuditAction, AuditRecord};
+pub use types::backfill::{
+    BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillStatus, BackfillTime, DEPENDENTS_MAX,
+    PARALLEL_MAX,
+};
+pub use types::calendar::{Calendar, Shift, calendar};
+pub use types::child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, Parent};
+pub use types::concurrency::{ConcurrencyTicket, Preemption, QUEUED_RUNS_MAX};
+pub use types::effect::{Dispatch, Effect, Event};
+pub use types::id::{
     Attempt, BackfillId, DurationMs, Epoch, FencingToken, Json, LogIndex, MessageId,
     NAME_BYTES_MAX, Name, NameError, RunId, TaskId, UnixMs, WorkerId,
 };
-pub use intervention::{Act, Amendment, INTERVENTIONS_KEPT_MAX, Intervention, Pause, PauseScope};
-pub use keys::{IdempotencyKey, KEY_BYTES_MAX};
-pub use lane::{Ahead, QUEUED_RUNS_MAX, Turn};
-pub use mailbox::{CHANNELS_MAX, Channel, Mailbox, Message, NOTICES_MAX, Trouble};
-pub use obstacle::Obstacle;
-pub use pool::Pool;
-pub use preemption::Preemption;
-pub use queue::Place;
-pub use rule::Edge;
-pub use run::{Run, RunEnd, RunStatus, RunStop, Trigger};
-pub use schedule::{
-    Before, MAIN, Next, Pass, Rest, Schedule, ScheduleId, Tick, TickCounts, TickEnd, Upcoming,
+pub use types::intervention::{
+    Amendment, Attribution, INTERVENTIONS_KEPT_MAX, Intervention, InterventionKind, Pause,
+    PauseScope,
 };
-pub use secret::{KeyId, Sealed, SecretPlace, SecretSlot};
-pub use setting::{SETTING_BYTES_MAX, SETTINGS_MAX, Setting, SettingKind, SettingValue, Settings};
-pub use state::{Answer, Applied, Entry, Request, Retired, State, Timer};
-pub use task::{
-    ATTEMPTS_KEPT_MAX, AttemptRecord, Decision, Flight, LOSSES_MAX, Mark, OUTPUT_BYTES_MAX,
-    Outcome, Rendered, Ruling, StopReason, Tally, Task, TaskEnd, TaskStatus, Usage, Verdict,
+pub use types::pool::Pool;
+pub use types::rejection::Rejection;
+pub use types::reply::{Answer, Reply};
+pub use types::reuse::{Origin, ReusedTask, ReusedTasks};
+pub use types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop, Trigger};
+pub use types::run_summary::RunSummary;
+pub use types::schedule::{
+    MAIN, Next, PausedInterval, PriorVersion, Schedule, ScheduleId, SkipReason, Tick, TickCounts,
+    TickEnd, Upcoming,
 };
-pub use token::{PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenDigest, WorkflowPattern};
-pub use trigger::{CHAIN_MAX, Refusal, TriggerName, TriggerState};
-pub use version_tag::VersionTag;
-pub use wait::{Awaited, Progress, STRETCHES_MAX, Sighting, Stretch};
-pub use worker::{Containment, Drain, LeaseEnd, Quarantine, Registration, Worker, WorkerStatus};
+pub use types::secret::{KeyId, Sealed, SecretPlace, SecretSlot};
+pub use types::setting::{
+    SETTING_BYTES_MAX, SETTINGS_MAX, Setting, SettingKind, SettingValue, Settings,
+};
+pub use types::task::{
+    ATTEMPTS_KEPT_MAX, AttemptRecord, Decision, ForcedResult, LOSSES_MAX, LogStamp, ManualAction,
+    OUTPUT_BYTES_MAX, Outcome, Rendered, RunningAttempt, StopReason, Task, TaskEnd, TaskStatus,
+    UpstreamCounts, UpstreamResult, Usage,
+};
+pub use types::timer::Timer;
+pub use types::token::{PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenDigest, WorkflowPattern};
+pub use types::trigger::{CHAIN_MAX, Refusal, TriggerName, TriggerState};
+pub use types::version_tag::VersionTag;
+pub use types::wait::{DEPENDENCY_WINDOWS_MAX, DependencyWindow, ObservedRun, Progress, WaitState};
+pub use types::worker::{
+    Containment, Drain, LeaseEnd, Quarantine, Registration, Worker, WorkerStatus,
+};

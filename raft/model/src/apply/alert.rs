@@ -5,8 +5,6 @@
 //!
 //! [outbox]: crate::Mailbox
 
-
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -26,19 +24,19 @@ impl State {
             return BTreeSet::new();
         };
         if let Some(rules) = rules {
-            let meant = rules.iter().filter(|rule| kind.is_included_in(&rule.when));
-            let named = meant.flat_map(|rule| &rule.to);
+            let matching = rules.iter().filter(|rule| kind.is_included_in(&rule.when));
+            let named = matching.flat_map(|rule| &rule.to);
             return named.filter(|name| channels.contains_key(*name)).cloned().collect();
         }
-        let asks = |value: &SettingValue| match value {
+        let is_subscribed = |value: &SettingValue| match value {
             SettingValue::Channel(channel) => kind.is_included_in(&channel.when),
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
             | SettingValue::Secret(_)
             | SettingValue::Calendar(_) => false,
         };
-        let asking = channels.iter().filter(|(_, channel)| asks(&channel.value));
-        asking.map(|(name, _)| name.clone()).collect()
+        let subscribers = channels.iter().filter(|(_, channel)| is_subscribed(&channel.value));
+        subscribers.map(|(name, _)| name.clone()).collect()
     }
 }
 
@@ -50,14 +48,17 @@ pub(crate) fn run_started(state: &mut State, run: RunId) {
 /// Raises the alert for a run's result, once, and before its hooks because they may be slow. A
 /// cancellation raises no alert, since the user who cancelled already knows.
 pub(crate) fn run_ended(state: &mut State, run: RunId, end: RunEnd) {
-    let is_told = |found: &Arc<Run>| matches!(found.status, RunStatus::Ending { .. });
-    if state.runs.get(&run).is_none_or(is_told) {
+    let is_reported = |found: &Arc<Run>| matches!(found.status, RunStatus::Ending { .. });
+    if state.runs.get(&run).is_none_or(is_reported) {
         return;
     }
     match end {
-        RunEnd::Succeeded => for_top_level_run(state, run, AlertKind::Success, |_, _| String::new()),
+        RunEnd::Succeeded => {
+            for_top_level_run(state, run, AlertKind::Success, |_, _| String::new())
+        }
         RunEnd::Failed => for_top_level_run(state, run, AlertKind::Failure, |state, run| {
-            child::failure_summary(run, state.definition(run.definition), RunEnd::Failed).unwrap_or_default()
+            child::failure_summary(run, state.definition(run.definition), RunEnd::Failed)
+                .unwrap_or_default()
         }),
         RunEnd::TimedOut => for_top_level_run(state, run, AlertKind::Timeout, |_, _| String::new()),
         RunEnd::Cancelled => {}
@@ -83,7 +84,7 @@ pub(crate) fn run_late(state: &mut State, run: RunId) {
 
 /// Raises an alert about a task.
 pub(crate) fn for_task(state: &mut State, task: TaskId, kind: AlertKind, detail: &str) {
-    let name = state.task_definition(task).ok().map(|said| said.id.clone());
+    let name = state.task_definition(task).ok().map(|spec| spec.id.clone());
     for_run(state, task.run, name, kind, |_, _| detail.to_owned());
 }
 
@@ -99,8 +100,8 @@ fn for_run(
     let Some(mut run) = state.runs.get(&id) else { return };
     let inner = run;
     while let Some(parent) = run.parent.as_ref().filter(|parent| parent.is_awaited) {
-        let Some(around) = state.runs.get(&parent.task.run) else { break };
-        (id, task, run) = (parent.task.run, Some(parent.name.clone()), around);
+        let Some(ancestor) = state.runs.get(&parent.task.run) else { break };
+        (id, task, run) = (parent.task.run, Some(parent.name.clone()), ancestor);
     }
     let to = state.recipients(state.definition(run.definition).alerts.as_deref(), kind);
     if to.is_empty() {
@@ -108,9 +109,9 @@ fn for_run(
     }
     let about = Subject::Run { workflow: run.workflow.clone(), run: id, task };
     let detail = detail(state, inner);
-    let told = state.notify(&to, kind, about, detail);
+    let queued = state.notify(&to, kind, about, detail);
     let alerts = &mut state.run_mut(id).alerts;
-    alerts.extend(told);
+    alerts.extend(queued);
     let surplus = alerts.len().saturating_sub(ALERTS_KEPT_MAX);
     alerts.drain(..surplus);
 }

@@ -10,8 +10,6 @@
 //! more memory than a working one. A message is retried until it is delivered or its channel is
 //! deleted.
 
-
-
 use std::collections::BTreeSet;
 
 use crate::apply::alert;
@@ -44,15 +42,15 @@ impl State {
     ) -> Vec<Alert> {
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let at = self.now();
-        let notice = Notification { kind, at, about, detail };
+        let notification = Notification { kind, at, about, detail };
         let alert = |channel: &Name| {
-            let message = self.add_to_batch(channel, notice.clone());
+            let message = self.add_to_batch(channel, notification.clone());
             Alert { kind, at, channel: channel.clone(), message }
         };
         to.iter().map(alert).collect()
     }
 
-    fn add_to_batch(&mut self, channel: &Name, notice: Notification) -> MessageId {
+    fn add_to_batch(&mut self, channel: &Name, notification: Notification) -> MessageId {
         let gathering = self.outboxes.get(channel).and_then(|found| found.gathering.as_ref());
         let id = gathering.map(|message| message.id);
         let id = id.unwrap_or_else(|| MessageId(self.allocate_id()));
@@ -60,7 +58,10 @@ impl State {
         let notices_max = self.channel(channel.as_str()).map_or(1, |found| found.notices_max);
         let found = self.outboxes.entry(channel.clone()).or_default();
         let is_next = found.gathering.is_none() && found.going.is_none();
-        found.gathering.get_or_insert_with(|| NotificationBatch::new(id)).add(notice, notices_max);
+        found
+            .gathering
+            .get_or_insert_with(|| NotificationBatch::new(id))
+            .add(notification, notices_max);
         if is_next {
             self.schedule_pending(channel, earliest);
         }
@@ -93,13 +94,13 @@ impl State {
 
     /// Records a successful delivery and schedules the next message.
     pub(crate) fn end_delivery(&mut self, channel: &Name) {
-        let mark = self.stamp();
+        let stamp = self.stamp();
         self.cancel_retry_delay(channel);
         let Some(found) = self.outboxes.get_mut(channel) else { return };
         let was_dead = found.going.take().is_some_and(|going| going.failures >= DEAD_AFTER);
         found.sent = found.sent.saturating_add(1);
-        (found.last_sent, found.trouble) = (Some(mark), None);
-        self.schedule_pending(channel, mark.at);
+        (found.last_sent, found.trouble) = (Some(stamp), None);
+        self.schedule_pending(channel, stamp.at);
         if was_dead {
             let about = Subject::Channel(channel.clone());
             alert::for_cluster(self, AlertKind::ChannelBack, about, String::new());
@@ -108,15 +109,15 @@ impl State {
 
     /// Records a failed delivery and schedules a retry.
     pub(crate) fn retry_delivery(&mut self, channel: &Name, reason: String) {
-        let mark = self.stamp();
+        let stamp = self.stamp();
         self.cancel_retry_delay(channel);
         let Some(found) = self.outboxes.get_mut(channel) else { return };
         found.failed = found.failed.saturating_add(1);
-        found.trouble = Some(DeliveryError { reason: reason.clone(), mark });
+        found.trouble = Some(DeliveryError { reason: reason.clone(), mark: stamp });
         let Some(going) = &mut found.going else { return };
         going.failures = going.failures.saturating_add(1);
         let wait = RETRY_DELAY.0.saturating_mul(1 << (going.failures - 1).min(30));
-        let at = mark.at.after(DurationMs(wait.min(RETRY_DELAY_MAX.0)));
+        let at = stamp.at.after(DurationMs(wait.min(RETRY_DELAY_MAX.0)));
         going.due = Some(at);
         let (timer, is_dead) = (Timer::Tell(going.id), going.failures == DEAD_AFTER);
         self.set_timer(at, timer);

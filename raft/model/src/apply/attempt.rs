@@ -1,15 +1,16 @@
 //! Handles the end of an attempt: the task finishes, is retried, or is held.
 
-
-
-use crate::mutant;
-use crate::apply::{alert, preemption, wait};
 use crate::apply::output::Output;
+use crate::apply::{alert, preemption, wait};
+use crate::mutant;
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::effect::Event;
 use crate::types::id::{TaskId, WorkerId};
-use crate::types::task::{ATTEMPTS_KEPT_MAX, AttemptRecord, ForcedResult, LOSSES_MAX, Outcome, RunningAttempt, StopReason, TaskEnd, TaskStatus, Usage};
+use crate::types::task::{
+    ATTEMPTS_KEPT_MAX, AttemptRecord, ForcedResult, LOSSES_MAX, Outcome, RunningAttempt,
+    StopReason, TaskEnd, TaskStatus, Usage,
+};
 use crate::types::timer::Timer;
 use crate::types::workflow::{OnLost, Poll};
 
@@ -46,39 +47,40 @@ pub(crate) fn end_attempt(
     mut outcome: Outcome,
     usage: Usage,
 ) {
-    let Some(flight) = take_running_attempt(state, task) else { return };
-    wait::discard_stale_success(state, task, flight.ruling.as_ref(), &mut outcome);
-    if (&outcome, flight.stop) == (&Outcome::Stopped, Some(StopReason::Preempted)) {
+    let Some(running) = take_running_attempt(state, task) else { return };
+    wait::discard_stale_success(state, task, running.ruling.as_ref(), &mut outcome);
+    if (&outcome, running.stop) == (&Outcome::Stopped, Some(StopReason::Preempted)) {
         outcome = Outcome::Preempted;
     }
-    let said = state.task_definition(task).map(|found| (found.on_lost, found.poll));
-    let (on_lost, poll) = said.unwrap_or_default();
-    let mut fate = disposition(&outcome, flight.stop, on_lost);
-    if let (Disposition::Failure(_), Some(poll)) = (fate, poll)
+    let spec = state.task_definition(task).map(|found| (found.on_lost, found.poll));
+    let (on_lost, poll) = spec.unwrap_or_default();
+    let mut next_step = disposition(&outcome, running.stop, on_lost);
+    if let (Disposition::Failure(_), Some(poll)) = (next_step, poll)
         && !matches!(outcome, Outcome::Broken { .. })
     {
-        fate = Disposition::Absence(poll);
+        next_step = Disposition::Absence(poll);
     }
-    let RunningAttempt { attempt, worker, token, assigned_at, ruling, .. } = flight;
+    let RunningAttempt { attempt, worker, token, assigned_at, ruling: forced, .. } = running;
     let (ended, found) = (state.stamp(), state.task_mut(task));
     if let Outcome::Succeeded { outputs } = &mut outcome {
         found.outputs = outputs.take();
         // Clear the reason for a forced result that no longer applies.
         found.note = None;
-    } else if let Some(ForcedResult { end, outputs }) = ruling {
+    } else if let Some(ForcedResult { end, outputs }) = forced {
         found.outputs = outputs;
-        fate = Disposition::End(end);
+        next_step = Disposition::End(end);
     }
     // Keep only the latest of many sensor checks that found nothing.
-    let has_looked = matches!(fate, Disposition::Absence(_)) && !found.attempts.is_empty();
-    if found.attempts.len() >= ATTEMPTS_KEPT_MAX || has_looked {
+    let replaces_last_poll =
+        matches!(next_step, Disposition::Absence(_)) && !found.attempts.is_empty();
+    if found.attempts.len() >= ATTEMPTS_KEPT_MAX || replaces_last_poll {
         found.attempts.remove(0);
     }
     #[rustfmt::skip]
     found.attempts.push(AttemptRecord {
         attempt, worker, token, assigned_at, ended, outcome, late: false, usage,
     });
-    apply_disposition(state, output, task, fate);
+    apply_disposition(state, output, task, next_step);
     preemption::free_place_if_idle(state, output, task.run);
 }
 
@@ -91,7 +93,7 @@ pub(crate) fn apply_late_report(
     mut outcome: Outcome,
     usage: Usage,
 ) -> bool {
-    let fate = match outcome {
+    let next_step = match outcome {
         Outcome::Succeeded { .. } => Disposition::End(TaskEnd::Succeeded),
         Outcome::Exited { .. } | Outcome::Signalled { .. } | Outcome::Broken { .. } => {
             Disposition::Failure(TaskEnd::Failed)
@@ -106,13 +108,13 @@ pub(crate) fn apply_late_report(
         found.outputs = outputs.take();
     }
     *record = AttemptRecord { ended, outcome, late: true, usage, ..record.clone() };
-    apply_disposition(state, output, task, fate);
+    apply_disposition(state, output, task, next_step);
     true
 }
 
 /// Does to a task what the end of its attempt means for it.
-fn apply_disposition(state: &mut State, output: &mut Output, task: TaskId, fate: Disposition) {
-    match fate {
+fn apply_disposition(state: &mut State, output: &mut Output, task: TaskId, next_step: Disposition) {
+    match next_step {
         Disposition::End(end) => end_task(state, output, task, end),
         Disposition::Failure(end) => retry_or_fail(state, output, task, end),
         Disposition::Loss(on_lost) => handle_loss(state, output, task, on_lost),
@@ -123,20 +125,20 @@ fn apply_disposition(state: &mut State, output: &mut Output, task: TaskId, fate:
 
 /// Removes a task's running attempt from its worker and cancels its timers.
 fn take_running_attempt(state: &mut State, task: TaskId) -> Option<RunningAttempt> {
-    let said = state.task_definition(task).ok()?;
-    let (timeout, deadline) = (said.timeout, said.deadline);
+    let spec = state.task_definition(task).ok()?;
+    let (timeout, deadline) = (spec.timeout, spec.deadline);
     state.task(task).ok()?.running_attempt()?;
     // A placeholder: the caller sets the real status immediately.
     let status = std::mem::replace(&mut state.task_mut(task).status, TaskStatus::Ready);
-    let TaskStatus::Running(flight) = status else { return None };
-    if let Some(at) = flight.timeout_at(timeout) {
-        state.unset_timer(at, Timer::TaskTimeout(task, flight.attempt));
+    let TaskStatus::Running(running) = status else { return None };
+    if let Some(at) = running.timeout_at(timeout) {
+        state.unset_timer(at, Timer::TaskTimeout(task, running.attempt));
     }
-    if let Some(at) = flight.deadline_at(deadline) {
-        state.unset_timer(at, Timer::TaskDeadline(task, flight.attempt));
+    if let Some(at) = running.deadline_at(deadline) {
+        state.unset_timer(at, Timer::TaskDeadline(task, running.attempt));
     }
-    state.release_capacity(flight.worker, task);
-    Some(flight)
+    state.release_capacity(running.worker, task);
+    Some(running)
 }
 
 /// What an outcome means for its task.

@@ -3,8 +3,6 @@
 //! A request carries the caller's identity, and the entry that applies it creates the audit record.
 //! Records therefore match exactly what happened. They are kept in the history, not in the state.
 
-
-
 use crate::apply::command::Command;
 use crate::state::State;
 use crate::types::audit::AuditAction;
@@ -107,11 +105,11 @@ fn task_action(state: &State, task: TaskId, verdict: ManualAction) -> AuditActio
     };
     let found = state.runs().get(&task.run);
     // Stored text: part of format 1, do not reword.
-    let gist = match state.task_definition(task) {
-        Ok(said) => AuditAction::new(verb, "task", &format!("{}/{}", task.run, said.id)),
+    let action = match state.task_definition(task) {
+        Ok(spec) => AuditAction::new(verb, "task", &format!("{}/{}", task.run, spec.id)),
         Err(_) => AuditAction::new(verb, "task", &task),
     };
-    gist.of(found.map(|found| &found.workflow))
+    action.of(found.map(|found| &found.workflow))
 }
 
 fn backfill_action(state: &State, backfill: BackfillId, to: BackfillStatus) -> AuditAction {

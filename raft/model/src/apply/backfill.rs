@@ -1,7 +1,5 @@
 //! Tracks the progress of backfills, and releases their dependents.
 
-
-
 use std::sync::Arc;
 
 use crate::apply::output::Output;

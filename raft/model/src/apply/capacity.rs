@@ -1,7 +1,5 @@
 //! Reserves and releases worker resources and pool slots.
 
-
-
 use crate::state::State;
 use crate::types::id::{TaskId, WorkerId};
 use crate::types::timer::Timer;
@@ -10,8 +8,8 @@ use crate::types::workflow::PoolShare;
 impl State {
     /// Reserves the worker resources and pool slots that a task needs.
     pub(crate) fn reserve_capacity(&mut self, worker: WorkerId, task: TaskId) {
-        let Ok(said) = self.task_definition(task) else { return };
-        let (resources, share) = (said.demand.resources, said.demand.pool.clone());
+        let Ok(spec) = self.task_definition(task) else { return };
+        let (resources, share) = (spec.demand.resources, spec.demand.pool.clone());
         self.workers.entry(worker).and_modify(|holder| {
             holder.running.insert(task);
             holder.taken = holder.taken.plus(resources);
@@ -24,8 +22,8 @@ impl State {
 
     /// Releases a task's worker resources and pool slots, however its attempt ended.
     pub(crate) fn release_capacity(&mut self, worker: WorkerId, task: TaskId) {
-        let Ok(said) = self.task_definition(task) else { return };
-        let (resources, share) = (said.demand.resources, said.demand.pool.clone());
+        let Ok(spec) = self.task_definition(task) else { return };
+        let (resources, share) = (spec.demand.resources, spec.demand.pool.clone());
         if let Some(holder) = self.workers.get_mut(&worker) {
             holder.running.remove(&task);
             holder.taken = holder.taken.minus(resources);

@@ -3,10 +3,8 @@
 //! A child is an ordinary run. This module links it to its parent: the task waits for the child,
 //! and stopping or pausing the parent run propagates to the child.
 
-
-
-use crate::apply::{attempt, concurrency, intervention, propagate};
 use crate::apply::output::Output;
+use crate::apply::{attempt, concurrency, intervention, propagate};
 use crate::state::State;
 use crate::types::child::{COLLECTED_BYTES_MAX, Child, Items, Parent};
 use crate::types::effect::Event;
@@ -39,26 +37,26 @@ pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run,
 pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd) {
     let Some(run) = state.runs.get(&id).filter(|run| run.is_awaited()) else { return };
     let Some(parent) = &run.parent else { return };
-    let (task, is_whole) = (parent.task, parent.items.is_none());
+    let (task, is_sub_workflow) = (parent.task, parent.items.is_none());
     let definition = state.definition(run.definition);
-    let collected = (!is_whole && end == RunEnd::Succeeded).then(|| collect_outputs(run));
-    let puts_out = !definition.outputs.is_empty();
+    let collected = (!is_sub_workflow && end == RunEnd::Succeeded).then(|| collect_outputs(run));
+    let has_outputs = !definition.outputs.is_empty();
     let (why, retires_at) = (failure_summary(run, definition, end), run.archives_at());
-    let mark = state.stamp();
+    let stamp = state.stamp();
     let found = state.task_mut(task);
-    let mut ruling = None;
+    let mut forced = None;
     if let Some(child) = found.children.last_mut() {
-        child.ended = Some((end, mark));
-        ruling = child.ruling.take();
+        child.ended = Some((end, stamp));
+        forced = child.ruling.take();
     }
-    if let Some(ForcedResult { end, outputs }) = ruling.filter(|_| end != RunEnd::Succeeded) {
+    if let Some(ForcedResult { end, outputs }) = forced.filter(|_| end != RunEnd::Succeeded) {
         found.outputs = outputs;
         propagate::end_task(state, output, task, end);
         return;
     }
     found.note = why;
     match end {
-        RunEnd::Succeeded if puts_out => {
+        RunEnd::Succeeded if has_outputs => {
             // Keep the run live until the leader has evaluated its outputs.
             if let Some(at) = retires_at {
                 state.unset_timer(at, Timer::Retire(id));
@@ -68,7 +66,9 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
         }
         RunEnd::Succeeded => succeed(state, output, task, collected, COLLECTED_BYTES_MAX),
         // Items have their own retries, and a cancelled run should not be retried.
-        RunEnd::Failed if is_whole => attempt::retry_or_fail(state, output, task, TaskEnd::Failed),
+        RunEnd::Failed if is_sub_workflow => {
+            attempt::retry_or_fail(state, output, task, TaskEnd::Failed)
+        }
         RunEnd::TimedOut => attempt::retry_or_fail(state, output, task, TaskEnd::TimedOut),
         RunEnd::Failed | RunEnd::Cancelled => {
             propagate::end_task(state, output, task, TaskEnd::Failed);
@@ -100,9 +100,9 @@ fn succeed(
     let found = state.task_mut(task);
     if bytes > bytes_max {
         // Stored text: part of format 1, do not reword.
-        let way_out = "put less out, or keep it as artifacts";
+        let advice = "put less out, or keep it as artifacts";
         found.note =
-            Some(format!("its outputs take {bytes} bytes; {bytes_max} is the most: {way_out}"));
+            Some(format!("its outputs take {bytes} bytes; {bytes_max} is the most: {advice}"));
         propagate::end_task(state, output, task, TaskEnd::Failed);
         return;
     }
@@ -112,15 +112,15 @@ fn succeed(
 
 /// Collects the outputs of a run's tasks into a list, in task order.
 fn collect_outputs(run: &Run) -> Json {
-    let nothing = Json::new(&serde_json::Value::Object(serde_json::Map::new()));
-    Json::list(run.tasks.iter().map(|task| task.outputs.as_ref().unwrap_or(&nothing)))
+    let empty = Json::new(&serde_json::Value::Object(serde_json::Map::new()));
+    Json::list(run.tasks.iter().map(|task| task.outputs.as_ref().unwrap_or(&empty)))
 }
 
 /// Explains why a run did not succeed, for the parent task's note or a failure alert.
 pub(crate) fn failure_summary(run: &Run, definition: &Definition, end: RunEnd) -> Option<String> {
-    let ended = |so: fn(TaskEnd) -> bool| {
+    let ended = |matches_end: fn(TaskEnd) -> bool| {
         let tasks = run.tasks.iter().zip(&definition.tasks);
-        tasks.filter(move |(task, _)| task.end().is_some_and(so)).map(|(_, said)| &said.id)
+        tasks.filter(move |(task, _)| task.end().is_some_and(matches_end)).map(|(_, spec)| &spec.id)
     };
     // A task that failed is more informative than one that was cancelled as a result.
     let failed = || ended(|end| end.is_failure() && end != TaskEnd::Cancelled);
@@ -142,9 +142,14 @@ pub(crate) fn failure_summary(run: &Run, definition: &Definition, end: RunEnd) -
 
 /// Forces a task's result once its child run has stopped. If the child succeeds first, the success
 /// counts.
-pub(crate) fn force_result(state: &mut State, output: &mut Output, task: TaskId, ruling: ForcedResult) {
+pub(crate) fn force_result(
+    state: &mut State,
+    output: &mut Output,
+    task: TaskId,
+    forced: ForcedResult,
+) {
     if let Some(child) = state.task_mut(task).children.last_mut() {
-        child.ruling = Some(ruling);
+        child.ruling = Some(forced);
     }
     stop(state, output, task);
 }
@@ -193,8 +198,8 @@ pub(crate) fn pause(state: &mut State, output: &mut Output, run: RunId, pause: &
             // Its own child runs may have been resumed individually.
             self::pause(state, output, child, pause);
         } else {
-            let (scope, mark) = (PauseScope::Parent, state.stamp());
-            let pause = Pause { scope, mark, ..pause.clone() };
+            let (scope, stamp) = (PauseScope::Parent, state.stamp());
+            let pause = Pause { scope, mark: stamp, ..pause.clone() };
             intervention::pause_run(state, output, child, pause);
         }
     }
@@ -213,9 +218,11 @@ pub(crate) fn resume(state: &mut State, output: &mut Output, run: RunId) {
         };
         let workflow = state.workflows.get(&found.workflow).filter(|_| found.items().is_none());
         let of_workflow = workflow.and_then(|workflow| workflow.pause.clone());
-        match of_workflow.filter(|said| said.mark.index > pause.mark.index && !found.is_ending()) {
+        match of_workflow.filter(|workflow_pause| {
+            workflow_pause.mark.index > pause.mark.index && !found.is_ending()
+        }) {
             // The child's workflow was paused in the meantime.
-            Some(said) => intervention::pause_run(state, output, child, said),
+            Some(workflow_pause) => intervention::pause_run(state, output, child, workflow_pause),
             None => intervention::resume_run(state, output, child),
         }
     }
@@ -239,7 +246,12 @@ pub(crate) fn resume_descendants(state: &mut State, output: &mut Output, run: Ru
 }
 
 /// Starts waiting items in order, up to the run's parallelism limit.
-pub(crate) fn admit_items(state: &mut State, output: &mut Output, definition: &Definition, id: RunId) {
+pub(crate) fn admit_items(
+    state: &mut State,
+    output: &mut Output,
+    definition: &Definition,
+    id: RunId,
+) {
     loop {
         let Some(run) = state.runs.get(&id).filter(|run| run.status == RunStatus::Running) else {
             return;
@@ -248,22 +260,22 @@ pub(crate) fn admit_items(state: &mut State, output: &mut Output, definition: &D
             return;
         };
         let next = let_in as usize;
-        let (Some(said), Some(task)) = (definition.tasks.get(next), run.tasks.get(next)) else {
+        let (Some(spec), Some(task)) = (definition.tasks.get(next), run.tasks.get(next)) else {
             return;
         };
-        let is_passed_over = task.end().is_some();
-        let through = run.tasks.len().saturating_sub(run.tasks_open as usize);
-        let under_way = let_in.saturating_add(passed_over) as usize;
-        let under_way = under_way.saturating_sub(through);
-        if !is_passed_over && under_way >= parallel as usize {
+        let is_finished = task.end().is_some();
+        let finished = run.tasks.len().saturating_sub(run.tasks_open as usize);
+        let active = let_in.saturating_add(passed_over) as usize;
+        let active = active.saturating_sub(finished);
+        if !is_finished && active >= parallel as usize {
             return;
         }
         if let Some(items) = items_mut(state, id) {
             items.let_in += 1;
-            items.passed_over -= u32::from(is_passed_over);
+            items.passed_over -= u32::from(is_finished);
         }
-        if !is_passed_over {
-            propagate::start_task(state, output, TaskId::new(id, next), said);
+        if !is_finished {
+            propagate::start_task(state, output, TaskId::new(id, next), spec);
         }
     }
 }

@@ -2,14 +2,15 @@
 //!
 //! Commands only mark the groups that they affect. [`fill`] then starts whatever fits.
 
-
-
 use std::collections::BTreeMap;
 
-use crate::apply::{alert, preemption, propagate};
 use crate::apply::output::Output;
+use crate::apply::{alert, preemption, propagate};
 use crate::state::State;
-use crate::state::concurrency::{ConcurrencyGroup, RunKey, concurrency_of, group_key, index_run, needlessly_preempted, next_to_start, preemption_victim};
+use crate::state::concurrency::{
+    ConcurrencyGroup, RunKey, concurrency_of, group_key, index_run, needlessly_preempted,
+    next_to_start, preemption_victim,
+};
 use crate::types::effect::Event;
 use crate::types::id::RunId;
 use crate::types::run::{RunStatus, RunStop};
@@ -28,12 +29,14 @@ pub(crate) fn enter(state: &mut State, output: &mut Output, id: RunId) {
     reindex(state, output, id);
 }
 
-/// Stops the oldest runs of a group so that the new run fits within the limit. Runs that are already
-/// ending are left alone, since their hooks may be cleaning up. Preemptible runs neither replace
-/// other runs nor are replaced.
+/// Stops the oldest runs of a group so that the new run fits within the limit. Runs that are
+/// already ending are left alone, since their hooks may be cleaning up. Preemptible runs neither
+/// replace other runs nor are replaced.
 fn replace_oldest(state: &mut State, output: &mut Output, by: RunId, limit: u32) {
     let Some(new) = state.runs.get(&by) else { return };
-    let Some(lane) = group_key(new).and_then(|name| state.groups.by_name.get(&name)) else { return };
+    let Some(group) = group_key(new).and_then(|name| state.groups.by_name.get(&name)) else {
+        return;
+    };
     if RunKey::of(new).is_some_and(|place| place.gives_way) {
         return;
     }
@@ -41,7 +44,7 @@ fn replace_oldest(state: &mut State, output: &mut Output, by: RunId, limit: u32)
         let status = state.runs.get(run).map(|run| &run.status);
         !place.gives_way && matches!(status, Some(RunStatus::Running | RunStatus::Queued))
     };
-    let going: BTreeMap<RunKey, RunId> = lane.all().filter(is_in_the_way).collect();
+    let going: BTreeMap<RunKey, RunId> = group.all().filter(is_in_the_way).collect();
     let surplus = (going.len() + 1).saturating_sub(limit as usize);
     for run in going.into_values().take(surplus) {
         propagate::stop_run(state, output, run, RunStop::Replaced { by });

@@ -1,14 +1,12 @@
 //! Log entries, and [`State::apply`], which applies them.
 
-
-
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{concurrency, wait};
 use crate::apply::command::Command;
 use crate::apply::output::Output;
+use crate::apply::{concurrency, wait};
 use crate::state::State;
 use crate::state::idempotency::IdempotencyKey;
 use crate::types::audit::{Actor, AuditRecord};
@@ -98,9 +96,9 @@ impl State {
 
     /// Applies a request, or returns the cached answer if it is a repeat.
     fn answer(&mut self, request: Request, output: &mut Output) -> Answer {
-        let Request { key, asker, command } = request;
+        let Request { key, asker: actor, command } = request;
         let Some(key) = key else {
-            return Answer { reply: self.execute(command, asker, output), replayed: false };
+            return Answer { reply: self.execute(command, actor, output), replayed: false };
         };
         self.idempotency.evict_expired(self.now);
         match self.idempotency.cached_answer(self.now, &key) {
@@ -108,7 +106,7 @@ impl State {
             Err(rejection) => Answer { reply: Err(rejection), replayed: false },
             Ok(None) => {
                 let is_final = !command.is_event_start();
-                let reply = self.execute(command, asker, output);
+                let reply = self.execute(command, actor, output);
                 if is_final || reply.is_ok() {
                     self.idempotency.insert(self.now, key, reply.clone());
                 }
@@ -122,21 +120,26 @@ impl State {
     fn execute(
         &mut self,
         command: Command,
-        asker: Option<Actor>,
+        actor: Option<Actor>,
         output: &mut Output,
     ) -> Result<Reply, Rejection> {
         // Describe the action first, because the command may delete the object that it names.
-        let gist = asker.as_ref().and_then(|_| command.audit_action(self));
+        let action = actor.as_ref().and_then(|_| command.audit_action(self));
         let reply = command.apply(self, output)?;
         concurrency::fill(self, output);
         while wait::wake_waiters(self, output) {
             concurrency::fill(self, output);
         }
-        if let (Some(asker), Some(gist)) = (asker, gist)
+        if let (Some(actor), Some(action)) = (actor, action)
             && reply.changed()
         {
             let number = self.next_audit_number();
-            output.deeds.push(AuditRecord { number, mark: self.stamp(), asker, gist });
+            output.deeds.push(AuditRecord {
+                number,
+                mark: self.stamp(),
+                asker: actor,
+                gist: action,
+            });
         }
         Ok(reply)
     }

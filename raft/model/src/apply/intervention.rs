@@ -1,9 +1,7 @@
 //! Pausing and resuming runs, and shortening the grace period of a cancellation.
 
-
-
-use crate::apply::{child, concurrency};
 use crate::apply::output::Output;
+use crate::apply::{child, concurrency};
 use crate::state::State;
 use crate::types::effect::{Dispatch, Event};
 use crate::types::id::{DurationMs, RunId, TaskId, UnixMs};
@@ -15,8 +13,8 @@ pub(crate) fn pause_run(state: &mut State, output: &mut Output, run: RunId, paus
     hold(state, run);
     let found = state.run_mut(run);
     // Keep the original pause time, so that the timeout is extended by the whole pause.
-    let mark = found.pause.take().map_or(pause.mark, |before| before.mark);
-    let pause = Pause { mark, ..pause };
+    let stamp = found.pause.take().map_or(pause.mark, |before| before.mark);
+    let pause = Pause { mark: stamp, ..pause };
     found.pause = Some(pause.clone());
     concurrency::reindex(state, output, run);
     output.events.push(Event::Run(run));
@@ -65,7 +63,12 @@ pub(crate) fn continue_run(state: &mut State, output: &mut Output, run: RunId, s
 
 /// Sets the grace period of the run's stopping attempts, including those of awaited child runs. An
 /// attempt never gets more time than it already had.
-pub(crate) fn limit_grace_period(state: &mut State, output: &mut Output, run: RunId, grace: DurationMs) {
+pub(crate) fn limit_grace_period(
+    state: &mut State,
+    output: &mut Output,
+    run: RunId,
+    grace: DurationMs,
+) {
     let tasks = state.runs.get(&run).map_or(0, |found| found.tasks.len());
     for task in (0..tasks).map(|position| TaskId::new(run, position)) {
         let child = state.task(task).ok().and_then(|found| found.child()).map(|child| child.run);
@@ -74,11 +77,11 @@ pub(crate) fn limit_grace_period(state: &mut State, output: &mut Output, run: Ru
         } else if state
             .task(task)
             .is_ok_and(|found| found.running_attempt().is_some_and(|f| f.stop.is_some()))
-            && let TaskStatus::Running(flight) = &mut state.task_mut(task).status
+            && let TaskStatus::Running(running) = &mut state.task_mut(task).status
         {
             let why = StopReason::CancelledWithin(grace);
-            flight.stop = Some(why);
-            output.stop(Dispatch::of(task, flight), why);
+            running.stop = Some(why);
+            output.stop(Dispatch::of(task, running), why);
             output.events.push(Event::Task(task));
         }
     }

@@ -2,9 +2,9 @@
 //!
 //! [`entry`] is the way in. It checks the idempotency key of each request and runs its [`command`].
 //! The other modules hold the consequences that several commands share, and they call each other:
-//! the end of an [`attempt`] ends a task, [`propagate`] carries that through the DAG and may end the
-//! run, which can end the parent task of a [`child`] run, satisfy a [`wait`], or free a place under
-//! a [`concurrency`] limit. All of this happens within the same entry.
+//! the end of an [`attempt`] ends a task, [`propagate`] carries that through the DAG and may end
+//! the run, which can end the parent task of a [`child`] run, satisfy a [`wait`], or free a place
+//! under a [`concurrency`] limit. All of this happens within the same entry.
 //!
 //! Every node runs this code and must reach the same state, so these rules hold:
 //!
@@ -12,8 +12,9 @@
 //! - A command validates before it changes anything, so a rejected command has no effect.
 //! - Text that apply writes into the state is stored data and never changes; see [`stored_text`].
 //!
-//! Apply makes no policy decisions and evaluates no templates or cron patterns. The leader does that
-//! in [`plan`](crate::plan) and logs the result. Apply only checks that the result is still valid.
+//! Apply makes no policy decisions and evaluates no templates or cron patterns. The leader does
+//! that in [`plan`](crate::plan) and logs the result. Apply only checks that the result is still
+//! valid.
 
 mod alert;
 mod alert_outbox;
@@ -34,6 +35,3 @@ mod schedule;
 mod stored_text;
 mod trigger;
 mod wait;
-
-
-

@@ -1,7 +1,5 @@
 //! The side effects and pending work that the commands of one entry accumulate.
 
-
-
 use std::collections::BTreeSet;
 
 use crate::state::concurrency::GroupKey;
@@ -32,9 +30,10 @@ pub(crate) struct Output {
 impl Output {
     /// Adds an effect that stops an attempt, replacing an earlier one for the same attempt.
     pub(crate) fn stop(&mut self, dispatch: Dispatch, why: StopReason) {
-        let is_it = |effect: &&mut Effect| matches!(effect, Effect::Stop(stopped, _) if *stopped == dispatch);
-        match self.effects.iter_mut().find(is_it) {
-            Some(said) => *said = Effect::Stop(dispatch, why),
+        let is_same_attempt =
+            |effect: &&mut Effect| matches!(effect, Effect::Stop(other, _) if *other == dispatch);
+        match self.effects.iter_mut().find(is_same_attempt) {
+            Some(earlier) => *earlier = Effect::Stop(dispatch, why),
             None => self.effects.push(Effect::Stop(dispatch, why)),
         }
     }

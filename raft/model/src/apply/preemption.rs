@@ -1,8 +1,8 @@
 //! Preemption: low-priority work, such as a backfill, yields to other work and resumes later.
 //!
-//! When a task finds no capacity, an attempt of a [preemptible](Run::is_preemptible) run is stopped and
-//! restarts once capacity is free. When a run finds no place under its concurrency limit, a whole
-//! preemptible run is suspended:
+//! When a task finds no capacity, an attempt of a [preemptible](Run::is_preemptible) run is stopped
+//! and restarts once capacity is free. When a run finds no place under its concurrency limit, a
+//! whole preemptible run is suspended:
 //!
 //! ```text
 //! active ──another run needs its place──► draining ──no task is running──► queued
@@ -13,10 +13,8 @@
 //! Finished tasks are not repeated. A task that must not run twice is never stopped, so the work
 //! that needs its place waits for it to finish.
 
-
-
-use crate::apply::{child, concurrency, intervention};
 use crate::apply::output::Output;
+use crate::apply::{child, concurrency, intervention};
 use crate::state::State;
 use crate::state::preemption::{has_running_work, is_cleaning_up, is_restartable};
 use crate::types::concurrency::Preemption;
@@ -28,15 +26,15 @@ use crate::types::task::{StopReason, TaskStatus};
 
 /// Preempts an attempt. Does nothing if the task must not restart, or is already being stopped.
 pub(crate) fn preempt_attempt(state: &mut State, output: &mut Output, task: TaskId) {
-    let flies = state
+    let is_running = state
         .task(task)
-        .is_ok_and(|found| found.running_attempt().is_some_and(|flight| flight.stop.is_none()));
-    if flies
+        .is_ok_and(|found| found.running_attempt().is_some_and(|running| running.stop.is_none()));
+    if is_running
         && is_restartable(state, task)
-        && let TaskStatus::Running(flight) = &mut state.task_mut(task).status
+        && let TaskStatus::Running(running) = &mut state.task_mut(task).status
     {
-        flight.stop = Some(StopReason::Preempted);
-        output.effects.push(Effect::Stop(Dispatch::of(task, flight), StopReason::Preempted));
+        running.stop = Some(StopReason::Preempted);
+        output.effects.push(Effect::Stop(Dispatch::of(task, running), StopReason::Preempted));
         output.events.push(Event::Task(task));
     }
 }
@@ -44,15 +42,15 @@ pub(crate) fn preempt_attempt(state: &mut State, output: &mut Output, task: Task
 /// Preempts a run and its awaited child runs.
 pub(crate) fn preempt_run(state: &mut State, output: &mut Output, id: RunId) {
     intervention::hold(state, id);
-    let mark = state.stamp();
+    let stamp = state.stamp();
     let run = state.run_mut(id);
-    let since = run.pause.as_ref().map_or(mark.at, |pause| pause.mark.at);
+    let since = run.pause.as_ref().map_or(stamp.at, |pause| pause.mark.at);
     if let Some(turn) = &mut run.turn {
         turn.preemption = Some(Preemption { since, is_quiet: false });
     }
     output.events.push(Event::Run(id));
     let (scope, by, reason) = (PauseScope::Parent, String::new(), String::new());
-    child::pause(state, output, id, &Pause { scope, by, reason, mark });
+    child::pause(state, output, id, &Pause { scope, by, reason, mark: stamp });
     preempt_attempts(state, output, id);
     free_place_if_idle(state, output, id);
 }
@@ -103,9 +101,9 @@ pub(crate) fn end_preemption(state: &mut State, output: &mut Output, id: RunId) 
 impl State {
     /// Updates the task's membership in the set of preemptible attempts.
     pub(crate) fn update_preemptible(&mut self, task: TaskId) {
-        let gives_way = self.runs.get(&task.run).is_some_and(|run| run.is_preemptible());
+        let is_preemptible = self.runs.get(&task.run).is_some_and(|run| run.is_preemptible());
         let runs = self.task(task).is_ok_and(|found| found.running_attempt().is_some());
-        if gives_way && runs && is_restartable(self, task) {
+        if is_preemptible && runs && is_restartable(self, task) {
             self.preemptible.insert(task);
         } else {
             self.preemptible.remove(&task);

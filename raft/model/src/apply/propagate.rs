@@ -4,15 +4,13 @@
 //! Commands call this within the entry that made the change, so no state has a finished task whose
 //! successors are out of date. The cost depends on the number of successors, not on the DAG's size.
 
-
-
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::apply::{alert, child, concurrency, preemption, wait};
 use crate::apply::output::Output;
+use crate::apply::{alert, child, concurrency, preemption, wait};
+use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, StoredDefinition};
-use crate::state::trigger_rule::{Readiness, self};
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{Attempt, RunId, TaskId};
 use crate::types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop};
@@ -38,13 +36,13 @@ pub(crate) fn start_first_tasks(state: &mut State, output: &mut Output, run: Run
     let is_limited = found.items().is_some_and(|items| items.parallel.is_some());
     // Includes tasks that an operator ended while the run was queued.
     let mut ended = VecDeque::from(state.ended_tasks(run));
-    for (position, said) in definition.tasks.iter().enumerate().filter(|_| !is_limited) {
+    for (position, spec) in definition.tasks.iter().enumerate().filter(|_| !is_limited) {
         let task = TaskId::new(run, position);
-        let is_late = said.hook.is_some_and(|hook| hook != Hook::Start);
-        let may_begin =
-            first == Some(task.index) || trigger_rule::evaluate(said, UpstreamCounts::default()) == Readiness::Ready;
+        let is_late = spec.hook.is_some_and(|hook| hook != Hook::Start);
+        let may_begin = first == Some(task.index)
+            || trigger_rule::evaluate(spec, UpstreamCounts::default()) == Readiness::Ready;
         if !is_late && may_begin && state.task(task).is_ok_and(|found| found.end().is_none()) {
-            ended.extend(start_task(state, output, task, said).then_some(task));
+            ended.extend(start_task(state, output, task, spec).then_some(task));
         }
     }
     let ended = propagate(state, output, &definition, &graph, ended);
@@ -61,16 +59,16 @@ pub(crate) fn start_task(
     state: &mut State,
     output: &mut Output,
     task: TaskId,
-    said: &TaskDefinition,
+    spec: &TaskDefinition,
 ) -> bool {
-    if said.disabled {
+    if spec.disabled {
         mark_ended(state, output, task, TaskEnd::Disabled);
         return true;
     }
-    if said.delay.0 == 0 {
-        return start_task_now(state, output, task, said);
+    if spec.delay.0 == 0 {
+        return start_task_now(state, output, task, spec);
     }
-    let at = state.now().after(said.delay);
+    let at = state.now().after(spec.delay);
     state.task_mut(task).status = TaskStatus::Delayed { at };
     state.set_timer(at, Timer::Ready(task));
     output.events.push(Event::Task(task));
@@ -85,8 +83,8 @@ pub(crate) fn wake(state: &mut State, output: &mut Output, task: TaskId) {
         matches!(found.status, TaskStatus::Delayed { .. }) && found.attempts_begun == Attempt(0);
     let Some((definition, graph)) = dag_of(state, task.run) else { return };
     match definition.tasks.get(task.position()) {
-        Some(said) if is_delayed => {
-            if start_task_now(state, output, task, said) {
+        Some(spec) if is_delayed => {
+            if start_task_now(state, output, task, spec) {
                 propagate(state, output, &definition, &graph, VecDeque::from([task]));
                 end_run_if_done(state, output, task.run);
             }
@@ -95,12 +93,17 @@ pub(crate) fn wake(state: &mut State, output: &mut Output, task: TaskId) {
     }
 }
 
-fn start_task_now(state: &mut State, output: &mut Output, task: TaskId, said: &TaskDefinition) -> bool {
-    if said.is_conditional() {
+fn start_task_now(
+    state: &mut State,
+    output: &mut Output,
+    task: TaskId,
+    spec: &TaskDefinition,
+) -> bool {
+    if spec.is_conditional() {
         queue(state, output, task, TaskStatus::Deciding);
         return false;
     }
-    match said.action {
+    match spec.action {
         Action::Noop => {
             mark_ended(state, output, task, TaskEnd::Succeeded);
             true
@@ -118,7 +121,7 @@ fn start_task_now(state: &mut State, output: &mut Output, task: TaskId, said: &T
 
 /// Releases a task whose condition is true. The task must already be dequeued.
 pub(crate) fn release_task(state: &mut State, output: &mut Output, task: TaskId) {
-    let does_nothing = state.task_definition(task).is_ok_and(|said| said.action == Action::Noop);
+    let does_nothing = state.task_definition(task).is_ok_and(|spec| spec.action == Action::Noop);
     if does_nothing {
         end_task(state, output, task, TaskEnd::Succeeded);
     } else {
@@ -133,19 +136,19 @@ pub(crate) fn make_ready(state: &mut State, output: &mut Output, task: TaskId) {
         wait::resume(state, output, task);
         return;
     }
-    let is_decided = |said: &TaskDefinition| said.is_nested() || said.action.wait().is_some();
+    let is_decided = |spec: &TaskDefinition| spec.is_nested() || spec.action.wait().is_some();
     let is_decided = state.task_definition(task).is_ok_and(is_decided);
     let status = if is_decided { TaskStatus::Deciding } else { TaskStatus::Ready };
     queue(state, output, task, status);
 }
 
 pub(crate) fn queue(state: &mut State, output: &mut Output, task: TaskId, status: TaskStatus) {
-    let mark = state.stamp();
-    let looks_again = state.task_definition(task).is_ok_and(|said| said.poll.is_some());
+    let stamp = state.stamp();
+    let is_sensor = state.task_definition(task).is_ok_and(|spec| spec.poll.is_some());
     let found = state.task_mut(task);
     found.status = status;
     // A sensor's wait counts from its first check.
-    found.ready = found.ready.filter(|_| looks_again).or(Some(mark));
+    found.ready = found.ready.filter(|_| is_sensor).or(Some(stamp));
     if state.runs.get(&task.run).is_some_and(|run| run.can_start_tasks()) {
         state.enqueue(task);
     }
@@ -171,13 +174,13 @@ fn advance_run(state: &mut State, output: &mut Output, id: RunId, ended: &[TaskI
     let ended = ended.iter().filter(|_| stops).map(|task| task.index);
     // The task that would have handled an upstream failure may just have been skipped.
     let before = |at: u32| {
-        let needs = stored.definition.tasks.get(at as usize).map_or(&[][..], |said| &said.needs);
+        let needs = stored.definition.tasks.get(at as usize).map_or(&[][..], |spec| &spec.needs);
         std::iter::once(at).chain(needs.iter().copied())
     };
     let failed = unhandled_failures(stored, run, ended.flat_map(before)).next();
     let definition = Arc::clone(&stored.definition);
     match failed.and_then(|at| definition.tasks.get(at as usize)) {
-        Some(said) => stop_run(state, output, id, RunStop::Failed { task: said.id.clone() }),
+        Some(spec) => stop_run(state, output, id, RunStop::Failed { task: spec.id.clone() }),
         None => {
             child::admit_items(state, output, &definition, id);
             end_run_if_done(state, output, id);
@@ -197,17 +200,20 @@ fn propagate(
     while let Some(before) = ended.pop_front() {
         all.push(before);
         for &after in graph.successors(before.position()) {
-            let Some(said) = definition.tasks.get(after as usize) else { continue };
+            let Some(spec) = definition.tasks.get(after as usize) else { continue };
             let Some(run) = state.runs.get(&before.run) else { return all };
-            let Some(edge) = trigger_rule::upstream_result(definition, run, before.index, after) else { continue };
+            let Some(edge) = trigger_rule::upstream_result(definition, run, before.index, after)
+            else {
+                continue;
+            };
             let after = TaskId { run: before.run, index: after };
-            let TaskStatus::Waiting(tally) = &mut state.task_mut(after).status else { continue };
-            tally.count(edge);
+            let TaskStatus::Waiting(counts) = &mut state.task_mut(after).status else { continue };
+            counts.count(edge);
             // End the successor now, not when it is popped. Otherwise a second predecessor in the
             // queue would find it still waiting and propagate its result twice.
-            let has_ended = match trigger_rule::evaluate(said, *tally) {
+            let has_ended = match trigger_rule::evaluate(spec, *counts) {
                 Readiness::Wait => false,
-                Readiness::Ready => start_task(state, output, after, said),
+                Readiness::Ready => start_task(state, output, after, spec),
                 Readiness::Never(end) => {
                     mark_ended(state, output, after, end);
                     true
@@ -221,11 +227,11 @@ fn propagate(
 
 fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
     wait::unregister(state, task);
-    let mark = state.stamp();
+    let stamp = state.stamp();
     let run = state.run_mut(task.run);
     let Some(found) = run.tasks.get_mut(task.position()) else { return };
     found.status = TaskStatus::Ended(end);
-    found.ended = Some(mark);
+    found.ended = Some(stamp);
     // A cancelled task keeps its reused work for the next rerun.
     found.origin = found.origin.filter(|_| end == TaskEnd::Cancelled);
     run.tasks_open = run.tasks_open.saturating_sub(1);
@@ -234,7 +240,7 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
 }
 
 fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
-    let mark = state.stamp();
+    let stamp = state.stamp();
     let Some(run) = state.runs.get(&id) else { return };
     let hooks = waiting_hooks(state, id);
     if run.tasks_open as usize > hooks.len() || run.has_ended() {
@@ -272,7 +278,7 @@ fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
     }
     start_hooks(state, output, &hooks, end);
     let run = state.run_mut(id);
-    run.status = RunStatus::Ended { end, mark, stop };
+    run.status = RunStatus::Ended { end, mark: stamp, stop };
     run.pause = None;
     if let Some(turn) = &mut run.turn {
         turn.preemption = None;
@@ -302,7 +308,7 @@ fn waiting_hooks(state: &State, id: RunId) -> Vec<(TaskId, Hook)> {
     let Some(run) = state.runs.get(&id) else { return Vec::new() };
     let definition = state.definition(run.definition);
     let tasks = run.tasks.iter().zip(&definition.tasks).enumerate();
-    let hooks = tasks.rev().map_while(|(at, (task, said))| Some((at, task, said.hook?)));
+    let hooks = tasks.rev().map_while(|(at, (task, spec))| Some((at, task, spec.hook?)));
     let waiting = |task: &Task| matches!(task.status, TaskStatus::Waiting(_));
     let hooks = hooks.filter(|(_, task, hook)| *hook != Hook::Start && waiting(task));
     hooks.map(|(at, _, hook)| (TaskId::new(id, at), hook)).collect()
@@ -327,7 +333,9 @@ fn unhandled_failures(
 ) -> impl Iterator<Item = u32> {
     tasks.filter(|&at| {
         let end = run.tasks.get(at as usize).and_then(Task::end).filter(|end| end.is_failure());
-        end.is_some_and(|end| !trigger_rule::is_handled(&stored.definition, &stored.graph, run, at, end))
+        end.is_some_and(|end| {
+            !trigger_rule::is_handled(&stored.definition, &stored.graph, run, at, end)
+        })
     })
 }
 
@@ -370,24 +378,29 @@ fn stop_task(state: &mut State, output: &mut Output, task: TaskId) {
 
 /// Forces a task's result, for an operator or a decided wait condition. A running attempt is killed
 /// first, and the result applies once it has exited.
-pub(crate) fn force_result(state: &mut State, output: &mut Output, task: TaskId, ruling: ForcedResult) {
+pub(crate) fn force_result(
+    state: &mut State,
+    output: &mut Output,
+    task: TaskId,
+    forced: ForcedResult,
+) {
     if state.task(task).is_ok_and(|found| found.child().is_some()) {
-        child::force_result(state, output, task, ruling);
+        child::force_result(state, output, task, forced);
         return;
     }
     withdraw(state, output, task);
     child::count_skipped_item(state, task);
     let found = state.task_mut(task);
-    if let TaskStatus::Running(flight) = &mut found.status {
-        flight.ruling = Some(ruling);
+    if let TaskStatus::Running(running) = &mut found.status {
+        running.ruling = Some(forced);
         return;
     }
-    found.outputs = ruling.outputs;
+    found.outputs = forced.outputs;
     if state.runs.get(&task.run).is_some_and(|run| run.status == RunStatus::Queued) {
         // The result is propagated when the run starts.
-        mark_ended(state, output, task, ruling.end);
+        mark_ended(state, output, task, forced.end);
     } else {
-        end_task(state, output, task, ruling.end);
+        end_task(state, output, task, forced.end);
     }
 }
 
@@ -396,10 +409,10 @@ pub(crate) fn force_result(state: &mut State, output: &mut Output, task: TaskId,
 pub(crate) fn withdraw(state: &mut State, output: &mut Output, task: TaskId) -> bool {
     wait::unregister(state, task);
     match &mut state.task_mut(task).status {
-        TaskStatus::Running(flight) => {
+        TaskStatus::Running(running) => {
             // Override an earlier stop for a timeout, because the task's result differs.
-            flight.stop = Some(StopReason::Cancelled);
-            let dispatch = Dispatch::of(task, flight);
+            running.stop = Some(StopReason::Cancelled);
+            let dispatch = Dispatch::of(task, running);
             output.effects.push(Effect::Stop(dispatch, StopReason::Cancelled));
             output.events.push(Event::Task(task));
             return true;

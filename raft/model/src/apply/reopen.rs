@@ -1,11 +1,9 @@
 //! Reopens a failed task while its run is still active.
 
-
-
-use crate::apply::{propagate, wait};
 use crate::apply::output::Output;
+use crate::apply::{propagate, wait};
 use crate::state::State;
-use crate::state::trigger_rule::{Readiness, self};
+use crate::state::trigger_rule::{self, Readiness};
 use crate::types::effect::Event;
 use crate::types::id::TaskId;
 use crate::types::run::RunStatus;
@@ -38,17 +36,19 @@ pub(crate) fn reset(state: &mut State, output: &mut Output, task: TaskId) {
     while let Some(before) = opened.pop() {
         for &index in graph.successors(before.position()) {
             let after = TaskId { run: task.run, index };
-            let (Some(said), Some(run)) =
+            let (Some(spec), Some(run)) =
                 (definition.tasks.get(after.position()), state.runs.get(&task.run))
             else {
                 continue;
             };
-            let tally = trigger_rule::count_upstream(&definition, run, index);
-            let status = TaskStatus::Waiting(tally);
+            let counts = trigger_rule::count_upstream(&definition, run, index);
+            let status = TaskStatus::Waiting(counts);
             let Some(found) = run.tasks.get(after.position()) else { continue };
             if matches!(found.status, TaskStatus::Waiting(_)) {
                 state.task_mut(after).status = status;
-            } else if was_ended_by_rule(found) && trigger_rule::evaluate(said, tally) == Readiness::Wait {
+            } else if was_ended_by_rule(found)
+                && trigger_rule::evaluate(spec, counts) == Readiness::Wait
+            {
                 clear_result(state, output, after, status);
                 opened.push(after);
             }

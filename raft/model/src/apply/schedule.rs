@@ -1,7 +1,5 @@
 //! Keeps schedules and the due index in step with workflows, pauses and calendars.
 
-
-
 use std::sync::Arc;
 
 use crate::state::State;
@@ -19,9 +17,9 @@ impl State {
         }
         let workflows = self.workflows.iter().filter(|(_, found)| !found.schedules.is_empty());
         let ids = workflows.flat_map(|(workflow, found)| {
-            let said = &self.definition(found.latest().1.definition).schedules;
-            let said = said.iter().filter(|one| one.calendar.as_ref() == Some(calendar));
-            said.map(|one| ScheduleId { workflow: workflow.clone(), name: one.name.clone() })
+            let spec = &self.definition(found.latest().1.definition).schedules;
+            let spec = spec.iter().filter(|one| one.calendar.as_ref() == Some(calendar));
+            spec.map(|one| ScheduleId { workflow: workflow.clone(), name: one.name.clone() })
         });
         let (ids, now) = (ids.collect::<Vec<_>>(), self.now());
         let settings = self.settings(kind);
@@ -49,8 +47,8 @@ impl State {
             self.due_schedules.remove(&(due, id.clone()));
         }
         change(found);
-        let rests = found.pause.is_some() || workflow.pause.is_some();
-        if rests {
+        let is_paused = found.pause.is_some() || workflow.pause.is_some();
+        if is_paused {
             found.rests_since.get_or_insert(now);
         } else if let Some(from) = found.rests_since.take() {
             found.record_pause(from, now);
@@ -72,18 +70,18 @@ impl State {
     pub(crate) fn sync_schedules(&mut self, workflow: &Name) {
         let now = self.now();
         let Some(found) = self.workflows.get(workflow) else { return };
-        let said = Arc::clone(self.definition(found.latest().1.definition));
+        let spec = Arc::clone(self.definition(found.latest().1.definition));
         let newest = found.latest().0;
         let before = found.versions.range(..newest).next_back().map(|(&version, _)| version);
-        let is_said = |name: &Name| said.schedules.iter().any(|one| one.name == *name);
+        let is_defined = |name: &Name| spec.schedules.iter().any(|one| one.name == *name);
         for id in self.schedules_of(workflow) {
-            if is_said(&id.name) {
+            if is_defined(&id.name) {
                 self.change_schedule(&id, |schedule| schedule.switch_version(before, now));
             } else {
                 self.drop_schedule(&id);
             }
         }
-        for schedule in &said.schedules {
+        for schedule in &spec.schedules {
             let id = ScheduleId { workflow: workflow.clone(), name: schedule.name.clone() };
             if self.schedule(&id).is_none() {
                 let new = Arc::new(Schedule::new(now));

@@ -5,12 +5,13 @@
 //! format a [`Rejection`], [`DefinitionError`] or [`BlockedReason`] with this module and never with
 //! `Display`, whose text is for users and may change.
 
-
-
 use crate::state::blocker::BlockedReason;
 use crate::types::rejection::Rejection;
+use crate::types::workflow::validate::{
+    ARMS_MAX, CATCH_UP_MAX, CONDITION_BYTES_MAX, DefinitionError, EDGES_MAX, ENV_BYTES_MAX,
+    INSTANTS_MAX, PATTERN_BYTES_MAX, RETRIES_MAX, SCHEDULES_MAX, TASKS_MAX, TRIGGERS_MAX,
+};
 use crate::types::workflow::{LIMIT_MAX, POOL_SLOTS_MAX, Resources};
-use crate::types::workflow::validate::{ARMS_MAX, CATCH_UP_MAX, CONDITION_BYTES_MAX, DefinitionError, EDGES_MAX, ENV_BYTES_MAX, INSTANTS_MAX, PATTERN_BYTES_MAX, RETRIES_MAX, SCHEDULES_MAX, TASKS_MAX, TRIGGERS_MAX};
 
 /// Returns the stored reason why a run could not start.
 ///
@@ -106,8 +107,8 @@ fn definition_error(error: &DefinitionError) -> String {
 }
 
 /// Returns the stored description of what a task waited for until its dispatch timeout.
-pub(crate) fn blocked_reason(obstacle: &BlockedReason) -> String {
-    match obstacle {
+pub(crate) fn blocked_reason(blocker: &BlockedReason) -> String {
+    match blocker {
         BlockedReason::NoSuchPool { pool } => format!("the pool {pool}, which does not exist"),
         BlockedReason::PoolTooSmall { pool, slots: 0, .. } => {
             format!("a slot of the pool {pool}, which is closed: it has none")
@@ -128,7 +129,9 @@ pub(crate) fn blocked_reason(obstacle: &BlockedReason) -> String {
             "the worker {name}, which cannot be reached: it goes on there, and begins nowhere \
              else. If that machine is off for good: quorate worker forget {worker}"
         ),
-        BlockedReason::Spared => "room beside what is kept free for what comes due meanwhile".to_owned(),
+        BlockedReason::Spared => {
+            "room beside what is kept free for what comes due meanwhile".to_owned()
+        }
         BlockedReason::Full { labels, resources } => {
             let slot = if *resources == Resources::default() {
                 "a free slot".to_owned()
@@ -286,12 +289,18 @@ mod tests {
             "a slot of the pool etl; 2 of 3 are taken",
         );
         pin(&BlockedReason::NoWorker, "a worker; none is live");
-        pin(&BlockedReason::NoLabels { labels: "a=b".to_owned() }, "a worker with a=b; there is none");
+        pin(
+            &BlockedReason::NoLabels { labels: "a=b".to_owned() },
+            "a worker with a=b; there is none",
+        );
         pin(
             &BlockedReason::TooLarge { wanted: some },
             "a worker with 1.5 cores and 64 MiB; there is none",
         );
-        pin(&BlockedReason::Barred, "a worker that takes tasks; those that suit are drained or leaving");
+        pin(
+            &BlockedReason::Barred,
+            "a worker that takes tasks; those that suit are drained or leaving",
+        );
         pin(
             &BlockedReason::Away { worker: WorkerId(7), name: name() },
             "the worker etl, which cannot be reached: it goes on there, and begins nowhere \

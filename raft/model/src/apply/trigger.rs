@@ -7,8 +7,6 @@
 //! and the leader evaluates their parameters and fires them. A leader change therefore neither
 //! loses nor repeats a trigger.
 
-
-
 use std::collections::BTreeMap;
 
 use crate::state::State;
@@ -53,19 +51,19 @@ impl State {
 
     /// Registers the triggers of the workflow's latest version.
     pub(crate) fn register_triggers(&mut self, workflow: &Name) {
-        let said = self.triggers(workflow);
+        let definitions = self.triggers(workflow);
         let since = self.stamp();
         let mut states = BTreeMap::new();
         let before =
             self.workflows.get_mut(workflow).map(|found| std::mem::take(&mut found.triggers));
         let mut before = before.unwrap_or_default();
         let earlier = self.previous_triggers(workflow);
-        let is_as_before = |name: &Name, source: &EventSource| {
+        let is_unchanged = |name: &Name, source: &EventSource| {
             earlier.iter().any(|one| one.name == *name && one.source.watches_same_events(source))
         };
-        for TriggerDefinition { name, source, .. } in said {
+        for TriggerDefinition { name, source, .. } in definitions {
             let id = (workflow.clone(), name.clone());
-            let is_as_before = is_as_before(&name, &source);
+            let is_unchanged = is_unchanged(&name, &source);
             match source {
                 EventSource::Webhook { .. } => {}
                 EventSource::File { .. } => drop(self.file_triggers.insert(id)),
@@ -74,7 +72,7 @@ impl State {
                 }
             }
             let state = match before.remove(&name) {
-                Some(state) if is_as_before => state,
+                Some(state) if is_unchanged => state,
                 // The source changed, so ignore events from before this version.
                 other => TriggerState {
                     since,
@@ -95,15 +93,16 @@ impl State {
             return;
         };
         let Some(listeners) = self.run_triggers.get(&found.workflow) else { return };
-        let is_meant = |(workflow, name): &&TriggerName| {
-            self.triggers(workflow).iter().any(|said| match &said.source {
+        let matches_result = |(workflow, name): &&TriggerName| {
+            self.triggers(workflow).iter().any(|spec| match &spec.source {
                 EventSource::Runs { wanted, .. } => {
-                    said.name == *name && wanted.is_met(end == RunEnd::Succeeded)
+                    spec.name == *name && wanted.is_met(end == RunEnd::Succeeded)
                 }
                 EventSource::Webhook { .. } | EventSource::File { .. } => false,
             })
         };
-        let due: Vec<_> = listeners.iter().filter(is_meant).map(|id| (run, id.clone())).collect();
+        let due: Vec<_> =
+            listeners.iter().filter(matches_result).map(|id| (run, id.clone())).collect();
         self.due_triggers.extend(due);
     }
 }

@@ -14,12 +14,10 @@
 //! while only a time or a run is missing. Changes in the log take effect immediately, even while a
 //! sensor runs.
 
-
-
 use std::sync::Arc;
 
-use crate::apply::propagate;
 use crate::apply::output::Output;
+use crate::apply::propagate;
 use crate::state::State;
 use crate::state::wait::ConditionState;
 use crate::types::effect::Event;
@@ -28,8 +26,8 @@ use crate::types::run::Run;
 use crate::types::task::{ForcedResult, Outcome, TaskEnd, TaskStatus};
 use crate::types::timer::Timer;
 use crate::types::wait::{Progress, WaitState};
-use crate::types::workflow::{Definition, Poll, Term, Wait};
 use crate::types::workflow::validate::PERIOD_MIN;
+use crate::types::workflow::{Definition, Poll, Term, Wait};
 
 /// The note of a task whose wait timed out.
 // Stored text: part of format 1, do not reword.
@@ -87,16 +85,21 @@ pub(crate) fn reevaluate(state: &mut State, output: &mut Output, task: TaskId) {
     let (end, note) = match state.evaluate_condition(wait, awaited, &ConditionState::Open) {
         ConditionState::Holds => (TaskEnd::Succeeded, None),
         ConditionState::Fails(why) => (TaskEnd::Failed, Some(why)),
-        ConditionState::Open if is_overdue => (wait.on_timeout.end(), Some(TIMEOUT_NOTE.to_owned())),
+        ConditionState::Open if is_overdue => {
+            (wait.on_timeout.end(), Some(TIMEOUT_NOTE.to_owned()))
+        }
         ConditionState::Open => {
-            let looks = state.evaluate_condition(wait, awaited, &ConditionState::Holds) == ConditionState::Holds;
+            let sensors_can_decide =
+                state.evaluate_condition(wait, awaited, &ConditionState::Holds)
+                    == ConditionState::Holds;
             let times = awaited.terms.iter().filter_map(|progress| match progress {
                 Progress::Time(at) => Some(*at),
                 Progress::Runs(_) | Progress::Look => None,
             });
-            let times = times.chain(awaited.until).chain(looks.then_some(awaited.next_look));
+            let times =
+                times.chain(awaited.until).chain(sensors_can_decide.then_some(awaited.next_look));
             let wakes = times.filter(|at| *at > now).min();
-            let is_due = looks && awaited.next_look <= now;
+            let is_due = sensors_can_decide && awaited.next_look <= now;
             set_wake_timer(state, task, wakes);
             update_sensor_dispatch(state, output, task, is_due);
             return;
@@ -119,12 +122,19 @@ fn update_sensor_dispatch(state: &mut State, output: &mut Output, task: TaskId, 
 }
 
 /// Discards a sensor's success if another term of the condition has since failed or reopened.
-pub(crate) fn discard_stale_success(state: &State, task: TaskId, ruling: Option<&ForcedResult>, outcome: &mut Outcome) {
+pub(crate) fn discard_stale_success(
+    state: &State,
+    task: TaskId,
+    forced: Option<&ForcedResult>,
+    outcome: &mut Outcome,
+) {
     let Some(definition) = definition_of(state, task) else { return };
     let Some(wait) = wait_of(&definition, task) else { return };
-    let is_enough = match (ruling, wait_state(state, task)) {
-        (Some(ruling), _) => ruling.end == TaskEnd::Succeeded,
-        (None, Some(awaited)) => state.evaluate_condition(wait, awaited, &ConditionState::Holds) == ConditionState::Holds,
+    let is_enough = match (forced, wait_state(state, task)) {
+        (Some(forced), _) => forced.end == TaskEnd::Succeeded,
+        (None, Some(awaited)) => {
+            state.evaluate_condition(wait, awaited, &ConditionState::Holds) == ConditionState::Holds
+        }
         (None, None) => true,
     };
     if matches!(outcome, Outcome::Succeeded { .. }) && !is_enough {
@@ -194,9 +204,15 @@ pub(crate) fn wake_waiters(state: &mut State, output: &mut Output) -> bool {
 }
 
 /// Records a run in a task's wait. Returns whether anything changed.
-fn record_run(state: &mut State, task: TaskId, id: RunId, run: &Run, definition: &Definition) -> bool {
-    let Some(around) = definition_of(state, task) else { return false };
-    let Some(wait) = wait_of(&around, task) else { return false };
+fn record_run(
+    state: &mut State,
+    task: TaskId,
+    id: RunId,
+    run: &Run,
+    definition: &Definition,
+) -> bool {
+    let Some(waiter_definition) = definition_of(state, task) else { return false };
+    let Some(wait) = wait_of(&waiter_definition, task) else { return false };
     let Some(awaited) = wait_state(state, task) else { return false };
     // Work on a copy, because mutable access marks the waiting run as changed.
     let mut terms = awaited.terms.clone();

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{BYTES_ENOUGH, Budget, enough};
-use crate::command::{AdvanceBackfill, Given};
-use crate::workflow::{Definition, Wait};
-use crate::{Backfill, BackfillId, Command, Name, PastInstant, RunId, State};
+use super::{BYTES_PER_PASS, Budget, take_up_to};
+use crate::apply::command::{AdvanceBackfill, Command, ResolvedParams};
+use crate::state::State;
+use crate::types::backfill::{Backfill, BackfillTime};
+use crate::types::id::{BackfillId, Name, RunId};
+use crate::types::workflow::{Definition, Wait};
 
 /// The most runs started per pass.
 const STEPS_MAX: usize = 100;
@@ -32,7 +34,7 @@ pub struct Step<'a> {
     /// The id of the run.
     pub run: RunId,
     /// The scheduled time to run for.
-    pub instant: PastInstant,
+    pub instant: BackfillTime,
 }
 
 /// The workflows that wait for runs of `of`, directly or transitively. They are in topological
@@ -84,7 +86,7 @@ pub fn due_backfills(state: &State) -> Vec<DueBackfill> {
 #[must_use]
 pub fn steps(
     due: &[DueBackfill],
-    complete: &dyn Fn(&Step<'_>) -> Result<Given, String>,
+    complete: &dyn Fn(&Step<'_>) -> Result<ResolvedParams, String>,
 ) -> Vec<Command> {
     let budget = &Budget::new();
     let steps = due.iter().flat_map(|one| {
@@ -100,6 +102,6 @@ pub fn steps(
             AdvanceBackfill { backfill: one.id, position, given }
         })
     });
-    let bytes = |step: &AdvanceBackfill| step.given.as_ref().map_or(0, Given::bytes);
-    enough(steps.take(STEPS_MAX), BYTES_ENOUGH, bytes).map(Command::AdvanceBackfill).collect()
+    let bytes = |step: &AdvanceBackfill| step.given.as_ref().map_or(0, ResolvedParams::bytes);
+    take_up_to(steps.take(STEPS_MAX), BYTES_PER_PASS, bytes).map(Command::AdvanceBackfill).collect()
 }

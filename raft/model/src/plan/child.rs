@@ -7,10 +7,13 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use uuid::Builder;
 
-use super::expression::{Rendering, Scope, TemplateError, render_outputs};
-use crate::command::{ChildWork, StartChild, TakeOutputs};
-use crate::workflow::{Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
-use crate::{Attempt, Command, HeadStart, Json, NESTING_MAX, RunId, State, TaskId, UnixMs};
+use super::expression::{Rendering, TaskScope, TemplateError, render_outputs};
+use crate::apply::command::{ChildWork, Command, StartChild, TakeOutputs};
+use crate::state::State;
+use crate::types::child::NESTING_MAX;
+use crate::types::id::{Attempt, Json, RunId, TaskId, UnixMs};
+use crate::types::reuse::ReusedTasks;
+use crate::types::workflow::{Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 
 /// The most bytes of a non-list value quoted in the error.
 const TEXT_SHOWN_MAX: usize = 60;
@@ -58,7 +61,7 @@ fn workflow(
     rendering: &mut Rendering,
     task: TaskId,
 ) -> Result<ChildWork, TemplateError> {
-    let Some(Action::Workflow(call)) = Scope::of(state, task).map(|scope| &scope.task.action)
+    let Some(Action::Workflow(call)) = TaskScope::of(state, task).map(|scope| &scope.task.action)
     else {
         return Err(failed("workflow", "the task does not name a workflow".to_owned()));
     };
@@ -78,7 +81,7 @@ fn workflow(
         return Err(failed("workflow", reason));
     }
     let params = Json::new(&rendering.value(state, task, "workflow.params", params.value())?);
-    let env = rendering.given(state, task)?;
+    let env = rendering.child_env(state, task)?;
     if let (false, Some(pinned)) = (env.is_empty(), found.versions.get(&version)) {
         let called = state.definition(pinned.definition).called_with(&BTreeMap::new(), &env);
         called.map_err(|error| failed("env", error.to_string()))?;
@@ -88,7 +91,7 @@ fn workflow(
         params,
         concurrency_key: String::new(),
         env,
-        head_start: HeadStart::default(),
+        head_start: ReusedTasks::default(),
     })
 }
 

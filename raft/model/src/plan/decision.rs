@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use super::expression::{Rendering, TemplateError};
 use super::{Draft, child, wait};
-use crate::command::{
-    AskPerson, ChildWork, PassTask, SkipTask, StartChild, TakeBranch, TakeOutputs,
+use crate::apply::command::{
+    ChildWork, Command, ReleaseTask, RequestApproval, SkipTask, StartChild, TakeBranch, TakeOutputs,
 };
-use crate::workflow::{Action, Switch};
-use crate::{Attempt, Command, Json, State, TaskId, WorkerId};
+use crate::state::State;
+use crate::types::id::{Attempt, Json, TaskId, WorkerId};
+use crate::types::workflow::{Action, Switch};
 
 /// The most tasks decided per pass. Each can cost as much as a template.
 pub const DECISIONS_MAX: usize = 500;
@@ -37,7 +38,7 @@ pub(super) fn bytes(decided: &Command) -> u64 {
         }
     } else if let Command::TakeOutputs(TakeOutputs { outputs, .. }) = decided {
         size(outputs)
-    } else if let Command::AskPerson(AskPerson { question, .. }) = decided {
+    } else if let Command::AskPerson(RequestApproval { question, .. }) = decided {
         question.len() as u64
     } else {
         0
@@ -50,7 +51,7 @@ pub(super) fn decide(
     task: TaskId,
 ) -> Result<Command, TemplateError> {
     let Ok(definition) = state.task_definition(task) else {
-        return Ok(Command::PassTask(PassTask { task }));
+        return Ok(Command::PassTask(ReleaseTask { task }));
     };
     if let Some(done) = child::outputs(state, task) {
         return Ok(done);
@@ -75,11 +76,11 @@ pub(super) fn decide(
         Action::Approval(approval) => {
             let place = "approval.message";
             let question = rendering.text(state, task, place, &approval.message)?;
-            Command::AskPerson(AskPerson { task, question })
+            Command::AskPerson(RequestApproval { task, question })
         }
         Action::Wait(condition) => wait::begin(state, rendering, task, condition)?,
         Action::Work { .. } | Action::Noop | Action::Workflow(_) => {
-            Command::PassTask(PassTask { task })
+            Command::PassTask(ReleaseTask { task })
         }
     })
 }

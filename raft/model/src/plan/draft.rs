@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use quorate_expression::with_task_fuel;
 
 use super::decision::{self, DECISIONS_MAX};
-use super::expression::{Rendering, Scope, TemplateError, Unrendered};
+use super::expression::{Rendering, TaskScope, TemplateError, Unrendered};
 use super::placement::{self, assignments};
 use super::preemption::preemptions;
-use super::{BYTES_ENOUGH, Budget, enough};
-use crate::command::{AssignTask, FailTask};
-use crate::workflow::Action;
-use crate::{Command, Name, RunId, State, TaskId, WorkerId};
+use super::{BYTES_PER_PASS, Budget, take_up_to};
+use crate::apply::command::{AssignTask, Command, FailTask};
+use crate::state::State;
+use crate::types::id::{Name, RunId, TaskId, WorkerId};
+use crate::types::workflow::Action;
 
 /// A planning pass whose templates are not evaluated yet.
 #[derive(Debug)]
@@ -91,11 +92,11 @@ impl Draft {
             })
         });
         let mut planned: Vec<_> =
-            enough(decided, BYTES_ENOUGH, |(command, _)| decision::bytes(command)).collect();
+            take_up_to(decided, BYTES_PER_PASS, |(command, _)| decision::bytes(command)).collect();
 
         let (budget, mut bytes, mut is_as_drafted) = (Budget::new(), 0, true);
         for (mut command, unrendered) in assigned {
-            if bytes >= BYTES_ENOUGH || !budget.has_fuel() {
+            if bytes >= BYTES_PER_PASS || !budget.has_fuel() {
                 is_as_drafted = false;
                 break;
             }
@@ -148,7 +149,7 @@ impl<'s> Needed<'s> {
             self.add_run(state, child.run);
         }
         // These differ for an item of `for_each`.
-        let scoped = Scope::of(state, task).map(|scope| scope.task);
+        let scoped = TaskScope::of(state, task).map(|scope| scope.task);
         for definition in state.task_definition(task).ok().into_iter().chain(scoped) {
             match &definition.action {
                 Action::Workflow(call) => self.workflows.extend([&call.workflow]),

@@ -13,13 +13,15 @@ use quorate_expression::{
 };
 use serde_json::{Value, json};
 
-use super::variable::{Variables, vars_given};
-use super::{enough, wait};
-use crate::workflow::{Action, Definition, LOOK, ParamKind, TaskDefinition};
-use crate::{
-    Json, Name, Outcome as Ended, Rendered, Run, RunId, RunStatus, SecretPlace, SecretSlot,
-    SettingKind, State, Task, TaskEnd, TaskId, TaskStatus, UnixMs,
-};
+use super::variable::{Variables, run_overrides};
+use super::{take_up_to, wait};
+use crate::state::State;
+use crate::types::id::{Json, Name, RunId, TaskId, UnixMs};
+use crate::types::run::{Run, RunStatus};
+use crate::types::secret::{SecretPlace, SecretSlot};
+use crate::types::setting::SettingKind;
+use crate::types::task::{Rendered, Task, TaskEnd, TaskStatus};
+use crate::types::workflow::{Action, Definition, ParamKind, SENSOR_KIND, TaskDefinition};
 
 /// The field of a task's parameters that the worker evaluates against the response it receives. The
 /// leader leaves it unevaluated.
@@ -59,7 +61,7 @@ pub(super) enum Unrendered {
 impl Unrendered {
     /// Returns `None` if the worker can use the definition as it is. Evaluates no template.
     pub(super) fn of(state: &State, id: TaskId) -> Option<Self> {
-        let Scope { definition, task, item, .. } = Scope::of(state, id)?;
+        let TaskScope { definition, task, item, .. } = TaskScope::of(state, id)?;
         match &task.action {
             Action::Work { params, .. } => {
                 let mut texts = definition.env.values().chain(task.env.values());
@@ -71,7 +73,7 @@ impl Unrendered {
                     || may_have_template(params.as_str());
                 is_needed.then_some(Self::Work)
             }
-            Action::Wait(condition) => wait::looks(state, id, condition).map(Self::Looks),
+            Action::Wait(condition) => wait::sensor_params(state, id, condition).map(Self::Looks),
             Action::Noop | Action::Switch(_) | Action::Approval(_) | Action::Workflow(_) => None,
         }
     }
@@ -85,10 +87,10 @@ impl Rendering {
         id: TaskId,
         unrendered: Unrendered,
     ) -> Result<Option<Rendered>, TemplateError> {
-        let Some(scope) = Scope::of(state, id) else { return Ok(None) };
-        let Scope { definition, task, .. } = scope;
+        let Some(scope) = TaskScope::of(state, id) else { return Ok(None) };
+        let TaskScope { definition, task, .. } = scope;
         let (kind, mut params) = match (unrendered, &task.action) {
-            (Unrendered::Looks(params), _) => (LOOK, params),
+            (Unrendered::Looks(params), _) => (SENSOR_KIND, params),
             (Unrendered::Work, Action::Work { kind, params }) => (kind.as_str(), params.value()),
             (Unrendered::Work, _) => return Ok(None),
         };
@@ -96,7 +98,7 @@ impl Rendering {
         let env = pass.env(state, definition, task)?;
         // The worker evaluates the response templates.
         let response = params.as_object_mut().and_then(|params| params.remove(RESPONSE));
-        pass.strings(state, &Place::of_kind(kind), &mut params)?;
+        pass.strings(state, &ParamPath::of_kind(kind), &mut params)?;
         if let (Some(params), Some(response)) = (params.as_object_mut(), response) {
             params.insert(RESPONSE.to_owned(), response);
         }
@@ -111,7 +113,7 @@ impl Rendering {
         place: &str,
         text: &str,
     ) -> Result<String, TemplateError> {
-        let Some(scope) = Scope::of(state, id) else { return Ok(String::new()) };
+        let Some(scope) = TaskScope::of(state, id) else { return Ok(String::new()) };
         self.pass(state, &scope)?.text(place, text)
     }
 
@@ -124,19 +126,19 @@ impl Rendering {
         place: &str,
         mut value: Value,
     ) -> Result<Value, TemplateError> {
-        let Some(scope) = Scope::of(state, id) else { return Ok(value) };
+        let Some(scope) = TaskScope::of(state, id) else { return Ok(value) };
         self.pass(state, &scope)?.value(place, &mut value)?;
         Ok(value)
     }
 
     /// Renders the environment that a task passes to its child run. Values are escaped, so that the
     /// child does not evaluate them again.
-    pub(super) fn given(
+    pub(super) fn child_env(
         &mut self,
         state: &State,
         id: TaskId,
     ) -> Result<BTreeMap<String, String>, TemplateError> {
-        let Some(scope) = Scope::of(state, id) else { return Ok(BTreeMap::new()) };
+        let Some(scope) = TaskScope::of(state, id) else { return Ok(BTreeMap::new()) };
         let mut pass = self.pass(state, &scope)?;
         let env = scope.task.env.iter().map(|(name, text)| {
             let value = pass.text(&format!("env.{name}"), text)?;
@@ -153,20 +155,20 @@ impl Rendering {
         place: &str,
         text: &str,
     ) -> Result<bool, TemplateError> {
-        let Some(scope) = Scope::of(state, id) else { return Ok(false) };
+        let Some(scope) = TaskScope::of(state, id) else { return Ok(false) };
         let failed = |reason| TemplateError { place: place.to_owned(), reason };
         let mut context = self.pass(state, &scope)?.context;
         context.set_outcome(outcome(state, id));
         quorate_expression::evaluate_condition(text, &context).map_err(failed)
     }
 
-    fn pass(&mut self, state: &State, scope: &Scope<'_>) -> Result<Pass, TemplateError> {
-        let &Scope { id, run, definition, item, .. } = scope;
+    fn pass(&mut self, state: &State, scope: &TaskScope<'_>) -> Result<RenderPass, TemplateError> {
+        let &TaskScope { id, run, definition, item, .. } = scope;
         let renderer = match self.latest.take_if(|(of, _)| *of == id) {
             Some((_, renderer)) => renderer,
             None => {
                 let of_all = state.settings(SettingKind::Variable);
-                let variables = Variables::new(of_all, definition, &vars_given(state, run));
+                let variables = Variables::new(of_all, definition, &run_overrides(state, run));
                 let mut renderer = Renderer::new(definition, id, run, Some(variables))?;
                 if let RunStatus::Ending { end, .. } = run.status {
                     renderer.context.set_run_state(&end.to_string());
@@ -179,14 +181,14 @@ impl Rendering {
             context.set(name.to_string(), &item.value());
             context.set("index", &index.into());
         }
-        Ok(Pass { named, ..Pass::new(context) })
+        Ok(RenderPass { named, ..RenderPass::new(context) })
     }
 }
 
 /// The run and task definition that a task's expressions refer to. For a `for_each` item, these are
 /// the parent run and the `for_each` task.
 #[derive(Clone, Copy)]
-pub(super) struct Scope<'a> {
+pub(super) struct TaskScope<'a> {
     id: RunId,
     run: &'a Arc<Run>,
     definition: &'a Arc<Definition>,
@@ -195,7 +197,7 @@ pub(super) struct Scope<'a> {
     item: Option<(&'a Name, &'a Json, usize)>,
 }
 
-impl<'a> Scope<'a> {
+impl<'a> TaskScope<'a> {
     /// The run's time zone.
     pub(super) fn zone(&self) -> Zone {
         self.definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default()
@@ -240,7 +242,8 @@ pub fn render_outputs(definition: &Arc<Definition>, id: RunId, run: &Arc<Run>) -
         .filter_map(|(name, value)| Some((name.to_string(), Value::String(value.ok()?))));
     let bytes =
         |(name, value): &(String, Value)| (name.len() + value.as_str().map_or(0, str::len)) as u64;
-    let outputs = with_task_fuel(|| enough(outputs, RENDERED_BYTES_MAX as u64, bytes).collect());
+    let outputs =
+        with_task_fuel(|| take_up_to(outputs, RENDERED_BYTES_MAX as u64, bytes).collect());
     Json::new(&Value::Object(outputs))
 }
 
@@ -264,7 +267,7 @@ fn outputs_of<'a>(
     let context = Renderer::new(definition, id, run, None).map(|renderer| renderer.context);
     definition.outputs.iter().map(move |(name, text)| {
         let value =
-            context.clone().and_then(|context| Pass::new(context).text(name.as_str(), text));
+            context.clone().and_then(|context| RenderPass::new(context).text(name.as_str(), text));
         (name, value)
     })
 }
@@ -282,7 +285,7 @@ pub fn concurrency_key(
 ) -> Result<String, TemplateError> {
     let key = definition.concurrency.as_ref().and_then(|concurrency| concurrency.key.as_deref());
     context.set("params", &params.value());
-    Pass::new(context).text("concurrency.key", key.unwrap_or_default())
+    RenderPass::new(context).text("concurrency.key", key.unwrap_or_default())
 }
 
 /// The template context of one run.
@@ -344,7 +347,7 @@ fn named_secrets(definition: &Definition, run: &Run) -> BTreeMap<String, String>
 }
 
 /// Renders strings under a shared size limit of [`RENDERED_BYTES_MAX`].
-pub(super) struct Pass {
+pub(super) struct RenderPass {
     context: Context,
     /// The bytes counted against the limit so far.
     bytes: usize,
@@ -355,14 +358,14 @@ pub(super) struct Pass {
 }
 
 /// The location of a string in a task's parameters.
-struct Place {
+struct ParamPath {
     /// Human-readable: `http.headers.accept`.
     name: String,
     /// As a JSON pointer: `/headers/accept`.
     pointer: String,
 }
 
-impl Place {
+impl ParamPath {
     fn of_kind(kind: &str) -> Self {
         Self { name: kind.to_owned(), pointer: String::new() }
     }
@@ -379,7 +382,7 @@ impl Place {
     }
 }
 
-impl Pass {
+impl RenderPass {
     pub(super) fn new(context: Context) -> Self {
         Self { context, bytes: 0, named: Arc::default(), secrets: Vec::new() }
     }
@@ -494,7 +497,7 @@ impl Pass {
     fn strings(
         &mut self,
         state: &State,
-        place: &Place,
+        place: &ParamPath,
         value: &mut Value,
     ) -> Result<(), TemplateError> {
         match value {
@@ -556,8 +559,8 @@ impl Lookup for Tasks {
 
 /// The assignment time and exit code of a task's last attempt.
 pub(super) fn last_attempt(task: &Task) -> (Option<UnixMs>, Option<i32>) {
-    if let Some(flight) = task.flight() {
-        return (Some(flight.assigned_at), None);
+    if let Some(running) = task.running_attempt() {
+        return (Some(running.assigned_at), None);
     }
     let Some(last) = task.attempts.last() else {
         let begun = task.children.last().map(|child| child.begun.at);
@@ -603,7 +606,7 @@ mod tests {
         let mut context = Context::default();
         context.set("params", &json!({"long": "x".repeat(200_000)}));
         let text = "${{ params.long }}";
-        let mut pass = Pass::new(context);
+        let mut pass = RenderPass::new(context);
         let known = "y".repeat(300_000);
         let added = pass.text("known", &format!("{known}${{{{ 1 }}}}"));
         assert!(added == Ok(format!("{known}1")), "template text does not count");

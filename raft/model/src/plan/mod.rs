@@ -8,7 +8,7 @@ mod draft;
 mod expression;
 mod placement;
 mod preemption;
-mod repeat;
+mod rerun;
 mod retention;
 mod schedule;
 mod ticks;
@@ -21,12 +21,15 @@ pub use decision::{DECISIONS_MAX, decisions};
 pub use draft::Draft;
 pub use expression::{RESPONSE, TemplateError, concurrency_key, missing_outputs, render_outputs};
 pub use placement::ASSIGNMENTS_MAX;
-pub use repeat::{Begun, Scope, begun_by, go_on, part, repeat};
+pub use rerun::{PartialRun, RerunScope, partial_run, rerun, reuse_results, select_tasks};
 pub use retention::{Finished, PRUNE_MAX, Retention, prunable};
-pub use schedule::{DueSchedule, Fire, TURNS_MAX, due_schedules, turns};
+pub use schedule::{DueSchedule, Fire, TICK_DECISIONS_MAX, due_schedules, tick_decisions};
 pub use ticks::Ticks;
-pub use trigger::{FoundTrigger, due_triggers, event_of_run};
-pub use variable::{Variables, vars_given};
+pub use trigger::{ResolvedTrigger, due_triggers, event_of_run};
+pub use variable::{Variables, run_overrides};
+
+#[doc(hidden)]
+pub use crate::compat::plan::*;
 
 /// Template steps after which a planning pass stops and proposes what it has, so that costly
 /// templates cannot hold up other tasks. The task that exceeds the budget is still finished.
@@ -54,10 +57,10 @@ impl Budget {
 }
 
 /// A planning pass stops once its commands hold this many bytes of strings, about one log entry.
-const BYTES_ENOUGH: u64 = 512 * 1024;
+const BYTES_PER_PASS: u64 = 512 * 1024;
 
 /// Takes items until their total size reaches `size_max`, including the item that crosses it.
-fn enough<T>(
+fn take_up_to<T>(
     items: impl Iterator<Item = T>,
     size_max: u64,
     size: impl Fn(&T) -> u64,

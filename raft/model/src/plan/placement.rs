@@ -5,9 +5,14 @@ use std::collections::{BTreeMap, BTreeSet, btree_set};
 
 use super::expression::Unrendered;
 use super::preemption::is_making_room;
-use crate::command::AssignTask;
-use crate::workflow::{Action, Demand, PoolShare, Resources};
-use crate::{Command, Name, Place, Rendered, RunId, State, TaskId, Worker, WorkerId, mutant};
+use crate::apply::command::{AssignTask, Command};
+use crate::mutant;
+use crate::state::State;
+use crate::state::ready_queue::QueueKey;
+use crate::types::id::{Name, RunId, TaskId, WorkerId};
+use crate::types::task::Rendered;
+use crate::types::worker::Worker;
+use crate::types::workflow::{Action, PoolShare, Requirements, Resources};
 
 /// Whether a worker runs a release that is new enough for the tasks of a run.
 pub(super) type CanRun<'a> = &'a dyn Fn(WorkerId, RunId) -> bool;
@@ -33,7 +38,7 @@ pub(super) fn assignments(
     can_run: CanRun<'_>,
 ) -> Vec<Command> {
     let mut skipped = 0;
-    let mut free = Free::new(state, connected);
+    let mut free = FreeCapacity::new(state, connected);
     let mut commands = Vec::new();
     let is_preempting = is_making_room(state);
     let mut heads = if free.workers.is_empty() { Heads::default() } else { Heads::new(state) };
@@ -42,11 +47,11 @@ pub(super) fn assignments(
             break;
         }
         let task = place.task;
-        let gives_way = state.runs().get(&task.run).is_some_and(|run| run.gives_way());
-        if gives_way && is_preempting {
+        let is_preemptible = state.runs().get(&task.run).is_some_and(|run| run.is_preemptible());
+        if is_preemptible && is_preempting {
             break;
         }
-        let spared = u32::from(gives_way);
+        let spared = u32::from(is_preemptible);
         // Capacity only shrinks during a pass, so if the head of a queue does not fit, the rest
         // does not either. Preemptible tasks sort last, so no other task follows them.
         let picked = free.pick(state, demand, spared, &|worker| can_run(worker, task.run));
@@ -55,7 +60,7 @@ pub(super) fn assignments(
             let has_older = free.workers.keys().any(|&worker| !can_run(worker, task.run));
             if has_older && skipped < LINES_MAX {
                 skipped += 1;
-                heads.go_on(demand, line);
+                heads.advance(demand, line);
             }
             continue;
         };
@@ -65,7 +70,7 @@ pub(super) fn assignments(
             let epoch = holder.epoch();
             commands.push(Command::AssignTask(AssignTask { task, worker, epoch, rendered: None }));
         }
-        heads.go_on(demand, line);
+        heads.advance(demand, line);
     }
     commands
 }
@@ -73,24 +78,24 @@ pub(super) fn assignments(
 /// Merges the ready queues by priority, then by waiting time. Holds the head of each queue; a queue
 /// advances only through `go_on`.
 #[derive(Default)]
-pub(super) struct Heads<'s>(BTreeMap<Place, (&'s Demand, Line<'s>)>);
+pub(super) struct Heads<'s>(BTreeMap<QueueKey, (&'s Requirements, Line<'s>)>);
 
-type Line<'s> = btree_set::Iter<'s, Place>;
+type Line<'s> = btree_set::Iter<'s, QueueKey>;
 
 impl<'s> Heads<'s> {
     pub(super) fn new(state: &'s State) -> Self {
         let mut heads = Self::default();
-        state.ready.lines().take(LINES_MAX).for_each(|(of, line)| heads.go_on(of, line.iter()));
+        state.ready.lines().take(LINES_MAX).for_each(|(of, line)| heads.advance(of, line.iter()));
         heads
     }
 
     /// Removes the first task and returns it with the rest of its queue.
-    pub(super) fn pop(&mut self) -> Option<(Place, &'s Demand, Line<'s>)> {
+    pub(super) fn pop(&mut self) -> Option<(QueueKey, &'s Requirements, Line<'s>)> {
         self.0.pop_first().map(|(place, (demand, line))| (place, demand, line))
     }
 
     /// Adds the next task of a queue to the merge.
-    pub(super) fn go_on(&mut self, demand: &'s Demand, mut line: Line<'s>) {
+    pub(super) fn advance(&mut self, demand: &'s Requirements, mut line: Line<'s>) {
         if let Some(next) = line.next() {
             self.0.insert(*next, (demand, line));
         }
@@ -120,14 +125,14 @@ fn tie_breaker(id: WorkerId) -> u64 {
 }
 
 /// The capacity that is still unassigned in this pass.
-struct Free<'s> {
-    /// Free slots and resources of the workers that have a free slot.
+struct FreeCapacity<'s> {
+    /// FreeCapacity slots and resources of the workers that have a free slot.
     workers: BTreeMap<WorkerId, (usize, Resources)>,
-    /// Free pool slots.
+    /// FreeCapacity pool slots.
     pools: BTreeMap<&'s Name, u32>,
 }
 
-impl<'s> Free<'s> {
+impl<'s> FreeCapacity<'s> {
     fn new(state: &'s State, connected: &BTreeSet<WorkerId>) -> Self {
         let room = |&id: &WorkerId| {
             let worker = state.workers().get(&id)?;
@@ -144,7 +149,7 @@ impl<'s> Free<'s> {
     fn pick<'a>(
         &mut self,
         state: &'a State,
-        demand: &Demand,
+        demand: &Requirements,
         spared: u32,
         can_run: &dyn Fn(WorkerId) -> bool,
     ) -> Option<(WorkerId, &'a Worker)> {
@@ -175,7 +180,7 @@ impl<'s> Free<'s> {
     }
 
     /// Whether several workers match `demand` but at most one of them has free capacity.
-    fn is_last_free_match(&self, state: &State, demand: &Demand) -> bool {
+    fn is_last_free_match(&self, state: &State, demand: &Requirements) -> bool {
         let suits = |holder: &Worker, resources| {
             holder.has_labels(&demand.labels) && demand.resources.fit_in(resources)
         };
@@ -203,7 +208,7 @@ impl<'s> Free<'s> {
         has_room
     }
 
-    fn take(&mut self, worker: WorkerId, demand: &Demand) {
+    fn take(&mut self, worker: WorkerId, demand: &Requirements) {
         if let Some((slots, resources)) = self.workers.get_mut(&worker) {
             *slots -= 1;
             *resources = resources.minus(demand.resources);

@@ -4,9 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::placement::{ASSIGNMENTS_MAX, Heads};
-use crate::command::PreemptTask;
-use crate::workflow::{Demand, PoolShare, Resources};
-use crate::{Attempt, Command, FencingToken, Name, State, StopReason, TaskId, Worker, WorkerId};
+use crate::apply::command::{Command, PreemptTask};
+use crate::state::State;
+use crate::types::id::{Attempt, FencingToken, Name, TaskId, WorkerId};
+use crate::types::task::StopReason;
+use crate::types::worker::Worker;
+use crate::types::workflow::{PoolShare, Requirements, Resources};
 
 /// The most attempts preempted per pass. The next pass preempts more if needed.
 const PREEMPTIONS_MAX: usize = 100;
@@ -18,18 +21,19 @@ const TRIES_MAX: usize = 1_000;
 /// would take the freed capacity. Attempts on unreachable workers do not count, since they may not
 /// stop for a long time.
 pub(super) fn is_making_room(state: &State) -> bool {
-    let flights = state.preemptible.iter().filter_map(|task| state.task(*task).ok()?.flight());
-    let mut stopped = flights.filter(|flight| flight.stop == Some(StopReason::Preempted));
-    stopped.any(|flight| is_reachable(state, flight.worker))
+    let flights =
+        state.preemptible.iter().filter_map(|task| state.task(*task).ok()?.running_attempt());
+    let mut stopped = flights.filter(|running| running.stop == Some(StopReason::Preempted));
+    stopped.any(|running| is_reachable(state, running.worker))
 }
 
 fn is_reachable(state: &State, worker: WorkerId) -> bool {
     state.workers().get(&worker).is_some_and(Worker::is_live)
 }
 
-/// Preempts [preemptible](crate::Run::gives_way) attempts for other ready tasks that do not fit
-/// after the `planned` commands. Stops as few as possible, newest first, since those lose the least
-/// work. Attempts that are already stopping count as free capacity.
+/// Preempts [preemptible](crate::Run::is_preemptible) attempts for other ready tasks that do not
+/// fit after the `planned` commands. Stops as few as possible, newest first, since those lose the
+/// least work. Attempts that are already stopping count as free capacity.
 pub(super) fn preemptions(
     state: &State,
     connected: &BTreeSet<WorkerId>,
@@ -45,18 +49,19 @@ pub(super) fn preemptions(
     for _ in 0..TRIES_MAX + planned.len() {
         let Some((place, demand, line)) = heads.pop() else { break };
         // Preemptible tasks sort last, so the scan can stop at the first one.
-        let gives_way = state.runs().get(&place.task.run).is_none_or(|run| run.gives_way());
-        if gives_way || stopped.len() >= PREEMPTIONS_MAX {
+        let is_preemptible =
+            state.runs().get(&place.task.run).is_none_or(|run| run.is_preemptible());
+        if is_preemptible || stopped.len() >= PREEMPTIONS_MAX {
             break;
         }
         if !planned_tasks.contains(&place.task) {
-            let room = room.get_or_insert_with(|| Room::new(state, connected, planned));
+            let room = room.get_or_insert_with(|| CapacityPlan::new(state, connected, planned));
             // All tasks in a queue have the same requirements. If the head does not fit, skip the
             // queue.
             let Some(more) = room.make(state, demand) else { continue };
             stopped.extend(more);
         }
-        heads.go_on(demand, line);
+        heads.advance(demand, line);
     }
     let stop = |Victim { task, attempt, .. }| Command::PreemptTask(PreemptTask { task, attempt });
     stopped.into_iter().map(stop).collect()
@@ -80,19 +85,19 @@ struct Victim<'s> {
     attempt: Attempt,
     token: FencingToken,
     worker: WorkerId,
-    demand: &'s Demand,
+    demand: &'s Requirements,
 }
 
 /// Free capacity on one worker and in one pool.
 #[derive(Clone, Copy, Debug, Default)]
-struct Space {
+struct Capacity {
     slots: usize,
     resources: Resources,
     /// Slots in the requested pool.
     shares: u32,
 }
 
-impl Space {
+impl Capacity {
     /// The capacity that preempting `victim` frees on `worker` and in `pool`.
     fn of(victim: &Victim<'_>, worker: WorkerId, pool: Option<&PoolShare>) -> Self {
         let is_there = victim.worker == worker;
@@ -118,7 +123,7 @@ impl Space {
         }
     }
 
-    fn has_room_for(self, demand: &Demand) -> bool {
+    fn has_room_for(self, demand: &Requirements) -> bool {
         let shares = demand.pool.as_ref().map_or(0, |share| share.slots);
         self.slots > 0 && demand.resources.fit_in(self.resources) && shares <= self.shares
     }
@@ -126,7 +131,7 @@ impl Space {
 
 /// The free capacity after all planned stops and assignments, and the remaining preemption
 /// candidates.
-struct Room<'s> {
+struct CapacityPlan<'s> {
     /// Free slots and resources of the eligible workers.
     workers: BTreeMap<WorkerId, (usize, Resources)>,
     /// Free pool slots. Omits pools that are reserved for a task that needs more slots.
@@ -135,7 +140,7 @@ struct Room<'s> {
     victims: BTreeMap<WorkerId, Vec<Victim<'s>>>,
 }
 
-impl<'s> Room<'s> {
+impl<'s> CapacityPlan<'s> {
     fn new(state: &'s State, connected: &BTreeSet<WorkerId>, planned: &[Command]) -> Self {
         let workers = connected.iter().filter_map(|&id| {
             let found = state.workers().get(&id).filter(|found| found.is_eligible())?;
@@ -146,13 +151,13 @@ impl<'s> Room<'s> {
         let mut room =
             Self { workers: workers.collect(), pools: pools.collect(), victims: BTreeMap::new() };
         for &task in &state.preemptible {
-            let flight = state.task(task).ok().and_then(|found| found.flight());
-            let (Some(flight), Ok(definition)) = (flight, state.task_definition(task)) else {
+            let running = state.task(task).ok().and_then(|found| found.running_attempt());
+            let (Some(running), Ok(definition)) = (running, state.task_definition(task)) else {
                 continue;
             };
-            let (attempt, token, worker) = (flight.attempt, flight.token, flight.worker);
+            let (attempt, token, worker) = (running.attempt, running.token, running.worker);
             let victim = Victim { task, attempt, token, worker, demand: &definition.demand };
-            if flight.stop.is_some() {
+            if running.stop.is_some() {
                 if is_reachable(state, worker) {
                     room.give(&victim);
                 }
@@ -175,14 +180,14 @@ impl<'s> Room<'s> {
 
     /// Reserves capacity for one more task. Returns the attempts to preempt, possibly none, or
     /// `None` if preemption cannot free enough.
-    fn make(&mut self, state: &State, demand: &Demand) -> Option<Vec<Victim<'s>>> {
+    fn make(&mut self, state: &State, demand: &Requirements) -> Option<Vec<Victim<'s>>> {
         let Some((worker, stopped)) = self.best(state, demand) else {
             // If only the pool is short, reserve its free slots for this task, unless the task
             // needs more than the whole pool.
             let pool = demand.pool.as_ref();
             let size = |share: &PoolShare| state.pools().get(&share.name).map(|pool| pool.slots);
             if let Some(share) = pool.filter(|share| Some(share.slots) <= size(share))
-                && self.best(state, &Demand { pool: None, ..demand.clone() }).is_some()
+                && self.best(state, &Requirements { pool: None, ..demand.clone() }).is_some()
             {
                 self.pools.remove(&share.name);
             }
@@ -199,7 +204,7 @@ impl<'s> Room<'s> {
     }
 
     /// The worker that needs the fewest preemptions for a task, and the attempts to preempt.
-    fn best(&self, state: &State, demand: &Demand) -> Option<(WorkerId, Vec<Victim<'s>>)> {
+    fn best(&self, state: &State, demand: &Requirements) -> Option<(WorkerId, Vec<Victim<'s>>)> {
         let mut best: Option<(WorkerId, Vec<Victim<'s>>)> = None;
         for &worker in self.workers.keys() {
             let suits = state.workers().get(&worker).is_some_and(|candidate| {
@@ -219,14 +224,14 @@ impl<'s> Room<'s> {
     }
 
     /// The attempts to preempt so that a task fits on `worker` and in its pool.
-    fn victims_for(&self, worker: WorkerId, demand: &Demand) -> Option<Vec<Victim<'s>>> {
+    fn victims_for(&self, worker: WorkerId, demand: &Requirements) -> Option<Vec<Victim<'s>>> {
         let &(slots, resources) = self.workers.get(&worker)?;
         let pool = demand.pool.as_ref();
         let shares = match pool {
             Some(share) => *self.pools.get(&share.name)?,
             None => 0,
         };
-        let mut space = Space { slots, resources, shares };
+        let mut space = Capacity { slots, resources, shares };
         let here = self.victims.get(&worker).into_iter().flatten();
         // Attempts on any worker can hold slots of the pool.
         let others = self.victims.iter().filter(|(id, _)| pool.is_some() && **id != worker);
@@ -236,7 +241,7 @@ impl<'s> Room<'s> {
             if space.has_room_for(demand) {
                 break;
             }
-            let more = Space::of(victim, worker, pool);
+            let more = Capacity::of(victim, worker, pool);
             if victim.worker == worker || more.shares > 0 {
                 space = space.plus(more);
                 stopped.push(*victim);
@@ -247,7 +252,7 @@ impl<'s> Room<'s> {
         }
         // Spare the victims that turned out to be unnecessary, oldest first.
         for at in (0..stopped.len()).rev() {
-            let without = space.minus(Space::of(&stopped[at], worker, pool));
+            let without = space.minus(Capacity::of(&stopped[at], worker, pool));
             if without.has_room_for(demand) {
                 space = without;
                 stopped.remove(at);
@@ -268,7 +273,7 @@ impl<'s> Room<'s> {
         }
     }
 
-    fn take(&mut self, worker: WorkerId, demand: &Demand) {
+    fn take(&mut self, worker: WorkerId, demand: &Requirements) {
         if let Some((slots, free)) = self.workers.get_mut(&worker) {
             *slots = slots.saturating_sub(1);
             *free = free.minus(demand.resources);

@@ -1,16 +1,18 @@
 //! Plans reruns and partial runs: which tasks run, and which results are reused.
 
 use super::expression::last_attempt;
-use crate::command::{ChildWork, StartChild};
-use crate::command::{StartRun, WorkflowSource};
-use crate::workflow::{Action, Definition, DefinitionId, Graph};
-use crate::{
-    COLLECTED_BYTES_MAX, Carried, HeadStart, Origin, Retired, RunId, State, TaskEnd, Trigger, rule,
-};
+use crate::apply::command::{ChildWork, StartChild, StartRun, WorkflowSource};
+use crate::state::{State, trigger_rule};
+use crate::types::child::COLLECTED_BYTES_MAX;
+use crate::types::id::RunId;
+use crate::types::reuse::{Origin, ReusedTask, ReusedTasks};
+use crate::types::run::{ArchivedRun, Trigger};
+use crate::types::task::TaskEnd;
+use crate::types::workflow::{Action, Definition, DefinitionId, Graph};
 
 /// The part of a finished run to rerun. Tasks are identified by position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum RerunScope {
     /// Unhandled failures, cancelled tasks, and everything downstream of them.
     Failed,
     /// All tasks that the earlier run did not exclude.
@@ -28,9 +30,9 @@ pub enum Scope {
 ///
 /// Outside the scope, tasks that ended well keep their results and outputs. The rest are excluded.
 #[must_use]
-pub fn repeat(run: RunId, earlier: &Retired, scope: Scope) -> Option<StartRun> {
-    let head_start = head_start(earlier, scope).filter(|_| earlier.run.items().is_none())?;
-    let Retired { id, run: past, definition } = earlier;
+pub fn rerun(run: RunId, earlier: &ArchivedRun, scope: RerunScope) -> Option<StartRun> {
+    let head_start = reused_tasks(earlier, scope).filter(|_| earlier.run.items().is_none())?;
+    let ArchivedRun { id, run: past, definition } = earlier;
     let source = WorkflowSource::Executed {
         name: past.workflow.clone(),
         version: past.version,
@@ -60,45 +62,45 @@ const REUSED_BYTES_MAX: usize = 2 * COLLECTED_BYTES_MAX;
 
 /// The tasks that a child run can reuse from an earlier one, after that run or only its parent task
 /// failed. Reuses nothing if the outputs are too large.
-fn reusable_in_child(earlier: &Retired) -> HeadStart {
+fn reusable_in_child(earlier: &ArchivedRun) -> ReusedTasks {
     let all = || {
         let past = EarlierRun { earlier, graph: Graph::new(&earlier.definition.tasks) };
-        HeadStart {
-            ended: dag(&earlier.definition).map(|at| past.carried(at)).collect(),
+        ReusedTasks {
+            ended: dag(&earlier.definition).map(|at| past.reused(at)).collect(),
             first: None,
         }
     };
-    let found = head_start(earlier, Scope::Failed).unwrap_or_else(all);
+    let found = reused_tasks(earlier, RerunScope::Failed).unwrap_or_else(all);
     let outputs = found.ended.iter().filter_map(|done| done.outputs.as_ref());
     let bytes: usize = outputs.map(|outputs| outputs.as_str().len()).sum();
-    if bytes <= REUSED_BYTES_MAX { found } else { HeadStart::default() }
+    if bytes <= REUSED_BYTES_MAX { found } else { ReusedTasks::default() }
 }
 
-fn head_start(earlier: &Retired, scope: Scope) -> Option<HeadStart> {
+fn reused_tasks(earlier: &ArchivedRun, scope: RerunScope) -> Option<ReusedTasks> {
     let past = EarlierRun { earlier, graph: Graph::new(&earlier.definition.tasks) };
     let chosen = past.chosen(scope);
     let is_chosen = |at: u32| chosen.get(at as usize) == Some(&true);
     // Hooks always run again, and a failed hook alone justifies a rerun.
-    let is_any = chosen.contains(&true) || (scope == Scope::Failed && past.has_failed_hook());
+    let is_any = chosen.contains(&true) || (scope == RerunScope::Failed && past.has_failed_hook());
     let first = match scope {
-        Scope::From(first) | Scope::Only(first) => Some(first),
+        RerunScope::From(first) | RerunScope::Only(first) => Some(first),
         // Keep the earlier run's starting task, unless its upstream tasks run this time.
-        Scope::Failed | Scope::All => earlier.run.first.filter(|&first| {
+        RerunScope::Failed | RerunScope::All => earlier.run.first.filter(|&first| {
             let needs = needs(&earlier.definition, first);
             is_chosen(first) && !needs.iter().any(|&need| is_chosen(need))
         }),
     };
-    let others = dag(&earlier.definition).filter(|&at| !is_chosen(at)).map(|at| past.carried(at));
-    let begun = dag(&earlier.definition).filter(|&at| scope == Scope::Failed && is_chosen(at));
+    let others = dag(&earlier.definition).filter(|&at| !is_chosen(at)).map(|at| past.reused(at));
+    let begun = dag(&earlier.definition).filter(|&at| scope == RerunScope::Failed && is_chosen(at));
     // A task whose upstream tasks run again may get different items, so it cannot resume.
     let same = |at: &u32| !needs(&earlier.definition, *at).iter().any(|&need| is_chosen(need));
-    let ended = others.chain(begun.filter(same).filter_map(|at| past.begun(at))).collect();
-    is_any.then_some(HeadStart { ended, first })
+    let ended = others.chain(begun.filter(same).filter_map(|at| past.resumable(at))).collect();
+    is_any.then_some(ReusedTasks { ended, first })
 }
 
 /// An earlier child run whose results a task may reuse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Begun {
+pub struct PartialRun {
     /// Its id.
     pub run: RunId,
     /// The definition that the sub-workflow would execute now. `None` for a `for_each` run.
@@ -107,23 +109,23 @@ pub struct Begun {
 
 /// The earlier child run that completed some of a task's items or sub-workflow tasks.
 #[must_use]
-pub fn begun_by(state: &State, start: &StartChild) -> Option<Begun> {
+pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
     let run = state.task(start.task).ok()?.origin?.run;
     let ChildWork::Workflow { version, env, .. } = &start.work else {
-        return Some(Begun { run, executes: None });
+        return Some(PartialRun { run, executes: None });
     };
     let task = state.task_definition(start.task).ok()?;
     let Action::Workflow(call) = &task.action else { return None };
     let pinned = state.workflows().get(&call.workflow)?.versions.get(version)?.definition;
     let effective = state.definition(pinned).called_by(task, env).ok()?;
     let executes = Some(effective.as_ref().map_or(pinned, Definition::id));
-    Some(Begun { run, executes })
+    Some(PartialRun { run, executes })
 }
 
 /// Marks the successful work of an earlier child run as reused, provided that its inputs are
 /// unchanged.
 #[must_use]
-pub fn go_on(mut work: ChildWork, begun: Begun, earlier: &Retired) -> ChildWork {
+pub fn reuse_results(mut work: ChildWork, begun: PartialRun, earlier: &ArchivedRun) -> ChildWork {
     if let ChildWork::Workflow { params, head_start: reused, .. } = &mut work {
         let is_same =
             begun.executes == Some(earlier.definition.id()) && *params == earlier.run.params;
@@ -137,8 +139,8 @@ pub fn go_on(mut work: ChildWork, begun: Begun, earlier: &Retired) -> ChildWork 
     let same =
         (0..).zip(items.iter().zip(before.values.iter())).filter(|(_, (new, old))| new == old);
     let done = same.filter_map(|(at, _)| {
-        let done = past.carried(at);
-        if done.end == TaskEnd::Succeeded { Some(done) } else { past.begun(at) }
+        let done = past.reused(at);
+        if done.end == TaskEnd::Succeeded { Some(done) } else { past.resumable(at) }
     });
     let mut bytes = 0;
     // Results beyond the collected output limit need not pass through the log.
@@ -146,7 +148,7 @@ pub fn go_on(mut work: ChildWork, begun: Begun, earlier: &Retired) -> ChildWork 
         bytes += done.outputs.as_ref().map_or(0, |outputs| outputs.as_str().len());
         bytes <= COLLECTED_BYTES_MAX
     });
-    let ended: Vec<Carried> = ended.collect();
+    let ended: Vec<ReusedTask> = ended.collect();
     let ChildWork::Items(items) = work else { return work };
     ChildWork::Rest { items, ended }
 }
@@ -154,7 +156,11 @@ pub fn go_on(mut work: ChildWork, begun: Begun, earlier: &Retired) -> ChildWork 
 /// The tasks to exclude from a run that starts at `from` or stops at `until`. Returns `None` if no
 /// task remains, because `until` is not downstream of `from`.
 #[must_use]
-pub fn part(definition: &Definition, from: Option<u32>, until: Option<u32>) -> Option<HeadStart> {
+pub fn select_tasks(
+    definition: &Definition,
+    from: Option<u32>,
+    until: Option<u32>,
+) -> Option<ReusedTasks> {
     let graph = Graph::new(&definition.tasks);
     let after = from.map(|from| reachable(definition, from, |at| graph.successors(at as usize)));
     let before = until.map(|until| reachable(definition, until, |at| needs(definition, at)));
@@ -163,34 +169,37 @@ pub fn part(definition: &Definition, from: Option<u32>, until: Option<u32>) -> O
     let (chosen, others): (Vec<u32>, Vec<u32>) =
         dag(definition).partition(|&at| is_in(&after, at) && is_in(&before, at));
     let ended = others.into_iter().map(left_out).collect();
-    (!chosen.is_empty()).then_some(HeadStart { ended, first: from })
+    (!chosen.is_empty()).then_some(ReusedTasks { ended, first: from })
 }
 
 /// A finished run and its task graph.
 struct EarlierRun<'a> {
-    earlier: &'a Retired,
+    earlier: &'a ArchivedRun,
     graph: Graph,
 }
 
 impl EarlierRun<'_> {
     /// For each task, whether it runs again.
-    fn chosen(&self, scope: Scope) -> Vec<bool> {
+    fn chosen(&self, scope: RerunScope) -> Vec<bool> {
         let definition = &*self.earlier.definition;
         let mut chosen = vec![false; definition.tasks.len()];
         let (mut open, before): (Vec<u32>, Vec<bool>) = match scope {
-            Scope::Failed => (dag(definition).filter(|&at| self.needs_rerun(at)).collect(), vec![]),
-            Scope::All => (dag(definition).collect(), vec![]),
-            Scope::From(first) => {
+            RerunScope::Failed => {
+                (dag(definition).filter(|&at| self.needs_rerun(at)).collect(), vec![])
+            }
+            RerunScope::All => (dag(definition).collect(), vec![]),
+            RerunScope::From(first) => {
                 (vec![first], reachable(definition, first, |at| needs(definition, at)))
             }
-            Scope::Only(first) => {
+            RerunScope::Only(first) => {
                 chosen.get_mut(first as usize).into_iter().for_each(|mark| *mark = true);
                 return chosen;
             }
         };
         // Tasks that were deliberately excluded stay excluded, unless the scope names a starting
         // task.
-        let stays_excluded = |at: u32| !matches!(scope, Scope::From(_)) && self.is_left_out(at);
+        let stays_excluded =
+            |at: u32| !matches!(scope, RerunScope::From(_)) && self.is_excluded(at);
         while let Some(at) = open.pop() {
             let mark = chosen.get_mut(at as usize).filter(|mark| !**mark && !stays_excluded(at));
             let Some(mark) = mark else { continue };
@@ -210,50 +219,50 @@ impl EarlierRun<'_> {
     /// Whether the task did not finish, was cancelled, or failed without a handler.
     fn needs_rerun(&self, at: u32) -> bool {
         self.end(at).is_none_or(|end| {
-            let Retired { definition, run, .. } = self.earlier;
-            let is_handled = || rule::is_handled(definition, &self.graph, run, at, end);
+            let ArchivedRun { definition, run, .. } = self.earlier;
+            let is_handled = || trigger_rule::is_handled(definition, &self.graph, run, at, end);
             end == TaskEnd::Cancelled || (end.is_failure() && !is_handled())
         })
     }
 
     /// Whether the run excluded the task, as opposed to the workflow disabling it.
-    fn is_left_out(&self, at: u32) -> bool {
+    fn is_excluded(&self, at: u32) -> bool {
         let spec = self.earlier.definition.tasks.get(at as usize);
         self.end(at) == Some(TaskEnd::Disabled) && spec.is_some_and(|spec| !spec.disabled)
     }
 
     fn has_failed_hook(&self) -> bool {
-        let Retired { run, definition, .. } = self.earlier;
+        let ArchivedRun { run, definition, .. } = self.earlier;
         let mut tasks = run.tasks.iter().zip(&definition.tasks);
         tasks.any(|(task, spec)| spec.hook.is_some() && task.end().is_some_and(TaskEnd::is_failure))
     }
 
     /// The record for a task that runs again but can resume from its earlier child run.
-    fn begun(&self, at: u32) -> Option<Carried> {
-        self.earlier.definition.tasks.get(at as usize).filter(|spec| spec.goes_on())?;
+    fn resumable(&self, at: u32) -> Option<ReusedTask> {
+        self.earlier.definition.tasks.get(at as usize).filter(|spec| spec.can_reuse_results())?;
         let task = self.earlier.run.tasks.get(at as usize)?;
         let child = task.children.last().map(|child| child.run);
         let run = child.or_else(|| task.origin.map(|origin| origin.run))?;
         let origin = Some(Origin { run, started_at: None, exit_code: None });
-        Some(Carried { task: at, end: TaskEnd::Cancelled, branch: None, outputs: None, origin })
+        Some(ReusedTask { task: at, end: TaskEnd::Cancelled, branch: None, outputs: None, origin })
     }
 
-    fn carried(&self, at: u32) -> Carried {
-        let Retired { id, run, .. } = self.earlier;
+    fn reused(&self, at: u32) -> ReusedTask {
+        let ArchivedRun { id, run, .. } = self.earlier;
         let task = run.tasks.get(at as usize).filter(|_| !self.needs_rerun(at));
         let Some((task, end)) = task.and_then(|task| Some((task, task.end()?))) else {
-            return left_out(at);
+            return excluded(at);
         };
         let (started_at, exit_code) = last_attempt(task);
         let here = Origin { run: *id, started_at, exit_code };
         let origin = (end != TaskEnd::Disabled).then(|| task.origin.unwrap_or(here));
         let (branch, outputs) = (task.branch, task.outputs.clone());
-        Carried { task: at, end, branch, outputs, origin }
+        ReusedTask { task: at, end, branch, outputs, origin }
     }
 }
 
-fn left_out(at: u32) -> Carried {
-    Carried { task: at, end: TaskEnd::Disabled, branch: None, outputs: None, origin: None }
+fn excluded(at: u32) -> ReusedTask {
+    ReusedTask { task: at, end: TaskEnd::Disabled, branch: None, outputs: None, origin: None }
 }
 
 /// The positions of all tasks except hooks.

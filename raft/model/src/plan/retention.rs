@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::{DurationMs, Name, RunId, UnixMs};
+use crate::types::id::{DurationMs, Name, RunId, UnixMs};
 
 /// The most runs pruned per entry, so that deleting them does not delay the next entry.
 pub const PRUNE_MAX: usize = 1_000;

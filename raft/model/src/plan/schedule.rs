@@ -4,20 +4,22 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{BYTES_ENOUGH, Budget, Ticks, enough};
-use crate::command::{AdvanceSchedule, Given, Turn};
-use crate::schedule::ON_TIME_WITHIN;
-use crate::workflow::{CatchUp, CatchUpMode, Definition, ScheduleDefinition};
-use crate::{
-    Before, Calendar, Command, DurationMs, Name, Next, Pass, Rest, RunId, Schedule, ScheduleId,
-    SettingKind, Settings, State, UnixMs, Upcoming, calendar,
+use super::{BYTES_PER_PASS, Budget, Ticks, take_up_to};
+use crate::apply::command::{AdvanceSchedule, Command, ResolvedParams, TickDecision};
+use crate::state::State;
+use crate::types::calendar::{Calendar, calendar};
+use crate::types::id::{DurationMs, Name, RunId, UnixMs};
+use crate::types::schedule::{
+    Next, ON_TIME_WITHIN, PausedInterval, PriorVersion, Schedule, ScheduleId, SkipReason, Upcoming,
 };
+use crate::types::setting::{SettingKind, Settings};
+use crate::types::workflow::{CatchUp, CatchUpMode, Definition, ScheduleDefinition};
 
 /// The most schedules examined, and the most decisions proposed, per pass.
-pub const TURNS_MAX: usize = 500;
+pub const TICK_DECISIONS_MAX: usize = 500;
 
 /// The most scheduled times skipped per pass. Each needs a calendar lookup of a few microseconds.
-const PASSED_MAX: u64 = 10_000;
+const SKIPPED_MAX: u64 = 10_000;
 
 /// A schedule that is due, with the data needed to plan it.
 #[derive(Clone, Debug)]
@@ -52,32 +54,34 @@ pub struct Fire<'a> {
     pub since: UnixMs,
 }
 
-/// Up to [`TURNS_MAX`] due schedules, most overdue first.
+/// Up to [`TICK_DECISIONS_MAX`] due schedules, most overdue first.
 #[must_use]
 pub fn due_schedules(state: &State, now: UnixMs) -> Vec<DueSchedule> {
-    let due = state.due_schedules.iter().take_while(|(due, _)| *due <= now).take(TURNS_MAX);
+    let due =
+        state.due_schedules.iter().take_while(|(due, _)| *due <= now).take(TICK_DECISIONS_MAX);
     due.filter_map(|(_, id)| DueSchedule::find(state, id)).collect()
 }
 
 /// The commands that advance the `due` schedules. `complete` resolves a run's parameters, or
 /// returns why the run cannot start.
 #[must_use]
-pub fn turns(
+pub fn tick_decisions(
     due: &[DueSchedule],
     now: UnixMs,
-    complete: &dyn Fn(&Fire<'_>) -> Result<Given, String>,
+    complete: &dyn Fn(&Fire<'_>) -> Result<ResolvedParams, String>,
 ) -> Vec<Command> {
     let budget = Budget::new();
     let due = due.iter().take_while(|_| budget.has_fuel());
-    let turns = due.flat_map(|one| one.turns(now, TURNS_MAX, PASSED_MAX, complete));
-    let turns = turns.take(TURNS_MAX);
-    let turns = enough(turns, BYTES_ENOUGH, |turn| match &turn.turn {
-        Turn::Fire { given, .. } => given.bytes(),
-        Turn::Pass { .. } | Turn::Wait => 0,
+    let turns =
+        due.flat_map(|one| one.tick_decisions(now, TICK_DECISIONS_MAX, SKIPPED_MAX, complete));
+    let turns = turns.take(TICK_DECISIONS_MAX);
+    let turns = take_up_to(turns, BYTES_PER_PASS, |turn| match &turn.turn {
+        TickDecision::Fire { given, .. } => given.bytes(),
+        TickDecision::Pass { .. } | TickDecision::Wait => 0,
     });
-    let turns = enough(turns, PASSED_MAX, |turn| match turn.turn {
-        Turn::Pass { count, .. } => count,
-        Turn::Fire { .. } | Turn::Wait => 0,
+    let turns = take_up_to(turns, SKIPPED_MAX, |turn| match turn.turn {
+        TickDecision::Pass { count, .. } => count,
+        TickDecision::Fire { .. } | TickDecision::Wait => 0,
     });
     turns.map(|turn| Command::AdvanceSchedule(Box::new(turn))).collect()
 }
@@ -89,7 +93,7 @@ impl DueSchedule {
         let workflow = state.workflows.get(&id.workflow)?;
         let (version, latest) = workflow.latest();
         let schedule = Arc::clone(state.schedule(id)?);
-        let definition = |&Before { version, until }: &Before| {
+        let definition = |&PriorVersion { version, until }: &PriorVersion| {
             let found = workflow.versions.get(&version)?;
             Some((Arc::clone(state.definition(found.definition)), until))
         };
@@ -105,15 +109,15 @@ impl DueSchedule {
     }
 
     /// Treats this copy as just resumed, to preview what the schedule would do.
-    pub fn end_rest(&mut self, now: UnixMs) {
+    pub fn simulate_resume(&mut self, now: UnixMs) {
         let schedule = Arc::make_mut(&mut self.schedule);
         if let Some(from) = schedule.rests_since.take() {
-            schedule.end_rest(from, now);
+            schedule.record_pause(from, now);
         }
     }
 
     /// Treats this copy as if the cluster had had no leader since `to`, to preview the catch-up.
-    pub fn go_back(&mut self, to: UnixMs) {
+    pub fn simulate_outage(&mut self, to: UnixMs) {
         let schedule = Arc::make_mut(&mut self.schedule);
         (schedule.cursor, schedule.rests_since, schedule.rested) = (to, None, None);
         schedule.next = Next::Unknown;
@@ -122,7 +126,7 @@ impl DueSchedule {
 
     /// The schedule's definition in the latest version.
     #[must_use]
-    pub fn said(&self) -> Option<&ScheduleDefinition> {
+    pub fn definition(&self) -> Option<&ScheduleDefinition> {
         self.definition_in(&self.definition)
     }
 
@@ -137,7 +141,7 @@ impl DueSchedule {
     /// If the schedule is missing, or this node cannot parse it.
     pub fn ticks(&self) -> Result<Ticks<'_>, String> {
         let spec = self
-            .said()
+            .definition()
             .ok_or_else(|| format!("workflow {} has no such schedule", self.id.workflow))?;
         self.ticks_of(spec)
     }
@@ -159,34 +163,34 @@ impl DueSchedule {
     }
 
     /// The reason to skip `at` if the calendar excludes it or does not exist.
-    fn calendar_skip(&self, ticks: &Ticks<'_>, at: UnixMs) -> Option<Pass> {
-        let calendar = self.said()?.calendar.as_ref()?;
+    fn calendar_skip(&self, ticks: &Ticks<'_>, at: UnixMs) -> Option<SkipReason> {
+        let calendar = self.definition()?.calendar.as_ref()?;
         if self.calendar(calendar).is_none() {
             let reason = format!(
                 "calendar {calendar} not found; create it with `quorate calendar set {calendar}`"
             );
-            return Some(Pass::Refused { reason });
+            return Some(SkipReason::Refused { reason });
         }
-        ticks.is_left_out(at).then(|| Pass::LeftOut { calendar: calendar.clone() })
+        ticks.is_excluded(at).then(|| SkipReason::LeftOut { calendar: calendar.clone() })
     }
 
     /// The reason to skip a shifted time whose original times already ran. That happens when their
     /// day was excluded afterwards.
-    fn already_ran(&self, ticks: &Ticks<'_>, at: UnixMs) -> Option<Pass> {
+    fn already_ran(&self, ticks: &Ticks<'_>, at: UnixMs) -> Option<SkipReason> {
         let mut made_up_for = ticks.made_up_for(at).peekable();
         made_up_for.peek()?;
-        made_up_for.all(|at| self.schedule.has_fired(at)).then_some(Pass::MadeUpFor)
+        made_up_for.all(|at| self.schedule.has_fired(at)).then_some(SkipReason::MadeUpFor)
     }
 
     /// Decides the scheduled times up to `now`, in order. Stops after `turns_max` decisions or once
     /// `passed_max` times have been skipped.
     #[must_use]
-    pub fn turns(
+    pub fn tick_decisions(
         &self,
         now: UnixMs,
         turns_max: usize,
         passed_max: u64,
-        complete: &dyn Fn(&Fire<'_>) -> Result<Given, String>,
+        complete: &dyn Fn(&Fire<'_>) -> Result<ResolvedParams, String>,
     ) -> Vec<AdvanceSchedule> {
         let advance = |after, late, turn, next| AdvanceSchedule {
             schedule: self.id.clone(),
@@ -196,9 +200,9 @@ impl DueSchedule {
             turn,
             next,
         };
-        let wait = |after, next| advance(after, DurationMs(0), Turn::Wait, next);
+        let wait = |after, next| advance(after, DurationMs(0), TickDecision::Wait, next);
         let mut after = self.schedule.cursor;
-        let Some(spec) = self.said() else { return vec![wait(after, None)] };
+        let Some(spec) = self.definition() else { return vec![wait(after, None)] };
         let ticks = match self.ticks() {
             Ok(ticks) => ticks,
             // A different release accepted this schedule, so it must be applied again. Record once
@@ -209,8 +213,8 @@ impl DueSchedule {
                     Next::At(next) => next.at.min(now),
                     Next::Unknown | Next::Never => now,
                 };
-                let why = Pass::Refused { reason };
-                let turn = Turn::Pass { first, last: now, count: 1, why };
+                let why = SkipReason::Refused { reason };
+                let turn = TickDecision::Pass { first, last: now, count: 1, why };
                 return vec![advance(after, DurationMs(0), turn, None)];
             }
         };
@@ -236,8 +240,10 @@ impl DueSchedule {
         let policy = Policy::of(&self.schedule, spec.catch_up, &timeline, first, now);
         let pass = |at| {
             let left_out = || self.calendar_skip(&ticks, at);
-            let passes = timeline.passes(at).or_else(left_out);
-            passes.or_else(|| self.already_ran(&ticks, at)).or_else(|| policy.pass(upcoming(at)))
+            let passes = timeline.skip_reason(at).or_else(left_out);
+            passes
+                .or_else(|| self.already_ran(&ticks, at))
+                .or_else(|| policy.skip_reason(upcoming(at)))
         };
         let (mut turns, mut passed, budget) = (Vec::new(), 0, Budget::new());
         while let Some(Upcoming { at, due }) = next.filter(|next| next.due <= now)
@@ -252,12 +258,12 @@ impl DueSchedule {
                         |at: UnixMs| upcoming(at).due <= now && pass(at).as_ref() == Some(&why);
                     let (count, last) = count_consecutive(&timeline, at, has_same_reason);
                     passed += count;
-                    (Turn::Pass { first: at, last, count, why }, last)
+                    (TickDecision::Pass { first: at, last, count, why }, last)
                 }
             };
             next = timeline.next(last).map(upcoming);
             turns.push(advance(after, now.since(due), turn, next));
-            after = self.schedule.decided_by(last, next);
+            after = self.schedule.cursor_after(last, next);
         }
         turns
     }
@@ -267,8 +273,8 @@ impl DueSchedule {
         spec: &ScheduleDefinition,
         ticks: &Ticks<'_>,
         at: UnixMs,
-        complete: &dyn Fn(&Fire<'_>) -> Result<Given, String>,
-    ) -> Turn {
+        complete: &dyn Fn(&Fire<'_>) -> Result<ResolvedParams, String>,
+    ) -> TickDecision {
         let before = ticks.previous(at).unwrap_or(at);
         // If the previous time was skipped because its original times ran, the data interval starts
         // at the last of those.
@@ -276,10 +282,13 @@ impl DueSchedule {
         let since = instead.unwrap_or(before);
         let run = self.id.run(self.version, at);
         match complete(&Fire { due: self, said: spec, run, at, since }) {
-            Ok(given) => Turn::Fire { at, since, given },
-            Err(reason) => {
-                Turn::Pass { first: at, last: at, count: 1, why: Pass::Refused { reason } }
-            }
+            Ok(given) => TickDecision::Fire { at, since, given },
+            Err(reason) => TickDecision::Pass {
+                first: at,
+                last: at,
+                count: 1,
+                why: SkipReason::Refused { reason },
+            },
         }
     }
 
@@ -314,14 +323,14 @@ impl Timeline<'_> {
     }
 
     /// The earliest of the last `count` scheduled times in `earliest..=end` that the latest version
-    /// also has and that no calendar excludes. Examines at most [`PASSED_MAX`] times.
+    /// also has and that no calendar excludes. Examines at most [`SKIPPED_MAX`] times.
     fn latest(&self, count: u32, earliest: UnixMs, end: UnixMs) -> Option<UnixMs> {
         let (mut left, mut found, mut end) = (count, None, end.after(DurationMs(1)));
-        for _ in 0..PASSED_MAX {
+        for _ in 0..SKIPPED_MAX {
             let at = self.ticks.previous(end).filter(|at| left > 0 && *at >= earliest);
             let Some(at) = at else { break };
             let (then, since) = self.version_at(at);
-            if !self.is_past(at) || then.has(at) && !then.is_left_out(at) {
+            if !self.is_past(at) || then.has(at) && !then.is_excluded(at) {
                 (left, found, end) = (left - 1, Some(at), at);
             } else {
                 // No time common to both versions is later than the earlier version's previous
@@ -351,11 +360,11 @@ impl Timeline<'_> {
 
     /// The reason to skip a time from an earlier version, if any: that version's calendar excluded
     /// it, or the latest version does not have it.
-    fn passes(&self, at: UnixMs) -> Option<Pass> {
+    fn skip_reason(&self, at: UnixMs) -> Option<SkipReason> {
         let (then, _) = self.version_at(at);
-        let calendar = then.calendar().filter(|_| self.is_past(at) && then.is_left_out(at));
-        let left_out = calendar.map(|calendar| Pass::LeftOut { calendar: calendar.clone() });
-        left_out.or_else(|| self.is_replaced(at).then_some(Pass::Replaced))
+        let calendar = then.calendar().filter(|_| self.is_past(at) && then.is_excluded(at));
+        let left_out = calendar.map(|calendar| SkipReason::LeftOut { calendar: calendar.clone() });
+        left_out.or_else(|| self.is_replaced(at).then_some(SkipReason::Replaced))
     }
 
     /// Whether only an earlier version has the time `at`.
@@ -365,14 +374,14 @@ impl Timeline<'_> {
 }
 
 /// Counts the consecutive times from `first` that are skipped for the same reason, up to
-/// [`PASSED_MAX`]. Returns the count and the last time.
+/// [`SKIPPED_MAX`]. Returns the count and the last time.
 fn count_consecutive(
     timeline: &Timeline<'_>,
     first: UnixMs,
     has_same_reason: impl Fn(UnixMs) -> bool,
 ) -> (u64, UnixMs) {
     let (mut count, mut last) = (1, first);
-    while count < PASSED_MAX {
+    while count < SKIPPED_MAX {
         let Some(at) = timeline.next(last).filter(|&at| has_same_reason(at)) else { break };
         (count, last) = (count + 1, at);
     }
@@ -388,7 +397,7 @@ struct Policy {
     /// Late times from here on are caught up.
     caught_up_from: UnixMs,
     /// The schedule's most recent pause.
-    rested: Option<Rest>,
+    rested: Option<PausedInterval>,
 }
 
 impl Policy {
@@ -417,17 +426,17 @@ impl Policy {
     }
 
     /// The reason to skip a scheduled time, or `None` if it starts a run.
-    fn pass(&self, Upcoming { at, due }: Upcoming) -> Option<Pass> {
+    fn skip_reason(&self, Upcoming { at, due }: Upcoming) -> Option<SkipReason> {
         let was_paused = self.rested.is_some_and(|rest| rest.from <= at && at <= rest.to);
         // A delay caused by jitter does not make a time late.
         let is_on_time = due >= self.on_time_from && !was_paused;
         match self.catch_up.mode {
             _ if is_on_time || at >= self.caught_up_from => None,
-            CatchUpMode::None if was_paused => Some(Pass::Paused),
-            CatchUpMode::None => Some(Pass::Missed),
-            CatchUpMode::Last => Some(Pass::BeyondCatchUp),
+            CatchUpMode::None if was_paused => Some(SkipReason::Paused),
+            CatchUpMode::None => Some(SkipReason::Missed),
+            CatchUpMode::Last => Some(SkipReason::BeyondCatchUp),
             // The user asked for all missed times, so report that the limit dropped some.
-            CatchUpMode::All => Some(Pass::Refused { reason: self.bounds() }),
+            CatchUpMode::All => Some(SkipReason::Refused { reason: self.bounds() }),
         }
     }
 

@@ -7,8 +7,9 @@ use quorate_expression::{
     ClockChange, Cron, DaySet, Dialect, Repeated, Window, WorkingDays, ZONE_DEFAULT, Zone,
 };
 
-use crate::workflow::{RepeatedTime, ScheduleDefinition, SkippedTime, Timing};
-use crate::{Calendar, DurationMs, Name, Shift, UnixMs};
+use crate::types::calendar::{Calendar, Shift};
+use crate::types::id::{DurationMs, Name, UnixMs};
+use crate::types::workflow::{RepeatedTime, ScheduleDefinition, SkippedTime, Timing};
 
 /// The furthest a time is shifted from an excluded day: a month, plus a day for clock changes.
 const SHIFT_MAX: DurationMs = DurationMs(32 * 24 * 3_600_000);
@@ -71,12 +72,12 @@ impl<'a> Ticks<'a> {
         self.schedule.calendar.as_ref()
     }
 
-    /// Whether `at` is a scheduled time, even an [excluded](Self::is_left_out) one.
+    /// Whether `at` is a scheduled time, even an [excluded](Self::is_excluded) one.
     pub(super) fn has(&self, at: UnixMs) -> bool {
         self.next(UnixMs(at.0.saturating_sub(1))) == Some(at)
     }
 
-    /// The first scheduled time after `after`, even an [excluded](Self::is_left_out) one.
+    /// The first scheduled time after `after`, even an [excluded](Self::is_excluded) one.
     #[must_use]
     pub fn next(&self, after: UnixMs) -> Option<UnixMs> {
         let regular = self.next_regular(after);
@@ -85,10 +86,10 @@ impl<'a> Ticks<'a> {
 
     /// The first scheduled time after `after` that is not excluded.
     #[must_use]
-    pub fn next_kept(&self, after: UnixMs) -> Option<UnixMs> {
+    pub fn next_included(&self, after: UnixMs) -> Option<UnixMs> {
         let mut next = self.next(after);
         let until = next?.after(HORIZON);
-        while let Some(at) = next.filter(|at| self.is_left_out(*at) && *at < until) {
+        while let Some(at) = next.filter(|at| self.is_excluded(*at) && *at < until) {
             let (days, _) = self.days.as_ref()?;
             next = match days.nearest(at.0, &self.zone, true) {
                 // Every day before this one is excluded too.
@@ -97,12 +98,12 @@ impl<'a> Ticks<'a> {
                 None => self.next_regular(at.after(MONTH)),
             };
         }
-        next.filter(|at| !self.is_left_out(*at))
+        next.filter(|at| !self.is_excluded(*at))
     }
 
     /// Whether the calendar excludes the day of `at`.
     #[must_use]
-    pub fn is_left_out(&self, at: UnixMs) -> bool {
+    pub fn is_excluded(&self, at: UnixMs) -> bool {
         self.days.as_ref().is_some_and(|(days, _)| !days.has(at.0, &self.zone))
     }
 
@@ -110,15 +111,15 @@ impl<'a> Ticks<'a> {
     /// start.
     #[must_use]
     pub fn previous(&self, before: UnixMs) -> Option<UnixMs> {
-        let regular = self.previous_kept(before);
+        let regular = self.previous_included(before);
         regular.into_iter().chain(self.previous_shifted(before, regular)).max()
     }
 
     /// The last regular time before `before` that is not excluded.
-    fn previous_kept(&self, before: UnixMs) -> Option<UnixMs> {
+    fn previous_included(&self, before: UnixMs) -> Option<UnixMs> {
         let mut last = self.previous_regular(before);
         for _ in 0..EXCLUDED_DAYS_MAX {
-            let Some(at) = last.filter(|at| self.is_left_out(*at)) else { return last };
+            let Some(at) = last.filter(|at| self.is_excluded(*at)) else { return last };
             let (day_begins, _) = self.day(at)?;
             last = self.previous_regular(day_begins);
         }
@@ -224,7 +225,7 @@ impl<'a> Ticks<'a> {
     /// The time that an excluded time is shifted to. `None` if the schedule already fires on the
     /// target day.
     fn shifted(&self, at: UnixMs) -> Option<UnixMs> {
-        let (days, shift) = self.days.as_ref().filter(|_| self.is_left_out(at))?;
+        let (days, shift) = self.days.as_ref().filter(|_| self.is_excluded(at))?;
         let to = UnixMs(days.nearest(at.0, &self.zone, *shift == Shift::Next)?);
         let (begin, end) = self.day(to)?;
         let regular = self.next_regular(UnixMs(begin.0.saturating_sub(1)));
@@ -335,10 +336,10 @@ mod tests {
             let ticks = Ticks::of(&schedule, Some(&office)).unwrap();
             let monday = at("2026-11-30");
             assert_eq!(ticks.previous(monday), Some(at(last)), "{pattern}");
-            assert_eq!(ticks.next_kept(at(last)), Some(monday), "{pattern}");
-            assert_eq!(ticks.next_kept(at("2026-11-28T12:00")), Some(monday), "{pattern}");
+            assert_eq!(ticks.next_included(at(last)), Some(monday), "{pattern}");
+            assert_eq!(ticks.next_included(at("2026-11-28T12:00")), Some(monday), "{pattern}");
             let ticks = Ticks::of(&schedule, Some(&holidays)).unwrap();
-            assert_eq!(ticks.next_kept(at("2026-01-01")), Some(at("2028-01-03")), "{pattern}");
+            assert_eq!(ticks.next_included(at("2026-01-01")), Some(at("2028-01-03")), "{pattern}");
         }
         // Finding that no time is left must also be fast, even though each could be shifted.
         let shift = Shift::Next;
@@ -348,10 +349,13 @@ mod tests {
             shift,
         };
         assert_eq!(
-            Ticks::of(&cron("* * * * *"), Some(&past)).unwrap().next_kept(at("2026-01-01")),
+            Ticks::of(&cron("* * * * *"), Some(&past)).unwrap().next_included(at("2026-01-01")),
             None
         );
         let never = Calendar { exclude: vec!["MON-SUN".to_owned()], ..office };
-        assert_eq!(Ticks::of(&cron("@daily"), Some(&never)).unwrap().next_kept(UnixMs(0)), None);
+        assert_eq!(
+            Ticks::of(&cron("@daily"), Some(&never)).unwrap().next_included(UnixMs(0)),
+            None
+        );
     }
 }

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use quorate_expression::{Context, with_task_fuel};
 use serde_json::{Value, json};
 
-use super::expression::{Pass, TemplateError, render_outputs};
-use crate::workflow::{Definition, TriggerDefinition};
-use crate::{Json, Name, Retired, Run, RunId, State};
+use super::expression::{RenderPass, TemplateError, render_outputs};
+use crate::state::State;
+use crate::types::id::{Json, Name, RunId};
+use crate::types::run::{ArchivedRun, Run};
+use crate::types::workflow::{Definition, TriggerDefinition};
 
 /// The most runs triggered per pass, so that they fit in one entry with their parameters.
 const TRIGGERS_MAX: usize = 100;
 
 /// A trigger, with the data needed to start its runs.
 #[derive(Clone, Debug)]
-pub struct FoundTrigger {
+pub struct ResolvedTrigger {
     /// The workflow that defines the trigger.
     pub workflow: Name,
     /// The workflow's latest version.
@@ -25,19 +27,19 @@ pub struct FoundTrigger {
     pub name: Name,
 }
 
-impl FoundTrigger {
+impl ResolvedTrigger {
     /// Looks up a trigger in the latest version of a workflow.
     #[must_use]
     pub fn find(state: &State, workflow: &Name, name: &Name) -> Option<Self> {
         let (version, latest) = state.workflows().get(workflow)?.latest();
         let definition = Arc::clone(state.definition(latest.definition));
         let found = Self { workflow: workflow.clone(), version, definition, name: name.clone() };
-        found.said().is_some().then_some(found)
+        found.definition().is_some().then_some(found)
     }
 
     /// The trigger's definition.
     #[must_use]
-    pub fn said(&self) -> Option<&TriggerDefinition> {
+    pub fn definition(&self) -> Option<&TriggerDefinition> {
         self.definition.triggers.iter().find(|trigger| trigger.name == self.name)
     }
 
@@ -47,10 +49,11 @@ impl FoundTrigger {
     ///
     /// If a template fails to evaluate.
     pub fn params(&self, event: &Value) -> Result<Value, TemplateError> {
-        let mut params = self.said().map_or_else(|| json!({}), |trigger| trigger.params.value());
+        let mut params =
+            self.definition().map_or_else(|| json!({}), |trigger| trigger.params.value());
         let mut context = Context::default();
         context.set("event", event);
-        with_task_fuel(|| Pass::new(context).value("params", &mut params))?;
+        with_task_fuel(|| RenderPass::new(context).value("params", &mut params))?;
         Ok(params)
     }
 }
@@ -58,14 +61,14 @@ impl FoundTrigger {
 /// The pending triggers, each with the finished run that fired it. The trigger is `None` if it has
 /// since been removed.
 #[must_use]
-pub fn due_triggers(state: &State) -> Vec<(RunId, (Name, Name), Option<FoundTrigger>)> {
+pub fn due_triggers(state: &State) -> Vec<(RunId, (Name, Name), Option<ResolvedTrigger>)> {
     let due = state.due_triggers.iter().take(TRIGGERS_MAX);
-    due.map(|(run, id)| (*run, id.clone(), FoundTrigger::find(state, &id.0, &id.1))).collect()
+    due.map(|(run, id)| (*run, id.clone(), ResolvedTrigger::find(state, &id.0, &id.1))).collect()
 }
 
 /// The `event` value that describes a finished run to the triggers it fires.
 #[must_use]
-pub fn event_of_run(Retired { id, run, definition }: &Retired) -> Value {
+pub fn event_of_run(ArchivedRun { id, run, definition }: &ArchivedRun) -> Value {
     let Run { workflow, version, params, logical_time, .. } = &**run;
     json!({
         "run": id.to_string(),

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use quorate_expression::Lookup;
 use serde_json::Value;
 
-use crate::workflow::Definition;
-use crate::{Json, Name, Run, SettingValue, Settings, State};
+use crate::state::State;
+use crate::types::id::{Json, Name};
+use crate::types::run::Run;
+use crate::types::setting::{SettingValue, Settings};
+use crate::types::workflow::Definition;
 
 /// The variables visible to a run. Run variables override workflow variables, which override
 /// cluster-wide variables.
@@ -28,10 +31,11 @@ impl Variables {
 
 /// The variables given to a run, including those inherited from a parent run that waits for it.
 #[must_use]
-pub fn vars_given(state: &State, run: &Run) -> BTreeMap<Name, Json> {
+pub fn run_overrides(state: &State, run: &Run) -> BTreeMap<Name, Json> {
     let parent = run.parent.as_ref().filter(|parent| parent.is_awaited);
     let parent_run = parent.and_then(|parent| state.runs().get(&parent.task.run));
-    let mut given = parent_run.map(|parent_run| vars_given(state, parent_run)).unwrap_or_default();
+    let mut given =
+        parent_run.map(|parent_run| run_overrides(state, parent_run)).unwrap_or_default();
     given.extend(run.vars.clone());
     given
 }

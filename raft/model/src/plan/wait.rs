@@ -3,11 +3,13 @@
 use quorate_expression::{ExpressionError, Window};
 use serde_json::{Value, json};
 
-use super::expression::{RESPONSE, Rendering, Scope, TemplateError};
-use crate::command::BeginWait;
-use crate::wait::{Progress, Standing, Stretch};
-use crate::workflow::{Dependency, Term, Wait};
-use crate::{Command, State, TaskId, UnixMs};
+use super::expression::{RESPONSE, Rendering, TaskScope, TemplateError};
+use crate::apply::command::{BeginWait, Command};
+use crate::state::State;
+use crate::state::wait::ConditionState;
+use crate::types::id::{TaskId, UnixMs};
+use crate::types::wait::{DependencyWindow, Progress};
+use crate::types::workflow::{Dependency, Term, Wait};
 
 /// The command that starts a wait. The caller must still look up matching runs in the history.
 pub(super) fn begin(
@@ -32,7 +34,7 @@ fn progress(
         TemplateError { place: "wait".to_owned(), reason }
     };
     let now = state.now();
-    let Some(scope) = Scope::of(state, task) else { return Ok(Progress::Time(now)) };
+    let Some(scope) = TaskScope::of(state, task) else { return Ok(Progress::Time(now)) };
     let (zone, logical_time) = (scope.zone(), scope.logical_time());
     match term {
         Term::For(span) => {
@@ -62,8 +64,9 @@ fn progress(
                     "{window:?} matches no time range near {logical_time}"
                 )));
             }
-            let stretch = |(from, to)| Stretch { from: UnixMs(from), to: UnixMs(to), latest: None };
-            Ok(Progress::Runs(found.into_iter().map(stretch).collect()))
+            let range =
+                |(from, to)| DependencyWindow { from: UnixMs(from), to: UnixMs(to), latest: None };
+            Ok(Progress::Runs(found.into_iter().map(range).collect()))
         }
         Term::Look { .. } => Ok(Progress::Look),
     }
@@ -71,12 +74,12 @@ fn progress(
 
 /// The parameters for a worker that polls the task's sensors. The condition is reduced to the
 /// sensors that can decide it now. Returns `None` if there are none.
-pub(super) fn looks(state: &State, task: TaskId, wait: &Wait) -> Option<Value> {
+pub(super) fn sensor_params(state: &State, task: TaskId, wait: &Wait) -> Option<Value> {
     let awaited = state.task(task).ok()?.awaited.as_deref()?;
     let parts = wait.terms().zip(&awaited.terms).map(|(term, progress)| match term {
         Term::Look { kind, params } => json!({"kind": kind, "params": params.value()}),
         Term::For(_) | Term::Until(_) | Term::Runs(_) => {
-            json!(state.standing(wait, term, progress) == Standing::Holds)
+            json!(state.evaluate_term(wait, term, progress) == ConditionState::Holds)
         }
     });
     let join = |needs_all: bool, mut parts: Vec<Value>| {

@@ -1,8 +1,5 @@
 //! Explains why a ready task does not start, or why a running task cannot report its result.
 
-
-
-
 use std::fmt;
 
 use crate::state::State;
@@ -94,8 +91,8 @@ impl BlockedReason {
 
 impl State {
     /// Returns what a ready task waits for. Returns `None` if the task does not exist or runs on a
-    /// live worker, and [`BlockedReason::Full`] if the next plan will start it. Linear in the number of
-    /// workers.
+    /// live worker, and [`BlockedReason::Full`] if the next plan will start it. Linear in the
+    /// number of workers.
     #[must_use]
     pub fn blocked_reason(&self, task: TaskId) -> Option<BlockedReason> {
         if let Some(&RunningAttempt { worker, .. }) = self.task(task).ok()?.running_attempt() {
@@ -103,14 +100,14 @@ impl State {
             return Some(BlockedReason::Away { worker, name: away.name.clone() });
         }
         let demand = &self.task_definition(task).ok()?.demand;
-        let gives_way = self.runs().get(&task.run).is_some_and(|run| run.is_preemptible());
-        Some(self.blocked_reason_for(demand, gives_way))
+        let is_preemptible = self.runs().get(&task.run).is_some_and(|run| run.is_preemptible());
+        Some(self.blocked_reason_for(demand, is_preemptible))
     }
 
-    fn blocked_reason_for(&self, demand: &Requirements, gives_way: bool) -> BlockedReason {
+    fn blocked_reason_for(&self, demand: &Requirements, is_preemptible: bool) -> BlockedReason {
         let Requirements { labels, resources, .. } = demand;
-        if let Some(obstacle) = self.pool_blocker(demand, gives_way) {
-            return obstacle;
+        if let Some(blocker) = self.pool_blocker(demand, is_preemptible) {
+            return blocker;
         }
         let live = || self.workers().values().filter(|worker| worker.is_live());
         let suited = || live().filter(|worker| worker.has_labels(labels));
@@ -123,14 +120,14 @@ impl State {
             BlockedReason::TooLarge { wanted: *resources }
         } else if !suited().filter(large_enough).any(Worker::is_eligible) {
             BlockedReason::Barred
-        } else if gives_way && suited().any(|worker| is_last_slot(worker, *resources)) {
+        } else if is_preemptible && suited().any(|worker| is_last_slot(worker, *resources)) {
             BlockedReason::Spared
         } else {
             BlockedReason::full(demand)
         }
     }
 
-    fn pool_blocker(&self, demand: &Requirements, gives_way: bool) -> Option<BlockedReason> {
+    fn pool_blocker(&self, demand: &Requirements, is_preemptible: bool) -> Option<BlockedReason> {
         let share = demand.pool.as_ref()?;
         let name = || share.name.clone();
         let Some(pool) = self.pools().get(&share.name) else {
@@ -141,7 +138,7 @@ impl State {
             return Some(BlockedReason::PoolTooSmall { pool: name(), wanted, slots });
         }
         let taken = pool.taken;
-        if gives_way && wanted < slots && taken + wanted == slots {
+        if is_preemptible && wanted < slots && taken + wanted == slots {
             return Some(BlockedReason::Spared);
         }
         (!pool.has_room_for(share)).then(|| BlockedReason::PoolTaken { pool: name(), taken, slots })

@@ -8,10 +8,6 @@
 //! Preemptible runs, such as those of a backfill, queue behind all others. They never cause another
 //! run to be rejected, and they give up their place when another run needs it.
 
-
-
-
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -111,9 +107,9 @@ impl ConcurrencyGroup {
     }
 
     /// Whether the queue is full. Preemptible and other runs are counted separately.
-    fn is_queue_full(&self, gives_way: bool) -> bool {
+    fn is_queue_full(&self, is_preemptible: bool) -> bool {
         let waiting = [&self.queued, &self.paused].into_iter().flatten();
-        let alike = waiting.filter(|(place, _)| place.gives_way == gives_way);
+        let alike = waiting.filter(|(place, _)| place.gives_way == is_preemptible);
         self.waiting() >= QUEUED_RUNS_MAX && alike.count() >= QUEUED_RUNS_MAX
     }
 
@@ -127,9 +123,9 @@ impl State {
     #[must_use]
     pub fn queue_blockers(&self, id: RunId) -> Option<QueueBlockers> {
         let run = self.runs.get(&id).filter(|run| run.is_queued())?;
-        let lane = self.groups.by_name.get(&group_key(run)?)?;
-        let queued = lane.in_order().take_while(|(_, ahead)| **ahead != id).count();
-        Some(QueueBlockers { begun: lane.active.values().copied().collect(), queued })
+        let group = self.groups.by_name.get(&group_key(run)?)?;
+        let queued = group.in_order().take_while(|(_, ahead)| **ahead != id).count();
+        Some(QueueBlockers { begun: group.active.values().copied().collect(), queued })
     }
 }
 
@@ -141,7 +137,7 @@ pub(crate) fn group_key(run: &Run) -> Option<GroupKey> {
 pub(crate) fn concurrency_of(state: &State, run: RunId) -> Option<&Concurrency> {
     let found = state.runs.get(&run).filter(|found| found.turn.is_some())?;
     let concurrency = state.definition(found.definition).concurrency.as_ref();
-    concurrency.filter(|said| said.on_conflict != OnConflict::Allow)
+    concurrency.filter(|spec| spec.on_conflict != OnConflict::Allow)
 }
 
 /// Whether a run or an ancestor that awaits it is in the given group. A child run must not queue
@@ -154,32 +150,35 @@ pub(crate) fn is_in_group(state: &State, run: RunId, workflow: &Name, key: &str)
 
 /// Whether the child runs of `run` inherit the preemptible queue position.
 pub(crate) fn inherits_preemptible(state: &State, run: RunId) -> bool {
-    state.self_and_ancestors(run).find_map(|(_, run)| run.turn.as_ref()).is_some_and(|turn| turn.gives_way)
+    state
+        .self_and_ancestors(run)
+        .find_map(|(_, run)| run.turn.as_ref())
+        .is_some_and(|turn| turn.gives_way)
 }
 
-/// Checks whether a group accepts another run. Preemptible runs do not count against other runs, and
-/// they queue instead of being skipped.
+/// Checks whether a group accepts another run. Preemptible runs do not count against other runs,
+/// and they queue instead of being skipped.
 pub(crate) fn check_admission(
     state: &State,
     (workflow, key): (&Name, &str),
-    gives_way: bool,
+    is_preemptible: bool,
     concurrency: Option<&Concurrency>,
 ) -> Result<(), Rejection> {
-    let lane = state.groups.by_name.get(&(workflow.clone(), key.to_owned()));
-    let (Some(lane), Some(&Concurrency { limit, on_conflict, .. })) = (lane, concurrency) else {
+    let group = state.groups.by_name.get(&(workflow.clone(), key.to_owned()));
+    let (Some(group), Some(&Concurrency { limit, on_conflict, .. })) = (group, concurrency) else {
         return Ok(());
     };
     let workflow = || workflow.clone();
     match on_conflict {
-        OnConflict::Skip if !gives_way => {
-            let others = lane.all().filter(|(place, _)| !place.gives_way);
+        OnConflict::Skip if !is_preemptible => {
+            let others = group.all().filter(|(place, _)| !place.gives_way);
             let others: Vec<RunId> = others.map(|(_, run)| run).collect();
             let run = others.first().filter(|_| others.len() >= limit as usize);
             run.map_or(Ok(()), |&run| {
                 Err(Rejection::RunSkipped { workflow: workflow(), run, limit })
             })
         }
-        OnConflict::Queue | OnConflict::Skip if lane.is_queue_full(gives_way) => {
+        OnConflict::Queue | OnConflict::Skip if group.is_queue_full(is_preemptible) => {
             let queued_max = QUEUED_RUNS_MAX as u64;
             Err(Rejection::QueueFull { workflow: workflow(), queued_max })
         }
@@ -187,18 +186,22 @@ pub(crate) fn check_admission(
     }
 }
 
-pub(crate) fn index_run(lanes: &mut BTreeMap<GroupKey, ConcurrencyGroup>, id: RunId, run: &Run) -> Option<GroupKey> {
+pub(crate) fn index_run(
+    groups: &mut BTreeMap<GroupKey, ConcurrencyGroup>,
+    id: RunId,
+    run: &Run,
+) -> Option<GroupKey> {
     let (name, place) = (group_key(run)?, RunKey::of(run)?);
-    let lane = lanes.entry(name.clone()).or_default();
-    for runs in [&mut lane.active, &mut lane.preempted, &mut lane.queued, &mut lane.paused] {
+    let group = groups.entry(name.clone()).or_default();
+    for runs in [&mut group.active, &mut group.preempted, &mut group.queued, &mut group.paused] {
         runs.remove(&place);
     }
     let runs = match run.status {
         RunStatus::Ended { .. } => return Some(name),
-        RunStatus::Queued if run.pause.is_some() => &mut lane.paused,
-        RunStatus::Queued => &mut lane.queued,
-        _ if run.is_queued() => &mut lane.preempted,
-        RunStatus::Running | RunStatus::Stopping(_) | RunStatus::Ending { .. } => &mut lane.active,
+        RunStatus::Queued if run.pause.is_some() => &mut group.paused,
+        RunStatus::Queued => &mut group.queued,
+        _ if run.is_queued() => &mut group.preempted,
+        RunStatus::Running | RunStatus::Stopping(_) | RunStatus::Ending { .. } => &mut group.active,
     };
     runs.insert(place, id);
     Some(name)
@@ -207,37 +210,38 @@ pub(crate) fn index_run(lanes: &mut BTreeMap<GroupKey, ConcurrencyGroup>, id: Ru
 /// Returns the first waiting run, if it fits. A preempted run that is also held is passed over, but
 /// keeps its place against other preemptible runs, which may be waiting for its child runs.
 pub(crate) fn next_to_start(state: &State, name: &GroupKey) -> Option<RunId> {
-    let lane = state.groups.by_name.get(name)?;
+    let group = state.groups.by_name.get(name)?;
     let is_held = |run: &&RunId| {
         state.runs.get(run).is_some_and(|run| run.pause.is_some())
             || state.is_within_preempted(**run)
     };
-    let mut waiting = lane.in_order().map(|(_, run)| run);
+    let mut waiting = group.in_order().map(|(_, run)| run);
     let held = waiting.clone().take_while(is_held).count();
     let &run = waiting.nth(held)?;
-    (lane.active.len() + held < limit_of(state, run)).then_some(run)
+    (group.active.len() + held < limit_of(state, run)).then_some(run)
 }
 
 fn limit_of(state: &State, run: RunId) -> usize {
-    concurrency_of(state, run).map_or(usize::MAX, |said| said.limit as usize)
+    concurrency_of(state, run).map_or(usize::MAX, |spec| spec.limit as usize)
 }
 
 /// Returns the run to preempt, if a non-preemptible run needs a place. Picks the newest, because it
 /// may depend on the older ones.
 pub(crate) fn preemption_victim(state: &State, name: &GroupKey) -> Option<RunId> {
-    let lane = state.groups.by_name.get(name)?;
-    lane.urgent().next()?;
+    let group = state.groups.by_name.get(name)?;
+    group.urgent().next()?;
     let yields = |run: &&RunId| !is_preempted(state, run) && yields_place(state, **run);
-    let found = lane.preemptible().find(yields)?;
-    let stay = lane.active.values().filter(|run| !is_preempted(state, run)).count();
+    let found = group.preemptible().find(yields)?;
+    let stay = group.active.values().filter(|run| !is_preempted(state, run)).count();
     // The queued run may depend on the run that it would preempt, such as yesterday's.
     let waits_for_others = |run: &RunId| {
-        let said = state.runs.get(run).map(|run| state.definition(run.definition));
-        said.is_some_and(|said| said.waits_for(&name.0))
+        let spec = state.runs.get(run).map(|run| state.definition(run.definition));
+        spec.is_some_and(|spec| spec.waits_for(&name.0))
     };
-    let mut urgent = lane.urgent().zip(stay..);
-    let lacks_place =
-        |((_, run), ahead): ((_, &RunId), _)| ahead >= limit_of(state, *run) && !waits_for_others(run);
+    let mut urgent = group.urgent().zip(stay..);
+    let lacks_place = |((_, run), ahead): ((_, &RunId), _)| {
+        ahead >= limit_of(state, *run) && !waits_for_others(run)
+    };
     urgent.any(lacks_place).then_some(*found)
 }
 
@@ -247,12 +251,12 @@ fn is_preempted(state: &State, run: &RunId) -> bool {
 
 /// Returns a run that is being preempted although no run needs its place any more.
 pub(crate) fn needlessly_preempted(state: &State, name: &GroupKey) -> Option<RunId> {
-    let lane = state.groups.by_name.get(name)?;
-    if lane.urgent().next().is_some() {
+    let group = state.groups.by_name.get(name)?;
+    if group.urgent().next().is_some() {
         return None;
     }
     let leaves = |run: &&RunId| is_preempted(state, run) && !state.is_within_preempted(**run);
-    lane.preemptible().find(leaves).copied()
+    group.preemptible().find(leaves).copied()
 }
 
 /// Checks that each live run is filed by its status, that no run waits while a place is free, and
@@ -262,19 +266,27 @@ pub(crate) fn check_groups(state: &State) -> Result<(), String> {
     for (&id, run) in &state.runs {
         index_run(&mut filed, id, run);
     }
-    filed.retain(|_, lane| !lane.is_empty());
+    filed.retain(|_, group| !group.is_empty());
     if filed != state.groups.by_name {
-        return Err(format!("the concurrency groups are {:?}, expected {filed:?}", state.groups.by_name));
+        return Err(format!(
+            "the concurrency groups are {:?}, expected {filed:?}",
+            state.groups.by_name
+        ));
     }
-    for (name, lane) in &filed {
+    for (name, group) in &filed {
         if let Some(run) = next_to_start(state, name) {
             return Err(format!("run {run} is queued although a place is free"));
         }
-        if let Some(run) = preemption_victim(state, name).or_else(|| needlessly_preempted(state, name)) {
+        if let Some(run) =
+            preemption_victim(state, name).or_else(|| needlessly_preempted(state, name))
+        {
             return Err(format!("run {run} has the wrong preemption state"));
         }
-        let limits: BTreeSet<(u32, RunId)> =
-            lane.active.values().filter_map(|&run| Some((concurrency_of(state, run)?.limit, run))).collect();
+        let limits: BTreeSet<(u32, RunId)> = group
+            .active
+            .values()
+            .filter_map(|&run| Some((concurrency_of(state, run)?.limit, run)))
+            .collect();
         let most = limits.last().map_or(0, |&(limit, _)| limit as usize);
         if limits.len() > most {
             return Err(format!("{} runs of {} are active, limit {most}", limits.len(), name.0));

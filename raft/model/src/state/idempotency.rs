@@ -3,10 +3,6 @@
 //! Keys are kept in generations. Expiry then has no per-key cost and needs no timer in the log, and
 //! a snapshot's copy of the state shares all but the newest generation.
 
-
-
-
-
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

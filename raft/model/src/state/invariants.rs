@@ -1,21 +1,20 @@
 //! Invariants that hold after every entry. Checked by every test and by the simulation.
 
-
-
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::state::State;
 use crate::state::concurrency::check_groups;
-use crate::state::trigger_rule::{Readiness, self};
+use crate::state::trigger_rule::{self, Readiness};
 use crate::types::alert_outbox::NotificationBatch;
 use crate::types::child::Child;
 use crate::types::id::{Attempt, LogIndex, Name, RunId, TaskId, UnixMs};
 use crate::types::run::{Run, RunStatus};
 use crate::types::schedule::ScheduleId;
 use crate::types::setting::SettingKind;
-use crate::types::task::{AttemptRecord, ManualAction, Outcome, RunningAttempt, Task, TaskEnd, TaskStatus, UpstreamCounts};
+use crate::types::task::{
+    AttemptRecord, ManualAction, Outcome, RunningAttempt, Task, TaskEnd, TaskStatus, UpstreamCounts,
+};
 use crate::types::timer::Timer;
 use crate::types::token::TOKENS_MAX;
 use crate::types::workflow::{Action, DefinitionId, Hook, PoolShare, Resources, TaskDefinition};
@@ -72,13 +71,13 @@ impl State {
         for (queue, status) in queues {
             for (index, id) in queue {
                 let belongs = self.task(id).is_ok_and(|task| {
-                    let is_it = task.status == status || has_pending_outputs(task);
-                    is_it && task.ready.is_some_and(|r| r.index == index)
+                    let has_status = task.status == status || has_pending_outputs(task);
+                    has_status && task.ready.is_some_and(|r| r.index == index)
                 });
                 ensure(belongs, || format!("{id} is in a queue at {index} but not {status}"))?;
-                let goes = self.runs.get(&id.run).is_some_and(|run| run.can_start_tasks())
+                let is_active = self.runs.get(&id.run).is_some_and(|run| run.can_start_tasks())
                     || self.task(id).is_ok_and(has_pending_outputs);
-                ensure(goes, || format!("{id} is in a queue but its run is not active"))?;
+                ensure(is_active, || format!("{id} is in a queue but its run is not active"))?;
             }
         }
         Ok(())
@@ -91,8 +90,9 @@ impl State {
         for (&id, worker) in &self.workers {
             let mut has_older = false;
             for &task in &worker.running {
-                let flight = self.task(task).ok().and_then(Task::running_attempt);
-                let epoch = flight.filter(|flight| flight.worker == id).map(|flight| flight.epoch);
+                let running = self.task(task).ok().and_then(Task::running_attempt);
+                let epoch =
+                    running.filter(|running| running.worker == id).map(|running| running.epoch);
                 let is_present = worker.is_live() && epoch == Some(worker.epoch);
                 let is_known = epoch.is_some_and(|epoch| epoch <= worker.epoch);
                 ensure(is_present || is_known && self.outlives_lease(task), || {
@@ -104,7 +104,7 @@ impl State {
             ensure(!full || has_older, || format!("{id} runs more tasks than it has slots"))?;
             let demands = worker.running.iter().filter_map(|&id| self.task_definition(id).ok());
             let taken =
-                demands.fold(Resources::default(), |all, said| all.plus(said.demand.resources));
+                demands.fold(Resources::default(), |all, spec| all.plus(spec.demand.resources));
             let fits = taken.fit_in(worker.resources) || has_older;
             ensure(taken == worker.taken && fits, || {
                 format!("the tasks of {id} use {taken}, and it records {}", worker.taken)
@@ -121,7 +121,7 @@ impl State {
         let running = self.workers.values().flat_map(|worker| &worker.running);
         let mut held: BTreeMap<&Name, BTreeMap<TaskId, u32>> = BTreeMap::new();
         for &id in running {
-            let share = self.task_definition(id).ok().and_then(|said| said.demand.pool.as_ref());
+            let share = self.task_definition(id).ok().and_then(|spec| spec.demand.pool.as_ref());
             if let Some(PoolShare { name, slots }) = share {
                 held.entry(name).or_default().insert(id, *slots);
             }
@@ -141,8 +141,8 @@ impl State {
         for (&id, run) in &self.runs {
             runs_of.entry(run.workflow.clone()).or_default().insert(id);
             let tasks = run.tasks.iter().zip(&self.definition(run.definition).tasks).enumerate();
-            for (position, (task, said)) in tasks {
-                let (Some(_), Action::Wait(wait)) = (&task.awaited, &said.action) else { continue };
+            for (position, (task, spec)) in tasks {
+                let (Some(_), Action::Wait(wait)) = (&task.awaited, &spec.action) else { continue };
                 for wanted in wait.dependencies() {
                     let waiting = awaited.entry(wanted.workflow.clone()).or_default();
                     waiting.insert(TaskId::new(id, position));
@@ -174,11 +174,11 @@ impl State {
             ensure(self.channel(name.as_str()).is_some(), || {
                 format!("channel {name} has an outbox but does not exist")
             })?;
-            let one_goes = found.going.is_some();
+            let has_in_flight = found.going.is_some();
             let is_behind = found.gathering.as_ref().is_none_or(|next| next.due.is_none());
-            ensure(is_behind || !one_goes, || format!("{name} has two messages in flight"))?;
+            ensure(is_behind || !has_in_flight, || format!("{name} has two messages in flight"))?;
             for NotificationBatch { id, due, .. } in found.messages() {
-                let waits = due.map_or(one_goes, |at| self.has_timer(at, Timer::Tell(*id)));
+                let waits = due.map_or(has_in_flight, |at| self.has_timer(at, Timer::Tell(*id)));
                 ensure(waits, || format!("message {id} of {name} will never be sent"))?;
             }
         }
@@ -188,8 +188,10 @@ impl State {
     /// Each digest belongs to one token.
     fn check_tokens(&self) -> Result<(), String> {
         let digests: BTreeSet<_> = self.tokens.values().map(|token| token.digest).collect();
-        let is_so = digests.len() == self.tokens.len() && digests.len() <= TOKENS_MAX;
-        ensure(is_so, || format!("{} tokens have {} digests", self.tokens.len(), digests.len()))
+        let are_unique = digests.len() == self.tokens.len() && digests.len() <= TOKENS_MAX;
+        ensure(are_unique, || {
+            format!("{} tokens have {} digests", self.tokens.len(), digests.len())
+        })
     }
 
     /// Each timer still has its cause, and is set to the matching time.
@@ -223,14 +225,14 @@ impl State {
     fn check_schedules(&self) -> Result<(), String> {
         let mut due = BTreeSet::new();
         for (workflow, found) in &self.workflows {
-            let said = &self.definition(found.latest().1.definition).schedules;
-            let said: BTreeSet<&Name> = said.iter().map(|one| &one.name).collect();
+            let spec = &self.definition(found.latest().1.definition).schedules;
+            let spec: BTreeSet<&Name> = spec.iter().map(|one| &one.name).collect();
             let have: BTreeSet<&Name> = found.schedules.keys().collect();
-            ensure(said == have, || format!("{workflow} has schedules {have:?}, not {said:?}"))?;
+            ensure(spec == have, || format!("{workflow} has schedules {have:?}, not {spec:?}"))?;
             for (name, schedule) in &found.schedules {
                 let id = ScheduleId { workflow: workflow.clone(), name: name.clone() };
-                let rests = found.pause.is_some() || schedule.pause.is_some();
-                ensure(rests == schedule.rests_since.is_some(), || {
+                let is_paused = found.pause.is_some() || schedule.pause.is_some();
+                ensure(is_paused == schedule.rests_since.is_some(), || {
                     format!("{id} has the wrong pause state")
                 })?;
                 let ends: Vec<_> =
@@ -271,13 +273,15 @@ impl State {
     }
 
     fn attempt_timeout_at(&self, id: TaskId, attempt: Attempt) -> Option<UnixMs> {
-        let flight = self.task(id).ok()?.running_attempt().filter(|flight| flight.attempt == attempt)?;
-        flight.timeout_at(self.task_definition(id).ok()?.timeout)
+        let running =
+            self.task(id).ok()?.running_attempt().filter(|running| running.attempt == attempt)?;
+        running.timeout_at(self.task_definition(id).ok()?.timeout)
     }
 
     fn attempt_deadline_at(&self, id: TaskId, attempt: Attempt) -> Option<UnixMs> {
-        let flight = self.task(id).ok()?.running_attempt().filter(|flight| flight.attempt == attempt)?;
-        flight.deadline_at(self.task_definition(id).ok()?.deadline)
+        let running =
+            self.task(id).ok()?.running_attempt().filter(|running| running.attempt == attempt)?;
+        running.deadline_at(self.task_definition(id).ok()?.deadline)
     }
 
     fn pending_run_deadline(&self, id: RunId) -> Option<UnixMs> {
@@ -323,30 +327,32 @@ impl State {
     fn check_task(&self, id: TaskId, task: &Task, run: &Run) -> Result<(), String> {
         let stopping = matches!(run.status, RunStatus::Stopping(_));
         let waits = match &task.status {
-            TaskStatus::Waiting(tally) if run.status == RunStatus::Queued => {
-                *tally == UpstreamCounts::default()
+            TaskStatus::Waiting(counts) if run.status == RunStatus::Queued => {
+                *counts == UpstreamCounts::default()
             }
             TaskStatus::Waiting(_) if self.is_final_hook(id, run) => {
                 matches!(run.status, RunStatus::Running | RunStatus::Stopping(_))
             }
             // The item waits for a free place, which `respects_parallelism` checks.
             TaskStatus::Waiting(_) if run.items().is_some() => !stopping,
-            TaskStatus::Waiting(tally) => !stopping && self.is_undecided(id, run, *tally),
+            TaskStatus::Waiting(counts) => !stopping && self.is_undecided(id, run, *counts),
             TaskStatus::Ready => {
-                let queued = self.queue_key(id).is_some_and(|(place, said)| {
-                    self.ready.contains(&said.tasks[id.position()].demand, place)
+                let queued = self.queue_key(id).is_some_and(|(place, spec)| {
+                    self.ready.contains(&spec.tasks[id.position()].demand, place)
                 });
-                !stopping && queued == run.can_start_tasks() && self.has_dispatch_timer(id, task, queued)
+                !stopping
+                    && queued == run.can_start_tasks()
+                    && self.has_dispatch_timer(id, task, queued)
             }
             TaskStatus::Deciding => {
                 let queued = task.ready.is_some_and(|r| self.deciding.contains(&(r.index, id)));
                 !stopping && queued == run.can_start_tasks()
             }
-            TaskStatus::Running(flight) => {
-                let holder = self.workers.get(&flight.worker);
+            TaskStatus::Running(running) => {
+                let holder = self.workers.get(&running.worker);
                 holder.is_some_and(|worker| worker.running.contains(&id))
-                    && (!stopping || flight.stop.is_some())
-                    && self.has_timeout_timer(id, flight)
+                    && (!stopping || running.stop.is_some())
+                    && self.has_timeout_timer(id, running)
             }
             TaskStatus::Retrying { at } | TaskStatus::Delayed { at } => {
                 !stopping && self.has_timer(*at, Timer::Ready(id))
@@ -378,11 +384,11 @@ impl State {
     fn has_live_child(&self, id: TaskId, task: &Task, stopping: bool) -> bool {
         let Some(child) = task.child() else { return false };
         let Some(run) = self.runs.get(&child.run) else { return false };
-        let is_its = run.parent.as_ref().is_some_and(|parent| parent.task == id);
+        let is_own_child = run.parent.as_ref().is_some_and(|parent| parent.task == id);
         let queued = task.ready.is_some_and(|r| self.deciding.contains(&(r.index, id)));
-        let is_told = !matches!(run.status, RunStatus::Queued | RunStatus::Running);
-        let goes_on = !run.has_ended() && (is_told || !stopping);
-        is_its && if child.ended.is_some() { run.has_ended() && queued } else { goes_on }
+        let is_stopping_or_over = !matches!(run.status, RunStatus::Queued | RunStatus::Running);
+        let is_active = !run.has_ended() && (is_stopping_or_over || !stopping);
+        is_own_child && if child.ended.is_some() { run.has_ended() && queued } else { is_active }
     }
 
     /// Whether a task with a dispatch timeout has its timer exactly while it is queued.
@@ -395,23 +401,23 @@ impl State {
 
     /// Whether a task is a hook that runs after all other tasks.
     fn is_final_hook(&self, id: TaskId, run: &Run) -> bool {
-        let said = &self.definition(run.definition).tasks[id.position()];
-        said.hook.is_some_and(|hook| hook != Hook::Start)
+        let spec = &self.definition(run.definition).tasks[id.position()];
+        spec.hook.is_some_and(|hook| hook != Hook::Start)
     }
 
     /// Whether the counts match the predecessors, and the trigger rule is still undecided.
-    fn is_undecided(&self, id: TaskId, run: &Run, tally: UpstreamCounts) -> bool {
+    fn is_undecided(&self, id: TaskId, run: &Run, counts: UpstreamCounts) -> bool {
         let definition = self.definition(run.definition);
         let task = &definition.tasks[id.position()];
-        trigger_rule::count_upstream(definition, run, id.index) == tally
-            && trigger_rule::evaluate(task, tally) == Readiness::Wait
+        trigger_rule::count_upstream(definition, run, id.index) == counts
+            && trigger_rule::evaluate(task, counts) == Readiness::Wait
     }
 
     /// Whether an attempt that has a timeout has its timer, or was stopped already.
-    fn has_timeout_timer(&self, id: TaskId, flight: &RunningAttempt) -> bool {
-        let overdue_at = self.attempt_timeout_at(id, flight.attempt);
-        let timer = || Timer::TaskTimeout(id, flight.attempt);
-        flight.stop.is_some() || overdue_at.is_none_or(|at| self.has_timer(at, timer()))
+    fn has_timeout_timer(&self, id: TaskId, running: &RunningAttempt) -> bool {
+        let overdue_at = self.attempt_timeout_at(id, running.attempt);
+        let timer = || Timer::TaskTimeout(id, running.attempt);
+        running.stop.is_some() || overdue_at.is_none_or(|at| self.has_timer(at, timer()))
     }
 }
 
@@ -425,9 +431,9 @@ fn respects_parallelism(run: &Run) -> bool {
     let Some(parallel) = run.items().and_then(|items| items.parallel) else { return true };
     let waits = |task: &&Task| matches!(task.status, TaskStatus::Waiting(_));
     let waiting = run.tasks.iter().filter(waits).count();
-    let under_way = (run.tasks_open as usize).saturating_sub(waiting);
+    let active = (run.tasks_open as usize).saturating_sub(waiting);
     let limit = parallel as usize;
-    under_way <= limit && (waiting == 0 || under_way == limit)
+    active <= limit && (waiting == 0 || active == limit)
 }
 
 fn delayed_until(task: &Task) -> Option<UnixMs> {
@@ -460,13 +466,14 @@ fn has_unknown_result(task: &Task) -> bool {
 }
 
 /// A task has one attempt at a time, with increasing fencing tokens, and succeeds at most once.
-fn check_attempts(id: TaskId, task: &Task, said: &TaskDefinition) -> Result<(), String> {
+fn check_attempts(id: TaskId, task: &Task, spec: &TaskDefinition) -> Result<(), String> {
     let succeeded = task.status == TaskStatus::Ended(TaskEnd::Succeeded);
     ensure(succeeded || task.outputs.is_none(), || format!("{id} has outputs but no success"))?;
     let is_success = |past: &AttemptRecord| matches!(past.outcome, Outcome::Succeeded { .. });
     let successes = task.attempts.iter().filter(|past| is_success(past)).count();
-    let works = matches!(said.action, Action::Work { .. }) && !said.is_nested();
-    let declared = task.decision.as_ref().is_some_and(|made| made.verdict == ManualAction::Succeeded);
+    let works = matches!(spec.action, Action::Work { .. }) && !spec.is_nested();
+    let declared =
+        task.decision.as_ref().is_some_and(|made| made.verdict == ManualAction::Succeeded);
     // A running attempt may succeed on its own after an operator marks the task as succeeded.
     let least = usize::from(succeeded && works && !declared && task.origin.is_none());
     ensure((least..=usize::from(succeeded)).contains(&successes), || {
@@ -476,9 +483,12 @@ fn check_attempts(id: TaskId, task: &Task, said: &TaskDefinition) -> Result<(), 
     let begun = task.attempts_begun.0 as usize;
     ensure(kept <= begun, || format!("{id} has {kept} attempts on record of {begun}"))?;
     let tried = task.attempts.iter().map(|past| (past.attempt, past.token));
-    let tried: Vec<_> = tried.chain(task.running_attempt().map(|now| (now.attempt, now.token))).collect();
-    let rise = tried.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1);
-    ensure(rise, || format!("the attempt numbers or fencing tokens of {id} do not increase"))?;
+    let tried: Vec<_> =
+        tried.chain(task.running_attempt().map(|now| (now.attempt, now.token))).collect();
+    let is_increasing = tried.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1);
+    ensure(is_increasing, || {
+        format!("the attempt numbers or fencing tokens of {id} do not increase")
+    })?;
     let is_child = |(child, at): (&Child, u32)| child.attempt == Attempt(at);
     ensure(task.children.iter().zip(1..).all(is_child), || format!("{id} has an extra child run"))?;
     let latest = tried.last().is_none_or(|&(attempt, _)| attempt == task.attempts_begun);

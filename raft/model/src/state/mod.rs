@@ -5,8 +5,8 @@
 //! snapshots and the state hash are the same on every node.
 //!
 //! Indexes such as the ready queue and the timers must match the data after every log entry, and
-//! [`State::check`] verifies that. The few methods here that change the state each maintain one such
-//! index. Deciding when to change the state is left to the `apply` layer.
+//! [`State::check`] verifies that. The few methods here that change the state each maintain one
+//! such index. Deciding when to change the state is left to the `apply` layer.
 
 pub(crate) mod blocker;
 pub(crate) mod concurrency;
@@ -49,8 +49,6 @@ use crate::types::token::Token;
 use crate::types::trigger::TriggerName;
 use crate::types::worker::Worker;
 use crate::types::workflow::{Definition, DefinitionId, Graph, TaskDefinition, Workflow};
-
-
 
 /// The replicated state of a cluster.
 ///
@@ -152,9 +150,11 @@ impl State {
             .into_iter()
             .flatten()
             .filter_map(|&id| {
-                let flight = self.task(id).ok()?.running_attempt()?;
-                let dispatch = Dispatch::of(id, flight);
-                Some(flight.stop.map_or(Effect::Start(dispatch), |why| Effect::Stop(dispatch, why)))
+                let attempt = self.task(id).ok()?.running_attempt()?;
+                let dispatch = Dispatch::of(id, attempt);
+                Some(
+                    attempt.stop.map_or(Effect::Start(dispatch), |why| Effect::Stop(dispatch, why)),
+                )
             })
             .collect()
     }
@@ -425,9 +425,9 @@ impl State {
         })
     }
 
-    fn tasks_where(&self, run: RunId, is_meant: impl Fn(&Task) -> bool) -> Vec<TaskId> {
+    fn tasks_where(&self, run: RunId, predicate: impl Fn(&Task) -> bool) -> Vec<TaskId> {
         let tasks = self.runs.get(&run).map_or(&[][..], |found| &found.tasks);
-        let positions = tasks.iter().enumerate().filter(|(_, task)| is_meant(task));
+        let positions = tasks.iter().enumerate().filter(|(_, task)| predicate(task));
         positions.map(|(position, _)| TaskId::new(run, position)).collect()
     }
 
@@ -439,8 +439,8 @@ impl State {
 
     /// Returns the messages to send now, each with its channel.
     pub fn outgoing(&self) -> impl Iterator<Item = (&Name, &NotificationBatch)> {
-        let mailboxes = self.outboxes.iter();
-        let going = mailboxes.filter_map(|(name, found)| Some((name, found.going.as_ref()?)));
+        let outboxes = self.outboxes.iter();
+        let going = outboxes.filter_map(|(name, found)| Some((name, found.going.as_ref()?)));
         going.filter(|(_, message)| message.due.is_none())
     }
 

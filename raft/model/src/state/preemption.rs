@@ -1,14 +1,12 @@
 //! Queries that decide whether a run or an attempt can be preempted.
 
-
-
 use crate::state::State;
 use crate::types::id::{RunId, TaskId};
 use crate::types::run::{Run, RunStatus};
 use crate::types::workflow::OnLost;
 
 pub(crate) fn is_restartable(state: &State, task: TaskId) -> bool {
-    state.task_definition(task).is_ok_and(|said| said.on_lost == OnLost::Retry)
+    state.task_definition(task).is_ok_and(|spec| spec.on_lost == OnLost::Retry)
 }
 
 /// Whether a run is ending and is not held.
@@ -27,7 +25,8 @@ pub(crate) fn yields_place(state: &State, id: RunId) -> bool {
 
 /// Whether a run could give up its place promptly: neither it nor a descendant is cleaning up.
 pub(crate) fn can_yield_promptly(state: &State, id: RunId) -> bool {
-    !is_cleaning_up(state, id) && state.children_of(id).into_iter().all(|child| can_yield_promptly(state, child))
+    !is_cleaning_up(state, id)
+        && state.children_of(id).into_iter().all(|child| can_yield_promptly(state, child))
 }
 
 /// Whether a run or a descendant has work that is running or about to run.
@@ -41,9 +40,10 @@ impl State {
     /// Whether the run is suspended because an ancestor is preempted. The hooks of a run that was
     /// already ending continue.
     pub(crate) fn is_within_preempted(&self, run: RunId) -> bool {
-        let mut around = self.self_and_ancestors(run).skip(1).map(|(_, around)| around);
-        let is_cleaning_up = |around: &Run| around.is_ending() && around.pause.is_none();
-        let decisive = around.find(|around| around.preemption().is_some() || is_cleaning_up(around));
-        decisive.is_some_and(|around| around.preemption().is_some())
+        let mut ancestor = self.self_and_ancestors(run).skip(1).map(|(_, ancestor)| ancestor);
+        let is_cleaning_up = |ancestor: &Run| ancestor.is_ending() && ancestor.pause.is_none();
+        let decisive =
+            ancestor.find(|ancestor| ancestor.preemption().is_some() || is_cleaning_up(ancestor));
+        decisive.is_some_and(|ancestor| ancestor.preemption().is_some())
     }
 }

@@ -4,11 +4,6 @@
 //! of a line, none fits the rest. The cost of a plan therefore depends only on the number of lines
 //! and assignments, and tasks that no worker fits do not block others.
 
-
-
-
-
-
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -115,12 +110,12 @@ impl State {
 
     /// Queues a task for a worker or for a decision by the leader.
     pub(crate) fn enqueue(&mut self, task: TaskId) {
-        let Some((place, said)) = self.queue_key(task) else { return };
+        let Some((place, spec)) = self.queue_key(task) else { return };
         if self.task(task).is_ok_and(|found| found.status != TaskStatus::Ready) {
             self.deciding.insert((place.since, task));
             return;
         }
-        self.ready.insert(&said.tasks[task.position()].demand, place);
+        self.ready.insert(&spec.tasks[task.position()].demand, place);
         if let Some(at) = self.dispatch_timeout(task).map(|timeout| self.now().after(timeout)) {
             self.set_timer(at, Timer::Offer(task));
             self.task_mut(task).offered_until = Some(at);
@@ -136,9 +131,9 @@ impl State {
 
     /// Removes a task from the ready queue or the decision queue.
     pub(crate) fn dequeue(&mut self, task: TaskId) {
-        let Some((place, said)) = self.queue_key(task) else { return };
+        let Some((place, spec)) = self.queue_key(task) else { return };
         self.deciding.remove(&(place.since, task));
-        self.ready.remove(&said.tasks[task.position()].demand, place);
+        self.ready.remove(&spec.tasks[task.position()].demand, place);
         if self.task(task).is_ok_and(|found| found.offered_until.is_some())
             && let Some(at) = self.task_mut(task).offered_until.take()
         {

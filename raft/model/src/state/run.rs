@@ -1,7 +1,5 @@
 //! Queries about live runs and their ancestors, and the timers of runs.
 
-
-
 use std::iter::successors;
 
 use crate::state::State;
@@ -13,8 +11,8 @@ use crate::types::workflow::OnMasterLoss;
 impl State {
     /// Whether the task's attempts continue without a leader.
     pub(crate) fn outlives_lease(&self, task: TaskId) -> bool {
-        let said = self.task_definition(task).map(|said| said.on_master_loss);
-        said == Ok(OnMasterLoss::Continue)
+        let spec = self.task_definition(task).map(|spec| spec.on_master_loss);
+        spec == Ok(OnMasterLoss::Continue)
     }
 
     /// Returns a live run, followed by the chain of ancestors that wait for it.

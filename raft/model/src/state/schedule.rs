@@ -1,7 +1,5 @@
 //! Queries about schedules and the calendars that they use.
 
-
-
 use std::sync::Arc;
 
 use crate::state::State;
@@ -39,17 +37,17 @@ impl State {
 
     /// Returns a schedule with unprocessed times from an earlier version that uses `calendar`.
     pub(crate) fn schedule_needing_calendar(&self, calendar: &Name) -> Option<ScheduleId> {
-        let went_by_it = |workflow: &Workflow, name: &Name, before: &PriorVersion| {
+        let used_calendar = |workflow: &Workflow, name: &Name, before: &PriorVersion| {
             let version = workflow.versions.get(&before.version);
             version.is_some_and(|version| {
-                let mut said = self.definition(version.definition).schedules.iter();
-                said.any(|said| said.name == *name && said.calendar.as_ref() == Some(calendar))
+                let mut spec = self.definition(version.definition).schedules.iter();
+                spec.any(|spec| spec.name == *name && spec.calendar.as_ref() == Some(calendar))
             })
         };
         self.workflows.iter().find_map(|(id, workflow)| {
             let mut schedules = workflow.schedules.iter();
             let found = schedules.find(|(name, schedule)| {
-                schedule.before.iter().any(|before| went_by_it(workflow, name, before))
+                schedule.before.iter().any(|before| used_calendar(workflow, name, before))
             });
             let (name, _) = found?;
             Some(ScheduleId { workflow: id.clone(), name: name.clone() })

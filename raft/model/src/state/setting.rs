@@ -1,7 +1,5 @@
 //! Lookups of cluster-wide objects: settings, API tokens and the cluster version.
 
-
-
 use std::collections::BTreeMap;
 
 use crate::format::{FormatVersion, UPGRADE_HOLD};

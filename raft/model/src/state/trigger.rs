@@ -1,7 +1,5 @@
 //! Queries about event triggers, and the check of their indexes.
 
-
-
 use crate::state::State;
 use crate::types::id::Name;
 use crate::types::trigger::TriggerName;
@@ -30,12 +28,16 @@ impl State {
     pub(crate) fn check_triggers(&self) -> Result<(), String> {
         let mut expected = Self::default();
         for (name, workflow) in &self.workflows {
-            let said = self.triggers(name);
+            let definitions = self.triggers(name);
             let names: Vec<&Name> = workflow.triggers.keys().collect();
-            if said.len() != names.len() || !said.iter().all(|one| names.contains(&&one.name)) {
-                return Err(format!("workflow {name} has triggers {names:?}, expected {said:?}"));
+            if definitions.len() != names.len()
+                || !definitions.iter().all(|one| names.contains(&&one.name))
+            {
+                return Err(format!(
+                    "workflow {name} has triggers {names:?}, expected {definitions:?}"
+                ));
             }
-            for TriggerDefinition { name: trigger, source, .. } in said {
+            for TriggerDefinition { name: trigger, source, .. } in definitions {
                 let id = (name.clone(), trigger);
                 match source {
                     EventSource::Webhook { .. } => {}
@@ -46,9 +48,14 @@ impl State {
                 }
             }
         }
-        if expected.file_triggers == self.file_triggers && expected.run_triggers == self.run_triggers {
+        if expected.file_triggers == self.file_triggers
+            && expected.run_triggers == self.run_triggers
+        {
             return Ok(());
         }
-        Err(format!("wrong trigger indexes: files {:?}, runs {:?}", self.file_triggers, self.run_triggers))
+        Err(format!(
+            "wrong trigger indexes: files {:?}, runs {:?}",
+            self.file_triggers, self.run_triggers
+        ))
     }
 }

@@ -3,21 +3,26 @@
 //! The invariant checks repeat these evaluations, so they must depend only on the definition and
 //! the current tasks.
 
-
-
 use crate::types::run::Run;
 use crate::types::task::{Task, TaskEnd, UpstreamCounts, UpstreamResult};
 use crate::types::workflow::{Definition, Graph, TaskDefinition, TriggerRule};
 
 /// Returns how task `before` counts for task `after`; `None` while it is unfinished.
-pub(crate) fn upstream_result(definition: &Definition, run: &Run, before: u32, after: u32) -> Option<UpstreamResult> {
+pub(crate) fn upstream_result(
+    definition: &Definition,
+    run: &Run,
+    before: u32,
+    after: u32,
+) -> Option<UpstreamResult> {
     let task = run.tasks.get(before as usize)?;
-    let said = definition.tasks.get(before as usize)?;
+    let spec = definition.tasks.get(before as usize)?;
     Some(match task.end()? {
-        TaskEnd::Succeeded if is_untaken_target(said, task, after) => UpstreamResult::Untaken,
-        TaskEnd::Succeeded | TaskEnd::Disabled if is_switch_target(said, after) => UpstreamResult::Taken,
+        TaskEnd::Succeeded if is_untaken_target(spec, task, after) => UpstreamResult::Untaken,
+        TaskEnd::Succeeded | TaskEnd::Disabled if is_switch_target(spec, after) => {
+            UpstreamResult::Taken
+        }
         TaskEnd::Succeeded | TaskEnd::Disabled => UpstreamResult::Succeeded,
-        end if is_own_failure(end) && said.continue_on_failure => UpstreamResult::Succeeded,
+        end if is_own_failure(end) && spec.continue_on_failure => UpstreamResult::Succeeded,
         TaskEnd::Failed
         | TaskEnd::TimedOut
         | TaskEnd::Lost
@@ -32,13 +37,13 @@ fn is_own_failure(end: TaskEnd) -> bool {
     end.is_failure() && end != TaskEnd::UpstreamFailed
 }
 
-fn is_untaken_target(said: &TaskDefinition, task: &Task, after: u32) -> bool {
-    let choice = said.action.switch().zip(task.branch);
+fn is_untaken_target(spec: &TaskDefinition, task: &Task, after: u32) -> bool {
+    let choice = spec.action.switch().zip(task.branch);
     choice.is_some_and(|(switch, arm)| switch.is_untaken(arm, after))
 }
 
-fn is_switch_target(said: &TaskDefinition, after: u32) -> bool {
-    said.action.switch().is_some_and(|switch| switch.is_target(after))
+fn is_switch_target(spec: &TaskDefinition, after: u32) -> bool {
+    spec.action.switch().is_some_and(|switch| switch.is_target(after))
 }
 
 /// Whether a task's failure is handled and so does not fail the run. That is the case if the task
@@ -50,11 +55,11 @@ pub(crate) fn is_handled(
     task: u32,
     end: TaskEnd,
 ) -> bool {
-    let Some(said) = definition.tasks.get(task as usize) else { return false };
-    if said.hook.is_some() {
+    let Some(spec) = definition.tasks.get(task as usize) else { return false };
+    if spec.hook.is_some() {
         return true;
     }
-    if is_own_failure(end) && said.continue_on_failure {
+    if is_own_failure(end) && spec.continue_on_failure {
         return true;
     }
     let after = graph.successors(task as usize);
@@ -83,12 +88,12 @@ fn handles_failure(after: &TaskDefinition, before: u32) -> bool {
 
 /// Counts the results of a task's finished predecessors.
 pub(crate) fn count_upstream(definition: &Definition, run: &Run, task: u32) -> UpstreamCounts {
-    let needs = definition.tasks.get(task as usize).map_or(&[][..], |said| &said.needs);
-    let mut tally = UpstreamCounts::default();
+    let needs = definition.tasks.get(task as usize).map_or(&[][..], |spec| &spec.needs);
+    let mut counts = UpstreamCounts::default();
     for edge in needs.iter().filter_map(|&before| upstream_result(definition, run, before, task)) {
-        tally.count(edge);
+        counts.count(edge);
     }
-    tally
+    counts
 }
 
 /// The result of evaluating a trigger rule.
@@ -100,15 +105,15 @@ pub(crate) enum Readiness {
 }
 
 /// Evaluates a task's trigger rule.
-pub(crate) fn evaluate(task: &TaskDefinition, tally: UpstreamCounts) -> Readiness {
+pub(crate) fn evaluate(task: &TaskDefinition, counts: UpstreamCounts) -> Readiness {
     let needs = u32::try_from(task.needs.len()).unwrap_or(u32::MAX);
-    evaluate_rule(task.trigger_rule, tally, needs)
+    evaluate_rule(task.trigger_rule, counts, needs)
 }
 
 /// The result does not depend on the order in which the predecessors ended: what is decided
 /// early holds however the rest ends.
-fn evaluate_rule(rule: TriggerRule, tally: UpstreamCounts, needs: u32) -> Readiness {
-    let any_failed = tally.failed > 0;
+fn evaluate_rule(rule: TriggerRule, counts: UpstreamCounts, needs: u32) -> Readiness {
+    let any_failed = counts.failed > 0;
     let early = match rule {
         TriggerRule::Always => Some(Readiness::Ready),
         TriggerRule::AllSuccess
@@ -118,9 +123,9 @@ fn evaluate_rule(rule: TriggerRule, tally: UpstreamCounts, needs: u32) -> Readin
         {
             Some(Readiness::Never(TaskEnd::UpstreamFailed))
         }
-        TriggerRule::OneSuccess if tally.succeeded > 0 => Some(Readiness::Ready),
+        TriggerRule::OneSuccess if counts.succeeded > 0 => Some(Readiness::Ready),
         TriggerRule::OneFailed if any_failed => Some(Readiness::Ready),
-        TriggerRule::AllFailed if tally.ended() > tally.failed.saturating_add(tally.taken) => {
+        TriggerRule::AllFailed if counts.ended() > counts.failed.saturating_add(counts.taken) => {
             Some(Readiness::Never(TaskEnd::Skipped))
         }
         TriggerRule::AllSuccess
@@ -131,25 +136,26 @@ fn evaluate_rule(rule: TriggerRule, tally: UpstreamCounts, needs: u32) -> Readin
         | TriggerRule::NoneFailed
         | TriggerRule::NoneFailedMinOneSuccess => None,
     };
-    let late = || if tally.ended() < needs { Readiness::Wait } else { evaluate_at_end(rule, tally) };
+    let late =
+        || if counts.ended() < needs { Readiness::Wait } else { evaluate_at_end(rule, counts) };
     early.unwrap_or_else(late)
 }
 
 /// Evaluates a rule that was still undecided when the last predecessor finished.
-fn evaluate_at_end(rule: TriggerRule, tally: UpstreamCounts) -> Readiness {
+fn evaluate_at_end(rule: TriggerRule, counts: UpstreamCounts) -> Readiness {
     // If the only predecessors are switches that chose the task, every rule is met.
-    if tally.ended() == tally.taken {
+    if counts.ended() == counts.taken {
         return Readiness::Ready;
     }
     // A switch chose other targets and no other predecessor ran, so every rule skips the task.
-    if tally.untaken > 0 && tally.succeeded + tally.failed + tally.taken == 0 {
+    if counts.untaken > 0 && counts.succeeded + counts.failed + counts.taken == 0 {
         return Readiness::Never(TaskEnd::Skipped);
     }
     match rule {
-        TriggerRule::OneSuccess if tally.failed > 0 => Readiness::Never(TaskEnd::UpstreamFailed),
+        TriggerRule::OneSuccess if counts.failed > 0 => Readiness::Never(TaskEnd::UpstreamFailed),
         TriggerRule::OneSuccess | TriggerRule::OneFailed => Readiness::Never(TaskEnd::Skipped),
-        TriggerRule::AllSuccess if tally.skipped > 0 => Readiness::Never(TaskEnd::Skipped),
-        TriggerRule::NoneFailedMinOneSuccess if tally.succeeded == 0 => {
+        TriggerRule::AllSuccess if counts.skipped > 0 => Readiness::Never(TaskEnd::Skipped),
+        TriggerRule::NoneFailedMinOneSuccess if counts.succeeded == 0 => {
             Readiness::Never(TaskEnd::Skipped)
         }
         TriggerRule::AllSuccess
@@ -176,15 +182,20 @@ mod tests {
         TriggerRule::Always,
     ];
 
-    const ENDS: [UpstreamResult; 5] =
-        [UpstreamResult::Succeeded, UpstreamResult::Failed, UpstreamResult::Skipped, UpstreamResult::Untaken, UpstreamResult::Taken];
+    const ENDS: [UpstreamResult; 5] = [
+        UpstreamResult::Succeeded,
+        UpstreamResult::Failed,
+        UpstreamResult::Skipped,
+        UpstreamResult::Untaken,
+        UpstreamResult::Taken,
+    ];
 
     /// Evaluates a rule after each of four predecessors ends, and returns the first decision.
     fn decided(rule: TriggerRule, ends: &[UpstreamResult]) -> Readiness {
-        let mut tally = UpstreamCounts::default();
+        let mut counts = UpstreamCounts::default();
         for &end in ends {
-            tally.count(end);
-            let verdict = evaluate_rule(rule, tally, 4);
+            counts.count(end);
+            let verdict = evaluate_rule(rule, counts, 4);
             if verdict != Readiness::Wait {
                 return verdict;
             }
@@ -209,16 +220,24 @@ mod tests {
     #[test]
     fn every_rule_starts_a_task_that_needs_nothing() {
         for rule in RULES {
-            assert_eq!(evaluate_rule(rule, UpstreamCounts::default(), 0), Readiness::Ready, "{rule:?}");
+            assert_eq!(
+                evaluate_rule(rule, UpstreamCounts::default(), 0),
+                Readiness::Ready,
+                "{rule:?}"
+            );
         }
     }
 
     /// Otherwise the switch alone could start a task, regardless of its other dependencies.
     #[test]
     fn taken_branch_counts_as_neither_success_nor_failure() {
-        let taken = |tally: UpstreamCounts| UpstreamCounts { taken: 1, ..tally };
+        let taken = |counts: UpstreamCounts| UpstreamCounts { taken: 1, ..counts };
         for rule in RULES {
-            assert_eq!(evaluate_rule(rule, taken(UpstreamCounts::default()), 1), Readiness::Ready, "{rule:?}");
+            assert_eq!(
+                evaluate_rule(rule, taken(UpstreamCounts::default()), 1),
+                Readiness::Ready,
+                "{rule:?}"
+            );
         }
         let failed = taken(UpstreamCounts { failed: 1, ..UpstreamCounts::default() });
         assert_eq!(evaluate_rule(TriggerRule::AllFailed, failed, 2), Readiness::Ready);

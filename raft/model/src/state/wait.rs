@@ -1,7 +1,5 @@
 //! Evaluates wait conditions against the state.
 
-
-
 use crate::state::State;
 use crate::types::wait::{ObservedRun, Progress, WaitState};
 use crate::types::workflow::{Dependency, Term, Wait};
@@ -29,28 +27,40 @@ fn combine(needs_all: bool, parts: Vec<ConditionState>) -> ConditionState {
 
 impl State {
     /// Evaluates a condition, assuming the state `looks` for every sensor.
-    pub(crate) fn evaluate_condition(&self, wait: &Wait, awaited: &WaitState, looks: &ConditionState) -> ConditionState {
-        let standings = wait.terms().zip(&awaited.terms).map(|(term, progress)| match progress {
-            Progress::Look => looks.clone(),
+    pub(crate) fn evaluate_condition(
+        &self,
+        wait: &Wait,
+        awaited: &WaitState,
+        sensor_state: &ConditionState,
+    ) -> ConditionState {
+        let states = wait.terms().zip(&awaited.terms).map(|(term, progress)| match progress {
+            Progress::Look => sensor_state.clone(),
             Progress::Time(_) | Progress::Runs(_) => self.evaluate_term(wait, term, progress),
         });
-        wait.fold(standings, join).unwrap_or(ConditionState::Open)
+        wait.fold(states, join).unwrap_or(ConditionState::Open)
     }
 
     /// Evaluates one term of a condition.
-    pub(crate) fn evaluate_term(&self, wait: &Wait, term: &Term, progress: &Progress) -> ConditionState {
-        let (wanted, stretches) = match (term, progress) {
-            (Term::Runs(wanted), Progress::Runs(stretches)) => (wanted, stretches),
+    pub(crate) fn evaluate_term(
+        &self,
+        wait: &Wait,
+        term: &Term,
+        progress: &Progress,
+    ) -> ConditionState {
+        let (wanted, windows) = match (term, progress) {
+            (Term::Runs(wanted), Progress::Runs(windows)) => (wanted, windows),
             (_, Progress::Time(at)) if *at <= self.now() => return ConditionState::Holds,
-            (_, Progress::Time(_) | Progress::Runs(_) | Progress::Look) => return ConditionState::Open,
+            (_, Progress::Time(_) | Progress::Runs(_) | Progress::Look) => {
+                return ConditionState::Open;
+            }
         };
-        let all = || stretches.iter().map(|stretch| stretch.latest);
+        let all = || windows.iter().map(|window| window.latest);
         if all().all(|latest| latest.is_some_and(|run| run.holds == Some(true))) {
             return ConditionState::Holds;
         }
         let Dependency { workflow, .. } = wanted;
         let is_gone = !self.workflows.contains_key(workflow);
-        let goes_on = all().flatten().any(|run| run.holds.is_none());
+        let is_running = all().flatten().any(|run| run.holds.is_none());
         let failed = all().flatten().find(|run| run.holds == Some(false));
         // Stored text: part of format 1, do not reword.
         match failed {
@@ -60,7 +70,7 @@ impl State {
                 let verb = wanted.wanted.verb();
                 ConditionState::Fails(format!("{task}run {run} of {workflow} did not {verb}"))
             }
-            Some(_) | None if is_gone && !goes_on => {
+            Some(_) | None if is_gone && !is_running => {
                 ConditionState::Fails(format!("the workflow {workflow} was deleted"))
             }
             Some(_) | None => ConditionState::Open,

@@ -1,7 +1,5 @@
 //! Alerts: their kinds, subjects and routing rules.
 
-
-
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,5 @@
 //! Groups alerts that are about the same problem.
 
-
-
-
 use std::fmt;
 
 use crate::types::alert::{AlertKind, Notification, Subject};

@@ -1,7 +1,5 @@
 //! Notification channels and their delivery queues.
 
-
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -27,8 +25,8 @@ pub struct Channel {
     pub when: BTreeSet<AlertKind>,
     /// The minimum interval between messages.
     pub pace: DurationMs,
-    /// Maximum number of notifications per message, up to [`NOTIFICATIONS_MAX`]. Low for human readers, and
-    /// high for a program that tracks each problem.
+    /// Maximum number of notifications per message, up to [`NOTIFICATIONS_MAX`]. Low for human
+    /// readers, and high for a program that tracks each problem.
     pub notices_max: u16,
 }
 
@@ -56,8 +54,8 @@ pub struct AlertOutbox {
 pub struct NotificationBatch {
     /// Lets the receiver detect duplicates.
     pub id: MessageId,
-    /// The notifications. A full message prefers the latest notification of each problem, and at least one
-    /// notification of each kind.
+    /// The notifications. A full message prefers the latest notification of each problem, and at
+    /// least one notification of each kind.
     pub notices: Vec<Notification>,
     /// The total number of notifications, including dropped ones.
     pub count: u64,
@@ -81,32 +79,36 @@ impl NotificationBatch {
         Self { id, notices: Vec::new(), count: 0, failures: 0, due: None }
     }
 
-    pub(crate) fn add(&mut self, notice: Notification, notices_max: u16) {
+    pub(crate) fn add(&mut self, notification: Notification, notices_max: u16) {
         self.count = self.count.saturating_add(1);
         let is_full = self.notices.len() >= usize::from(notices_max.clamp(1, NOTIFICATIONS_MAX));
-        if !is_full || self.drop_superseded(&notice) || self.drop_most_common(notice.kind) {
-            self.notices.push(notice);
+        if !is_full
+            || self.drop_superseded(&notification)
+            || self.drop_most_common(notification.kind)
+        {
+            self.notices.push(notification);
         }
     }
 
-    /// Drops a superseded notification, preferably about the same problem as `notice`. Returns whether
-    /// one was dropped.
-    fn drop_superseded(&mut self, notice: &Notification) -> bool {
-        let same = self.notices.iter().position(|told| told.alert_key() == notice.alert_key());
+    /// Drops a superseded notification, preferably about the same problem as `notification`.
+    /// Returns whether one was dropped.
+    fn drop_superseded(&mut self, notification: &Notification) -> bool {
+        let same =
+            self.notices.iter().position(|queued| queued.alert_key() == notification.alert_key());
         let older = same.or_else(|| {
             let mut later = BTreeSet::new();
-            self.notices.iter().rposition(|told| !later.insert(told.alert_key()))
+            self.notices.iter().rposition(|queued| !later.insert(queued.alert_key()))
         });
         older.map(|at| self.notices.remove(at)).is_some()
     }
 
-    /// Drops a notification of the most common kind if `kind` is not present yet. This keeps a lost node
-    /// from being hidden by the failures it causes.
+    /// Drops a notification of the most common kind if `kind` is not present yet. This keeps a lost
+    /// node from being hidden by the failures it causes.
     fn drop_most_common(&mut self, kind: AlertKind) -> bool {
         let mut counts = BTreeMap::new();
-        self.notices.iter().for_each(|told| *counts.entry(told.kind).or_insert(0) += 1);
+        self.notices.iter().for_each(|queued| *counts.entry(queued.kind).or_insert(0) += 1);
         let most = counts.iter().max_by_key(|(_, count)| **count).map(|(kind, _)| *kind);
-        let last = self.notices.iter().rposition(|told| Some(told.kind) == most);
+        let last = self.notices.iter().rposition(|queued| Some(queued.kind) == most);
         let last = last.filter(|_| !counts.contains_key(&kind));
         last.map(|at| self.notices.remove(at)).is_some()
     }

@@ -1,7 +1,5 @@
 //! Audit records: who did what. They are kept in the history, not in the state.
 
-
-
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};

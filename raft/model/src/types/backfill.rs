@@ -10,8 +10,6 @@
 //! The scheduled times and their order are fixed in the log when the backfill is created. Each
 //! finished run frees a place for the next, so a new leader continues where the old one stopped.
 
-
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;

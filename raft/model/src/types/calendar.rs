@@ -2,8 +2,6 @@
 //!
 //! Only [`plan`](crate::plan) interprets day patterns. Apply never does.
 
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::types::setting::{SettingValue, Settings};

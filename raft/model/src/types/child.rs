@@ -1,7 +1,5 @@
 //! The links between a task and the child run that executes it.
 
-
-
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};

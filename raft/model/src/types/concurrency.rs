@@ -1,7 +1,5 @@
 //! A run's position under its concurrency limit, and its preemption state.
 
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::types::id::UnixMs;

@@ -1,9 +1,5 @@
 //! Side effects that the leader performs after apply, and change events for watchers.
 
-
-
-
-
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -41,8 +37,8 @@ pub struct Dispatch {
 
 impl Dispatch {
     /// Describes the running attempt of `task`.
-    pub(crate) fn of(task: TaskId, flight: &RunningAttempt) -> Self {
-        let RunningAttempt { attempt, worker, epoch, token, .. } = *flight;
+    pub(crate) fn of(task: TaskId, running: &RunningAttempt) -> Self {
+        let RunningAttempt { attempt, worker, epoch, token, .. } = *running;
         Self { task, attempt, token, worker, epoch }
     }
 }

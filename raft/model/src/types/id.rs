@@ -1,8 +1,5 @@
 //! Identifiers and units, each with its own type so that they cannot be mixed up.
 
-
-
-
 use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;

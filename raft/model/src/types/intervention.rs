@@ -1,7 +1,5 @@
 //! Manual actions on runs and workflows, and their records.
 
-
-
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -67,9 +65,9 @@ impl Amendment {
 
 impl Run {
     /// Applies and records an amendment. Idempotent, because entries are replayed after a crash.
-    pub fn amend(&mut self, amendment: &Amendment, mark: LogStamp) {
+    pub fn amend(&mut self, amendment: &Amendment, stamp: LogStamp) {
         let Amendment { note, labels, priority, by } = amendment.clone();
-        let made = Intervention { act: InterventionKind::Amend, by, reason: note, mark };
+        let made = Intervention { act: InterventionKind::Amend, by, reason: note, mark: stamp };
         for (name, value) in labels {
             match value {
                 Some(value) => drop(self.labels.insert(name, value)),
@@ -77,7 +75,7 @@ impl Run {
             }
         }
         self.priority = priority.unwrap_or(self.priority);
-        self.changed = mark;
+        self.changed = stamp;
         if !self.interventions.contains(&made) {
             self.note(made);
         }

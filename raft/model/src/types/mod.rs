@@ -38,6 +38,3 @@ pub(crate) mod version_tag;
 pub(crate) mod wait;
 pub(crate) mod worker;
 pub(crate) mod workflow;
-
-
-

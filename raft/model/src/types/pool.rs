@@ -1,7 +1,5 @@
 //! Pools: slots that tasks of all workflows share.
 
-
-
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

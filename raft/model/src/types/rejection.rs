@@ -4,12 +4,9 @@
 //! trigger or sub-workflow task fails to start a run, apply stores a message too. That message
 //! comes from the `stored_text` module, so the `Display` texts here are free to change.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::types::backfill::{BACKFILLS_MAX, BACKFILL_TIMES_MAX, DEPENDENTS_MAX, PARALLEL_MAX};
+use crate::types::backfill::{BACKFILL_TIMES_MAX, BACKFILLS_MAX, DEPENDENTS_MAX, PARALLEL_MAX};
 use crate::types::child::NESTING_MAX;
 use crate::types::id::{Attempt, BackfillId, Epoch, MessageId, Name, RunId, TaskId, WorkerId};
 use crate::types::schedule::ScheduleId;
@@ -17,8 +14,8 @@ use crate::types::secret::KeyId;
 use crate::types::setting::SettingKind;
 use crate::types::token::{PATTERNS_MAX, TOKENS_MAX};
 use crate::types::worker::SLOTS_MAX;
-use crate::types::workflow::{ITEMS_BYTES_MAX, ITEMS_MAX, POOL_SLOTS_MAX};
 use crate::types::workflow::validate::DefinitionError;
+use crate::types::workflow::{ITEMS_BYTES_MAX, ITEMS_MAX, POOL_SLOTS_MAX};
 
 /// The reason a command was rejected. Deterministic, so every node rejects in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

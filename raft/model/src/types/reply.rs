@@ -1,7 +1,5 @@
 //! The results of commands, as returned to the proposer and cached under idempotency keys.
 
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::types::id::{Attempt, BackfillId, Epoch, FencingToken, RunId, UnixMs, WorkerId};

@@ -1,8 +1,5 @@
 //! Tasks that are already finished when a run starts: reused results and excluded tasks.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::types::child::COLLECTED_BYTES_MAX;
@@ -12,7 +9,7 @@ use crate::types::task::{LogStamp, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
 use crate::types::workflow::Definition;
 
 /// The work that a new run can skip. Computed before the log by
-/// [`plan::repeat`](crate::plan::repeat) or [`plan::part`](crate::plan::part).
+/// [`plan::rerun`](crate::plan::rerun) or [`plan::select_tasks`](crate::plan::select_tasks).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReusedTasks {
     /// The tasks that are already finished. Never includes hooks, which execute in every run.
@@ -56,14 +53,18 @@ impl ReusedTasks {
     /// # Errors
     ///
     /// Fails if the reused tasks do not match the definition.
-    pub(crate) fn tasks(self, definition: &Definition, now: LogStamp) -> Result<Vec<Task>, Rejection> {
+    pub(crate) fn tasks(
+        self,
+        definition: &Definition,
+        now: LogStamp,
+    ) -> Result<Vec<Task>, Rejection> {
         let Self { ended, first } = self;
         let mut tasks = vec![Task::waiting(); definition.tasks.len()];
-        for carried in ended {
-            let position = carried.task;
+        for reused in ended {
+            let position = reused.task;
             let task = tasks.get_mut(position as usize).filter(|task| task.end().is_none());
             match task {
-                Some(task) if carried.is_valid_for(definition) => *task = carried.into_task(now),
+                Some(task) if reused.is_valid_for(definition) => *task = reused.into_task(now),
                 Some(_) | None => return Err(Rejection::BadHeadStart { position }),
             }
         }
@@ -81,15 +82,15 @@ impl ReusedTasks {
 impl ReusedTask {
     fn is_valid_for(&self, definition: &Definition) -> bool {
         let Self { task, end, branch, outputs, origin } = self;
-        let Some(said) = definition.tasks.get(*task as usize) else { return false };
-        let arms = said.action.switch().map(|switch| switch.arms.len());
+        let Some(spec) = definition.tasks.get(*task as usize) else { return false };
+        let arms = spec.action.switch().map(|switch| switch.arms.len());
         let is_arm = |&arm: &u32| arms.is_some_and(|arms| arm as usize <= arms);
         let bytes_max =
-            if said.for_each.is_some() { COLLECTED_BYTES_MAX } else { OUTPUT_BYTES_MAX };
+            if spec.for_each.is_some() { COLLECTED_BYTES_MAX } else { OUTPUT_BYTES_MAX };
         let fits =
             |outputs: &Json| *end == TaskEnd::Succeeded && outputs.as_str().len() <= bytes_max;
-        let is_begun = || said.can_reuse_results() && branch.is_none();
-        said.hook.is_none()
+        let is_begun = || spec.can_reuse_results() && branch.is_none();
+        spec.hook.is_none()
             && (*end != TaskEnd::Cancelled || is_begun())
             && (origin.is_some() || *end == TaskEnd::Disabled)
             && branch.as_ref().is_none_or(is_arm)

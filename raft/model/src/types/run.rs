@@ -1,7 +1,5 @@
 //! The state of one run of a workflow.
 
-
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -304,7 +302,7 @@ impl Run {
     #[must_use]
     pub fn ended_at(&self) -> Option<UnixMs> {
         match self.status {
-            RunStatus::Ended { mark, .. } => Some(mark.at),
+            RunStatus::Ended { mark: stamp, .. } => Some(stamp.at),
             RunStatus::Queued
             | RunStatus::Running
             | RunStatus::Stopping(_)

@@ -1,7 +1,5 @@
 //! A compact summary of a finished run.
 
-
-
 use crate::types::id::{DurationMs, RunId, UnixMs};
 use crate::types::run::{Run, RunEnd};
 

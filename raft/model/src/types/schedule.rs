@@ -10,8 +10,6 @@
 //! apply checks that it is unprocessed. Each time is therefore processed once, despite leader
 //! changes and repeated proposals.
 
-
-
 use std::fmt;
 use std::str::FromStr;
 
@@ -360,8 +358,14 @@ mod tests {
     fn fired_times_do_not_evict_a_missed_time() {
         let mut schedule = Schedule::new(UnixMs(0));
         let mut decide = |at: u64, end: TickEnd| {
-            let mark = LogStamp { index: LogIndex(at), at: UnixMs(at) };
-            schedule.record(Tick { first: UnixMs(at), last: UnixMs(at), count: 1, end, mark });
+            let stamp = LogStamp { index: LogIndex(at), at: UnixMs(at) };
+            schedule.record(Tick {
+                first: UnixMs(at),
+                last: UnixMs(at),
+                count: 1,
+                end,
+                mark: stamp,
+            });
         };
         decide(1, TickEnd::Passed(SkipReason::Missed));
         let id: ScheduleId = "etl".parse().unwrap();

@@ -1,7 +1,5 @@
 //! Secrets as the log stores them: names, placeholders and ciphertext.
 
-
-
 use std::fmt;
 
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,5 @@
 //! Settings: named values that all workflows share, managed outside workflow files.
 
-
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;

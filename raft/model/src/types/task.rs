@@ -1,14 +1,14 @@
 //! The state of one task of a run.
 
-
-
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::types::child::Child;
-use crate::types::id::{Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId};
+use crate::types::id::{
+    Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId,
+};
 use crate::types::reuse::Origin;
 use crate::types::secret::SecretSlot;
 use crate::types::wait::WaitState;
@@ -100,7 +100,7 @@ impl Task {
     #[must_use]
     pub fn running_attempt(&self) -> Option<&RunningAttempt> {
         match &self.status {
-            TaskStatus::Running(flight) => Some(flight),
+            TaskStatus::Running(running) => Some(running),
             TaskStatus::Waiting(_)
             | TaskStatus::Deciding
             | TaskStatus::Delayed { .. }
@@ -454,7 +454,9 @@ impl fmt::Display for TaskStatus {
             Self::Waiting(_) => f.write_str("waiting"),
             Self::Deciding => f.write_str("deciding"),
             Self::Ready => f.write_str("ready"),
-            Self::Running(flight) => write!(f, "running {} on {}", flight.attempt, flight.worker),
+            Self::Running(running) => {
+                write!(f, "running {} on {}", running.attempt, running.worker)
+            }
             Self::Delayed { at } => write!(f, "delayed until {at}"),
             Self::Asking { .. } => f.write_str("asking"),
             Self::Retrying { at } => write!(f, "retrying at {at}"),

@@ -1,7 +1,5 @@
 //! Timers: work that is due at a point in log time.
 
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::types::id::{Attempt, Epoch, MessageId, RunId, TaskId, WorkerId};

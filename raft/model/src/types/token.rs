@@ -1,7 +1,5 @@
 //! API tokens and roles. The log stores only the digests of tokens.
 
-
-
 use std::fmt;
 use std::str::FromStr;
 

@@ -1,7 +1,5 @@
 //! The state of an event trigger: the events that it has seen, and its last refusal.
 
-
-
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
@@ -46,8 +44,8 @@ pub struct Refusal {
 impl TriggerState {
     /// Whether a refusal with this reason was recorded recently.
     pub(crate) fn has_recent_refusal(&self, reason: &str, now: UnixMs) -> bool {
-        let refusal = self.refusal.as_ref().filter(|said| said.reason == reason);
-        refusal.is_some_and(|said| now.since(said.mark.at) < REFUSAL_QUIET_PERIOD)
+        let refusal = self.refusal.as_ref().filter(|spec| spec.reason == reason);
+        refusal.is_some_and(|spec| now.since(spec.mark.at) < REFUSAL_QUIET_PERIOD)
     }
 
     /// Whether the event is known to have started a run.

@@ -1,9 +1,5 @@
 //! Version tags for optimistic concurrency control (`If-Match`).
 
-
-
-
-
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -32,9 +28,9 @@ impl VersionTag {
     /// Returns the expected and the actual version number if the tags do not match.
     pub(crate) fn mismatch(expected: Option<Self>, found: Option<Self>) -> Option<(u32, u32)> {
         let (expected, found) = (expected?, found.unwrap_or_default());
-        let is_it = expected.version == found.version
+        let is_match = expected.version == found.version
             && (expected.index.is_none() || expected.index == found.index);
-        (!is_it).then_some((expected.version, found.version))
+        (!is_match).then_some((expected.version, found.version))
     }
 }
 

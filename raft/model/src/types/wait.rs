@@ -1,7 +1,5 @@
 //! The progress of a task that waits for a time, for other runs, or for sensors.
 
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::types::id::{LogIndex, RunId, UnixMs};
@@ -63,25 +61,30 @@ impl Progress {
     /// anything changed.
     pub fn observe_run(
         &mut self,
-        wanted: &Dependency,
+        expected: &Dependency,
         id: RunId,
         run: &Run,
         definition: &Definition,
     ) -> bool {
-        let Self::Runs(stretches) = self else { return false };
+        let Self::Runs(windows) = self else { return false };
         // A `for_each` child run does not count as a run of the workflow.
-        if run.workflow != wanted.workflow || run.items().is_some() {
+        if run.workflow != expected.workflow || run.items().is_some() {
             return false;
         }
-        let about = |stretch: &&mut DependencyWindow| (stretch.from..stretch.to).contains(&run.logical_time);
-        let Some(stretch) = stretches.iter_mut().find(about) else { return false };
+        let about =
+            |window: &&mut DependencyWindow| (window.from..window.to).contains(&run.logical_time);
+        let Some(window) = windows.iter_mut().find(about) else { return false };
         let started = run.created.index;
-        let seen = Some(ObservedRun { run: id, started, holds: wanted.has_expected_result(run, definition) });
-        let is_older = stretch.latest.is_some_and(|latest| latest.started > started);
-        if is_older || stretch.latest == seen {
+        let seen = Some(ObservedRun {
+            run: id,
+            started,
+            holds: expected.has_expected_result(run, definition),
+        });
+        let is_older = window.latest.is_some_and(|latest| latest.started > started);
+        if is_older || window.latest == seen {
             return false;
         }
-        stretch.latest = seen;
+        window.latest = seen;
         true
     }
 }

@@ -1,7 +1,5 @@
 //! Workers and their registrations.
 
-
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
@@ -189,8 +187,8 @@ impl Worker {
     /// Returns when the worker is removed, if it has no lease and no task that continues there.
     pub(crate) fn removed_at(&self) -> Option<UnixMs> {
         match self.status {
-            WorkerStatus::Gone { mark, .. } if self.running.is_empty() => {
-                Some(mark.at.after(FORGET_AFTER))
+            WorkerStatus::Gone { mark: stamp, .. } if self.running.is_empty() => {
+                Some(stamp.at.after(FORGET_AFTER))
             }
             WorkerStatus::Gone { .. } | WorkerStatus::Live => None,
         }

@@ -1,22 +1,18 @@
 //! Start the next run of a backfill.
 
-
-
-
-
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::stored_text;
+use super::{ResolvedParams, StartRun, WorkflowSource};
 use crate::apply::output::Output;
+use crate::apply::stored_text;
 use crate::state::State;
 use crate::types::id::BackfillId;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::Trigger;
 use crate::types::workflow::PRIORITY_MAX;
-use super::{ResolvedParams, StartRun, WorkflowSource};
 
 /// Starts the next run of a backfill. Proposed by the leader, which evaluates the parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,8 +42,8 @@ impl AdvanceBackfill {
                 version: found.version,
             };
             let versions = state.workflows.get(&found.schedule.workflow);
-            let said = versions.and_then(|workflow| workflow.versions.get(&found.version));
-            let labels = said.map(|said| state.definition(said.definition).labels.clone());
+            let spec = versions.and_then(|workflow| workflow.versions.get(&found.version));
+            let labels = spec.map(|spec| state.definition(spec.definition).labels.clone());
             let schedule = found.schedule.name.clone();
             let start = StartRun {
                 params,

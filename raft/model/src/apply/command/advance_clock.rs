@@ -1,12 +1,9 @@
 //! Fire due timers.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{alert, propagate, stored_text, wait};
 use crate::apply::output::Output;
+use crate::apply::{alert, propagate, stored_text, wait};
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::effect::{Dispatch, Effect, Event};
@@ -46,23 +43,23 @@ fn fire(state: &mut State, output: &mut Output, timer: Timer) {
         Timer::Wait(task) => wait::reevaluate(state, output, task),
         Timer::TaskTimeout(task, _) => time_out_task(state, output, task),
         Timer::TaskDeadline(task, _) => {
-            let mark = state.stamp();
+            let stamp = state.stamp();
             if state.task_mut(task).late.is_none() {
-                state.task_mut(task).late = Some(mark);
+                state.task_mut(task).late = Some(stamp);
                 alert::for_task(state, task, AlertKind::Deadline, "");
             }
             output.events.push(Event::Task(task));
         }
         Timer::RunDeadline(run) => {
-            let mark = state.stamp();
+            let stamp = state.stamp();
             let found = state.run_mut(run);
-            found.late = Some(mark);
+            found.late = Some(stamp);
             let of = found.parent.as_ref().filter(|of| of.is_awaited && of.deadline.is_some());
             let task = of.map(|of| of.task);
             alert::run_late(state, run);
             output.events.push(Event::Run(run));
             if let Some(task) = task {
-                state.task_mut(task).late.get_or_insert(mark);
+                state.task_mut(task).late.get_or_insert(stamp);
                 output.events.push(Event::Task(task));
             }
         }
@@ -78,17 +75,17 @@ fn fire(state: &mut State, output: &mut Output, timer: Timer) {
 
 /// Fails a task at its dispatch timeout, and records what it waited for.
 fn time_out_dispatch(state: &mut State, output: &mut Output, task: TaskId) {
-    let Some(obstacle) = state.blocked_reason(task) else { return };
+    let Some(blocker) = state.blocked_reason(task) else { return };
     state.dequeue(task);
-    let obstacle = stored_text::blocked_reason(&obstacle);
+    let blocker = stored_text::blocked_reason(&blocker);
     // Stored text: part of format 1, do not reword.
-    state.task_mut(task).note = Some(format!("not begun in time: it waited for {obstacle}"));
+    state.task_mut(task).note = Some(format!("not begun in time: it waited for {blocker}"));
     propagate::end_task(state, output, task, TaskEnd::Failed);
 }
 
 /// Applies the timeout policy of an unanswered approval.
 fn time_out_approval(state: &mut State, output: &mut Output, task: TaskId) {
-    let action = state.task_definition(task).ok().map(|said| &said.action);
+    let action = state.task_definition(task).ok().map(|spec| &spec.action);
     let Some(Action::Approval(approval)) = action else { return };
     let (end, outputs) = match approval.on_timeout {
         OnTimeout::Reject => (TaskEnd::TimedOut, None),
@@ -103,11 +100,11 @@ fn time_out_approval(state: &mut State, output: &mut Output, task: TaskId) {
 
 /// Stops an attempt at its timeout, unless it is already being stopped.
 fn time_out_task(state: &mut State, output: &mut Output, task: TaskId) {
-    if let TaskStatus::Running(flight) = &mut state.task_mut(task).status
-        && flight.stop.is_none()
+    if let TaskStatus::Running(running) = &mut state.task_mut(task).status
+        && running.stop.is_none()
     {
-        flight.stop = Some(StopReason::TimedOut);
-        let dispatch = Dispatch::of(task, flight);
+        running.stop = Some(StopReason::TimedOut);
+        let dispatch = Dispatch::of(task, running);
         output.effects.push(Effect::Stop(dispatch, StopReason::TimedOut));
         output.events.push(Event::Task(task));
     }

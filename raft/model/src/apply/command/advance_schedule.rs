@@ -1,13 +1,11 @@
 //! Process the due times of a schedule.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::mutant;
-use crate::apply::{alert, stored_text};
+use super::{ResolvedParams, StartRun, WorkflowSource};
 use crate::apply::output::Output;
+use crate::apply::{alert, stored_text};
+use crate::mutant;
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::id::{DurationMs, UnixMs};
@@ -15,7 +13,6 @@ use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::Trigger;
 use crate::types::schedule::{ON_TIME_WITHIN, ScheduleId, SkipReason, Tick, TickEnd, Upcoming};
-use super::{ResolvedParams, StartRun, WorkflowSource};
 
 /// Processes the next due times of a schedule and records the following one. Proposed by the
 /// leader, which interprets calendars and clocks.
@@ -85,13 +82,13 @@ impl AdvanceSchedule {
         let Some(found) = state.schedule(&schedule) else {
             return Err(Rejection::NoSuchSchedule { schedule });
         };
-        let comes_next = turn
+        let is_next = turn
             .span()
             .is_none_or(|(first, last)| after < first && first <= last && last <= state.now());
-        let goes_on = found.cursor == after || mutant::is("M15");
-        let is_its_turn =
-            latest == Some(version) && goes_on && found.rests_since.is_none() && comes_next;
-        if !is_its_turn {
+        let is_at_cursor = found.cursor == after || mutant::is("M15");
+        let is_current =
+            latest == Some(version) && is_at_cursor && found.rests_since.is_none() && is_next;
+        if !is_current {
             return Err(Rejection::ScheduleMovedOn { schedule });
         }
 
@@ -110,10 +107,10 @@ impl AdvanceSchedule {
                 Some((first, last, count, TickEnd::Passed(why)))
             }
         };
-        let mark = state.stamp();
+        let stamp = state.stamp();
         state.change_schedule(&schedule, |found| {
             if let Some((first, last, count, end)) = tick {
-                found.record(Tick { first, last, count, end, mark });
+                found.record(Tick { first, last, count, end, mark: stamp });
             }
             found.set_next(next);
         });
@@ -123,7 +120,12 @@ impl AdvanceSchedule {
 }
 
 /// Raises an alert for scheduled times that should have started a run.
-fn alert_if_missed(state: &mut State, schedule: &ScheduleId, span: (UnixMs, u64), why: &SkipReason) {
+fn alert_if_missed(
+    state: &mut State,
+    schedule: &ScheduleId,
+    span: (UnixMs, u64),
+    why: &SkipReason,
+) {
     let reason = match why {
         // Stored text: part of format 1, do not reword.
         SkipReason::Missed => "nobody was there to start it",

@@ -1,10 +1,8 @@
 //! Change a run's note, labels or priority.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
+use super::{PARAMS_BYTES_MAX, truncate_reason};
 use crate::apply::concurrency;
 use crate::apply::output::Output;
 use crate::state::State;
@@ -14,7 +12,6 @@ use crate::types::intervention::Amendment;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::TaskStatus;
-use super::{PARAMS_BYTES_MAX, truncate_reason};
 
 /// Adds a note to a run, or changes its labels or priority. Its work and results are unchanged.
 ///
@@ -47,16 +44,16 @@ impl AmendRun {
                 return Err(Rejection::RunEnded { run });
             }
         }
-        let mark = state.stamp();
+        let stamp = state.stamp();
         let Some(found) = found else {
-            output.amended.push((run, amendment, mark));
+            output.amended.push((run, amendment, stamp));
             return Ok(Reply::Done);
         };
 
         if let Some(priority) = amendment.priority.filter(|&priority| priority != found.priority) {
             prioritize(state, output, run, priority);
         }
-        state.run_mut(run).amend(&amendment, mark);
+        state.run_mut(run).amend(&amendment, stamp);
         output.events.push(Event::Run(run));
         Ok(Reply::Done)
     }

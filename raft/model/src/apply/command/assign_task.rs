@@ -1,8 +1,5 @@
 //! Assign a ready task to a worker.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
@@ -35,8 +32,8 @@ pub struct AssignTask {
 impl AssignTask {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { task, worker, epoch, rendered } = self;
-        let mark = state.stamp();
-        let token = FencingToken(mark.index.0);
+        let stamp = state.stamp();
+        let token = FencingToken(stamp.index.0);
         let found = state.task(task)?;
         if found.status != TaskStatus::Ready {
             // Stored text: part of format 1, do not reword.
@@ -49,8 +46,8 @@ impl AssignTask {
             return Err(Rejection::TokenNotNewer { task });
         }
         let attempt = Attempt(found.attempts_begun.0.saturating_add(1));
-        let said = state.task_definition(task)?;
-        let (timeout, deadline) = (said.timeout, said.deadline);
+        let spec = state.task_definition(task)?;
+        let (timeout, deadline) = (spec.timeout, spec.deadline);
         let holder = state.live_worker(worker, epoch)?;
         if !holder.is_eligible() {
             return Err(Rejection::Ineligible { worker });
@@ -58,23 +55,23 @@ impl AssignTask {
         if holder.slots_free() == 0 {
             return Err(Rejection::NoFreeSlot { worker });
         }
-        check_requirements(state, task, &said.demand, (worker, holder))?;
+        check_requirements(state, task, &spec.demand, (worker, holder))?;
 
         state.dequeue(task);
-        let assigned_at = mark.at;
+        let assigned_at = stamp.at;
         #[rustfmt::skip]
-        let flight = RunningAttempt {
+        let running = RunningAttempt {
             attempt, worker, epoch, token, assigned_at, rendered, stop: None, ruling: None,
         };
-        if let Some(at) = flight.timeout_at(timeout) {
+        if let Some(at) = running.timeout_at(timeout) {
             state.set_timer(at, Timer::TaskTimeout(task, attempt));
         }
-        if let Some(at) = flight.deadline_at(deadline) {
+        if let Some(at) = running.deadline_at(deadline) {
             state.set_timer(at, Timer::TaskDeadline(task, attempt));
         }
         let found = state.task_mut(task);
         found.attempts_begun = attempt;
-        found.status = TaskStatus::Running(flight);
+        found.status = TaskStatus::Running(running);
         state.reserve_capacity(worker, task);
         output.effects.push(Effect::Start(Dispatch { task, attempt, token, worker, epoch }));
         output.events.push(Event::Task(task));

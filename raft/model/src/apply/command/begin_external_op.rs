@@ -1,8 +1,5 @@
 //! Claim an operation outside the log, once per idempotency key.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

@@ -1,12 +1,9 @@
 //! Start a task's wait.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::wait;
 use crate::apply::output::Output;
+use crate::apply::wait;
 use crate::state::State;
 use crate::types::id::{LogIndex, TaskId};
 use crate::types::rejection::Rejection;
@@ -30,13 +27,13 @@ pub struct BeginWait {
 impl BeginWait {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { task, as_of, terms } = self;
-        let Action::Wait(said) = &state.deciding_task(task)?.action else {
+        let Action::Wait(spec) = &state.deciding_task(task)?.action else {
             return Err(Rejection::NoSuchBranch { task });
         };
-        if !fits(said, &terms) {
+        if !fits(spec, &terms) {
             return Err(Rejection::NoSuchBranch { task });
         }
-        for wanted in said.dependencies() {
+        for wanted in spec.dependencies() {
             let workflow = wanted.workflow.clone();
             match state.workflows.get(&workflow) {
                 None => return Err(Rejection::NoSuchWorkflow { workflow }),
@@ -53,19 +50,19 @@ impl BeginWait {
     }
 }
 
-fn fits(said: &Wait, terms: &[Progress]) -> bool {
+fn fits(spec: &Wait, terms: &[Progress]) -> bool {
     let fits = |(term, progress): (&Term, &Progress)| match (term, progress) {
         (Term::For(_) | Term::Until(_), Progress::Time(_))
         | (Term::Look { .. }, Progress::Look) => true,
-        (Term::Runs(_), Progress::Runs(stretches)) => are_disjoint(stretches),
+        (Term::Runs(_), Progress::Runs(windows)) => are_disjoint(windows),
         (Term::For(_) | Term::Until(_) | Term::Runs(_) | Term::Look { .. }, _) => false,
     };
-    said.terms().count() == terms.len() && said.terms().zip(terms).all(fits)
+    spec.terms().count() == terms.len() && spec.terms().zip(terms).all(fits)
 }
 
 /// Whether the windows are non-empty, sorted and disjoint, so that a run matches at most one.
-fn are_disjoint(stretches: &[DependencyWindow]) -> bool {
-    let are_whole = stretches.iter().all(|stretch| stretch.from < stretch.to);
-    let in_order = stretches.windows(2).all(|pair| pair[0].to <= pair[1].from);
-    (1..=DEPENDENCY_WINDOWS_MAX).contains(&stretches.len()) && are_whole && in_order
+fn are_disjoint(windows: &[DependencyWindow]) -> bool {
+    let are_whole = windows.iter().all(|window| window.from < window.to);
+    let in_order = windows.windows(2).all(|pair| pair[0].to <= pair[1].from);
+    (1..=DEPENDENCY_WINDOWS_MAX).contains(&windows.len()) && are_whole && in_order
 }

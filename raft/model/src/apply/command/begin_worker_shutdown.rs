@@ -1,8 +1,5 @@
 //! Mark a worker as shutting down.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
@@ -29,11 +26,11 @@ impl BeginWorkerShutdown {
         let Self { worker, epoch } = self;
         state.live_worker(worker, epoch)?;
 
-        let mark = state.stamp();
+        let stamp = state.stamp();
         if let Some(found) = state.workers.get_mut(&worker).filter(|found| found.leaving.is_none())
         {
-            found.leaving = Some(mark);
-            found.changed = mark;
+            found.leaving = Some(stamp);
+            found.changed = stamp;
             output.events.push(Event::Worker(worker));
         }
         Ok(Reply::Done)

@@ -1,19 +1,16 @@
 //! Cancel a run.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{intervention, propagate};
+use super::truncate_reason;
 use crate::apply::output::Output;
+use crate::apply::{intervention, propagate};
 use crate::state::State;
 use crate::types::id::{DurationMs, RunId};
 use crate::types::intervention::{Intervention, InterventionKind};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::{RunStatus, RunStop};
-use super::truncate_reason;
 
 /// Cancels a run: no more tasks start, and running tasks are killed.
 ///
@@ -39,9 +36,15 @@ impl CancelRun {
             RunStatus::Ended { .. } => return Err(Rejection::RunEnded { run }),
             RunStatus::Stopping(_) => {}
             RunStatus::Queued | RunStatus::Running | RunStatus::Ending { .. } => {
-                let (by, reason, mark) = (truncate_reason(by), truncate_reason(reason), state.stamp());
+                let (by, reason, stamp) =
+                    (truncate_reason(by), truncate_reason(reason), state.stamp());
                 let stop = RunStop::Cancelled { reason: reason.clone() };
-                state.run_mut(run).note(Intervention { act: InterventionKind::Cancel, by, reason, mark });
+                state.run_mut(run).note(Intervention {
+                    act: InterventionKind::Cancel,
+                    by,
+                    reason,
+                    mark: stamp,
+                });
                 propagate::stop_run(state, output, run, stop);
             }
         }

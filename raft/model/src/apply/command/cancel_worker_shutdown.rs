@@ -1,8 +1,5 @@
 //! Cancel a worker's shutdown.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
@@ -28,10 +25,10 @@ impl CancelWorkerShutdown {
         let Self { worker, epoch } = self;
         state.live_worker(worker, epoch)?;
 
-        let mark = state.stamp();
+        let stamp = state.stamp();
         if let Some(found) = state.workers.get_mut(&worker).filter(|found| found.leaving.is_some())
         {
-            (found.leaving, found.changed) = (None, mark);
+            (found.leaving, found.changed) = (None, stamp);
             output.events.push(Event::Worker(worker));
         }
         Ok(Reply::Done)

@@ -1,8 +1,5 @@
 //! Record the result of an operation outside the log.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

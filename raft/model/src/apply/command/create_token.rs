@@ -1,8 +1,5 @@
 //! Create a token.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

@@ -1,19 +1,18 @@
 //! Apply a manual action to a task.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{propagate, reopen};
+use super::truncate_reason;
 use crate::apply::output::Output;
+use crate::apply::{propagate, reopen};
 use crate::state::State;
 use crate::types::id::{Json, TaskId};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::RunStatus;
-use crate::types::task::{Decision, ForcedResult, ManualAction, OUTPUT_BYTES_MAX, TaskEnd, TaskStatus};
-use super::truncate_reason;
+use crate::types::task::{
+    Decision, ForcedResult, ManualAction, OUTPUT_BYTES_MAX, TaskEnd, TaskStatus,
+};
 
 /// Applies a user's action to a task: resolving a held task, answering an approval, retrying, or
 /// forcing a result.
@@ -31,8 +30,8 @@ pub struct DecideTask {
     /// Reject the action unless the task is held or waiting for approval. If another user acted
     /// first, this keeps the action from affecting a newer attempt.
     pub only_held: bool,
-    /// The outputs for [`ManualAction::Succeeded`]: a JSON object of at most [`OUTPUT_BYTES_MAX`] bytes.
-    /// Unused for other actions.
+    /// The outputs for [`ManualAction::Succeeded`]: a JSON object of at most [`OUTPUT_BYTES_MAX`]
+    /// bytes. Unused for other actions.
     pub outputs: Option<Json>,
     /// The self-reported name of the user; may be empty. Truncated to
     /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
@@ -51,8 +50,13 @@ impl DecideTask {
             return Err(Rejection::OutputsTooLarge { bytes, bytes_max });
         }
 
-        let mark = state.stamp();
-        let decision = Decision { verdict, by: truncate_reason(by), comment: truncate_reason(comment), mark };
+        let stamp = state.stamp();
+        let decision = Decision {
+            verdict,
+            by: truncate_reason(by),
+            comment: truncate_reason(comment),
+            mark: stamp,
+        };
         state.task_mut(task).decision = Some(decision);
         let has_failed = state.task(task)?.end().is_some();
         if has_failed && verdict == ManualAction::Retry {
@@ -78,12 +82,20 @@ impl DecideTask {
     }
 }
 
-fn check(state: &State, task: TaskId, verdict: ManualAction, only_held: bool) -> Result<(), Rejection> {
+fn check(
+    state: &State,
+    task: TaskId,
+    verdict: ManualAction,
+    only_held: bool,
+) -> Result<(), Rejection> {
     let found = state.task(task)?;
     // Stored text: part of format 1, do not reword.
     let status = || found.status.to_string();
     if found.end().is_some() {
-        let is_better = matches!(verdict, ManualAction::Retry | ManualAction::Succeeded | ManualAction::Skipped);
+        let is_better = matches!(
+            verdict,
+            ManualAction::Retry | ManualAction::Succeeded | ManualAction::Skipped
+        );
         if is_better && !only_held && reopen::is_possible(state, task) {
             return Ok(());
         }

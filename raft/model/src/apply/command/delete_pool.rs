@@ -1,8 +1,5 @@
 //! Delete a pool.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

@@ -1,8 +1,5 @@
 //! Delete a run.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;

@@ -1,12 +1,9 @@
 //! Delete a workflow.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::wait;
 use crate::apply::output::Output;
+use crate::apply::wait;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::Name;

@@ -1,12 +1,9 @@
 //! End the lease of a worker.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{alert, attempt};
 use crate::apply::output::Output;
+use crate::apply::{alert, attempt};
 use crate::state::State;
 use crate::types::alert::{AlertKind, Subject};
 use crate::types::effect::Event;
@@ -43,10 +40,10 @@ impl EndLease {
             let about = Subject::Worker { worker, name };
             alert::for_cluster(state, AlertKind::WorkerLost, about, String::new());
         }
-        let mark = state.stamp();
+        let stamp = state.stamp();
         if let Some(found) = state.workers.get_mut(&worker) {
-            found.status = WorkerStatus::Gone { mark, cause };
-            found.changed = mark;
+            found.status = WorkerStatus::Gone { mark: stamp, cause };
+            found.changed = stamp;
             if let Some(at) = found.removed_at() {
                 state.set_timer(at, Timer::ForgetWorker(worker, epoch));
             }

@@ -1,18 +1,15 @@
 //! Fail a task that cannot be started.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::propagate;
+use super::truncate_reason;
 use crate::apply::output::Output;
+use crate::apply::propagate;
 use crate::state::State;
 use crate::types::id::TaskId;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::{TaskEnd, TaskStatus};
-use super::truncate_reason;
 
 /// Fails a task whose template or condition cannot be evaluated. Proposed by the planner. The task
 /// is not retried, because a retry would fail the same way.

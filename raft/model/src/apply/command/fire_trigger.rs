@@ -1,17 +1,14 @@
 //! Start a run because another run has finished.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::stored_text;
+use super::{RefuseEvent, StartRun};
 use crate::apply::output::Output;
+use crate::apply::stored_text;
 use crate::state::State;
 use crate::types::id::{Name, RunId};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use super::{RefuseEvent, StartRun};
 
 /// Fires a trigger for a finished run. Proposed by the leader, which evaluates the parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,5 @@
 //! Forget a worker that is gone.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::attempt;

@@ -1,8 +1,5 @@
 //! Allocate the id of a new node.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

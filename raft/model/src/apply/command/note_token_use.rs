@@ -1,8 +1,5 @@
 //! Record that a token was used.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

@@ -1,10 +1,8 @@
 //! Pause a run.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
+use super::truncate_reason;
 use crate::apply::intervention;
 use crate::apply::output::Output;
 use crate::state::State;
@@ -13,7 +11,6 @@ use crate::types::intervention::{Intervention, InterventionKind, Pause, PauseSco
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::RunStatus;
-use super::truncate_reason;
 
 /// Pauses a run. Running tasks finish and their results count. Due retries wait, and the run's
 /// timeout is suspended.
@@ -45,10 +42,16 @@ impl PauseRun {
             return Ok(Reply::Done);
         }
 
-        let (by, reason, mark) = (truncate_reason(by), truncate_reason(reason), state.stamp());
-        let pause = Pause { scope: PauseScope::Run, by: by.clone(), reason: reason.clone(), mark };
+        let (by, reason, stamp) = (truncate_reason(by), truncate_reason(reason), state.stamp());
+        let pause =
+            Pause { scope: PauseScope::Run, by: by.clone(), reason: reason.clone(), mark: stamp };
         intervention::pause_run(state, output, run, pause);
-        state.run_mut(run).note(Intervention { act: InterventionKind::Pause, by, reason, mark });
+        state.run_mut(run).note(Intervention {
+            act: InterventionKind::Pause,
+            by,
+            reason,
+            mark: stamp,
+        });
         Ok(Reply::Done)
     }
 }

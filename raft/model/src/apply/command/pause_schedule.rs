@@ -1,10 +1,8 @@
 //! Pause a schedule.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
+use super::truncate_reason;
 use crate::apply::output::Output;
 use crate::state::State;
 use crate::types::effect::Event;
@@ -12,7 +10,6 @@ use crate::types::intervention::{Pause, PauseScope};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::schedule::ScheduleId;
-use super::truncate_reason;
 
 /// Pauses a schedule so that it starts no runs. Its existing runs continue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,12 +26,17 @@ pub struct PauseSchedule {
 impl PauseSchedule {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { schedule, by, reason } = self;
-        let mark = state.stamp();
+        let stamp = state.stamp();
         if state.schedule(&schedule).is_none() {
             return Err(Rejection::NoSuchSchedule { schedule });
         }
 
-        let pause = Pause { scope: PauseScope::Schedule, by: truncate_reason(by), reason: truncate_reason(reason), mark };
+        let pause = Pause {
+            scope: PauseScope::Schedule,
+            by: truncate_reason(by),
+            reason: truncate_reason(reason),
+            mark: stamp,
+        };
         state.change_schedule(&schedule, |found| {
             found.pause.get_or_insert(pause);
         });

@@ -1,10 +1,8 @@
 //! Pause a workflow.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
+use super::truncate_reason;
 use crate::apply::intervention;
 use crate::apply::output::Output;
 use crate::state::State;
@@ -14,7 +12,6 @@ use crate::types::intervention::{Pause, PauseScope};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::{Run, RunStatus};
-use super::truncate_reason;
 
 /// Pauses a workflow. New runs are accepted, but no run starts tasks and no schedule starts runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +28,7 @@ pub struct PauseWorkflow {
 impl PauseWorkflow {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { workflow, by, reason } = self;
-        let mark = state.stamp();
+        let stamp = state.stamp();
         let Some(found) = state.workflows.get_mut(&workflow) else {
             return Err(Rejection::NoSuchWorkflow { workflow });
         };
@@ -40,16 +37,16 @@ impl PauseWorkflow {
         }
 
         let (by, reason) = (truncate_reason(by), truncate_reason(reason));
-        let pause = Pause { scope: PauseScope::Workflow, by, reason, mark };
+        let pause = Pause { scope: PauseScope::Workflow, by, reason, mark: stamp };
         found.pause = Some(pause.clone());
         state.sync_schedule_pauses(&workflow);
         output.events.push(Event::Workflows);
         // A `for_each` child run is paused through its parent.
         let is_open = |run: &Run| matches!(run.status, RunStatus::Queued | RunStatus::Running);
         let live = state.runs.iter().filter(|(_, run)| run.workflow == workflow && is_open(run));
-        let goes = live.filter(|(_, run)| run.pause.is_none() && run.items().is_none());
-        let goes = goes.map(|(&id, _)| id);
-        for run in goes.collect::<Vec<RunId>>() {
+        let unpaused = live.filter(|(_, run)| run.pause.is_none() && run.items().is_none());
+        let unpaused = unpaused.map(|(&id, _)| id);
+        for run in unpaused.collect::<Vec<RunId>>() {
             intervention::pause_run(state, output, run, pause.clone());
         }
         Ok(Reply::Done)

@@ -1,12 +1,9 @@
 //! Preempt a task for a more urgent one.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::preemption;
 use crate::apply::output::Output;
+use crate::apply::preemption;
 use crate::state::State;
 use crate::types::id::{Attempt, TaskId};
 use crate::types::rejection::Rejection;
@@ -27,7 +24,7 @@ impl PreemptTask {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { task, attempt } = self;
         let found = state.task(task)?;
-        if found.running_attempt().is_none_or(|flight| flight.attempt != attempt) {
+        if found.running_attempt().is_none_or(|running| running.attempt != attempt) {
             let current = found.attempts_begun;
             return Err(Rejection::StaleAttempt { task, attempt, current });
         }

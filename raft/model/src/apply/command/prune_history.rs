@@ -1,8 +1,5 @@
 //! Delete finished runs from the history.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;

@@ -1,9 +1,5 @@
 //! Set a variable, an environment, a secret, a channel or a calendar.
 
-
-
-
-
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,5 @@
 //! Store a workflow.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
@@ -55,15 +52,15 @@ pub(super) fn put(
         return (VersionTag::new(version, found.created_index), false);
     }
     let number = latest.map_or(1, |(version, _)| version.saturating_add(1));
-    let mark = state.stamp();
-    let version = Version { definition: id, created_at: mark.at, created_index: mark.index };
+    let stamp = state.stamp();
+    let version = Version { definition: id, created_at: stamp.at, created_index: stamp.index };
     state.hold_definition(id, || definition);
     state.unregister_triggers(name);
     let found = state.workflows.entry(name.clone()).or_insert_with(|| Workflow {
         versions: [].into(),
         pause: None,
         schedules: [].into(),
-        left: mark.index,
+        left: stamp.index,
         triggers: [].into(),
     });
     found.versions.insert(number, version);
@@ -78,5 +75,5 @@ pub(super) fn put(
     state.sync_schedules(name);
     state.register_triggers(name);
     output.events.push(Event::Workflows);
-    (VersionTag::new(number, mark.index), true)
+    (VersionTag::new(number, stamp.index), true)
 }

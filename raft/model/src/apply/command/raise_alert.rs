@@ -1,8 +1,5 @@
 //! Raise an alert about a node.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::alert;

@@ -1,8 +1,5 @@
 //! Write an audit record for an operation that is not a command.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::types::audit::AuditAction;

@@ -1,8 +1,5 @@
 //! Record a worker's clock drift.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
@@ -38,10 +35,10 @@ impl RecordClockDrift {
             return Ok(Reply::Done);
         }
 
-        let mark = state.stamp();
+        let stamp = state.stamp();
         if let Some(found) = state.workers.get_mut(&worker) {
-            found.quarantine = (!is_sound).then_some(Quarantine { drift_ppm, mark });
-            found.changed = mark;
+            found.quarantine = (!is_sound).then_some(Quarantine { drift_ppm, mark: stamp });
+            found.changed = stamp;
             output.events.push(Event::Worker(worker));
         }
         Ok(Reply::Done)

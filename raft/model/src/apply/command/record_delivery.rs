@@ -1,15 +1,12 @@
 //! Record the result of a message delivery.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
+use super::truncate_reason;
 use crate::state::State;
 use crate::types::id::{MessageId, Name};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use super::truncate_reason;
 
 /// Records whether a message was delivered. Proposed by the leader that sent it. Every leader
 /// resends the message until a successful delivery is recorded.

@@ -1,10 +1,8 @@
 //! Record why an event started no run.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
+use super::truncate_reason;
 use crate::apply::alert;
 use crate::apply::output::Output;
 use crate::state::State;
@@ -13,7 +11,6 @@ use crate::types::id::Name;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::trigger::Refusal;
-use super::truncate_reason;
 
 /// Records on a trigger why an event started no run, and raises an alert. Proposed by the node that
 /// observed the event.
@@ -33,12 +30,12 @@ pub struct RefuseEvent {
 impl RefuseEvent {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { workflow, trigger, reason, is_meant } = self;
-        let (mark, reason) = (state.stamp(), truncate_reason(reason));
+        let (stamp, reason) = (state.stamp(), truncate_reason(reason));
         let found = state.trigger(&workflow, &trigger);
-        let Some(found) = found.filter(|found| !found.has_recent_refusal(&reason, mark.at)) else {
+        let Some(found) = found.filter(|found| !found.has_recent_refusal(&reason, stamp.at)) else {
             return Ok(Reply::Done);
         };
-        found.refusal = Some(Refusal { reason: reason.clone(), mark });
+        found.refusal = Some(Refusal { reason: reason.clone(), mark: stamp });
         output.events.push(Event::Workflows);
         if !is_meant {
             alert::for_trigger(state, &workflow, trigger, reason);

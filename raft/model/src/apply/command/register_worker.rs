@@ -1,13 +1,11 @@
 //! Register a worker.
 
-
-
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{alert, attempt};
 use crate::apply::output::Output;
+use crate::apply::{alert, attempt};
 use crate::state::State;
 use crate::types::alert::{AlertKind, Subject};
 use crate::types::effect::Event;
@@ -81,8 +79,8 @@ impl RegisterWorker {
         let (registered, status) = (state.stamp(), WorkerStatus::Live);
         #[rustfmt::skip]
         let new = Worker {
-            name, labels, slots, resources, taken, containment, lease, epoch, registered, status, running,
-            drain, leaving: None, quarantine, changed: registered,
+            name, labels, slots, resources, taken, containment, lease, epoch, registered, status,
+            running, drain, leaving: None, quarantine, changed: registered,
         };
         state.workers.insert(worker, new);
         output.events.push(Event::Worker(worker));

@@ -1,12 +1,9 @@
 //! Release a task whose condition is true.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::propagate;
 use crate::apply::output::Output;
+use crate::apply::propagate;
 use crate::state::State;
 use crate::types::id::TaskId;
 use crate::types::rejection::Rejection;
@@ -24,9 +21,9 @@ pub struct ReleaseTask {
 impl ReleaseTask {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { task } = self;
-        let said = state.deciding_task(task)?;
-        if said.is_nested()
-            || matches!(said.action, Action::Switch(_) | Action::Approval(_) | Action::Wait(_))
+        let spec = state.deciding_task(task)?;
+        if spec.is_nested()
+            || matches!(spec.action, Action::Switch(_) | Action::Approval(_) | Action::Wait(_))
         {
             return Err(Rejection::NoSuchBranch { task });
         }

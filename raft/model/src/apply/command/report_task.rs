@@ -1,19 +1,16 @@
 //! Record how an attempt ended.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::mutant;
+use super::truncate_reason;
 use crate::apply::attempt;
 use crate::apply::output::Output;
+use crate::mutant;
 use crate::state::State;
 use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::{Outcome, TaskStatus, Usage};
-use super::truncate_reason;
 
 /// Records how an attempt ended. Proposed for the worker that ran it.
 ///
@@ -47,8 +44,8 @@ impl ReportTask {
         let found = state.task(task)?;
         let current = found.attempts_begun;
         let bytes_max = state.runs.get(&task.run).map_or(0, |run| run.output_bytes_max());
-        let is_current = found.running_attempt().is_some_and(|flight| {
-            let in_flight = (flight.attempt, flight.token, flight.worker, flight.epoch);
+        let is_current = found.running_attempt().is_some_and(|running| {
+            let in_flight = (running.attempt, running.token, running.worker, running.epoch);
             in_flight == (attempt, token, worker, epoch) || mutant::is("M14")
         });
         if is_current {
@@ -59,7 +56,9 @@ impl ReportTask {
             && found.attempts.last().is_some_and(|last| {
                 (last.attempt, last.token, last.worker) == (attempt, token, worker)
             });
-        if is_awaited && attempt::apply_late_report(state, output, task, bounded(outcome, bytes_max), usage) {
+        if is_awaited
+            && attempt::apply_late_report(state, output, task, bounded(outcome, bytes_max), usage)
+        {
             return Ok(Reply::Done);
         }
         Err(Rejection::StaleAttempt { task, attempt, current })

@@ -1,10 +1,8 @@
 //! Request an approval.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
+use super::truncate_reason;
 use crate::apply::alert;
 use crate::apply::output::Output;
 use crate::state::State;
@@ -16,7 +14,6 @@ use crate::types::reply::Reply;
 use crate::types::task::TaskStatus;
 use crate::types::timer::Timer;
 use crate::types::workflow::Action;
-use super::truncate_reason;
 
 /// Makes an approval task wait for an answer. Proposed by the planner, which renders the message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,8 @@
 //! Resume a run.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
+use super::truncate_reason;
 use crate::apply::intervention;
 use crate::apply::output::Output;
 use crate::state::State;
@@ -13,7 +11,6 @@ use crate::types::intervention::{Intervention, InterventionKind};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::RunStatus;
-use super::truncate_reason;
 
 /// Resumes a paused run. If it was paused with its workflow, the workflow stays paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,8 +39,13 @@ impl ResumeRun {
             return Ok(Reply::Done);
         }
 
-        let (by, reason, mark) = (truncate_reason(by), truncate_reason(reason), state.stamp());
-        state.run_mut(run).note(Intervention { act: InterventionKind::Resume, by, reason, mark });
+        let (by, reason, stamp) = (truncate_reason(by), truncate_reason(reason), state.stamp());
+        state.run_mut(run).note(Intervention {
+            act: InterventionKind::Resume,
+            by,
+            reason,
+            mark: stamp,
+        });
         intervention::resume_run(state, output, run);
         Ok(Reply::Done)
     }

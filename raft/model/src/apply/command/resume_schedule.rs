@@ -1,8 +1,5 @@
 //! Resume a schedule.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;

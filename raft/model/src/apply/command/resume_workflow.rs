@@ -1,8 +1,5 @@
 //! Resume a workflow.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::intervention;
@@ -35,10 +32,10 @@ impl ResumeWorkflow {
         state.sync_schedule_pauses(&workflow);
         output.events.push(Event::Workflows);
         let live = state.runs.iter().filter(|(_, run)| run.workflow == workflow);
-        let with_it = live.filter(|(_, run)| {
+        let paused_with_workflow = live.filter(|(_, run)| {
             run.pause.as_ref().is_some_and(|pause| pause.scope == PauseScope::Workflow)
         });
-        for run in with_it.map(|(&id, _)| id).collect::<Vec<RunId>>() {
+        for run in paused_with_workflow.map(|(&id, _)| id).collect::<Vec<RunId>>() {
             intervention::resume_run(state, output, run);
         }
         Ok(Reply::Done)

@@ -1,8 +1,5 @@
 //! Revoke a token.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

@@ -1,9 +1,5 @@
 //! Rotate the key of all secrets.
 
-
-
-
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,12 +1,10 @@
 //! Pause, resume or cancel a backfill.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::propagate;
+use super::truncate_reason;
 use crate::apply::output::Output;
+use crate::apply::propagate;
 use crate::state::State;
 use crate::types::backfill::BackfillStatus;
 use crate::types::effect::Event;
@@ -15,7 +13,6 @@ use crate::types::intervention::Attribution;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::RunStop;
-use super::truncate_reason;
 
 /// Pauses, resumes or cancels a backfill. Cancelling also cancels its active runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +35,8 @@ impl SetBackfillStatus {
             return Err(Rejection::BackfillOver { backfill });
         }
 
-        let word = Attribution { by: truncate_reason(word.by), reason: truncate_reason(word.reason) };
+        let word =
+            Attribution { by: truncate_reason(word.by), reason: truncate_reason(word.reason) };
         let live: Vec<RunId> = found.live.keys().copied().collect();
         let reason = word.reason.clone();
         state.change_backfill(backfill, |found| (found.status, found.word) = (to, word));

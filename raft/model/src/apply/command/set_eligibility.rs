@@ -1,10 +1,8 @@
 //! Drain a worker, or make it eligible again.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
+use super::truncate_reason;
 use crate::apply::output::Output;
 use crate::state::State;
 use crate::types::effect::Event;
@@ -12,7 +10,6 @@ use crate::types::id::WorkerId;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::worker::Drain;
-use super::truncate_reason;
 
 /// Stops or resumes assigning tasks to a worker, at a user's request.
 ///
@@ -33,11 +30,15 @@ pub struct SetEligibility {
 impl SetEligibility {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { worker, is_eligible, reason, by } = self;
-        let mark = state.stamp();
+        let stamp = state.stamp();
         let found = state.workers.get_mut(&worker).ok_or(Rejection::NoSuchWorker { worker })?;
 
-        found.drain = (!is_eligible).then(|| Drain { reason: truncate_reason(reason), by: truncate_reason(by), mark });
-        found.changed = mark;
+        found.drain = (!is_eligible).then(|| Drain {
+            reason: truncate_reason(reason),
+            by: truncate_reason(by),
+            mark: stamp,
+        });
+        found.changed = stamp;
         output.events.push(Event::Worker(worker));
         Ok(Reply::Done)
     }

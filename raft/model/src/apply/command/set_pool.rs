@@ -1,8 +1,5 @@
 //! Set the size of a pool.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

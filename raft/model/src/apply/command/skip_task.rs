@@ -1,18 +1,15 @@
 //! Skip a task whose condition is false.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::propagate;
+use super::truncate_reason;
 use crate::apply::output::Output;
+use crate::apply::propagate;
 use crate::state::State;
 use crate::types::id::TaskId;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::TaskEnd;
-use super::truncate_reason;
 
 /// Skips a task whose condition is false. Proposed by the planner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,24 +1,23 @@
 //! Start a backfill.
 
-
-
-
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::{PARAMS_BYTES_MAX, truncate_reason};
 use crate::apply::output::Output;
 use crate::state::State;
-use crate::types::backfill::{BACKFILLS_MAX, BACKFILL_TIMES_MAX, Backfill, BackfillStatus, BackfillTime, DEPENDENTS_MAX, PARALLEL_MAX};
+use crate::types::backfill::{
+    BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillStatus, BackfillTime, DEPENDENTS_MAX,
+    PARALLEL_MAX,
+};
 use crate::types::effect::Event;
 use crate::types::id::{BackfillId, Json};
 use crate::types::intervention::Attribution;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::schedule::ScheduleId;
-use super::{PARAMS_BYTES_MAX, truncate_reason};
 
 /// Runs a workflow for past scheduled times in the given order, then backfills its dependents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,21 +67,21 @@ impl BackfillSegment {
 impl StartBackfill {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { first, dependents, parallel, word } = self;
-        let portions: Vec<BackfillSegment> = std::iter::once(first).chain(dependents).collect();
-        portions.iter().try_for_each(|portion| portion.check(state))?;
-        let counts = || portions.iter().map(|portion| portion.instants.len());
+        let segments: Vec<BackfillSegment> = std::iter::once(first).chain(dependents).collect();
+        segments.iter().try_for_each(|segment| segment.check(state))?;
+        let counts = || segments.iter().map(|segment| segment.instants.len());
         let count = counts().fold(0, usize::saturating_add);
-        let is_sound = counts().all(|count| count > 0)
+        let is_valid = counts().all(|count| count > 0)
             && count <= BACKFILL_TIMES_MAX
-            && portions.len() <= 1 + DEPENDENTS_MAX
+            && segments.len() <= 1 + DEPENDENTS_MAX
             && (1..=PARALLEL_MAX).contains(&parallel);
-        if !is_sound {
-            let dependents = (portions.len() - 1) as u64;
+        if !is_valid {
+            let dependents = (segments.len() - 1) as u64;
             return Err(Rejection::BadBackfill { instants: count as u64, parallel, dependents });
         }
-        let surplus = (state.backfills.len() + portions.len()).saturating_sub(BACKFILLS_MAX);
-        let over = state.backfills.iter().filter(|(_, found)| found.is_finished());
-        let oldest: Vec<BackfillId> = over.map(|(&id, _)| id).take(surplus).collect();
+        let surplus = (state.backfills.len() + segments.len()).saturating_sub(BACKFILLS_MAX);
+        let finished = state.backfills.iter().filter(|(_, found)| found.is_finished());
+        let oldest: Vec<BackfillId> = finished.map(|(&id, _)| id).take(surplus).collect();
         if oldest.len() < surplus {
             return Err(Rejection::TooManyBackfills);
         }
@@ -90,9 +89,10 @@ impl StartBackfill {
         for id in oldest {
             state.backfills.remove(&id);
         }
-        let word = Attribution { by: truncate_reason(word.by), reason: truncate_reason(word.reason) };
+        let word =
+            Attribution { by: truncate_reason(word.by), reason: truncate_reason(word.reason) };
         let mut begun = Vec::new();
-        for BackfillSegment { schedule, version, instants, params } in portions {
+        for BackfillSegment { schedule, version, instants, params } in segments {
             let backfill = BackfillId(state.allocate_id());
             let new = Backfill {
                 schedule,

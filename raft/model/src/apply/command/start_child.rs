@@ -1,15 +1,12 @@
 //! Start the child run of a task.
 
-
-
-
-
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{attempt, child, stored_text};
+use super::PARAMS_BYTES_MAX;
 use crate::apply::output::Output;
+use crate::apply::{attempt, child, stored_text};
 use crate::state::State;
 use crate::state::concurrency::{check_admission, inherits_preemptible, is_in_group};
 use crate::state::deadlock::find_deadlock;
@@ -21,8 +18,9 @@ use crate::types::reply::Reply;
 use crate::types::reuse::{ReusedTask, ReusedTasks};
 use crate::types::run::{Run, Trigger};
 use crate::types::task::TaskEnd;
-use crate::types::workflow::{Action, Call, Concurrency, Definition, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition};
-use super::PARAMS_BYTES_MAX;
+use crate::types::workflow::{
+    Action, Call, Concurrency, Definition, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition,
+};
 
 /// Starts a child run as the next attempt of a sub-workflow or `for_each` task. Proposed by the
 /// planner, which evaluates the run's inputs.
@@ -71,7 +69,7 @@ pub enum ChildWork {
 impl StartChild {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { task, attempt, run, work } = self;
-        let said = state.deciding_task(task)?;
+        let spec = state.deciding_task(task)?;
         let current = state.task(task)?.attempts_begun;
         if attempt.0 != current.0.saturating_add(1) {
             return Err(Rejection::StaleAttempt { task, attempt, current });
@@ -79,14 +77,14 @@ impl StartChild {
         if state.runs.contains_key(&run) {
             return Err(Rejection::RunExists { run });
         }
-        let around = state.runs.get(&task.run).ok_or(Rejection::NoSuchRun { run: task.run })?;
-        let depth = around.parent.as_ref().map_or(0, |parent| parent.depth).saturating_add(1);
+        let parent_run = state.runs.get(&task.run).ok_or(Rejection::NoSuchRun { run: task.run })?;
+        let depth = parent_run.parent.as_ref().map_or(0, |parent| parent.depth).saturating_add(1);
         if depth > NESTING_MAX {
             return Err(Rejection::NestedTooDeep { task });
         }
         let parent = Parent {
             task,
-            name: said.id.clone(),
+            name: spec.id.clone(),
             attempt,
             depth,
             is_awaited: true,
@@ -94,41 +92,48 @@ impl StartChild {
             deadline: None,
             items: None,
         };
-        let (new, parent, made) = match (work, &said.action) {
+        let (new, parent, made) = match (work, &spec.action) {
             (ChildWork::Items(items), _) => {
-                items_run(state, around, said, items, Vec::new(), parent)?
+                items_run(state, parent_run, spec, items, Vec::new(), parent)?
             }
             (ChildWork::Rest { items, ended }, _) => {
-                items_run(state, around, said, items, ended, parent)?
+                items_run(state, parent_run, spec, items, ended, parent)?
             }
             (
                 ChildWork::Workflow { version, params, concurrency_key, env, head_start },
                 Action::Workflow(call),
-            ) if said.for_each.is_none() => {
-                let (timeout, deadline) = (said.timeout, said.deadline);
+            ) if spec.for_each.is_none() => {
+                let (timeout, deadline) = (spec.timeout, spec.deadline);
                 let parent = Parent { is_awaited: call.is_awaited, timeout, deadline, ..parent };
                 let (new, made) =
-                    sub_workflow_run(state, said, call, (version, head_start), params, &env)?;
+                    sub_workflow_run(state, spec, call, (version, head_start), params, &env)?;
                 let is_within = is_in_group(state, task.run, &new.workflow, &concurrency_key);
                 let counts = !(parent.is_awaited && is_within);
-                let gives_way = inherits_preemptible(state, task.run);
+                let is_preemptible = inherits_preemptible(state, task.run);
                 let (key, number, preemption) = (concurrency_key, 0, None);
-                let turn = counts.then_some(ConcurrencyTicket { key, number, gives_way, preemption });
+                let turn = counts.then_some(ConcurrencyTicket {
+                    key,
+                    number,
+                    gives_way: is_preemptible,
+                    preemption,
+                });
                 (Run { turn, ..new }, parent, made)
             }
             (ChildWork::Workflow { .. }, _) => return Err(Rejection::NoSuchBranch { task }),
         };
-        let trigger = Trigger::Task { since: around.data_since() };
-        let (logical_time, version) = (around.logical_time, new.version);
-        let priority = around.priority;
+        let trigger = Trigger::Task { since: parent_run.data_since() };
+        let (logical_time, version) = (parent_run.logical_time, new.version);
+        let priority = parent_run.priority;
         let mut new = Run { priority, trigger, logical_time, ..new };
 
         state.dequeue(task);
         if let Some(turn) = &mut new.turn {
-            let said = made.as_ref().unwrap_or_else(|| state.definition(new.definition));
-            let around = parent.is_awaited.then_some(task.run);
-            let lane = (&new.workflow, &*turn);
-            if let Err(refused) = check_can_start(state, around, lane, said.concurrency.as_ref()) {
+            let spec = made.as_ref().unwrap_or_else(|| state.definition(new.definition));
+            let parent_run = parent.is_awaited.then_some(task.run);
+            let group = (&new.workflow, &*turn);
+            if let Err(refused) =
+                check_can_start(state, parent_run, group, spec.concurrency.as_ref())
+            {
                 // A retry may find a free place.
                 state.task_mut(task).note = Some(refused);
                 attempt::retry_or_fail(state, output, task, TaskEnd::Failed);
@@ -142,18 +147,19 @@ impl StartChild {
     }
 }
 
-/// Checks that the new run will eventually start. `around` is the parent that would wait for it.
+/// Checks that the new run will eventually start. `parent_run` is the parent that would wait for
+/// it.
 fn check_can_start(
     state: &State,
-    around: Option<RunId>,
+    parent_run: Option<RunId>,
     (workflow, turn): (&Name, &ConcurrencyTicket),
     concurrency: Option<&Concurrency>,
 ) -> Result<(), String> {
     check_admission(state, (workflow, &turn.key), turn.gives_way, concurrency)
         .map_err(|refused| stored_text::rejection(&refused))?;
-    let lane = (workflow.clone(), turn.key.clone());
+    let group = (workflow.clone(), turn.key.clone());
     let first =
-        around.and_then(|run| find_deadlock(state, run, &lane, concurrency, turn.gives_way));
+        parent_run.and_then(|run| find_deadlock(state, run, &group, concurrency, turn.gives_way));
     first.map_or(Ok(()), |first| {
         // Stored text: part of format 1, do not reword.
         Err(format!(
@@ -166,20 +172,20 @@ fn check_can_start(
 /// Builds the child run and the definition for a `for_each` task.
 fn items_run(
     state: &State,
-    around: &Run,
-    said: &TaskDefinition,
+    parent_run: &Run,
+    spec: &TaskDefinition,
     items: Vec<Json>,
     ended: Vec<ReusedTask>,
     parent: Parent,
 ) -> Result<(Run, Parent, Option<Definition>), Rejection> {
     let task = parent.task;
-    let each = said.for_each.as_ref().ok_or(Rejection::NoSuchBranch { task })?;
+    let each = spec.for_each.as_ref().ok_or(Rejection::NoSuchBranch { task })?;
     let bytes = items.iter().map(|item| item.as_str().len()).sum::<usize>();
     if items.len() > ITEMS_MAX || bytes > ITEMS_BYTES_MAX {
         return Err(Rejection::TooManyItems { task });
     }
-    let definition = state.definition(around.definition).for_each(said, each, items.len());
-    let (workflow, version) = (around.workflow.clone(), around.version);
+    let definition = state.definition(parent_run.definition).for_each(spec, each, items.len());
+    let (workflow, version) = (parent_run.workflow.clone(), parent_run.version);
     let is_over = |done: &&ReusedTask| done.end != TaskEnd::Cancelled;
     let passed_over = ended.iter().filter(is_over).count();
     let passed_over = u32::try_from(passed_over).unwrap_or(u32::MAX);
@@ -187,7 +193,7 @@ fn items_run(
     let new = Run::new(workflow, version, definition.id(), tasks, state.stamp());
     let items =
         Some(Items { values: items.into(), parallel: each.parallel, let_in: 0, passed_over });
-    let labels = around.labels.clone();
+    let labels = parent_run.labels.clone();
     Ok((Run { labels, ..new }, Parent { items, ..parent }, Some(definition)))
 }
 
@@ -195,7 +201,7 @@ fn items_run(
 /// or environment variables down.
 fn sub_workflow_run(
     state: &State,
-    said: &TaskDefinition,
+    spec: &TaskDefinition,
     call: &Call,
     (version, head_start): (u32, ReusedTasks),
     params: Json,
@@ -216,7 +222,7 @@ fn sub_workflow_run(
     let (labels, pause) = (definition.labels.clone(), found.pause.clone());
     let first = head_start.first;
     let tasks = head_start.tasks(definition, state.stamp())?;
-    let made = definition.called_by(said, env).map_err(Rejection::BadDefinition)?;
+    let made = definition.called_by(spec, env).map_err(Rejection::BadDefinition)?;
     let id = made.as_ref().map_or(pinned.definition, Definition::id);
     let new = Run::new(workflow, version, id, tasks, state.stamp());
     Ok((Run { params, labels, pause, first, ..new }, made))

@@ -1,15 +1,13 @@
 //! Start a run.
 
-
-
-
-
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::propagate;
+use super::put_workflow::put;
+use super::truncate_reason;
 use crate::apply::output::Output;
+use crate::apply::propagate;
 use crate::state::State;
 use crate::state::concurrency::check_admission;
 use crate::types::concurrency::ConcurrencyTicket;
@@ -20,8 +18,6 @@ use crate::types::reply::Reply;
 use crate::types::reuse::ReusedTasks;
 use crate::types::run::{Run, Trigger};
 use crate::types::workflow::{Definition, DefinitionId, is_preemptible};
-use super::truncate_reason;
-use super::put_workflow::put;
 
 /// Maximum total size in bytes of a run's parameters, variables, labels and concurrency key. They
 /// stay in memory while the run is live.
@@ -184,16 +180,17 @@ impl StartRun {
             return Err(Rejection::ParamsTooLarge { bytes, bytes_max });
         }
         let (created, first) = (state.stamp(), head_start.first);
-        let said = look_up(state, &source)?;
-        let tasks = head_start.tasks(said, created)?;
-        let lane = (source.name(), concurrency_key.as_str());
-        let priority = priority.unwrap_or(said.priority);
+        let spec = look_up(state, &source)?;
+        let tasks = head_start.tasks(spec, created)?;
+        let group = (source.name(), concurrency_key.as_str());
+        let priority = priority.unwrap_or(spec.priority);
         let gives_way = is_preemptible(priority);
-        check_admission(state, lane, gives_way, said.concurrency.as_ref())?;
+        check_admission(state, group, gives_way, spec.concurrency.as_ref())?;
 
         let (workflow, version, definition) = retain_definition(state, output, source);
         let number = state.groups.next_number();
-        let turn = Some(ConcurrencyTicket { key: concurrency_key, number, gives_way, preemption: None });
+        let turn =
+            Some(ConcurrencyTicket { key: concurrency_key, number, gives_way, preemption: None });
         let trigger = bounded(trigger);
         let pause = state.workflows.get(&workflow).and_then(|found| found.pause.clone());
         let new = Run::new(workflow, version, definition, tasks, created);

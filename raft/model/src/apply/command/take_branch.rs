@@ -1,12 +1,9 @@
 //! Take an arm of a switch.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::apply::propagate;
 use crate::apply::output::Output;
+use crate::apply::propagate;
 use crate::state::State;
 use crate::types::id::TaskId;
 use crate::types::rejection::Rejection;

@@ -1,8 +1,5 @@
 //! Complete a task with the outputs of its child run.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::apply::child;

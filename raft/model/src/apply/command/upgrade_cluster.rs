@@ -1,7 +1,5 @@
 //! Raise the cluster version.
 
-
-
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};

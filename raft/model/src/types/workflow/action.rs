@@ -1,15 +1,11 @@
 //! Task actions: what a task does when it runs.
 
-
-
-
-
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::id::{DurationMs, Json, Name};
 use super::{Param, SENSOR_KIND, Wait};
+use crate::types::id::{DurationMs, Json, Name};
 
 /// The action of a task. Everything that a worker executes is [`Work`](Self::Work), so a new task
 /// kind changes neither this type nor the log format.

@@ -1,7 +1,5 @@
 //! Concurrency limits for the runs of a workflow.
 
-
-
 use serde::{Deserialize, Serialize};
 
 /// The highest concurrency limit. To allow more runs, set no limit.

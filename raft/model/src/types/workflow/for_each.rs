@@ -1,14 +1,11 @@
 //! `for_each`: runs a task once for each item of a list.
 
-
-
-
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::types::id::{Json, NAME_BYTES_MAX, Name};
-use super::{Action, Call, Definition, OnFailure, TaskDefinition};
 use super::validate::{DefinitionError, TASKS_MAX};
+use super::{Action, Call, Definition, OnFailure, TaskDefinition};
+use crate::types::id::{Json, NAME_BYTES_MAX, Name};
 
 /// Maximum number of items of a task. Each item becomes a task of a child run.
 pub const ITEMS_MAX: usize = TASKS_MAX;

@@ -1,8 +1,5 @@
 //! The successor lists of a DAG, and cycle detection.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use super::TaskDefinition;

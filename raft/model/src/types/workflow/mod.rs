@@ -4,13 +4,13 @@
 //! source positions. The `params` of a task are opaque here; the worker interprets them.
 
 mod action;
-mod sub_workflow;
 mod concurrency;
-mod requirements;
 mod for_each;
 mod graph;
+mod requirements;
 mod retry;
 mod schedule;
+mod sub_workflow;
 mod trigger;
 pub mod validate;
 mod wait;
@@ -30,21 +30,21 @@ use crate::types::schedule::Schedule;
 use crate::types::trigger::TriggerState;
 use crate::types::version_tag::VersionTag;
 
-
-
-
 pub use action::{Action, Approval, Arm, Call, OnTimeout, Switch};
 pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
-pub use requirements::{Requirements, POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Resources, is_preemptible};
 pub use for_each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 pub use graph::Graph;
+pub use requirements::{
+    POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Requirements, Resources, is_preemptible,
+};
 pub use retry::{Retry, RetryCause};
 pub use schedule::{
     CatchUp, CatchUpMode, ClockChange, RepeatedTime, ScheduleDefinition, SkippedTime, Timing,
 };
 pub use trigger::{EventSource, TriggerDefinition};
-pub use wait::{Dependency, SENSOR_KIND, Node, OnWaitTimeout, Poll, TERMS_MAX, Term, Wait, ExpectedResult};
-
+pub use wait::{
+    Dependency, ExpectedResult, Node, OnWaitTimeout, Poll, SENSOR_KIND, TERMS_MAX, Term, Wait,
+};
 
 /// Identifies a definition by its content: the first 128 bits of its SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

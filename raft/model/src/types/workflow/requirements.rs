@@ -1,9 +1,5 @@
 //! Task requirements: worker labels, resources and pool slots.
 
-
-
-
-
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -1,8 +1,5 @@
 //! Retry policies and backoff.
 
-
-
-
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -89,7 +86,7 @@ impl Retry {
     /// Whether the policy retries this failure.
     pub(crate) fn covers(&self, end: TaskEnd, outcome: Option<&Outcome>) -> bool {
         let is_timeout = end == TaskEnd::TimedOut;
-        let is_it = |cause: &RetryCause| match (cause, outcome) {
+        let applies = |cause: &RetryCause| match (cause, outcome) {
             (RetryCause::Timeout, _) => is_timeout,
             (RetryCause::ExitCode(wanted), Some(Outcome::Exited { code })) => {
                 !is_timeout && wanted == code
@@ -104,7 +101,7 @@ impl Retry {
                 _,
             ) => false,
         };
-        self.on.is_empty() || self.on.iter().any(is_it)
+        self.on.is_empty() || self.on.iter().any(applies)
     }
 }
 

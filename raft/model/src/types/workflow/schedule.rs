@@ -2,9 +2,6 @@
 //!
 //! Only [`plan`](crate::plan) interprets cron patterns. Apply never does.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
 use crate::types::id::{DurationMs, Json, Name, UnixMs};

@@ -1,13 +1,10 @@
 //! Passes a task's worker labels and environment down to the sub-workflow that it calls.
 
-
-
-
 use std::collections::BTreeMap;
 
-use crate::types::id::Name;
-use super::{Action, Definition, TaskDefinition};
 use super::validate::DefinitionError;
+use super::{Action, Definition, TaskDefinition};
+use crate::types::id::Name;
 
 impl Definition {
     /// Returns the definition to run when `task` calls this workflow with the rendered `env`, or
@@ -22,8 +19,8 @@ impl Definition {
         env: &BTreeMap<String, String>,
     ) -> Result<Option<Self>, DefinitionError> {
         let labels = &task.demand.labels;
-        let is_told = !labels.is_empty() || !env.is_empty();
-        is_told.then(|| self.called_with(labels, env)).transpose()
+        let passes_values = !labels.is_empty() || !env.is_empty();
+        passes_values.then(|| self.called_with(labels, env)).transpose()
     }
 
     /// Returns a copy whose tasks inherit `labels` and `env`. Values set by a task or its workflow

@@ -1,12 +1,9 @@
 //! Definitions of event triggers, which start runs independently of schedules.
 
-
-
-
 use serde::{Deserialize, Serialize};
 
-use crate::types::id::{DurationMs, Json, Name};
 use super::ExpectedResult;
+use crate::types::id::{DurationMs, Json, Name};
 
 /// A trigger that starts a run for each event.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

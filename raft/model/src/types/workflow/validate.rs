@@ -6,16 +6,15 @@
 //! The fields of a [`DefinitionError`] are stored data, including `path` and `why`. The `Display`
 //! texts are free to change: apply stores the messages of the `stored_text` module instead.
 
-
-
-
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::{
+    Action, Concurrency, Definition, EventSource, Graph, LIMIT_MAX, POOL_SLOTS_MAX,
+    ScheduleDefinition, TaskDefinition, Timing, TriggerDefinition, TriggerRule, for_each, wait,
+};
 use crate::types::id::{DurationMs, Name};
-use super::{Action, Concurrency, Definition, EventSource, Graph, LIMIT_MAX, POOL_SLOTS_MAX, ScheduleDefinition, TaskDefinition, Timing, TriggerDefinition, TriggerRule, for_each, wait};
 
 /// Maximum number of tasks in a workflow. A live run keeps a record of each task in memory.
 pub const TASKS_MAX: usize = 10_000;
@@ -268,9 +267,9 @@ fn check_size(tasks: &[TaskDefinition]) -> Result<(), DefinitionError> {
     }
 }
 
-fn check_concurrency(said: &Concurrency) -> Result<(), DefinitionError> {
-    let is_short = said.key.as_ref().is_none_or(|key| key.len() <= CONDITION_BYTES_MAX);
-    let is_limit = (1..=LIMIT_MAX).contains(&said.limit);
+fn check_concurrency(spec: &Concurrency) -> Result<(), DefinitionError> {
+    let is_short = spec.key.as_ref().is_none_or(|key| key.len() <= CONDITION_BYTES_MAX);
+    let is_limit = (1..=LIMIT_MAX).contains(&spec.limit);
     if is_short && is_limit { Ok(()) } else { Err(DefinitionError::BadConcurrency) }
 }
 
@@ -288,7 +287,10 @@ fn check_needs(task: &TaskDefinition, tasks: usize) -> Result<(), DefinitionErro
         return Err(DefinitionError::NoSuchNeed { id: task.id.clone() });
     }
     let is_judged = |judged: &u32| task.needs.binary_search(judged).is_ok();
-    if !is_ascending(&task.needs) || !is_ascending(&task.judges) || !task.judges.iter().all(is_judged) {
+    if !is_ascending(&task.needs)
+        || !is_ascending(&task.judges)
+        || !task.judges.iter().all(is_judged)
+    {
         return Err(DefinitionError::UnorderedNeeds { id: task.id.clone() });
     }
     Ok(())

@@ -4,14 +4,12 @@
 //! runs. A [`Poll`] makes a task a sensor, which a worker repeats until it succeeds. A compound
 //! [`Wait`] may include sensors among its terms.
 
-
-
 use serde::{Deserialize, Serialize};
 
+use super::validate::{CONDITION_BYTES_MAX, DefinitionError, PERIOD_MIN};
+use super::{Action, TaskDefinition};
 use crate::types::id::{DurationMs, Json, Name};
 use crate::types::task::TaskEnd;
-use super::{Action, TaskDefinition};
-use super::validate::{CONDITION_BYTES_MAX, DefinitionError, PERIOD_MIN};
 
 /// Maximum number of terms in a wait condition. Far more than a person can read.
 pub const TERMS_MAX: usize = 100;
