@@ -67,7 +67,7 @@ impl Bench {
             let now = UnixMs(self.index + 1);
             let begun = Instant::now();
             let due = plan::due_schedules(&self.state, now);
-            let turns = plan::turns(&due, now, &|_| Ok(Json::new(&json!({})).into()));
+            let turns = plan::tick_decisions(&due, now, &|_| Ok(Json::new(&json!({})).into()));
             self.planning += begun.elapsed();
             if turns.is_empty() {
                 break;

@@ -136,7 +136,9 @@ fn taken_run_id_does_not_block_a_schedule() {
     propose(&mut replicas, 1, start).expect("a run");
     for _ in 0..2 {
         let due = plan::due_schedules(&replicas.state, UnixMs(1_000));
-        for turn in plan::turns(&due, UnixMs(1_000), &|fire| Ok(fire.said.params.clone().into())) {
+        for turn in
+            plan::tick_decisions(&due, UnixMs(1_000), &|fire| Ok(fire.said.params.clone().into()))
+        {
             propose(&mut replicas, 1_000, turn).expect("the schedule advances");
         }
     }

@@ -3,7 +3,7 @@
 //! The log entry that causes an alert also queues it on its channels, so no alert is lost. Each
 //! channel's [outbox] handles delivery.
 //!
-//! [outbox]: crate::Mailbox
+//! [outbox]: crate::AlertOutbox
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Handles the end of an attempt: the task finishes, is retried, or is held.
 
 use crate::apply::output::Output;
-use crate::apply::{alert, preemption, wait};
+use crate::apply::{alert, preemption, propagate, wait};
 use crate::mutant;
 use crate::state::State;
 use crate::types::alert::AlertKind;
@@ -115,10 +115,10 @@ pub(crate) fn apply_late_report(
 /// Does to a task what the end of its attempt means for it.
 fn apply_disposition(state: &mut State, output: &mut Output, task: TaskId, next_step: Disposition) {
     match next_step {
-        Disposition::End(end) => end_task(state, output, task, end),
+        Disposition::End(end) => propagate::end_task(state, output, task, end),
         Disposition::Failure(end) => retry_or_fail(state, output, task, end),
         Disposition::Loss(on_lost) => handle_loss(state, output, task, on_lost),
-        Disposition::Return => make_ready(state, output, task),
+        Disposition::Return => propagate::make_ready(state, output, task),
         Disposition::Absence(poll) => wait::schedule_next_poll(state, output, task, poll),
     }
 }
@@ -188,12 +188,12 @@ pub(crate) fn retry_or_fail(state: &mut State, output: &mut Output, task: TaskId
     let failures = found.failures;
     let outcome = found.attempts.last().map(|last| &last.outcome);
     if failures > retry.limit || !retry.covers(end, outcome) {
-        end_task(state, output, task, end);
+        propagate::end_task(state, output, task, end);
         return;
     }
     let delay = retry.wait(task, failures);
     if delay.0 == 0 {
-        make_ready(state, output, task);
+        propagate::make_ready(state, output, task);
         return;
     }
     let at = now.after(delay);
@@ -211,9 +211,9 @@ fn handle_loss(state: &mut State, output: &mut Output, task: TaskId, on_lost: On
         alert::for_task(state, task, AlertKind::Lost, "");
     }
     match on_lost {
-        OnLost::Retry if is_last => end_task(state, output, task, TaskEnd::Lost),
-        OnLost::Retry => make_ready(state, output, task),
-        OnLost::Fail => end_task(state, output, task, TaskEnd::Lost),
+        OnLost::Retry if is_last => propagate::end_task(state, output, task, TaskEnd::Lost),
+        OnLost::Retry => propagate::make_ready(state, output, task),
+        OnLost::Fail => propagate::end_task(state, output, task, TaskEnd::Lost),
         OnLost::Hold => {
             let found = state.task_mut(task);
             found.status = TaskStatus::Held;

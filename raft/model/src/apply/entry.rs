@@ -100,15 +100,15 @@ impl State {
         let Some(key) = key else {
             return Answer { reply: self.execute(command, actor, output), replayed: false };
         };
-        self.idempotency.evict_expired(self.now);
-        match self.idempotency.cached_answer(self.now, &key) {
+        self.idempotency.evict_expired(self.now());
+        match self.idempotency.cached_answer(self.now(), &key) {
             Ok(Some(reply)) => Answer { reply, replayed: true },
             Err(rejection) => Answer { reply: Err(rejection), replayed: false },
             Ok(None) => {
                 let is_final = !command.is_event_start();
                 let reply = self.execute(command, actor, output);
                 if is_final || reply.is_ok() {
-                    self.idempotency.insert(self.now, key, reply.clone());
+                    self.idempotency.insert(self.now(), key, reply.clone());
                 }
                 Answer { reply, replayed: false }
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::state::State;
-use crate::types::calendar::Shift;
+use crate::types::calendar::{self, Shift};
 use crate::types::id::{Name, UnixMs};
 use crate::types::schedule::{Next, Schedule, ScheduleId};
 use crate::types::setting::SettingKind;
@@ -23,7 +23,7 @@ impl State {
         });
         let (ids, now) = (ids.collect::<Vec<_>>(), self.now());
         let settings = self.settings(kind);
-        let found = self::calendar(&settings, calendar.as_str());
+        let found = calendar::calendar(&settings, calendar.as_str());
         // A future time that shifts back into the past must still be processed.
         let moves_back = found.is_some_and(|found| found.shift == Shift::Previous);
         for id in ids {

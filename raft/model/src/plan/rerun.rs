@@ -168,7 +168,7 @@ pub fn select_tasks(
         |marks: &Option<Vec<bool>>, at: u32| marks.as_ref().is_none_or(|marks| marks[at as usize]);
     let (chosen, others): (Vec<u32>, Vec<u32>) =
         dag(definition).partition(|&at| is_in(&after, at) && is_in(&before, at));
-    let ended = others.into_iter().map(left_out).collect();
+    let ended = others.into_iter().map(excluded).collect();
     (!chosen.is_empty()).then_some(ReusedTasks { ended, first: from })
 }
 

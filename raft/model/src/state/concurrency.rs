@@ -34,7 +34,7 @@ pub(crate) struct ConcurrencyGroups {
 /// The sort key of a run in its group; lower starts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct RunKey {
-    /// See [`ConcurrencyTicket::is_preemptible`](crate::ConcurrencyTicket::is_preemptible).
+    /// See [`ConcurrencyTicket::gives_way`](crate::ConcurrencyTicket::gives_way).
     pub(crate) gives_way: bool,
     /// See [`ConcurrencyTicket::number`](crate::ConcurrencyTicket::number).
     number: u64,

@@ -26,7 +26,7 @@ fn combine(needs_all: bool, parts: Vec<ConditionState>) -> ConditionState {
 }
 
 impl State {
-    /// Evaluates a condition, assuming the state `looks` for every sensor.
+    /// Evaluates a condition, assuming `sensor_state` for every sensor.
     pub(crate) fn evaluate_condition(
         &self,
         wait: &Wait,
@@ -37,7 +37,7 @@ impl State {
             Progress::Look => sensor_state.clone(),
             Progress::Time(_) | Progress::Runs(_) => self.evaluate_term(wait, term, progress),
         });
-        wait.fold(states, join).unwrap_or(ConditionState::Open)
+        wait.fold(states, combine).unwrap_or(ConditionState::Open)
     }
 
     /// Evaluates one term of a condition.

@@ -5,7 +5,7 @@
 //!
 //! Most types are stored in the log, in snapshots or in the history, which imposes two rules:
 //!
-//! - bincode is positional, so the order of fields and variants is frozen. See [`crate::format`]
+//! - bincode is positional, so the order of fields and variants is frozen. See [`mod@crate::format`]
 //!   for how to add one.
 //! - Field and variant names appear in JSON, and those of a workflow definition are hashed into its
 //!   id. They never change, even where the type that they hold has a clearer name.

@@ -7,11 +7,11 @@ use quorate_model::command::{
     AdvanceClock, DecideTask, PauseRun, PutWorkflow, RegisterWorker, ReportTask, ResumeRun,
     StartRun, WorkflowSource,
 };
-use quorate_model::plan::{Scope, decisions, repeat};
+use quorate_model::plan::{RerunScope, decisions, repeat};
 use quorate_model::workflow::{Definition, Resources};
 use quorate_model::{
-    Command, Containment, Dispatch, DurationMs, Effect, Outcome, Reply, Retired, RunEnd, RunId,
-    RunStatus, TaskEnd, TaskId, TaskStatus, UnixMs, Usage, Verdict,
+    ArchivedRun, Command, Containment, Dispatch, DurationMs, Effect, ManualAction, Outcome, Reply,
+    RunEnd, RunId, RunStatus, TaskEnd, TaskId, TaskStatus, UnixMs, Usage,
 };
 use uuid::Uuid;
 
@@ -66,11 +66,11 @@ impl<'p> Course<'p> {
     }
 
     /// Reruns the finished run.
-    pub(super) fn again(&mut self, scope: Scope) {
+    pub(super) fn again(&mut self, scope: RerunScope) {
         let state = &self.replicas.state;
         let run = Arc::clone(&state.runs()[&self.run]);
         let definition = Arc::clone(state.definition(run.definition));
-        let earlier = Retired { id: self.run, run, definition };
+        let earlier = ArchivedRun { id: self.run, run, definition };
         self.run = RunId(Uuid::from_u128(2));
         self.started.fill(0);
         let start = repeat(self.run, &earlier, scope).expect("there is something to do");
@@ -197,13 +197,13 @@ impl<'p> Course<'p> {
     }
 
     /// Returns the open approvals that will be answered, with their answers.
-    fn asked(&self) -> Vec<(TaskId, Verdict)> {
+    fn asked(&self) -> Vec<(TaskId, ManualAction)> {
         let tasks = self.replicas.state.runs()[&self.run].tasks.iter().zip(self.plans).enumerate();
         let answers = tasks.filter_map(|(at, (task, plan))| {
             let Deed::Ask(answer) = plan.traits.deed else { return None };
             let verdict = match answer {
-                Answer::Yes => Verdict::Succeeded,
-                Answer::No => Verdict::Failed,
+                Answer::Yes => ManualAction::Succeeded,
+                Answer::No => ManualAction::Failed,
                 Answer::Silence { .. } => return None,
             };
             let asks = matches!(task.status, TaskStatus::Asking { .. });
@@ -212,14 +212,14 @@ impl<'p> Course<'p> {
         answers.collect()
     }
 
-    pub(super) fn decide(&mut self, task: TaskId, verdict: Verdict) -> Option<Reply> {
+    pub(super) fn decide(&mut self, task: TaskId, verdict: ManualAction) -> Option<Reply> {
         let (by, comment) = (String::new(), String::new());
         let decide = DecideTask { task, verdict, outputs: None, by, comment, only_held: false };
         self.propose(Command::DecideTask(decide))
     }
 
     /// Forces the result of an unfinished task and kills its attempts. Returns whether it worked.
-    pub(super) fn overrule(&mut self, at: usize, verdict: Verdict) -> bool {
+    pub(super) fn overrule(&mut self, at: usize, verdict: ManualAction) -> bool {
         let is_accepted = self.decide(TaskId::new(self.run, at), verdict).is_some();
         let running = std::mem::take(&mut self.running);
         for dispatch in running {

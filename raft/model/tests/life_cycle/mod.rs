@@ -8,12 +8,14 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use quorate_model::command::CancelRun;
-use quorate_model::plan::Scope;
+use quorate_model::plan::RerunScope;
 use quorate_model::workflow::{
     Action, Approval, Arm, Definition, Hook, OnFailure, OnTimeout, Switch, TaskDefinition,
     TriggerRule,
 };
-use quorate_model::{Command, DurationMs, Outcome, RunEnd, RunStatus, TaskEnd, TaskId, Verdict};
+use quorate_model::{
+    Command, DurationMs, ManualAction, Outcome, RunEnd, RunStatus, TaskEnd, TaskId,
+};
 
 use crate::notation;
 use account::{Account, Answer, Deed, Hand, Plan, Rule, Traits};
@@ -224,10 +226,10 @@ proptest! {
     ) {
         let at = at.index(plans.len());
         let (verdict, end) = [
-            (Verdict::Succeeded, TaskEnd::Succeeded),
-            (Verdict::Failed, TaskEnd::Failed),
-            (Verdict::Skipped, TaskEnd::Skipped),
-            (Verdict::Killed, TaskEnd::Cancelled),
+            (ManualAction::Succeeded, TaskEnd::Succeeded),
+            (ManualAction::Failed, TaskEnd::Failed),
+            (ManualAction::Skipped, TaskEnd::Skipped),
+            (ManualAction::Killed, TaskEnd::Cancelled),
         ][verdict];
         let mut told = plans.clone();
         told[at].told = Some(end);
@@ -272,10 +274,10 @@ proptest! {
                 let at = candidates.swap_remove(next);
                 let verdict = if choice % 4 == 0 {
                     more[at].retries = 2 * more[at].retries + 1;
-                    Verdict::Retry
+                    ManualAction::Retry
                 } else {
                     more[at].told = Some(TaskEnd::Succeeded);
-                    Verdict::Succeeded
+                    ManualAction::Succeeded
                 };
                 let task = TaskId::new(course.run, at);
                 course.decide(task, verdict).expect("the task has failed and its run is active");
@@ -309,16 +311,16 @@ proptest! {
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
         let Account { ends, starts, succeeds } = Account::of(&plans);
-        for scope in [Scope::All, Scope::Failed] {
+        for scope in [RerunScope::All, RerunScope::Failed] {
             let mut course = Course::new(&plans, slots);
             course.finish(&choices);
-            if scope == Scope::Failed && succeeds {
+            if scope == RerunScope::Failed && succeeds {
                 continue;
             }
             course.again(scope);
             prop_assert_eq!(course.finish(&choices), (ends.clone(), succeeds));
             let is_redone =
-                |at: usize| scope == Scope::All || account::is_redone(&plans, &ends, at);
+                |at: usize| scope == RerunScope::All || account::is_redone(&plans, &ends, at);
             let expected: Vec<usize> =
                 (0..plans.len()).map(|at| if is_redone(at) { starts[at] } else { 0 }).collect();
             prop_assert_eq!(&course.started, &expected);

@@ -2,23 +2,24 @@
 //! are stale, repeated or refer to things that never existed.
 
 use quorate_model::command::{
-    AdvanceBackfill, AdvanceClock, AdvanceSchedule, AmendRun, AskPerson, AssignTask, BeginDeed,
-    BeginWait, CancelRun, ChildWork, CreateToken, DecideTask, DeletePool, DeleteRun, DeleteSetting,
-    DeleteWorkflow, EndDeed, EndLease, FailTask, FireTrigger, ForgetWorker, JudgeClock, MintNodeId,
-    NoteDeed, NoteTokenUse, PassTask, PauseRun, PauseSchedule, PauseWorkflow, Portion, PreemptTask,
-    PruneHistory, PutSetting, PutWorkflow, RaiseAlert, RecordDelivery, RefuseEvent, RegisterWorker,
-    ReportTask, ResumeRun, ResumeSchedule, ResumeWorkflow, ReturnWorker, RevokeToken,
-    RewrapSecrets, SetEligibility, SetPool, SkipTask, StartBackfill, StartChild, StartRun,
-    SteerBackfill, TakeBranch, TakeOutputs, Turn, WithdrawWorker, WorkflowSource,
+    AdvanceBackfill, AdvanceClock, AdvanceSchedule, AmendRun, AssignTask, BackfillSegment,
+    BeginExternalOp, BeginWait, BeginWorkerShutdown, CancelRun, CancelWorkerShutdown, ChildWork,
+    CompleteExternalOp, CreateToken, DecideTask, DeletePool, DeleteRun, DeleteSetting,
+    DeleteWorkflow, EndLease, FailTask, FireTrigger, ForgetWorker, MintNodeId, NoteTokenUse,
+    PauseRun, PauseSchedule, PauseWorkflow, PreemptTask, PruneHistory, PutSetting, PutWorkflow,
+    RaiseAlert, RecordAudit, RecordClockDrift, RecordDelivery, RefuseEvent, RegisterWorker,
+    ReleaseTask, ReportTask, RequestApproval, ResumeRun, ResumeSchedule, ResumeWorkflow,
+    RevokeToken, RewrapSecrets, SetBackfillStatus, SetEligibility, SetPool, SkipTask,
+    StartBackfill, StartChild, StartRun, TakeBranch, TakeOutputs, TickDecision, WorkflowSource,
 };
 use quorate_model::workflow::{Action, Resources, Term};
 use quorate_model::{
-    AlertKind, AlertRule, Amendment, Asker, Attempt, BackfillStatus, Calendar, Carried, Channel,
-    Command, Containment, Dispatch, DurationMs, Effect, Epoch, FencingToken, Gist, HeadStart,
-    IdempotencyKey, Json, KeyId, LeaseEnd, LogIndex, MessageId, Origin, Outcome, Pass, PastInstant,
-    Progress, Registration, Reply, Request, Role, RunId, ScheduleId, Sealed, SettingKind,
-    SettingValue, State, Stretch, TaskEnd, TaskId, TokenDigest, UnixMs, Usage, VersionTag, Word,
-    WorkerId, plan,
+    Actor, AlertKind, AlertRule, Amendment, Attempt, Attribution, AuditAction, BackfillStatus,
+    BackfillTime, Calendar, Channel, Command, Containment, DependencyWindow, Dispatch, DurationMs,
+    Effect, Epoch, FencingToken, IdempotencyKey, Json, KeyId, LeaseEnd, LogIndex, MessageId,
+    Origin, Outcome, Progress, Registration, Reply, Request, ReusedTask, ReusedTasks, Role, RunId,
+    ScheduleId, Sealed, SettingKind, SettingValue, SkipReason, State, TaskEnd, TaskId, TokenDigest,
+    UnixMs, Usage, VersionTag, WorkerId, plan,
 };
 use serde_json::json;
 use uuid::Uuid;
@@ -69,7 +70,7 @@ impl Nonsense {
             key: "k".repeat(self.dice.index(8)),
             request_hash: self.dice.below(2),
         });
-        let asker = self.dice.percent(20).then(Asker::default);
+        let asker = self.dice.percent(20).then(Actor::default);
         Request { key, asker, command: self.command(state) }
     }
 
@@ -154,15 +155,15 @@ impl Nonsense {
         let concurrency_key = (*self.dice.pick(&["", "", "eu"])).to_owned();
         let priority = self.dice.percent(50).then(|| *self.dice.pick(&[i32::MIN, 0, i32::MAX]));
         let head_start =
-            if self.dice.percent(20) { self.head_start() } else { HeadStart::default() };
+            if self.dice.percent(20) { self.head_start() } else { ReusedTasks::default() };
         StartRun { concurrency_key, priority, head_start, ..StartRun::new(run, source) }
     }
 
     /// Returns random reused task results, which are rarely valid.
-    fn head_start(&mut self) -> HeadStart {
+    fn head_start(&mut self) -> ReusedTasks {
         let ends =
             [TaskEnd::Succeeded, TaskEnd::Disabled, TaskEnd::UpstreamFailed, TaskEnd::Cancelled];
-        let ended = (0..self.dice.below(4)).map(|_| Carried {
+        let ended = (0..self.dice.below(4)).map(|_| ReusedTask {
             task: self.small(),
             end: *self.dice.pick(&ends),
             branch: self.dice.percent(20).then(|| self.small()),
@@ -174,7 +175,7 @@ impl Nonsense {
             }),
         });
         let ended = ended.collect();
-        HeadStart { ended, first: self.dice.percent(20).then(|| self.small()) }
+        ReusedTasks { ended, first: self.dice.percent(20).then(|| self.small()) }
     }
 
     /// Picks a ready task, or sometimes an arbitrary one.
@@ -209,8 +210,8 @@ impl Nonsense {
         }
         match self.dice.below(5) {
             4 => Command::BeginWait(self.begin_wait(state, task)),
-            3 => Command::AskPerson(AskPerson { task, question: "well?".to_owned() }),
-            0 => Command::PassTask(PassTask { task }),
+            3 => Command::AskPerson(RequestApproval { task, question: "well?".to_owned() }),
+            0 => Command::PassTask(ReleaseTask { task }),
             1 => Command::SkipTask(SkipTask { task, because: String::new() }),
             _ => Command::TakeBranch(TakeBranch { task, arm: self.small() }),
         }
@@ -229,7 +230,7 @@ impl Nonsense {
             Term::Look { .. } => Progress::Look,
             Term::Runs(_) => {
                 let (from, to) = (UnixMs(0), UnixMs(1 + self.dice.below(1_000)));
-                Progress::Runs(vec![Stretch { from, to, latest: None }])
+                Progress::Runs(vec![DependencyWindow { from, to, latest: None }])
             }
         };
         let terms = terms.into_iter().map(progress).collect();
@@ -262,7 +263,7 @@ impl Nonsense {
                 head_start: if self.dice.percent(20) {
                     self.head_start()
                 } else {
-                    HeadStart::default()
+                    ReusedTasks::default()
                 },
             }
         } else {
@@ -380,8 +381,9 @@ impl Nonsense {
     fn advance(&mut self, state: &State) -> Command {
         let mut due = plan::due_schedules(state, UnixMs(self.now));
         due.truncate(1);
-        let mut turns =
-            plan::turns(&due, UnixMs(self.now), &|fire| Ok(fire.said.params.clone().into()));
+        let mut turns = plan::tick_decisions(&due, UnixMs(self.now), &|fire| {
+            Ok(fire.said.params.clone().into())
+        });
         let schedule = ScheduleId { workflow: self.workflow(), name: notation::name("b") };
         let (by, reason) = (String::new(), String::new());
         let backfill = state.backfills().keys().next().copied().unwrap_or_default();
@@ -389,11 +391,12 @@ impl Nonsense {
         let steps = plan::steps(&due, &|step| Ok(step.due.backfill.params.clone().into()));
         match self.dice.below(10) {
             6 => {
-                let instant = PastInstant { at: UnixMs(self.now), since: UnixMs(0) };
+                let instant = BackfillTime { at: UnixMs(self.now), since: UnixMs(0) };
                 let (instants, parallel) = (vec![instant; self.dice.index(5)], self.small());
                 let (version, params) = (self.small(), Json::new(&json!({})));
-                let first = Portion { schedule, version, instants, params };
-                let (dependents, word) = (vec![first.clone(); self.dice.index(3)], Word::default());
+                let first = BackfillSegment { schedule, version, instants, params };
+                let (dependents, word) =
+                    (vec![first.clone(); self.dice.index(3)], Attribution::default());
                 let start = StartBackfill { first, dependents, parallel, word };
                 Command::StartBackfill(Box::new(start))
             }
@@ -405,15 +408,15 @@ impl Nonsense {
             9 => {
                 use BackfillStatus::{Cancelled, Going, Paused};
                 let to = *self.dice.pick(&[Going, Going, Paused, Cancelled]);
-                let word = Word::default();
-                Command::SteerBackfill(SteerBackfill { backfill, to, word })
+                let word = Attribution::default();
+                Command::SteerBackfill(SetBackfillStatus { backfill, to, word })
             }
             0 => Command::PauseSchedule(PauseSchedule { schedule, by, reason }),
             1 => Command::ResumeSchedule(ResumeSchedule { schedule }),
             2 => {
                 let (first, last) = (UnixMs(self.dice.below(self.now.max(1))), UnixMs(self.now));
                 let (after, count) = (UnixMs(self.dice.below(self.now.max(1))), u64::MAX);
-                let turn = Turn::Pass { first, last, count, why: Pass::Missed };
+                let turn = TickDecision::Pass { first, last, count, why: SkipReason::Missed };
                 let (version, late, next) =
                     (self.small(), DurationMs(self.dice.below(100_000)), None);
                 let advance = AdvanceSchedule { schedule, version, after, late, turn, next };
@@ -495,14 +498,14 @@ impl Nonsense {
 
     /// Appends an audit record, or begins or completes an operation outside the log.
     fn audit_command(&mut self) -> Command {
-        let (gist, claim) = (Gist::new("remove", "node", &2), self.dice.below(2));
+        let (gist, claim) = (AuditAction::new("remove", "node", &2), self.dice.below(2));
         match self.dice.below(3) {
-            0 => Command::NoteDeed(NoteDeed { gist }),
-            1 => Command::BeginDeed(BeginDeed { gist, claim }),
+            0 => Command::NoteDeed(RecordAudit { gist }),
+            1 => Command::BeginDeed(BeginExternalOp { gist, claim }),
             _ => {
                 let key = "k".repeat(self.dice.index(8));
                 let answer = self.dice.percent(50).then_some(Ok(Reply::Minted { id: 1 }));
-                Command::EndDeed(EndDeed { key, claim, answer })
+                Command::EndDeed(CompleteExternalOp { key, claim, answer })
             }
         }
     }
@@ -534,11 +537,11 @@ impl Nonsense {
                 let (reason, by) = (String::new(), "ann".to_owned());
                 Command::SetEligibility(SetEligibility { worker, is_eligible: !yes, reason, by })
             }
-            2 if yes => Command::ReturnWorker(ReturnWorker { worker, epoch }),
-            2 => Command::WithdrawWorker(WithdrawWorker { worker, epoch }),
+            2 if yes => Command::ReturnWorker(CancelWorkerShutdown { worker, epoch }),
+            2 => Command::WithdrawWorker(BeginWorkerShutdown { worker, epoch }),
             _ => {
                 let drift_ppm = 7_000;
-                Command::JudgeClock(JudgeClock { worker, epoch, drift_ppm, is_sound: !yes })
+                Command::JudgeClock(RecordClockDrift { worker, epoch, drift_ppm, is_sound: !yes })
             }
         }
     }

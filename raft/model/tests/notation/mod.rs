@@ -28,9 +28,9 @@
 use std::collections::BTreeMap;
 
 use quorate_model::workflow::{
-    Action, Approval, Arm, Call, Definition, Dependency, EventSource, ForEach, Node, OnOverdue,
-    OnTimeout, Param, ParamKind, Poll, PoolShare, RetryCause, Rules, Switch, TaskDefinition, Term,
-    TriggerDefinition, Wait, Wanted,
+    Action, Approval, Arm, Call, Definition, Dependency, EventSource, ExpectedResult, ForEach,
+    Node, OnTimeout, OnWaitTimeout, Param, ParamKind, Poll, PoolShare, RetryCause, Rules, Switch,
+    TaskDefinition, Term, TriggerDefinition, Wait,
 };
 use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
@@ -178,7 +178,7 @@ fn call(text: &str) -> Result<Call, String> {
 #[allow(dead_code, reason = "not every test has triggers")]
 pub(crate) fn trigger(text: &str) -> TriggerDefinition {
     let (workflow, word) = text.split_once('/').unwrap_or((text, ""));
-    let wanted = if word == "failed" { Wanted::Failed } else { Wanted::Succeeded };
+    let wanted = if word == "failed" { ExpectedResult::Failed } else { ExpectedResult::Succeeded };
     let source = EventSource::Runs { workflow: name(workflow), wanted };
     TriggerDefinition { name: name("main"), source, params: Json::new(&json!({})) }
 }
@@ -189,9 +189,9 @@ fn wait(text: &str) -> Result<Wait, String> {
     let timeout = parts.next().map(str::parse).transpose().map_err(|e| format!("{text}: {e}"))?;
     let words: Vec<&str> = parts.collect();
     let wanted = match words.first() {
-        Some(&"failed") => Wanted::Failed,
-        Some(&"ended") => Wanted::Ended,
-        _ => Wanted::Succeeded,
+        Some(&"failed") => ExpectedResult::Failed,
+        Some(&"ended") => ExpectedResult::Ended,
+        _ => ExpectedResult::Succeeded,
     };
     let all = terms.split('|').map(|all| {
         let parts = all.split('&').map(|part| vec![Node::Term(term(part, wanted))]);
@@ -211,7 +211,7 @@ fn joined(parts: Vec<Vec<Node>>, by: fn(u32) -> Node) -> Vec<Node> {
     parts.into_iter().flatten().chain((count > 1).then(|| by(count))).collect()
 }
 
-fn term(text: &str, wanted: Wanted) -> Term {
+fn term(text: &str, wanted: ExpectedResult) -> Term {
     if let Ok(span) = text.parse() {
         return Term::For(DurationMs(span));
     }
@@ -235,8 +235,8 @@ fn poll(text: &str) -> Result<Poll, String> {
     Ok(Poll { every: number(every)?, timeout: number(timeout)?, on_timeout: overdue(&[word]) })
 }
 
-fn overdue(words: &[&str]) -> OnOverdue {
-    if words.contains(&"skip") { OnOverdue::Skip } else { OnOverdue::Fail }
+fn overdue(words: &[&str]) -> OnWaitTimeout {
+    if words.contains(&"skip") { OnWaitTimeout::Skip } else { OnWaitTimeout::Fail }
 }
 
 fn give(task: &mut TaskDefinition, text: &str) -> Result<(), String> {

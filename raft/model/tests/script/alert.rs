@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 
 use quorate_model::command::{RaiseAlert, RecordDelivery};
 use quorate_model::{
-    AlertKind, AlertRule, Channel, DurationMs, Mailbox, Message, Name, Notice, State, Subject,
+    AlertKind, AlertOutbox, AlertRule, Channel, DurationMs, Name, Notification, NotificationBatch,
+    State, Subject,
 };
 
 use super::propose::{Args, next, required, take};
@@ -51,7 +52,7 @@ pub(super) fn raise(args: &mut Args<'_>) -> Outcome<RaiseAlert> {
 pub(super) fn deliver(state: &State, args: &mut Args<'_>) -> Outcome<RecordDelivery> {
     let channel: Name = next(args, "channel")?;
     let failure = args.next_pos().map(str::to_owned);
-    let found = state.mailboxes().get(&channel).and_then(|found| found.going.as_ref());
+    let found = state.outboxes().get(&channel).and_then(|found| found.going.as_ref());
     let going = found.map(|going| going.id);
     let message = take(args, "message")?.or(going).unwrap_or_default();
     Ok(RecordDelivery { channel, message, failure })
@@ -59,7 +60,7 @@ pub(super) fn deliver(state: &State, args: &mut Args<'_>) -> Outcome<RecordDeliv
 
 impl Script {
     pub(super) fn show_mailboxes(&self) -> String {
-        let mailboxes = self.replicas.state.mailboxes();
+        let mailboxes = self.replicas.state.outboxes();
         if mailboxes.is_empty() {
             return "nothing to tell\n".to_owned();
         }
@@ -67,12 +68,12 @@ impl Script {
     }
 }
 
-fn mailbox(name: &Name, found: &Mailbox) -> String {
+fn mailbox(name: &Name, found: &AlertOutbox) -> String {
     let trouble = found.trouble.as_ref().map(|trouble| format!(", {:?}", trouble.reason));
-    let Mailbox { sent, failed, .. } = found;
+    let AlertOutbox { sent, failed, .. } = found;
     let mut out = format!("{name}: {sent} sent, {failed} failed{}\n", trouble.unwrap_or_default());
     for (state, message) in [("going", &found.going), ("gathering", &found.gathering)] {
-        let Some(Message { id, notices, count, due, .. }) = message else { continue };
+        let Some(NotificationBatch { id, notices, count, due, .. }) = message else { continue };
         let due = due.map(|at| format!(" at {at}")).unwrap_or_default();
         let _ = writeln!(out, "  {id} {state}{due}: {count}");
         out.extend(notices.iter().map(notice));
@@ -80,8 +81,8 @@ fn mailbox(name: &Name, found: &Mailbox) -> String {
     out
 }
 
-fn notice(notice: &Notice) -> String {
-    let Notice { kind, at, about, detail } = notice;
+fn notice(notice: &Notification) -> String {
+    let Notification { kind, at, about, detail } = notice;
     let about = match about {
         Subject::Run { workflow, run, task: None } => format!("{workflow} {run}"),
         Subject::Run { workflow, run, task: Some(task) } => format!("{workflow} {run}, {task}"),

@@ -89,9 +89,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
 use goldenscript::{Command as Line, Context};
-use quorate_model::command::Turn;
+use quorate_model::command::TickDecision;
 use quorate_model::{
-    Asker, Attempt, Command, Dispatch, Request, Retired, RunId, TaskId, UnixMs, WorkerId, plan,
+    Actor, ArchivedRun, Attempt, Command, Dispatch, Request, RunId, TaskId, UnixMs, WorkerId, plan,
 };
 
 use crate::replicas::Replicas;
@@ -107,7 +107,7 @@ pub(crate) struct Script {
     /// The clock of the leader.
     now: UnixMs,
     /// The actor of the current line's proposal.
-    asker: Option<Asker>,
+    asker: Option<Actor>,
     /// A trigger event, which becomes the idempotency key of the next proposal.
     event: Option<String>,
     /// The dispatch of every attempt, which provides the defaults for its reports.
@@ -118,7 +118,7 @@ pub(crate) struct Script {
     statuses: Vec<(String, Vec<String>)>,
     events: Vec<(String, Vec<String>)>,
     /// Runs that left the live state.
-    history: BTreeMap<RunId, Retired>,
+    history: BTreeMap<RunId, ArchivedRun>,
 }
 
 impl goldenscript::Runner for Script {
@@ -175,8 +175,9 @@ impl goldenscript::Runner for Script {
             }
             "turn" => {
                 let due = plan::due_schedules(&self.replicas.state, self.now);
-                let turns =
-                    plan::turns(&due, self.now, &|fire| Ok(fire.said.params.clone().into()));
+                let turns = plan::tick_decisions(&due, self.now, &|fire| {
+                    Ok(fire.said.params.clone().into())
+                });
                 self.name_fired(&turns);
                 let output = self.apply(turns.into_iter().map(Request::from).collect(), context);
                 if context.tags.contains("count") { tally(&output) } else { output }
@@ -232,7 +233,7 @@ impl Script {
     fn name_fired(&mut self, turns: &[Command]) {
         for turn in turns {
             if let Command::AdvanceSchedule(turn) = turn
-                && let Turn::Fire { at, .. } = turn.turn
+                && let TickDecision::Fire { at, .. } = turn.turn
             {
                 self.names.add_fired(turn.schedule.run(turn.version, at));
             }

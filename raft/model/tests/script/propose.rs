@@ -8,18 +8,19 @@ use std::sync::Arc;
 
 use goldenscript::{ArgumentConsumer, Context};
 use quorate_model::command::{
-    AdvanceBackfill, AdvanceClock, AskPerson, AssignTask, BeginWait, CancelRun, ChildWork,
-    DecideTask, DeletePool, DeleteWorkflow, FailTask, ForgetWorker, MintNodeId, NoteTokenUse,
-    PassTask, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask, PruneHistory, PutWorkflow,
-    ReportTask, ResumeRun, ResumeSchedule, ResumeWorkflow, ReturnWorker, RevokeToken, SkipTask,
-    StartChild, StartRun, TakeBranch, TakeOutputs, WithdrawWorker, WorkflowSource,
+    AdvanceBackfill, AdvanceClock, AssignTask, BeginWait, BeginWorkerShutdown, CancelRun,
+    CancelWorkerShutdown, ChildWork, DecideTask, DeletePool, DeleteWorkflow, FailTask,
+    ForgetWorker, MintNodeId, NoteTokenUse, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask,
+    PruneHistory, PutWorkflow, ReleaseTask, ReportTask, RequestApproval, ResumeRun, ResumeSchedule,
+    ResumeWorkflow, RevokeToken, SkipTask, StartChild, StartRun, TakeBranch, TakeOutputs,
+    WorkflowSource,
 };
-use quorate_model::plan::Scope;
+use quorate_model::plan::RerunScope;
 use quorate_model::workflow::{Concurrency, Definition, OnFailure, Param, ParamKind, Rules};
 use quorate_model::{
-    Attempt, Carried, Command, Dispatch, DurationMs, Effect, Epoch, FencingToken, HeadStart,
-    IdempotencyKey, Json, LogIndex, Name, Origin, Outcome as Ended, Progress, Request, Retired,
-    RunId, UnixMs, Usage, Verdict, VersionTag, WorkerId, plan,
+    ArchivedRun, Attempt, Command, Dispatch, DurationMs, Effect, Epoch, FencingToken,
+    IdempotencyKey, Json, LogIndex, ManualAction, Name, Origin, Outcome as Ended, Progress,
+    Request, ReusedTask, ReusedTasks, RunId, UnixMs, Usage, VersionTag, WorkerId, plan,
 };
 use serde_json::json;
 
@@ -80,8 +81,8 @@ impl Script {
         let worker: WorkerId = next(args, "worker")?;
         let epoch = take(args, "epoch")?.unwrap_or_else(|| self.epoch(worker));
         Ok(match verb {
-            "return" => Command::ReturnWorker(ReturnWorker { worker, epoch }),
-            _ => Command::WithdrawWorker(WithdrawWorker { worker, epoch }),
+            "return" => Command::ReturnWorker(CancelWorkerShutdown { worker, epoch }),
+            _ => Command::WithdrawWorker(BeginWorkerShutdown { worker, epoch }),
         })
     }
 
@@ -110,7 +111,7 @@ impl Script {
             }
             "preempt" => Command::PreemptTask(self.preempt(args)?),
             "pass" => {
-                Command::PassTask(PassTask { task: self.names.task(required(args, "task")?)? })
+                Command::PassTask(ReleaseTask { task: self.names.task(required(args, "task")?)? })
             }
             "skip" => Command::SkipTask(SkipTask {
                 task: self.names.task(required(args, "task")?)?,
@@ -210,7 +211,7 @@ impl Script {
         };
         let head_start = match &definition {
             Some(definition) => head_start(args, definition)?,
-            None => HeadStart::default(),
+            None => ReusedTasks::default(),
         };
         // Keep the task names of a run that already exists.
         if let Some(definition) = definition.filter(|_| !state.runs().contains_key(&run)) {
@@ -235,9 +236,9 @@ impl Script {
     }
 
     /// Finds a run in the live state or in the history.
-    pub(super) fn ended(&self, id: RunId) -> Option<Retired> {
+    pub(super) fn ended(&self, id: RunId) -> Option<ArchivedRun> {
         let state = &self.replicas.state;
-        let live = state.runs().get(&id).map(|run| Retired {
+        let live = state.runs().get(&id).map(|run| ArchivedRun {
             id,
             run: Arc::clone(run),
             definition: Arc::clone(state.definition(run.definition)),
@@ -251,12 +252,12 @@ impl Script {
         let earlier = self.ended(of).ok_or("no such run")?;
         let definition = &earlier.definition;
         let scope = match (args.take_key("from"), args.take_key("only")) {
-            (Some(from), _) => Scope::From(position(definition, from)?),
-            (_, Some(only)) => Scope::Only(position(definition, only)?),
-            (None, None) if args.next_pos() == Some("all") => Scope::All,
-            (None, None) => Scope::Failed,
+            (Some(from), _) => RerunScope::From(position(definition, from)?),
+            (_, Some(only)) => RerunScope::Only(position(definition, only)?),
+            (None, None) if args.next_pos() == Some("all") => RerunScope::All,
+            (None, None) => RerunScope::Failed,
         };
-        let start = plan::repeat(run, &earlier, scope).ok_or("nothing to do")?;
+        let start = plan::rerun(run, &earlier, scope).ok_or("nothing to do")?;
         self.names.add(run, definition.tasks.iter().map(|task| task.id.clone()).collect());
         Ok(start)
     }
@@ -277,7 +278,7 @@ impl Script {
                 params: Json::new(&serde_json::from_str(args.take_key("params").unwrap_or("{}"))?),
                 concurrency_key: args.take_key("key").unwrap_or_default().to_owned(),
                 env: BTreeMap::new(),
-                head_start: HeadStart::default(),
+                head_start: ReusedTasks::default(),
             },
         };
         let begun = self.replicas.state.task(task).map_or(0, |found| found.attempts_begun.0);
@@ -325,9 +326,9 @@ impl Script {
     }
 
     /// Opens an approval.
-    fn ask(&self, args: &mut Args<'_>) -> Outcome<AskPerson> {
+    fn ask(&self, args: &mut Args<'_>) -> Outcome<RequestApproval> {
         let task = self.names.task(required(args, "task")?)?;
-        Ok(AskPerson { task, question: required(args, "question")?.to_owned() })
+        Ok(RequestApproval { task, question: required(args, "question")?.to_owned() })
     }
 
     /// Starts a wait until the given times, or else for the terms that the planner computes.
@@ -349,7 +350,7 @@ impl Script {
 
     fn decide(&self, args: &mut Args<'_>) -> Outcome<DecideTask> {
         let task = self.names.task(required(args, "task")?)?;
-        let verdict: Verdict = serde_json::from_value(json!(required(args, "verdict")?))?;
+        let verdict: ManualAction = serde_json::from_value(json!(required(args, "verdict")?))?;
         let (only_held, outputs) = (take(args, "only_held")?.unwrap_or(false), outputs(args)?);
         let by = args.next_pos().unwrap_or("ann").to_owned();
         let comment = args.next_pos().unwrap_or_default().to_owned();
@@ -359,21 +360,21 @@ impl Script {
 
 /// Parses the tasks that count as finished when a run starts. They are derived from `from` and
 /// `until`, or listed in `behind` and `first`.
-fn head_start(args: &mut Args<'_>, definition: &Definition) -> Outcome<HeadStart> {
+fn head_start(args: &mut Args<'_>, definition: &Definition) -> Outcome<ReusedTasks> {
     let mut named = |key| args.take_key(key).map(|id| position(definition, id)).transpose();
     let (from, until, first) = (named("from")?, named("until")?, named("first")?);
     let behind = args.take_key("behind");
     if behind.is_none() && first.is_none() {
-        return Ok(plan::part(definition, from, until).ok_or("nothing to do")?);
+        return Ok(plan::select_tasks(definition, from, until).ok_or("nothing to do")?);
     }
-    let carried = |item: &str| -> Outcome<Carried> {
+    let carried = |item: &str| -> Outcome<ReusedTask> {
         let (id, end) = item.split_once(':').ok_or("write TASK:END")?;
         let (task, end) = (position(definition, id)?, serde_json::from_value(json!(end))?);
         let origin = Origin { run: RunId::default(), started_at: None, exit_code: None };
-        Ok(Carried { task, end, branch: None, outputs: None, origin: Some(origin) })
+        Ok(ReusedTask { task, end, branch: None, outputs: None, origin: Some(origin) })
     };
     let behind = behind.into_iter().flat_map(|items| items.split(','));
-    Ok(HeadStart { ended: behind.map(carried).collect::<Result<_, _>>()?, first })
+    Ok(ReusedTasks { ended: behind.map(carried).collect::<Result<_, _>>()?, first })
 }
 
 fn position(definition: &Definition, id: &str) -> Outcome<u32> {

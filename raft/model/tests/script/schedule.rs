@@ -1,11 +1,12 @@
 //! The verbs for schedules, backfills and triggers.
 
 use quorate_model::command::{
-    AdvanceSchedule, FireTrigger, Portion, RefuseEvent, StartBackfill, StartRun, SteerBackfill,
-    Turn, WorkflowSource,
+    AdvanceSchedule, BackfillSegment, FireTrigger, RefuseEvent, SetBackfillStatus, StartBackfill,
+    StartRun, TickDecision, WorkflowSource,
 };
 use quorate_model::{
-    Command, DurationMs, Json, Name, Pass, PastInstant, ScheduleId, Trigger, UnixMs, Upcoming, Word,
+    Attribution, BackfillTime, Command, DurationMs, Json, Name, ScheduleId, SkipReason, Trigger,
+    UnixMs, Upcoming,
 };
 use serde_json::json;
 
@@ -17,19 +18,19 @@ impl Script {
     pub(super) fn backfill(&self, args: &mut Args<'_>) -> Outcome<StartBackfill> {
         let schedule: ScheduleId = next(args, "schedule")?;
         let count: u64 = next(args, "count")?;
-        let instants = (1..=count).map(|at| PastInstant { at: UnixMs(at), since: UnixMs(at - 1) });
+        let instants = (1..=count).map(|at| BackfillTime { at: UnixMs(at), since: UnixMs(at - 1) });
         let latest = self.replicas.state.workflows().get(&schedule.workflow);
         let version = take(args, "version")?.or_else(|| latest.map(|found| found.latest().0));
         let (version, instants) = (version.unwrap_or(1), instants.collect());
-        let first = Portion { schedule, version, instants, params: params(args)? };
+        let first = BackfillSegment { schedule, version, instants, params: params(args)? };
         let then = args.take_key("then").unwrap_or_default().split(',');
         let dependents = then.filter(|text| !text.is_empty()).map(|text| {
             let schedule = text.parse()?;
-            Ok(Portion { schedule, version: 1, ..first.clone() })
+            Ok(BackfillSegment { schedule, version: 1, ..first.clone() })
         });
         let dependents = dependents.collect::<Outcome<_>>()?;
         let parallel = take(args, "parallel")?.unwrap_or(1);
-        Ok(StartBackfill { first, dependents, parallel, word: Word::default() })
+        Ok(StartBackfill { first, dependents, parallel, word: Attribution::default() })
     }
 
     /// Builds a decision on a scheduled time, which may be invalid.
@@ -39,9 +40,9 @@ impl Script {
         let at = UnixMs(args.next_pos().map_or(Ok(0), str::parse)?);
         let given = Json::new(&json!({})).into();
         let turn = match kind {
-            "fire" => Turn::Fire { at, since: at, given },
-            "pass" => Turn::Pass { first: at, last: at, count: 1, why: Pass::Missed },
-            _ => Turn::Wait,
+            "fire" => TickDecision::Fire { at, since: at, given },
+            "pass" => TickDecision::Pass { first: at, last: at, count: 1, why: SkipReason::Missed },
+            _ => TickDecision::Wait,
         };
         let state = &self.replicas.state;
         let latest = state.workflows().get(&schedule.workflow).map(|found| found.latest().0);
@@ -94,9 +95,9 @@ pub(super) fn refuse_event(args: &mut Args<'_>) -> Outcome<RefuseEvent> {
 }
 
 /// Pauses, resumes or cancels a backfill.
-pub(super) fn steer(args: &mut Args<'_>) -> Outcome<SteerBackfill> {
+pub(super) fn steer(args: &mut Args<'_>) -> Outcome<SetBackfillStatus> {
     let backfill = next(args, "backfill")?;
     let to = serde_json::from_value(json!(required(args, "status")?))?;
     let reason = args.next_pos().unwrap_or_default().to_owned();
-    Ok(SteerBackfill { backfill, to, word: Word { by: "ann".to_owned(), reason } })
+    Ok(SetBackfillStatus { backfill, to, word: Attribution { by: "ann".to_owned(), reason } })
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use quorate_model::command::{BeginWait, ChildWork, StartChild, TakeOutputs};
 use quorate_model::workflow::{Action, Term};
 use quorate_model::{
-    AttemptRecord, Backfill, BackfillId, Child, Command, Containment, Decision, Intervention, Json,
-    Next, Outcome as Ended, Pass, Pause, PauseScope, Progress, Retired, Run, RunId, RunStatus,
-    RunStop, ScheduleId, Sighting, State, Stretch, Task, TaskStatus, Tick, TickCounts, TickEnd,
-    Trigger, Upcoming, WorkerId, WorkerStatus, plan,
+    ArchivedRun, AttemptRecord, Backfill, BackfillId, Child, Command, Containment, Decision,
+    DependencyWindow, Intervention, Json, Next, ObservedRun, Outcome as Ended, Pause, PauseScope,
+    Progress, Run, RunId, RunStatus, RunStop, ScheduleId, SkipReason, State, Task, TaskStatus,
+    Tick, TickCounts, TickEnd, Trigger, Upcoming, WorkerId, WorkerStatus, plan,
 };
 
 use super::{Outcome, Script, names};
@@ -100,7 +100,7 @@ impl Script {
 
     pub(super) fn show_obstacle(&self, task: Option<&str>) -> Outcome<String> {
         let task = self.names.task(task.ok_or("which task?")?)?;
-        let obstacle = self.state().obstacle(task).ok_or("there is no such task")?;
+        let obstacle = self.state().blocked_reason(task).ok_or("there is no such task")?;
         Ok(format!("{obstacle}\n"))
     }
 
@@ -145,7 +145,7 @@ impl Script {
     pub(super) fn show_backfills(&self) -> String {
         let line = |(id, found): (&BackfillId, &Arc<Backfill>)| {
             let (total, live, failed) = (found.instants.len(), found.live.len(), &found.failed);
-            let over = if found.is_over() { ", over" } else { "" };
+            let over = if found.is_finished() { ", over" } else { "" };
             let after = found.after.map(|after| format!(" after {after}")).unwrap_or_default();
             let refusal = found.refusal.as_ref().map(|why| format!("; {why}")).unwrap_or_default();
             format!(
@@ -206,9 +206,9 @@ impl Script {
         let mut commands = plan::decisions(self.state(), connected);
         for command in &mut commands {
             if let Command::StartChild(start) = command {
-                if let Some(begun) = plan::begun_by(self.state(), start) {
+                if let Some(begun) = plan::partial_run(self.state(), start) {
                     let earlier = self.ended(begun.run).expect("the earlier run exists");
-                    start.work = plan::go_on(start.work.clone(), begun, &earlier);
+                    start.work = plan::reuse_results(start.work.clone(), begun, &earlier);
                 }
                 start.run = names::child(start.task, start.attempt.0);
             }
@@ -226,8 +226,8 @@ impl Script {
         let Some(Action::Wait(wait)) = task_definition else { return };
         for (term, progress) in wait.terms().zip(&mut begin.terms) {
             let Term::Runs(wanted) = term else { continue };
-            for Retired { id, run, definition } in self.history.values() {
-                progress.take_in(wanted, *id, run, definition);
+            for ArchivedRun { id, run, definition } in self.history.values() {
+                progress.observe_run(wanted, *id, run, definition);
             }
         }
     }
@@ -257,7 +257,7 @@ fn tick_line(tick: &Tick) -> String {
     let Tick { first, last, count, end, mark } = tick;
     let end = match end {
         TickEnd::Fired { run } => format!("fired {run}"),
-        TickEnd::Passed(Pass::Refused { reason }) => format!("refused: {reason}"),
+        TickEnd::Passed(SkipReason::Refused { reason }) => format!("refused: {reason}"),
         TickEnd::Passed(why) => format!("{why:?}"),
     };
     let span =
@@ -366,7 +366,7 @@ fn child_line(StartChild { task, run, work, .. }: &StartChild) -> String {
 
 /// Formats the progress of one term of a wait.
 fn progress(progress: &Progress) -> String {
-    let seen = |latest: Sighting| {
+    let seen = |latest: ObservedRun| {
         let holds = match latest.holds {
             Some(true) => "did",
             Some(false) => "did not",
@@ -378,7 +378,7 @@ fn progress(progress: &Progress) -> String {
         Progress::Time(at) => format!("until {at}"),
         Progress::Look => "a look".to_owned(),
         Progress::Runs(stretches) => {
-            let stretches = stretches.iter().map(|Stretch { from, to, latest }| {
+            let stretches = stretches.iter().map(|DependencyWindow { from, to, latest }| {
                 format!("{from} to {to}{}", latest.map(seen).unwrap_or_default())
             });
             stretches.collect::<Vec<_>>().join(", ")
@@ -402,10 +402,10 @@ pub(super) fn task_line(task: &Task) -> String {
             let _ = write!(out, ", {} of them untaken", tally.untaken);
         }
     }
-    if let Some(why) = task.flight().and_then(|flight| flight.stop) {
+    if let Some(why) = task.running_attempt().and_then(|flight| flight.stop) {
         let _ = write!(out, ", told to stop: {why:?}");
     }
-    if let Some(ruling) = task.flight().and_then(|flight| flight.ruling.as_ref()) {
+    if let Some(ruling) = task.running_attempt().and_then(|flight| flight.ruling.as_ref()) {
         let _ = write!(out, ", then {}", ruling.end);
     }
     for Child { attempt, run, ended, .. } in &task.children {
@@ -434,7 +434,7 @@ pub(super) fn task_line(task: &Task) -> String {
     if let Some(outputs) = &task.outputs {
         let _ = write!(out, "; put out {outputs}");
     }
-    if let Some(origin) = task.done_by() {
+    if let Some(origin) = task.reused_from() {
         let _ = write!(out, "; done by {}", origin.run);
     }
     out

@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use goldenscript::ArgumentConsumer;
-use quorate_model::command::{BeginDeed, CreateToken, EndDeed, NoteDeed};
-use quorate_model::{Asker, Deed, Gist, Name, Rejection, Reply, State, TokenDigest};
+use quorate_model::command::{BeginExternalOp, CompleteExternalOp, CreateToken, RecordAudit};
+use quorate_model::{Actor, AuditAction, AuditRecord, Name, Rejection, Reply, State, TokenDigest};
 
 use super::Outcome;
 use super::propose::{next, required, take};
@@ -21,19 +21,19 @@ pub(super) fn create(args: &mut ArgumentConsumer<'_>) -> Outcome<CreateToken> {
     Ok(CreateToken { name, digest, role, workflows, expires_at })
 }
 
-pub(super) fn note(args: &mut ArgumentConsumer<'_>) -> Outcome<NoteDeed> {
+pub(super) fn note(args: &mut ArgumentConsumer<'_>) -> Outcome<RecordAudit> {
     let (verb, kind) = (required(args, "verb")?, required(args, "kind")?);
-    Ok(NoteDeed { gist: Gist::new(verb, kind, &required(args, "id")?) })
+    Ok(RecordAudit { gist: AuditAction::new(verb, kind, &required(args, "id")?) })
 }
 
 /// `begin VERB KIND ID claim=N`
-pub(super) fn begin(args: &mut ArgumentConsumer<'_>) -> Outcome<BeginDeed> {
-    let NoteDeed { gist } = note(args)?;
-    Ok(BeginDeed { gist, claim: take(args, "claim")?.unwrap_or_default() })
+pub(super) fn begin(args: &mut ArgumentConsumer<'_>) -> Outcome<BeginExternalOp> {
+    let RecordAudit { gist } = note(args)?;
+    Ok(BeginExternalOp { gist, claim: take(args, "claim")?.unwrap_or_default() })
 }
 
 /// `end KEY claim=N`, with `node=N`, `members=REASON` or `channel=REASON` as the optional result.
-pub(super) fn end(args: &mut ArgumentConsumer<'_>) -> Outcome<EndDeed> {
+pub(super) fn end(args: &mut ArgumentConsumer<'_>) -> Outcome<CompleteExternalOp> {
     let (key, claim) = (required(args, "key")?.to_owned(), take(args, "claim")?);
     let reason = |text: &str| text.to_owned();
     let members = args.take_key("members").map(reason);
@@ -42,15 +42,15 @@ pub(super) fn end(args: &mut ArgumentConsumer<'_>) -> Outcome<EndDeed> {
     let channel = channel.map(|reason| Err(Rejection::ChannelRefused { reason }));
     let node = take(args, "node")?.map(|id| Ok(Reply::Minted { id }));
     let answer = node.or(members).or(channel);
-    Ok(EndDeed { key, claim: claim.unwrap_or_default(), answer })
+    Ok(CompleteExternalOp { key, claim: claim.unwrap_or_default(), answer })
 }
 
-pub(super) fn asker(who: &str) -> Asker {
-    Asker { who: who.to_owned(), from: "10.0.0.7".to_owned() }
+pub(super) fn asker(who: &str) -> Actor {
+    Actor { who: who.to_owned(), from: "10.0.0.7".to_owned() }
 }
 
-pub(super) fn deed_line(deed: &Deed) -> String {
-    let Deed { number, mark, asker, gist } = deed;
+pub(super) fn deed_line(deed: &AuditRecord) -> String {
+    let AuditRecord { number, mark, asker, gist } = deed;
     let of = gist.workflow.as_ref().map(|name| format!(" of {name}")).unwrap_or_default();
     format!("  deed {number}, {}: {} {} {}{of}\n", mark.index, asker.who, gist.verb, gist.subject)
 }

@@ -1,6 +1,6 @@
 //! The verbs for worker registration, clock drift and leases.
 
-use quorate_model::command::{EndLease, JudgeClock, RegisterWorker};
+use quorate_model::command::{EndLease, RecordClockDrift, RegisterWorker};
 use quorate_model::workflow::Resources;
 use quorate_model::{Containment, DurationMs, Epoch, LeaseEnd, Registration, WorkerId};
 
@@ -33,12 +33,12 @@ impl Script {
         self.replicas.state.workers().get(&worker).map_or(Epoch(0), |found| found.epoch)
     }
 
-    pub(super) fn judge(&self, args: &mut Args<'_>) -> Outcome<JudgeClock> {
+    pub(super) fn judge(&self, args: &mut Args<'_>) -> Outcome<RecordClockDrift> {
         let worker: WorkerId = next(args, "worker")?;
         let epoch = take(args, "epoch")?.unwrap_or_else(|| self.epoch(worker));
         let is_sound = required(args, "sound or unsound")? == "sound";
         let drift_ppm = take(args, "ppm")?.unwrap_or_default();
-        Ok(JudgeClock { worker, epoch, drift_ppm, is_sound })
+        Ok(RecordClockDrift { worker, epoch, drift_ppm, is_sound })
     }
 
     pub(super) fn lease_ends(&self, args: &mut Args<'_>) -> Outcome<EndLease> {

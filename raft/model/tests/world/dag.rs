@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use quorate_model::command::StartRun;
-use quorate_model::plan::{Scope, repeat};
+use quorate_model::plan::{RerunScope, repeat};
 use quorate_model::workflow::{
     Action, Arm, Concurrency, Definition, Hook, OnConflict, OnFailure, OnLost, OnMasterLoss,
     PoolShare, Switch, TaskDefinition, TriggerRule,
 };
-use quorate_model::{DurationMs, Retired, Run, RunId, State};
+use quorate_model::{ArchivedRun, DurationMs, Run, RunId, State};
 
 use crate::dice::Dice;
 use crate::{notation, timetable};
@@ -108,10 +108,10 @@ pub(crate) fn again(dice: &mut Dice, state: &State, run: RunId) -> Option<StartR
     // A `for_each` child run can be rerun only through its parent.
     let is_finished = |run: &Run| run.has_ended() && run.items().is_none();
     let finished = state.runs().iter().filter(|(_, found)| is_finished(found));
-    let finished: Vec<Retired> = finished
+    let finished: Vec<ArchivedRun> = finished
         .map(|(&id, run)| {
             let definition = Arc::clone(state.definition(run.definition));
-            Retired { id, run: Arc::clone(run), definition }
+            ArchivedRun { id, run: Arc::clone(run), definition }
         })
         .collect();
     if finished.is_empty() {
@@ -120,7 +120,8 @@ pub(crate) fn again(dice: &mut Dice, state: &State, run: RunId) -> Option<StartR
     let earlier = dice.pick(&finished);
     let dag = earlier.definition.tasks.iter().filter(|task| task.hook.is_none()).count();
     let task = u32::try_from(dice.index(dag)).expect("the value fits");
-    let scopes = [Scope::Failed, Scope::All, Scope::From(task), Scope::Only(task)];
+    let scopes =
+        [RerunScope::Failed, RerunScope::All, RerunScope::From(task), RerunScope::Only(task)];
     repeat(run, earlier, *dice.pick(&scopes))
 }
 

@@ -5,12 +5,13 @@ use std::iter::successors;
 use std::sync::Arc;
 
 use quorate_model::command::{
-    AdvanceBackfill, AdvanceSchedule, AskPerson, DecideTask, PassTask, SkipTask, TakeBranch, Turn,
+    AdvanceBackfill, AdvanceSchedule, DecideTask, ReleaseTask, RequestApproval, SkipTask,
+    TakeBranch, TickDecision,
 };
 use quorate_model::workflow::{Action, OnConflict, OnLost, TriggerRule};
 use quorate_model::{
-    Applied, Attempt, BackfillId, Command, Dispatch, Effect, FencingToken, Outcome, Reply, Request,
-    Run, RunId, ScheduleId, State, Task, TaskEnd, TaskId, TickEnd, UnixMs, Verdict,
+    Applied, Attempt, BackfillId, Command, Dispatch, Effect, FencingToken, ManualAction, Outcome,
+    Reply, Request, Run, RunId, ScheduleId, State, Task, TaskEnd, TaskId, TickEnd, UnixMs,
 };
 
 use super::POOL_SLOTS;
@@ -155,10 +156,10 @@ impl Ledger {
                     self.record_manual_decision(decide, &applied.effects, state);
                 }
                 (
-                    Command::PassTask(PassTask { task })
+                    Command::PassTask(ReleaseTask { task })
                     | Command::SkipTask(SkipTask { task, .. })
                     | Command::TakeBranch(TakeBranch { task, .. })
-                    | Command::AskPerson(AskPerson { task, .. }),
+                    | Command::AskPerson(RequestApproval { task, .. }),
                     Ok(_),
                 ) => {
                     touched.insert(task.run);
@@ -195,7 +196,7 @@ impl Ledger {
         let is_open = effects.iter().any(
             |effect| matches!(effect, Effect::Stop(stopped, _) if stopped.task == decide.task),
         );
-        if decide.verdict == Verdict::Succeeded && !is_open {
+        if decide.verdict == ManualAction::Succeeded && !is_open {
             let first = self.successes.insert(decide.task);
             assert!(first, "{} succeeded twice", decide.task);
         }
@@ -206,9 +207,9 @@ impl Ledger {
     fn decided(&mut self, advance: &AdvanceSchedule, state: &State) {
         let AdvanceSchedule { schedule, after, turn, .. } = advance;
         let (first, last, count) = match turn {
-            Turn::Wait => return,
-            Turn::Fire { at, .. } => (*at, *at, 1),
-            Turn::Pass { first, last, count, .. } => (*first, *last, *count),
+            TickDecision::Wait => return,
+            TickDecision::Fire { at, .. } => (*at, *at, 1),
+            TickDecision::Pass { first, last, count, .. } => (*first, *last, *count),
         };
         let previous = self.decided_to.insert(schedule.clone(), last);
         assert!(
@@ -243,7 +244,7 @@ impl Ledger {
             }
         }
         for (&task, &token) in &self.alive {
-            let flight = state.task(task).ok().and_then(Task::flight);
+            let flight = state.task(task).ok().and_then(Task::running_attempt);
             let known = flight.is_some_and(|flight| flight.token == token);
             assert!(known, "the state has no attempt for the process of {task} under {token}");
         }

@@ -9,8 +9,8 @@ mod people;
 use std::collections::BTreeSet;
 
 use quorate_model::command::{
-    AdvanceClock, CancelRun, EndLease, PutSetting, PutWorkflow, RecordDelivery, RegisterWorker,
-    StartRun, WithdrawWorker, WorkflowSource,
+    AdvanceClock, BeginWorkerShutdown, CancelRun, EndLease, PutSetting, PutWorkflow,
+    RecordDelivery, RegisterWorker, StartRun, WorkflowSource,
 };
 use quorate_model::workflow::{Concurrency, OnMasterLoss, PRIORITY_MAX};
 use quorate_model::{
@@ -153,10 +153,10 @@ impl World {
             let asked = self.clients.iter().all(|client| client.answered);
             let state = &self.replicas.state;
             let alerts_delivered =
-                state.mailboxes().values().all(|found| found.messages().next().is_none());
+                state.outboxes().values().all(|found| found.messages().next().is_none());
             let is_idle = alerts_delivered
                 && state.next_schedule().is_none()
-                && state.backfills().values().all(|backfill| backfill.is_over());
+                && state.backfills().values().all(|backfill| backfill.is_finished());
             if asked && is_idle && state.runs().values().all(|run| run.has_ended()) {
                 self.replicas.agree();
                 return self.ledger.close(&self.replicas.state);
@@ -219,7 +219,7 @@ impl World {
         let at = self.dice.index(self.nodes.len());
         let Some((worker, epoch)) = self.nodes[at].registration() else { return };
         self.nodes[at].leaving = true;
-        let withdraw = Command::WithdrawWorker(WithdrawWorker { worker, epoch });
+        let withdraw = Command::WithdrawWorker(BeginWorkerShutdown { worker, epoch });
         self.send(&Proposal::Command(Box::new(withdraw)));
     }
 
@@ -258,7 +258,8 @@ impl World {
         }
         let now = self.clock();
         let due = plan::due_schedules(state, now);
-        commands.extend(plan::turns(&due, now, &|fire| Ok(fire.said.params.clone().into())));
+        commands
+            .extend(plan::tick_decisions(&due, now, &|fire| Ok(fire.said.params.clone().into())));
         let backfills = plan::due_backfills(state);
         let params = |step: &plan::Step<'_>| Ok(step.due.backfill.params.clone().into());
         commands.extend(plan::steps(&backfills, &params));

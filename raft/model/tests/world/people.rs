@@ -1,19 +1,25 @@
 //! Simulated operator actions: cancelling, pausing, backfilling and deciding tasks.
 
 use quorate_model::command::{
-    DecideTask, DeletePool, PauseRun, PauseSchedule, PauseWorkflow, Portion, ResumeRun,
+    BackfillSegment, DecideTask, DeletePool, PauseRun, PauseSchedule, PauseWorkflow, ResumeRun,
     ResumeSchedule, ResumeWorkflow, SetPool, StartBackfill,
 };
 use quorate_model::{
-    Command, Json, PastInstant, ScheduleId, Task, TaskId, TaskStatus, UnixMs, Verdict, Word,
+    Attribution, BackfillTime, Command, Json, ManualAction, ScheduleId, Task, TaskId, TaskStatus,
+    UnixMs,
 };
 
 use super::{POOL_SLOTS, Proposal, World, dag};
 use crate::notation;
 
 /// All manual actions on a task.
-pub(crate) const VERDICTS: [Verdict; 5] =
-    [Verdict::Retry, Verdict::Succeeded, Verdict::Failed, Verdict::Skipped, Verdict::Killed];
+pub(crate) const VERDICTS: [ManualAction; 5] = [
+    ManualAction::Retry,
+    ManualAction::Succeeded,
+    ManualAction::Failed,
+    ManualAction::Skipped,
+    ManualAction::Killed,
+];
 
 impl World {
     pub(super) fn cancel(&mut self) {
@@ -34,11 +40,11 @@ impl World {
         let command = match self.dice.below(11) {
             10 => {
                 let instants = (1..=self.dice.below(6)).map(UnixMs);
-                let instants = instants.map(|at| PastInstant { at, since: at }).collect();
+                let instants = instants.map(|at| BackfillTime { at, since: at }).collect();
                 let params = Json::new(&serde_json::json!({}));
-                let first = Portion { schedule, version: 1, instants, params };
+                let first = BackfillSegment { schedule, version: 1, instants, params };
                 let dependents = vec![first.clone(); self.dice.index(3)];
-                let (parallel, word) = (2, Word::default());
+                let (parallel, word) = (2, Attribution::default());
                 let start = StartBackfill { first, dependents, parallel, word };
                 Command::StartBackfill(Box::new(start))
             }

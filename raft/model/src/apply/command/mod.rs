@@ -99,7 +99,7 @@ pub use record_audit::RecordAudit;
 pub use record_clock_drift::RecordClockDrift;
 pub use record_delivery::RecordDelivery;
 pub use refuse_event::RefuseEvent;
-pub use register_worker::{RegisterWorker, SLOTS_MAX};
+pub use register_worker::RegisterWorker;
 pub use release_task::ReleaseTask;
 pub use report_task::ReportTask;
 pub use request_approval::RequestApproval;

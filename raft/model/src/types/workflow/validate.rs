@@ -386,7 +386,7 @@ fn check_targets(
     tasks: &[TaskDefinition],
 ) -> Result<(), DefinitionError> {
     let Some(switch) = task.action.switch() else { return Ok(()) };
-    if !switch.all_targets().all(rises) {
+    if !switch.all_targets().all(is_ascending) {
         return Err(DefinitionError::BadTarget { id: task.id.clone() });
     }
     for &target in switch.all_targets().flatten() {
