@@ -1,0 +1,224 @@
+//! Handles the end of an attempt: the task finishes, is retried, or is held.
+
+use crate::apply::output::Output;
+use crate::apply::{alert, preemption, propagate, wait};
+use crate::mutant;
+use crate::state::State;
+use crate::types::alert::AlertKind;
+use crate::types::effect::Event;
+use crate::types::id::{TaskId, WorkerId};
+use crate::types::task::{
+    ATTEMPTS_KEPT_MAX, AttemptRecord, ForcedResult, LOSSES_MAX, Outcome, RunningAttempt,
+    StopReason, TaskEnd, TaskStatus, Usage,
+};
+use crate::types::timer::Timer;
+use crate::types::workflow::{OnLost, Poll};
+
+/// Ends all attempts of a worker as lost.
+pub(crate) fn lose_all(state: &mut State, output: &mut Output, worker: WorkerId) {
+    lose_if(state, output, worker, |_, _| true);
+}
+
+/// Ends a worker's attempts as lost, except those that outlive its lease. The worker reports on
+/// those when it returns.
+pub(crate) fn lose_leased(state: &mut State, output: &mut Output, worker: WorkerId) {
+    lose_if(state, output, worker, |state, task| !state.outlives_lease(task) || mutant::is("M25"));
+}
+
+fn lose_if(
+    state: &mut State,
+    output: &mut Output,
+    worker: WorkerId,
+    is_lost: fn(&State, TaskId) -> bool,
+) {
+    let running = state.workers.get(&worker).map(|found| found.running.clone());
+    for task in running.unwrap_or_default() {
+        if is_lost(state, task) {
+            end_attempt(state, output, task, Outcome::Lost, Usage::default());
+        }
+    }
+}
+
+/// Ends a task's running attempt and decides what happens to the task.
+pub(crate) fn end_attempt(
+    state: &mut State,
+    output: &mut Output,
+    task: TaskId,
+    mut outcome: Outcome,
+    usage: Usage,
+) {
+    let Some(running) = take_running_attempt(state, task) else { return };
+    wait::discard_stale_success(state, task, running.ruling.as_ref(), &mut outcome);
+    if (&outcome, running.stop) == (&Outcome::Stopped, Some(StopReason::Preempted)) {
+        outcome = Outcome::Preempted;
+    }
+    let spec = state.task_definition(task).map(|found| (found.on_lost, found.poll));
+    let (on_lost, poll) = spec.unwrap_or_default();
+    let mut next_step = disposition(&outcome, running.stop, on_lost);
+    if let (Disposition::Failure(_), Some(poll)) = (next_step, poll)
+        && !matches!(outcome, Outcome::Broken { .. })
+    {
+        next_step = Disposition::Absence(poll);
+    }
+    let RunningAttempt { attempt, worker, token, assigned_at, ruling: forced, .. } = running;
+    let (ended, found) = (state.stamp(), state.task_mut(task));
+    if let Outcome::Succeeded { outputs } = &mut outcome {
+        found.outputs = outputs.take();
+        // Clear the reason for a forced result that no longer applies.
+        found.note = None;
+    } else if let Some(ForcedResult { end, outputs }) = forced {
+        found.outputs = outputs;
+        next_step = Disposition::End(end);
+    }
+    // Keep only the latest of many sensor checks that found nothing.
+    let replaces_last_poll =
+        matches!(next_step, Disposition::Absence(_)) && !found.attempts.is_empty();
+    if found.attempts.len() >= ATTEMPTS_KEPT_MAX || replaces_last_poll {
+        found.attempts.remove(0);
+    }
+    #[rustfmt::skip]
+    found.attempts.push(AttemptRecord {
+        attempt, worker, token, assigned_at, ended, outcome, late: false, usage,
+    });
+    apply_disposition(state, output, task, next_step);
+    preemption::free_place_if_idle(state, output, task.run);
+}
+
+/// Applies a late report for the last attempt of a held task. Returns `false` if the report adds no
+/// information.
+pub(crate) fn apply_late_report(
+    state: &mut State,
+    output: &mut Output,
+    task: TaskId,
+    mut outcome: Outcome,
+    usage: Usage,
+) -> bool {
+    let next_step = match outcome {
+        Outcome::Succeeded { .. } => Disposition::End(TaskEnd::Succeeded),
+        Outcome::Exited { .. } | Outcome::Signalled { .. } | Outcome::Broken { .. } => {
+            Disposition::Failure(TaskEnd::Failed)
+        }
+        Outcome::Returned => Disposition::Return,
+        Outcome::Stopped | Outcome::Preempted | Outcome::Lost => return false,
+    };
+    let ended = state.stamp();
+    let found = state.task_mut(task);
+    let Some(record) = found.attempts.last_mut() else { return false };
+    if let Outcome::Succeeded { outputs } = &mut outcome {
+        found.outputs = outputs.take();
+    }
+    *record = AttemptRecord { ended, outcome, late: true, usage, ..record.clone() };
+    apply_disposition(state, output, task, next_step);
+    true
+}
+
+/// Does to a task what the end of its attempt means for it.
+fn apply_disposition(state: &mut State, output: &mut Output, task: TaskId, next_step: Disposition) {
+    match next_step {
+        Disposition::End(end) => propagate::end_task(state, output, task, end),
+        Disposition::Failure(end) => retry_or_fail(state, output, task, end),
+        Disposition::Loss(on_lost) => handle_loss(state, output, task, on_lost),
+        Disposition::Return => propagate::make_ready(state, output, task),
+        Disposition::Absence(poll) => wait::schedule_next_poll(state, output, task, poll),
+    }
+}
+
+/// Removes a task's running attempt from its worker and cancels its timers.
+fn take_running_attempt(state: &mut State, task: TaskId) -> Option<RunningAttempt> {
+    let spec = state.task_definition(task).ok()?;
+    let (timeout, deadline) = (spec.timeout, spec.deadline);
+    state.task(task).ok()?.running_attempt()?;
+    // A placeholder: the caller sets the real status immediately.
+    let status = std::mem::replace(&mut state.task_mut(task).status, TaskStatus::Ready);
+    let TaskStatus::Running(running) = status else { return None };
+    if let Some(at) = running.timeout_at(timeout) {
+        state.unset_timer(at, Timer::TaskTimeout(task, running.attempt));
+    }
+    if let Some(at) = running.deadline_at(deadline) {
+        state.unset_timer(at, Timer::TaskDeadline(task, running.attempt));
+    }
+    state.release_capacity(running.worker, task);
+    Some(running)
+}
+
+/// What an outcome means for its task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Disposition {
+    End(TaskEnd),
+    Failure(TaskEnd),
+    Loss(OnLost),
+    Return,
+    /// A sensor found nothing yet.
+    Absence(Poll),
+}
+
+fn disposition(outcome: &Outcome, stop: Option<StopReason>, on_lost: OnLost) -> Disposition {
+    match (outcome, stop) {
+        // A success counts even if a stop request was already in flight.
+        (Outcome::Succeeded { .. }, _) => Disposition::End(TaskEnd::Succeeded),
+        (_, Some(StopReason::Cancelled | StopReason::CancelledWithin(_))) => {
+            Disposition::End(TaskEnd::Cancelled)
+        }
+        // A returned attempt is not the task's failure, however late the worker reports it.
+        (Outcome::Returned, Some(StopReason::TimedOut | StopReason::Preempted) | None) => {
+            Disposition::Return
+        }
+        (Outcome::Stopped | Outcome::Preempted, Some(StopReason::Preempted)) => Disposition::Return,
+        // The attempt may have finished before the stop request arrived, so the result is unknown.
+        (Outcome::Lost, Some(StopReason::TimedOut)) if on_lost != OnLost::Retry => {
+            Disposition::Loss(on_lost)
+        }
+        (_, Some(StopReason::TimedOut)) => Disposition::Failure(TaskEnd::TimedOut),
+        // The attempt may have failed on its own just before it was preempted.
+        (
+            Outcome::Exited { .. } | Outcome::Signalled { .. } | Outcome::Broken { .. },
+            Some(StopReason::Preempted) | None,
+        ) => Disposition::Failure(TaskEnd::Failed),
+        (Outcome::Lost, Some(StopReason::Preempted) | None)
+        | (Outcome::Stopped | Outcome::Preempted, None) => Disposition::Loss(on_lost),
+    }
+}
+
+/// Retries a task that failed or timed out, or ends it if no retry applies.
+pub(crate) fn retry_or_fail(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
+    let Ok(retry) = state.task_definition(task).map(|found| found.retry.clone()) else { return };
+    let now = state.now();
+    let found = state.task_mut(task);
+    found.failures = found.failures.saturating_add(1);
+    let failures = found.failures;
+    let outcome = found.attempts.last().map(|last| &last.outcome);
+    if failures > retry.limit || !retry.covers(end, outcome) {
+        propagate::end_task(state, output, task, end);
+        return;
+    }
+    let delay = retry.wait(task, failures);
+    if delay.0 == 0 {
+        propagate::make_ready(state, output, task);
+        return;
+    }
+    let at = now.after(delay);
+    state.task_mut(task).status = TaskStatus::Retrying { at };
+    state.set_timer(at, Timer::Ready(task));
+    output.events.push(Event::Task(task));
+}
+
+fn handle_loss(state: &mut State, output: &mut Output, task: TaskId, on_lost: OnLost) {
+    let held = state.stamp();
+    let found = state.task_mut(task);
+    found.losses = found.losses.saturating_add(1);
+    let is_last = found.losses >= LOSSES_MAX;
+    if is_last || on_lost != OnLost::Retry {
+        alert::for_task(state, task, AlertKind::Lost, "");
+    }
+    match on_lost {
+        OnLost::Retry if is_last => propagate::end_task(state, output, task, TaskEnd::Lost),
+        OnLost::Retry => propagate::make_ready(state, output, task),
+        OnLost::Fail => propagate::end_task(state, output, task, TaskEnd::Lost),
+        OnLost::Hold => {
+            let found = state.task_mut(task);
+            found.status = TaskStatus::Held;
+            found.held = Some(held);
+            output.events.push(Event::Task(task));
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The audit trail: who did what.
+//!
+//! A request carries the caller's identity, and the entry that applies it creates the audit record.
+//! Records therefore match exactly what happened. They are kept in the history, not in the state.
+
+use crate::apply::command::Command;
+use crate::state::State;
+use crate::types::audit::AuditAction;
+use crate::types::backfill::BackfillStatus;
+use crate::types::id::{BackfillId, Name, RunId, TaskId};
+use crate::types::run::Trigger;
+use crate::types::schedule::ScheduleId;
+use crate::types::task::{ManualAction, TaskStatus};
+
+impl Command {
+    /// Summarizes the command for the audit trail. Returns `None` for internal commands.
+    #[must_use]
+    pub fn audit_action(&self, state: &State) -> Option<AuditAction> {
+        // Stored text: part of format 1, do not reword.
+        let run = |verb, id: &RunId| {
+            let found = state.runs().get(id);
+            AuditAction::new(verb, "run", id).of(found.map(|found| &found.workflow))
+        };
+        let workflow = |verb, name: &Name| AuditAction::new(verb, "workflow", name).of(Some(name));
+        let schedule =
+            |verb, id: &ScheduleId| AuditAction::new(verb, "schedule", id).of(Some(&id.workflow));
+        Some(match self {
+            Self::PutWorkflow(put) => workflow("put", &put.name),
+            Self::DeleteWorkflow(delete) => workflow("delete", &delete.name),
+            Self::PauseWorkflow(pause) => workflow("pause", &pause.workflow),
+            Self::ResumeWorkflow(resume) => workflow("resume", &resume.workflow),
+            Self::StartRun(start) => {
+                let is_again = matches!(start.trigger, Trigger::Retry { .. });
+                let verb = if is_again { "retry" } else { "start" };
+                run(verb, &start.run).of(Some(start.source.name()))
+            }
+            Self::CancelRun(cancel) => run("cancel", &cancel.run),
+            Self::PauseRun(pause) => run("pause", &pause.run),
+            Self::ResumeRun(resume) => run("resume", &resume.run),
+            Self::AmendRun(amend) => run("amend", &amend.run).of(Some(&amend.workflow)),
+            Self::DeleteRun(delete) => run("delete", &delete.run).of(Some(&delete.workflow)),
+            Self::DecideTask(decide) => task_action(state, decide.task, decide.verdict),
+            Self::PauseSchedule(pause) => schedule("pause", &pause.schedule),
+            Self::ResumeSchedule(resume) => schedule("resume", &resume.schedule),
+            Self::StartBackfill(start) => schedule("backfill", &start.first.schedule),
+            Self::SteerBackfill(steer) => backfill_action(state, steer.backfill, steer.to),
+            Self::SetEligibility(set) if set.is_eligible => {
+                AuditAction::new("eligible", "worker", &set.worker)
+            }
+            Self::SetEligibility(set) => AuditAction::new("drain", "worker", &set.worker),
+            Self::ForgetWorker(forget) => AuditAction::new("forget", "worker", &forget.worker),
+            Self::SetPool(set) => AuditAction::new("set", "pool", &set.name),
+            Self::DeletePool(delete) => AuditAction::new("delete", "pool", &delete.name),
+            Self::PutSetting(put) => AuditAction::new("set", &put.value.kind(), &put.name),
+            Self::DeleteSetting(delete) => AuditAction::new("delete", &delete.kind, &delete.name),
+            Self::RewrapSecrets(rewrap) => AuditAction::new("rotate", "secret-key", &rewrap.key),
+            Self::CreateToken(create) => AuditAction::new("create", "token", &create.name),
+            Self::RevokeToken(revoke) => AuditAction::new("revoke", "token", &revoke.name),
+            Self::UpgradeCluster(upgrade) => AuditAction::new("upgrade", "cluster", &upgrade.to),
+            Self::NoteDeed(note) => note.gist.clone(),
+            Self::BeginDeed(begin) => begin.gist.clone(),
+            Self::AssignTask(_)
+            | Self::FailTask(_)
+            | Self::ReportTask(_)
+            | Self::RegisterWorker(_)
+            | Self::EndLease(_)
+            | Self::AdvanceClock(_)
+            | Self::PruneHistory(_)
+            | Self::MintNodeId(_)
+            | Self::WithdrawWorker(_)
+            | Self::JudgeClock(_)
+            | Self::PassTask(_)
+            | Self::SkipTask(_)
+            | Self::TakeBranch(_)
+            | Self::AskPerson(_)
+            | Self::AdvanceSchedule(_)
+            | Self::AdvanceBackfill(_)
+            | Self::StartChild(_)
+            | Self::TakeOutputs(_)
+            | Self::RaiseAlert(_)
+            | Self::RecordDelivery(_)
+            | Self::NoteTokenUse(_)
+            | Self::BeginWait(_)
+            | Self::FireTrigger(_)
+            | Self::RefuseEvent(_)
+            | Self::ReturnWorker(_)
+            | Self::EndDeed(_)
+            | Self::PreemptTask(_) => return None,
+        })
+    }
+}
+
+fn task_action(state: &State, task: TaskId, verdict: ManualAction) -> AuditAction {
+    let asks =
+        state.task(task).is_ok_and(|found| matches!(found.status, TaskStatus::Asking { .. }));
+    // Stored text: part of format 1, do not reword.
+    let verb = match verdict {
+        ManualAction::Retry => "retry",
+        ManualAction::Succeeded if asks => "approve",
+        ManualAction::Succeeded => "mark-success",
+        ManualAction::Failed if asks => "reject",
+        ManualAction::Failed => "mark-failed",
+        ManualAction::Skipped => "skip",
+        ManualAction::Killed => "kill",
+    };
+    let found = state.runs().get(&task.run);
+    // Stored text: part of format 1, do not reword.
+    let action = match state.task_definition(task) {
+        Ok(spec) => AuditAction::new(verb, "task", &format!("{}/{}", task.run, spec.id)),
+        Err(_) => AuditAction::new(verb, "task", &task),
+    };
+    action.of(found.map(|found| &found.workflow))
+}
+
+fn backfill_action(state: &State, backfill: BackfillId, to: BackfillStatus) -> AuditAction {
+    // Stored text: part of format 1, do not reword.
+    let verb = match to {
+        BackfillStatus::Going => "resume",
+        BackfillStatus::Paused => "pause",
+        BackfillStatus::Cancelled => "cancel",
+    };
+    let found = state.backfills().get(&backfill);
+    AuditAction::new(verb, "backfill", &backfill).of(found.map(|found| &found.schedule.workflow))
+}

@@ -1,0 +1,281 @@
+//! Child runs, which execute a sub-workflow task or the items of a `for_each` task.
+//!
+//! A child is an ordinary run. This module links it to its parent: the task waits for the child,
+//! and stopping or pausing the parent run propagates to the child.
+
+use crate::apply::output::Output;
+use crate::apply::{attempt, concurrency, intervention, propagate};
+use crate::state::State;
+use crate::types::child::{COLLECTED_BYTES_MAX, Child, Items, Parent};
+use crate::types::effect::Event;
+use crate::types::id::{Json, LogIndex, RunId, TaskId};
+use crate::types::intervention::{Pause, PauseScope};
+use crate::types::run::{Run, RunEnd, RunStatus, RunStop};
+use crate::types::task::{ForcedResult, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
+use crate::types::timer::Timer;
+use crate::types::workflow::Definition;
+
+/// Starts a child run as the next attempt of a task, which must already be dequeued.
+pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run, of: Parent) {
+    let begun = state.stamp();
+    let Parent { task, attempt, is_awaited, .. } = of;
+    let found = state.task_mut(task);
+    found.attempts_begun = attempt;
+    found.note = None;
+    found.origin = None;
+    found.children.push(Child { attempt, run: id, begun, ended: None, ruling: None });
+    if is_awaited {
+        found.status = TaskStatus::Nested;
+        output.events.push(Event::Task(task));
+    } else {
+        propagate::end_task(state, output, task, TaskEnd::Succeeded);
+    }
+    propagate::create_run(state, output, id, Run { parent: Some(Box::new(of)), ..run });
+}
+
+/// Passes the result of a child run to the task that waits for it.
+pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd) {
+    let Some(run) = state.runs.get(&id).filter(|run| run.is_awaited()) else { return };
+    let Some(parent) = &run.parent else { return };
+    let (task, is_sub_workflow) = (parent.task, parent.items.is_none());
+    let definition = state.definition(run.definition);
+    let collected = (!is_sub_workflow && end == RunEnd::Succeeded).then(|| collect_outputs(run));
+    let has_outputs = !definition.outputs.is_empty();
+    let (why, retires_at) = (failure_summary(run, definition, end), run.archives_at());
+    let stamp = state.stamp();
+    let found = state.task_mut(task);
+    let mut forced = None;
+    if let Some(child) = found.children.last_mut() {
+        child.ended = Some((end, stamp));
+        forced = child.ruling.take();
+    }
+    if let Some(ForcedResult { end, outputs }) = forced.filter(|_| end != RunEnd::Succeeded) {
+        found.outputs = outputs;
+        propagate::end_task(state, output, task, end);
+        return;
+    }
+    found.note = why;
+    match end {
+        RunEnd::Succeeded if has_outputs => {
+            // Keep the run live until the leader has evaluated its outputs.
+            if let Some(at) = retires_at {
+                state.unset_timer(at, Timer::Retire(id));
+            }
+            state.enqueue(task);
+            output.events.push(Event::Task(task));
+        }
+        RunEnd::Succeeded => succeed(state, output, task, collected, COLLECTED_BYTES_MAX),
+        // Items have their own retries, and a cancelled run should not be retried.
+        RunEnd::Failed if is_sub_workflow => {
+            attempt::retry_or_fail(state, output, task, TaskEnd::Failed)
+        }
+        RunEnd::TimedOut => attempt::retry_or_fail(state, output, task, TaskEnd::TimedOut),
+        RunEnd::Failed | RunEnd::Cancelled => {
+            propagate::end_task(state, output, task, TaskEnd::Failed);
+        }
+    }
+}
+
+/// Completes a task with the evaluated outputs of its child run.
+pub(crate) fn take_outputs(state: &mut State, output: &mut Output, task: TaskId, outputs: Json) {
+    state.dequeue(task);
+    let child = state.task(task).ok().and_then(|found| found.child()).map(|child| child.run);
+    let run = child.and_then(|id| Some((id, state.runs.get(&id)?.archives_at()?)));
+    if let Some((id, at)) = run {
+        state.set_timer(at, Timer::Retire(id));
+    }
+    let bytes_max =
+        state.runs.get(&task.run).map_or(OUTPUT_BYTES_MAX, |run| run.output_bytes_max());
+    succeed(state, output, task, Some(outputs), bytes_max);
+}
+
+fn succeed(
+    state: &mut State,
+    output: &mut Output,
+    task: TaskId,
+    outputs: Option<Json>,
+    bytes_max: usize,
+) {
+    let bytes = outputs.as_ref().map_or(0, |outputs| outputs.as_str().len());
+    let found = state.task_mut(task);
+    if bytes > bytes_max {
+        // Stored text: part of format 1, do not reword.
+        let advice = "put less out, or keep it as artifacts";
+        found.note =
+            Some(format!("its outputs take {bytes} bytes; {bytes_max} is the most: {advice}"));
+        propagate::end_task(state, output, task, TaskEnd::Failed);
+        return;
+    }
+    found.outputs = outputs;
+    propagate::end_task(state, output, task, TaskEnd::Succeeded);
+}
+
+/// Collects the outputs of a run's tasks into a list, in task order.
+fn collect_outputs(run: &Run) -> Json {
+    let empty = Json::new(&serde_json::Value::Object(serde_json::Map::new()));
+    Json::list(run.tasks.iter().map(|task| task.outputs.as_ref().unwrap_or(&empty)))
+}
+
+/// Explains why a run did not succeed, for the parent task's note or a failure alert.
+pub(crate) fn failure_summary(run: &Run, definition: &Definition, end: RunEnd) -> Option<String> {
+    let ended = |matches_end: fn(TaskEnd) -> bool| {
+        let tasks = run.tasks.iter().zip(&definition.tasks);
+        tasks.filter(move |(task, _)| task.end().is_some_and(matches_end)).map(|(_, spec)| &spec.id)
+    };
+    // A task that failed is more informative than one that was cancelled as a result.
+    let failed = || ended(|end| end.is_failure() && end != TaskEnd::Cancelled);
+    // Stored text: part of format 1, do not reword.
+    match end {
+        RunEnd::Succeeded => None,
+        RunEnd::Failed => Some(match (failed().next(), failed().count()) {
+            (Some(first), 1) => format!("{first} failed"),
+            (Some(first), count) => format!("{first} and {} more failed", count - 1),
+            (None, _) => {
+                let killed = ended(|end| end == TaskEnd::Cancelled).next()?;
+                format!("{killed} was killed")
+            }
+        }),
+        RunEnd::TimedOut => Some("its run took too long".to_owned()),
+        RunEnd::Cancelled => Some("its run was cancelled".to_owned()),
+    }
+}
+
+/// Forces a task's result once its child run has stopped. If the child succeeds first, the success
+/// counts.
+pub(crate) fn force_result(
+    state: &mut State,
+    output: &mut Output,
+    task: TaskId,
+    forced: ForcedResult,
+) {
+    if let Some(child) = state.task_mut(task).children.last_mut() {
+        child.ruling = Some(forced);
+    }
+    stop(state, output, task);
+}
+
+/// Counts an item that ends before it was admitted under a parallelism limit.
+pub(crate) fn count_skipped_item(state: &mut State, task: TaskId) {
+    let waits = |found: &Task| matches!(found.status, TaskStatus::Waiting(_));
+    if state.task(task).is_ok_and(waits)
+        && let Some(items) = items_mut(state, task.run)
+    {
+        items.passed_over = items.passed_over.saturating_add(1);
+    }
+}
+
+fn items_mut(state: &mut State, run: RunId) -> Option<&mut Items> {
+    state.runs.get(&run)?.items()?.parallel?;
+    state.run_mut(run).parent.as_mut()?.items.as_mut()
+}
+
+/// Stops the child run that a task waits for. The task then ends as cancelled, unless another
+/// result was forced or the child has already succeeded.
+pub(crate) fn stop(state: &mut State, output: &mut Output, task: TaskId) {
+    let Some(child) = state.task(task).ok().and_then(|found| found.child()) else { return };
+    // Stored text: part of format 1, do not reword.
+    let reason = match child.ruling {
+        Some(_) => "somebody had its task end",
+        None => "the run around it was stopped",
+    };
+    let (id, reason) = (child.run, reason.to_owned());
+    if let Some(child) = state.task_mut(task).children.last_mut()
+        && child.ended.is_none()
+    {
+        child.ruling.get_or_insert(ForcedResult { end: TaskEnd::Cancelled, outputs: None });
+    }
+    propagate::stop_run(state, output, id, RunStop::Cancelled { reason });
+}
+
+/// Pauses the awaited child runs of a run.
+pub(crate) fn pause(state: &mut State, output: &mut Output, run: RunId, pause: &Pause) {
+    for child in state.children_of(run) {
+        let Some(found) = state.runs.get(&child) else { continue };
+        if found.is_ending() || found.has_ended() {
+            continue;
+        }
+        if found.pause.is_some() {
+            // Its own child runs may have been resumed individually.
+            self::pause(state, output, child, pause);
+        } else {
+            let (scope, stamp) = (PauseScope::Parent, state.stamp());
+            let pause = Pause { scope, mark: stamp, ..pause.clone() };
+            intervention::pause_run(state, output, child, pause);
+        }
+    }
+}
+
+/// Resumes the child runs that were paused with a run.
+pub(crate) fn resume(state: &mut State, output: &mut Output, run: RunId) {
+    for child in state.children_of(run) {
+        // The child may have given up its place and be waiting for its parent to resume.
+        concurrency::reindex(state, output, child);
+        let Some(found) = state.runs.get(&child) else { continue };
+        let Some(pause) = found.pause.as_ref().filter(|pause| pause.scope == PauseScope::Parent)
+        else {
+            resume_descendants(state, output, child);
+            continue;
+        };
+        let workflow = state.workflows.get(&found.workflow).filter(|_| found.items().is_none());
+        let of_workflow = workflow.and_then(|workflow| workflow.pause.clone());
+        match of_workflow.filter(|workflow_pause| {
+            workflow_pause.mark.index > pause.mark.index && !found.is_ending()
+        }) {
+            // The child's workflow was paused in the meantime.
+            Some(workflow_pause) => intervention::pause_run(state, output, child, workflow_pause),
+            None => intervention::resume_run(state, output, child),
+        }
+    }
+}
+
+/// Resumes descendants that were paused with an ancestor of `run` instead of with `run` itself.
+/// They had been resumed individually, or are running cleanup hooks.
+pub(crate) fn resume_descendants(state: &mut State, output: &mut Output, run: RunId) {
+    let pause = state.runs.get(&run).and_then(|found| found.pause.as_ref());
+    let since = pause.map_or(LogIndex(0), |pause| pause.mark.index);
+    for child in state.children_of(run) {
+        let Some(found) = state.runs.get(&child) else { continue };
+        let held = found.pause.as_ref().filter(|pause| pause.scope == PauseScope::Parent);
+        if held.is_some_and(|pause| pause.mark.index > since || found.is_ending()) {
+            intervention::resume_run(state, output, child);
+        } else {
+            concurrency::reindex(state, output, child);
+            resume_descendants(state, output, child);
+        }
+    }
+}
+
+/// Starts waiting items in order, up to the run's parallelism limit.
+pub(crate) fn admit_items(
+    state: &mut State,
+    output: &mut Output,
+    definition: &Definition,
+    id: RunId,
+) {
+    loop {
+        let Some(run) = state.runs.get(&id).filter(|run| run.status == RunStatus::Running) else {
+            return;
+        };
+        let Some(&Items { parallel: Some(parallel), let_in, passed_over, .. }) = run.items() else {
+            return;
+        };
+        let next = let_in as usize;
+        let (Some(spec), Some(task)) = (definition.tasks.get(next), run.tasks.get(next)) else {
+            return;
+        };
+        let is_finished = task.end().is_some();
+        let finished = run.tasks.len().saturating_sub(run.tasks_open as usize);
+        let active = let_in.saturating_add(passed_over) as usize;
+        let active = active.saturating_sub(finished);
+        if !is_finished && active >= parallel as usize {
+            return;
+        }
+        if let Some(items) = items_mut(state, id) {
+            items.let_in += 1;
+            items.passed_over -= u32::from(is_finished);
+        }
+        if !is_finished {
+            propagate::start_task(state, output, TaskId::new(id, next), spec);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Start the next run of a backfill.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ResolvedParams, StartRun, WorkflowSource};
+use crate::apply::output::Output;
+use crate::apply::stored_text;
+use crate::state::State;
+use crate::types::id::BackfillId;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::Trigger;
+use crate::types::workflow::PRIORITY_MAX;
+
+/// Starts the next run of a backfill. Proposed by the leader, which evaluates the parameters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdvanceBackfill {
+    /// Must be active and below its parallelism limit.
+    pub backfill: BackfillId,
+    /// The position of the scheduled time. Must be the next one, so that each time gets one run.
+    pub position: u32,
+    /// The run's inputs, or the reason it cannot start.
+    pub given: Result<ResolvedParams, String>,
+}
+
+impl AdvanceBackfill {
+    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let Self { backfill, position, given } = self;
+        let found = state.backfills.get(&backfill).map(Arc::clone);
+        let found = found.filter(|found| found.is_due() && found.begun == position);
+        let instant = found.as_ref().and_then(|found| found.instants.get(position as usize));
+        let (Some(found), Some(instant)) = (&found, instant.copied()) else {
+            return Err(Rejection::BackfillMovedOn { backfill });
+        };
+
+        let run = found.run(backfill, position);
+        let started = given.and_then(|ResolvedParams { params, concurrency_key }| {
+            let source = WorkflowSource::Stored {
+                name: found.schedule.workflow.clone(),
+                version: found.version,
+            };
+            let versions = state.workflows.get(&found.schedule.workflow);
+            let spec = versions.and_then(|workflow| workflow.versions.get(&found.version));
+            let labels = spec.map(|spec| state.definition(spec.definition).labels.clone());
+            let schedule = found.schedule.name.clone();
+            let start = StartRun {
+                params,
+                labels: labels.unwrap_or_default(),
+                trigger: Trigger::Backfill { backfill, schedule, since: instant.since },
+                logical_time: instant.at,
+                concurrency_key,
+                // Backfills yield to all current work.
+                priority: Some(-PRIORITY_MAX),
+                ..StartRun::new(run, source)
+            };
+            start.apply(state, output).map_err(|rejection| stored_text::rejection(&rejection))
+        });
+        // The run has already finished if none of its tasks does any work.
+        let has_ended = state.runs.get(&run).is_some_and(|run| run.has_ended());
+        let end = state.runs.get(&run).and_then(|run| run.end());
+        state.change_backfill(backfill, |found| {
+            found.begun = found.begun.saturating_add(1);
+            if started.is_ok() {
+                found.live.insert(run, position);
+            } else {
+                found.failed.push(position);
+            }
+            found.refusal = started.err().or_else(|| found.refusal.take());
+        });
+        if let Some(end) = end.filter(|_| has_ended) {
+            state.record_backfill_result(output, run, end);
+        }
+        output.schedules_advanced = true;
+        Ok(Reply::Done)
+    }
+}

@@ -1,0 +1,172 @@
+//! Process the due times of a schedule.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ResolvedParams, StartRun, WorkflowSource};
+use crate::apply::output::Output;
+use crate::apply::{alert, stored_text};
+use crate::mutant;
+use crate::state::State;
+use crate::types::alert::AlertKind;
+use crate::types::id::{DurationMs, UnixMs};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::Trigger;
+use crate::types::schedule::{ON_TIME_WITHIN, ScheduleId, SkipReason, Tick, TickEnd, Upcoming};
+
+/// Processes the next due times of a schedule and records the following one. Proposed by the
+/// leader, which interprets calendars and clocks.
+///
+/// One entry both moves the cursor and starts the run, and it is accepted only if the cursor is
+/// where the leader saw it. Each scheduled time is therefore processed once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdvanceSchedule {
+    /// Must exist and not be paused.
+    pub schedule: ScheduleId,
+    /// The workflow version that the leader used. Must be the latest.
+    pub version: u32,
+    /// The cursor that the leader saw. Must be unchanged.
+    pub after: UnixMs,
+    /// How overdue the first time is, by the leader's wall clock. Log time is not used because it
+    /// may be ahead, if a clock once was.
+    pub late: DurationMs,
+    /// What to do with the due times.
+    pub turn: TickDecision,
+    /// The following scheduled time, if any.
+    pub next: Option<Upcoming>,
+}
+
+/// The leader's decision about the next scheduled times.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TickDecision {
+    /// Nothing is due. The command only records the next time.
+    Wait,
+    /// Start a run for one scheduled time.
+    Fire {
+        /// The scheduled time, which is the run's logical date.
+        at: UnixMs,
+        /// The start of the data interval: the previous scheduled time.
+        since: UnixMs,
+        /// The run's inputs.
+        given: ResolvedParams,
+    },
+    /// Skip consecutive scheduled times.
+    Pass {
+        /// The first skipped time.
+        first: UnixMs,
+        /// The last skipped time.
+        last: UnixMs,
+        /// The number of skipped times.
+        count: u64,
+        /// The reason.
+        why: SkipReason,
+    },
+}
+
+impl TickDecision {
+    /// Returns the first and last scheduled time that the decision covers.
+    fn span(&self) -> Option<(UnixMs, UnixMs)> {
+        match self {
+            Self::Wait => None,
+            Self::Fire { at, .. } => Some((*at, *at)),
+            Self::Pass { first, last, .. } => Some((*first, *last)),
+        }
+    }
+}
+
+impl AdvanceSchedule {
+    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let Self { schedule, version, after, late, turn, next } = self;
+        let workflow = state.workflows.get(&schedule.workflow);
+        let latest = workflow.map(|found| found.latest().0);
+        let Some(found) = state.schedule(&schedule) else {
+            return Err(Rejection::NoSuchSchedule { schedule });
+        };
+        let is_next = turn
+            .span()
+            .is_none_or(|(first, last)| after < first && first <= last && last <= state.now());
+        let is_at_cursor = found.cursor == after || mutant::is("M15");
+        let is_current =
+            latest == Some(version) && is_at_cursor && found.rests_since.is_none() && is_next;
+        if !is_current {
+            return Err(Rejection::ScheduleMovedOn { schedule });
+        }
+
+        let tick = match turn {
+            TickDecision::Wait => None,
+            TickDecision::Fire { at, since, given } => {
+                let end = fire(state, output, &schedule, version, (at, since), given);
+                if let (true, &TickEnd::Fired { run }) = (late >= ON_TIME_WITHIN, &end) {
+                    let (kind, span) = (AlertKind::LateStart, (at, 1));
+                    alert::for_schedule(state, &schedule, kind, span, Some(run), "");
+                }
+                Some((at, at, 1, end))
+            }
+            TickDecision::Pass { first, last, count, why } => {
+                alert_if_missed(state, &schedule, (first, count), &why);
+                Some((first, last, count, TickEnd::Passed(why)))
+            }
+        };
+        let stamp = state.stamp();
+        state.change_schedule(&schedule, |found| {
+            if let Some((first, last, count, end)) = tick {
+                found.record(Tick { first, last, count, end, mark: stamp });
+            }
+            found.set_next(next);
+        });
+        output.schedules_advanced = true;
+        Ok(Reply::Done)
+    }
+}
+
+/// Raises an alert for scheduled times that should have started a run.
+fn alert_if_missed(
+    state: &mut State,
+    schedule: &ScheduleId,
+    span: (UnixMs, u64),
+    why: &SkipReason,
+) {
+    let reason = match why {
+        // Stored text: part of format 1, do not reword.
+        SkipReason::Missed => "nobody was there to start it",
+        SkipReason::Refused { reason } => reason,
+        SkipReason::Paused
+        | SkipReason::BeyondCatchUp
+        | SkipReason::LeftOut { .. }
+        | SkipReason::Replaced
+        | SkipReason::MadeUpFor => return,
+    };
+    alert::for_schedule(state, schedule, AlertKind::Missed, span, None, reason);
+}
+
+/// Starts the run for a scheduled time. If the run is rejected, the time still counts as processed.
+fn fire(
+    state: &mut State,
+    output: &mut Output,
+    schedule: &ScheduleId,
+    version: u32,
+    (at, since): (UnixMs, UnixMs),
+    given: ResolvedParams,
+) -> TickEnd {
+    let ScheduleId { workflow, name } = schedule.clone();
+    let run = schedule.run(version, at);
+    let latest = state.workflows.get(&workflow).map(|found| found.latest().1.definition);
+    let labels = latest.map(|id| state.definition(id).labels.clone()).unwrap_or_default();
+    let trigger = Trigger::Schedule { schedule: name, since };
+    let new = StartRun::new(run, WorkflowSource::Stored { name: workflow, version });
+    let ResolvedParams { params, concurrency_key } = given;
+    #[rustfmt::skip]
+    let start = StartRun {
+        params, labels, trigger, logical_time: at, concurrency_key, ..new
+    };
+    match start.apply(state, output) {
+        Ok(_) => TickEnd::Fired { run },
+        Err(rejection) => {
+            let why = SkipReason::Refused { reason: stored_text::rejection(&rejection) };
+            if !rejection.is_intended() {
+                alert_if_missed(state, schedule, (at, 1), &why);
+            }
+            TickEnd::Passed(why)
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Assign a ready task to a worker.
+
+use serde::{Deserialize, Serialize};
+
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::{Dispatch, Effect, Event};
+use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::task::{Rendered, RunningAttempt, TaskStatus};
+use crate::types::timer::Timer;
+use crate::types::worker::Worker;
+use crate::types::workflow::Requirements;
+
+/// Assigns a ready task to a worker. Proposed by the planner.
+///
+/// The planner decides; this only checks that the decision still holds. The index of this
+/// entry is the fencing token of the attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignTask {
+    /// Must be ready.
+    pub task: TaskId,
+    /// Must hold a lease, be eligible, have a free slot and meet the task's requirements.
+    pub worker: WorkerId,
+    /// The worker's current registration.
+    pub epoch: Epoch,
+    /// The rendered instructions, if the task has templates.
+    pub rendered: Option<Rendered>,
+}
+
+impl AssignTask {
+    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let Self { task, worker, epoch, rendered } = self;
+        let stamp = state.stamp();
+        let token = FencingToken(stamp.index.0);
+        let found = state.task(task)?;
+        if found.status != TaskStatus::Ready {
+            // Stored text: part of format 1, do not reword.
+            return Err(Rejection::NotReady { task, status: found.status.to_string() });
+        }
+        if state.is_held(task.run) {
+            return Err(Rejection::RunPaused { run: task.run });
+        }
+        if found.attempts.last().is_some_and(|last| last.token >= token) {
+            return Err(Rejection::TokenNotNewer { task });
+        }
+        let attempt = Attempt(found.attempts_begun.0.saturating_add(1));
+        let spec = state.task_definition(task)?;
+        let (timeout, deadline) = (spec.timeout, spec.deadline);
+        let holder = state.live_worker(worker, epoch)?;
+        if !holder.is_eligible() {
+            return Err(Rejection::Ineligible { worker });
+        }
+        if holder.slots_free() == 0 {
+            return Err(Rejection::NoFreeSlot { worker });
+        }
+        check_requirements(state, task, &spec.demand, (worker, holder))?;
+
+        state.dequeue(task);
+        let assigned_at = stamp.at;
+        #[rustfmt::skip]
+        let running = RunningAttempt {
+            attempt, worker, epoch, token, assigned_at, rendered, stop: None, ruling: None,
+        };
+        if let Some(at) = running.timeout_at(timeout) {
+            state.set_timer(at, Timer::TaskTimeout(task, attempt));
+        }
+        if let Some(at) = running.deadline_at(deadline) {
+            state.set_timer(at, Timer::TaskDeadline(task, attempt));
+        }
+        let found = state.task_mut(task);
+        found.attempts_begun = attempt;
+        found.status = TaskStatus::Running(running);
+        state.reserve_capacity(worker, task);
+        output.effects.push(Effect::Start(Dispatch { task, attempt, token, worker, epoch }));
+        output.events.push(Event::Task(task));
+        Ok(Reply::Assigned { attempt, token })
+    }
+}
+
+/// Checks the task's requirements against the worker and the pool.
+fn check_requirements(
+    state: &State,
+    task: TaskId,
+    demand: &Requirements,
+    (worker, holder): (WorkerId, &Worker),
+) -> Result<(), Rejection> {
+    let Requirements { labels, resources, pool } = demand;
+    if !holder.has_labels(labels) {
+        return Err(Rejection::LabelsDiffer { worker, task });
+    }
+    if !resources.fit_in(holder.resources_free()) {
+        return Err(Rejection::ResourcesTaken { worker, task });
+    }
+    let Some(share) = pool else { return Ok(()) };
+    let name = || share.name.clone();
+    match state.pools.get(&share.name) {
+        None => Err(Rejection::NoSuchPool { pool: name() }),
+        Some(pool) if !pool.has_room_for(share) => Err(Rejection::PoolTaken { pool: name(), task }),
+        Some(_) => Ok(()),
+    }
+}

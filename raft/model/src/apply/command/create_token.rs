@@ -1,0 +1,46 @@
+//! Create a token.
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::State;
+use crate::types::id::{Name, UnixMs};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::token::{PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenDigest, WorkflowPattern};
+
+/// Creates an API token and removes expired ones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateToken {
+    /// The name shown in lists and audit records. Must be new.
+    pub name: Name,
+    /// The digest of the token string. The string itself never enters the log.
+    pub digest: TokenDigest,
+    /// The token's permissions.
+    pub role: Role,
+    /// As in [`Token::workflows`]; at most [`PATTERNS_MAX`]. Empty for an admin.
+    pub workflows: Vec<WorkflowPattern>,
+    /// When the token expires, by the clock of the node that received the request.
+    pub expires_at: Option<UnixMs>,
+}
+
+impl CreateToken {
+    pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
+        let Self { name, digest, role, workflows, expires_at } = self;
+        if workflows.len() > PATTERNS_MAX || (role == Role::Admin && !workflows.is_empty()) {
+            return Err(Rejection::BadScope { token: name });
+        }
+        let (now, created) = (state.now(), state.stamp());
+        let live = || state.tokens.iter().filter(|(_, token)| !token.has_expired(now));
+        if live().any(|(known, token)| *known == name || token.digest == digest) {
+            return Err(Rejection::TokenExists { token: name });
+        }
+        if live().count() >= TOKENS_MAX {
+            return Err(Rejection::TooManyTokens);
+        }
+
+        state.tokens.retain(|_, token| !token.has_expired(now));
+        let token = Token { digest, role, workflows, expires_at, created, used_at: None };
+        state.tokens.insert(name, token);
+        Ok(Reply::Done)
+    }
+}

@@ -1,0 +1,56 @@
+//! Delete a variable, an environment, a secret, a channel or a calendar.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::State;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::setting::{Setting, SettingKind};
+use crate::types::version_tag::VersionTag;
+
+/// Deletes a setting. If it is set again, it restarts at version 1.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteSetting {
+    /// The kind of setting.
+    pub kind: SettingKind,
+    /// Must exist.
+    pub name: Name,
+    /// The expected version, or `None` to skip the check.
+    pub expected: Option<VersionTag>,
+}
+
+impl DeleteSetting {
+    pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
+        let Self { kind, name, expected } = self;
+        let found = state.settings(kind).get(&name).map(Setting::tag);
+        if found.is_none() {
+            return Err(Rejection::NoSuchSetting { kind, name });
+        }
+        if let Some((expected, current)) = VersionTag::mismatch(expected, found) {
+            return Err(Rejection::SettingMismatch { kind, name, expected, current });
+        }
+        let user = match kind {
+            SettingKind::Channel => state.workflow_using_channel(&name),
+            SettingKind::Calendar => state.workflow_using_calendar(&name),
+            SettingKind::Variable | SettingKind::Environment | SettingKind::Secret => None,
+        };
+        if let Some(workflow) = user.cloned() {
+            return Err(Rejection::SettingInUse { kind, name, workflow });
+        }
+        if kind == SettingKind::Calendar
+            && let Some(schedule) = state.schedule_needing_calendar(&name)
+        {
+            return Err(Rejection::CalendarNeeded { calendar: name, schedule });
+        }
+
+        Arc::make_mut(state.settings.entry(kind).or_default()).remove(&name);
+        if kind == SettingKind::Channel {
+            state.drop_outbox(&name);
+        }
+        state.on_calendar_changed(kind, &name);
+        Ok(Reply::Done)
+    }
+}

@@ -1,0 +1,45 @@
+//! Delete a workflow.
+
+use serde::{Deserialize, Serialize};
+
+use crate::apply::output::Output;
+use crate::apply::wait;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::version_tag::VersionTag;
+
+/// Deletes a workflow with all its versions and schedules. Its runs continue and are kept.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteWorkflow {
+    /// Must exist.
+    pub name: Name,
+    /// The expected latest version, or `None` to skip the check.
+    pub expected: Option<VersionTag>,
+}
+
+impl DeleteWorkflow {
+    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let Self { name, expected } = self;
+        let Some(found) = state.workflows.get(&name) else {
+            return Err(Rejection::NoSuchWorkflow { workflow: name });
+        };
+        if let Some((expected, current)) = VersionTag::mismatch(expected, Some(found.tag())) {
+            return Err(Rejection::VersionMismatch { workflow: name, expected, current });
+        }
+
+        for schedule in state.schedules_of(&name) {
+            state.drop_schedule(&schedule);
+        }
+        state.unregister_triggers(&name);
+        let workflow = state.workflows.remove(&name);
+        for version in workflow.iter().flat_map(|found| found.versions.values()) {
+            state.release_definition(version.definition);
+        }
+        output.events.push(Event::Workflows);
+        wait::on_workflow_deleted(state, output, &name);
+        Ok(Reply::Done)
+    }
+}

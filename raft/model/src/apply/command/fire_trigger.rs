@@ -1,0 +1,41 @@
+//! Start a run because another run has finished.
+
+use serde::{Deserialize, Serialize};
+
+use super::{RefuseEvent, StartRun};
+use crate::apply::output::Output;
+use crate::apply::stored_text;
+use crate::state::State;
+use crate::types::id::{Name, RunId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+
+/// Fires a trigger for a finished run. Proposed by the leader, which evaluates the parameters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FireTrigger {
+    /// The finished run. The trigger must be pending for it.
+    pub of: RunId,
+    /// The workflow that has the trigger.
+    pub workflow: Name,
+    /// The trigger name.
+    pub trigger: Name,
+    /// The run to start, or the reason it cannot start.
+    pub start: Result<Box<StartRun>, String>,
+}
+
+impl FireTrigger {
+    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let Self { of, workflow, trigger, start } = self;
+        if !state.due_triggers.remove(&(of, (workflow.clone(), trigger.clone()))) {
+            return Err(Rejection::NotTriggered { workflow, run: of });
+        }
+
+        // This entry consumes the event, whether or not the run starts.
+        let (reason, is_meant) = match start.map(|start| start.apply(state, output)) {
+            Ok(Ok(_)) => return Ok(Reply::Done),
+            Ok(Err(rejection)) => (stored_text::rejection(&rejection), rejection.is_intended()),
+            Err(reason) => (reason, false),
+        };
+        RefuseEvent { workflow, trigger, reason, is_meant }.apply(state, output)
+    }
+}

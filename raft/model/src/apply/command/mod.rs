@@ -1,0 +1,341 @@
+//! Commands: every way to change the state, one file each.
+
+mod advance_backfill;
+mod advance_clock;
+mod advance_schedule;
+mod amend_run;
+mod assign_task;
+mod begin_external_op;
+mod begin_wait;
+mod begin_worker_shutdown;
+mod cancel_run;
+mod cancel_worker_shutdown;
+mod complete_external_op;
+mod create_token;
+mod decide_task;
+mod delete_pool;
+mod delete_run;
+mod delete_setting;
+mod delete_workflow;
+mod end_lease;
+mod fail_task;
+mod fire_trigger;
+mod forget_worker;
+mod mint_node_id;
+mod note_token_use;
+mod pause_run;
+mod pause_schedule;
+mod pause_workflow;
+mod preempt_task;
+mod prune_history;
+mod put_setting;
+mod put_workflow;
+mod raise_alert;
+mod record_audit;
+mod record_clock_drift;
+mod record_delivery;
+mod refuse_event;
+mod register_worker;
+mod release_task;
+mod report_task;
+mod request_approval;
+mod resume_run;
+mod resume_schedule;
+mod resume_workflow;
+mod revoke_token;
+mod rewrap_secrets;
+mod set_backfill_status;
+mod set_eligibility;
+mod set_pool;
+mod skip_task;
+mod start_backfill;
+mod start_child;
+mod start_run;
+mod take_branch;
+mod take_outputs;
+mod upgrade_cluster;
+
+use serde::{Deserialize, Serialize};
+
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::run::Trigger;
+
+pub use advance_backfill::AdvanceBackfill;
+pub use advance_clock::{AdvanceClock, TIMERS_PER_ENTRY_MAX};
+pub use advance_schedule::{AdvanceSchedule, TickDecision};
+pub use amend_run::AmendRun;
+pub use assign_task::AssignTask;
+pub use begin_external_op::BeginExternalOp;
+pub use begin_wait::BeginWait;
+pub use begin_worker_shutdown::BeginWorkerShutdown;
+pub use cancel_run::CancelRun;
+pub use cancel_worker_shutdown::CancelWorkerShutdown;
+pub use complete_external_op::CompleteExternalOp;
+pub use create_token::CreateToken;
+pub use decide_task::DecideTask;
+pub use delete_pool::DeletePool;
+pub use delete_run::DeleteRun;
+pub use delete_setting::DeleteSetting;
+pub use delete_workflow::DeleteWorkflow;
+pub use end_lease::EndLease;
+pub use fail_task::FailTask;
+pub use fire_trigger::FireTrigger;
+pub use forget_worker::ForgetWorker;
+pub use mint_node_id::MintNodeId;
+pub use note_token_use::NoteTokenUse;
+pub use pause_run::PauseRun;
+pub use pause_schedule::PauseSchedule;
+pub use pause_workflow::PauseWorkflow;
+pub use preempt_task::PreemptTask;
+pub use prune_history::PruneHistory;
+pub use put_setting::PutSetting;
+pub use put_workflow::{PutWorkflow, VERSIONS_KEPT_MAX};
+pub use raise_alert::RaiseAlert;
+pub use record_audit::RecordAudit;
+pub use record_clock_drift::RecordClockDrift;
+pub use record_delivery::RecordDelivery;
+pub use refuse_event::RefuseEvent;
+pub use register_worker::RegisterWorker;
+pub use release_task::ReleaseTask;
+pub use report_task::ReportTask;
+pub use request_approval::RequestApproval;
+pub use resume_run::ResumeRun;
+pub use resume_schedule::ResumeSchedule;
+pub use resume_workflow::ResumeWorkflow;
+pub use revoke_token::RevokeToken;
+pub use rewrap_secrets::RewrapSecrets;
+pub use set_backfill_status::SetBackfillStatus;
+pub use set_eligibility::SetEligibility;
+pub use set_pool::SetPool;
+pub use skip_task::SkipTask;
+pub use start_backfill::{BackfillSegment, StartBackfill};
+pub use start_child::{ChildWork, StartChild};
+pub use start_run::{PARAMS_BYTES_MAX, ResolvedParams, StartRun, WorkflowSource};
+pub use take_branch::TakeBranch;
+pub use take_outputs::TakeOutputs;
+pub use upgrade_cluster::UpgradeCluster;
+
+/// A change to the replicated state.
+///
+/// This enum is append-only: a released variant keeps its position, name, fields and meaning. That
+/// is why some variants have a different name from the struct they hold.
+#[expect(clippy::large_enum_variant, reason = "the large variant, PutWorkflow, is rare")]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// See [`PutWorkflow`].
+    PutWorkflow(PutWorkflow),
+    /// See [`DeleteWorkflow`].
+    DeleteWorkflow(DeleteWorkflow),
+    /// See [`StartRun`].
+    StartRun(Box<StartRun>),
+    /// See [`CancelRun`].
+    CancelRun(CancelRun),
+    /// See [`AssignTask`].
+    AssignTask(AssignTask),
+    /// See [`FailTask`].
+    FailTask(FailTask),
+    /// See [`ReportTask`].
+    ReportTask(ReportTask),
+    /// See [`RegisterWorker`].
+    RegisterWorker(RegisterWorker),
+    /// See [`EndLease`].
+    EndLease(EndLease),
+    /// See [`AdvanceClock`].
+    AdvanceClock(AdvanceClock),
+    /// See [`PruneHistory`].
+    PruneHistory(PruneHistory),
+    /// See [`MintNodeId`].
+    MintNodeId(MintNodeId),
+    /// See [`DecideTask`].
+    DecideTask(DecideTask),
+    /// See [`SetEligibility`].
+    SetEligibility(SetEligibility),
+    /// See [`BeginWorkerShutdown`].
+    WithdrawWorker(BeginWorkerShutdown),
+    /// See [`RecordClockDrift`].
+    JudgeClock(RecordClockDrift),
+    /// See [`ReleaseTask`].
+    PassTask(ReleaseTask),
+    /// See [`SkipTask`].
+    SkipTask(SkipTask),
+    /// See [`TakeBranch`].
+    TakeBranch(TakeBranch),
+    /// See [`PauseRun`].
+    PauseRun(PauseRun),
+    /// See [`ResumeRun`].
+    ResumeRun(ResumeRun),
+    /// See [`PauseWorkflow`].
+    PauseWorkflow(PauseWorkflow),
+    /// See [`ResumeWorkflow`].
+    ResumeWorkflow(ResumeWorkflow),
+    /// See [`RequestApproval`].
+    AskPerson(RequestApproval),
+    /// See [`SetPool`].
+    SetPool(SetPool),
+    /// See [`DeletePool`].
+    DeletePool(DeletePool),
+    /// See [`AdvanceSchedule`].
+    AdvanceSchedule(Box<AdvanceSchedule>),
+    /// See [`PauseSchedule`].
+    PauseSchedule(PauseSchedule),
+    /// See [`ResumeSchedule`].
+    ResumeSchedule(ResumeSchedule),
+    /// See [`StartBackfill`].
+    StartBackfill(Box<StartBackfill>),
+    /// See [`AdvanceBackfill`].
+    AdvanceBackfill(AdvanceBackfill),
+    /// See [`SetBackfillStatus`].
+    SteerBackfill(SetBackfillStatus),
+    /// See [`StartChild`].
+    StartChild(StartChild),
+    /// See [`TakeOutputs`].
+    TakeOutputs(TakeOutputs),
+    /// See [`PutSetting`].
+    PutSetting(PutSetting),
+    /// See [`DeleteSetting`].
+    DeleteSetting(DeleteSetting),
+    /// See [`RewrapSecrets`].
+    RewrapSecrets(RewrapSecrets),
+    /// See [`RaiseAlert`].
+    RaiseAlert(RaiseAlert),
+    /// See [`RecordDelivery`].
+    RecordDelivery(RecordDelivery),
+    /// See [`CreateToken`].
+    CreateToken(CreateToken),
+    /// See [`RevokeToken`].
+    RevokeToken(RevokeToken),
+    /// See [`NoteTokenUse`].
+    NoteTokenUse(NoteTokenUse),
+    /// See [`RecordAudit`].
+    NoteDeed(RecordAudit),
+    /// See [`BeginWait`].
+    BeginWait(BeginWait),
+    /// See [`FireTrigger`].
+    FireTrigger(FireTrigger),
+    /// See [`AmendRun`].
+    AmendRun(AmendRun),
+    /// See [`DeleteRun`].
+    DeleteRun(DeleteRun),
+    /// See [`ForgetWorker`].
+    ForgetWorker(ForgetWorker),
+    /// See [`RefuseEvent`].
+    RefuseEvent(RefuseEvent),
+    /// See [`CancelWorkerShutdown`].
+    ReturnWorker(CancelWorkerShutdown),
+    /// See [`BeginExternalOp`].
+    BeginDeed(BeginExternalOp),
+    /// See [`CompleteExternalOp`].
+    EndDeed(CompleteExternalOp),
+    /// See [`PreemptTask`].
+    PreemptTask(PreemptTask),
+    /// See [`UpgradeCluster`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    UpgradeCluster(UpgradeCluster),
+}
+
+/// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
+/// their run, so longer ones are truncated.
+pub const REASON_BYTES_MAX: usize = 4 * 1024;
+
+/// Truncates a long reason. Rejecting the command instead would lose the event that it reports.
+fn truncate_reason(mut reason: String) -> String {
+    reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+    reason
+}
+
+impl Command {
+    pub(crate) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let is_setting = self.is_setting();
+        let reply = self.dispatch(state, output)?;
+        if is_setting {
+            output.events.push(Event::Settings);
+        }
+        Ok(reply)
+    }
+
+    /// Whether the command starts a run for an event. Its rejection is not cached, so that the
+    /// event can still start the run later.
+    pub(crate) fn is_event_start(&self) -> bool {
+        let Self::StartRun(start) = self else { return false };
+        matches!(start.trigger, Trigger::Event { .. })
+    }
+
+    /// Whether the command changes a cluster-wide object, such as a pool, setting or token.
+    fn is_setting(&self) -> bool {
+        matches!(
+            self,
+            Self::SetPool(_)
+                | Self::DeletePool(_)
+                | Self::PutSetting(_)
+                | Self::DeleteSetting(_)
+                | Self::RewrapSecrets(_)
+                | Self::RecordDelivery(_)
+                | Self::CreateToken(_)
+                | Self::RevokeToken(_)
+                | Self::NoteTokenUse(_)
+        )
+    }
+
+    fn dispatch(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        match self {
+            Self::PutWorkflow(c) => c.apply(state, output),
+            Self::DeleteWorkflow(c) => c.apply(state, output),
+            Self::StartRun(c) => c.apply_once(state, output),
+            Self::CancelRun(c) => c.apply(state, output),
+            Self::AssignTask(c) => c.apply(state, output),
+            Self::FailTask(c) => c.apply(state, output),
+            Self::ReportTask(c) => c.apply(state, output),
+            Self::RegisterWorker(c) => c.apply(state, output),
+            Self::EndLease(c) => c.apply(state, output),
+            Self::AdvanceClock(c) => c.apply(state, output),
+            Self::PruneHistory(c) => c.apply(output),
+            Self::MintNodeId(c) => c.apply(state),
+            Self::DecideTask(c) => c.apply(state, output),
+            Self::SetEligibility(c) => c.apply(state, output),
+            Self::WithdrawWorker(c) => c.apply(state, output),
+            Self::JudgeClock(c) => c.apply(state, output),
+            Self::PassTask(c) => c.apply(state, output),
+            Self::SkipTask(c) => c.apply(state, output),
+            Self::TakeBranch(c) => c.apply(state, output),
+            Self::PauseRun(c) => c.apply(state, output),
+            Self::ResumeRun(c) => c.apply(state, output),
+            Self::PauseWorkflow(c) => c.apply(state, output),
+            Self::ResumeWorkflow(c) => c.apply(state, output),
+            Self::AskPerson(c) => c.apply(state, output),
+            Self::SetPool(c) => c.apply(state),
+            Self::DeletePool(c) => c.apply(state),
+            Self::AdvanceSchedule(c) => c.apply(state, output),
+            Self::PauseSchedule(c) => c.apply(state, output),
+            Self::ResumeSchedule(c) => c.apply(state, output),
+            Self::StartBackfill(c) => c.apply(state, output),
+            Self::AdvanceBackfill(c) => c.apply(state, output),
+            Self::SteerBackfill(c) => c.apply(state, output),
+            Self::StartChild(c) => c.apply(state, output),
+            Self::TakeOutputs(c) => c.apply(state, output),
+            Self::PutSetting(c) => c.apply(state),
+            Self::DeleteSetting(c) => c.apply(state),
+            Self::RewrapSecrets(c) => c.apply(state),
+            Self::RaiseAlert(c) => c.apply(state),
+            Self::RecordDelivery(c) => c.apply(state),
+            Self::CreateToken(c) => c.apply(state),
+            Self::RevokeToken(c) => c.apply(state),
+            Self::NoteTokenUse(c) => c.apply(state),
+            Self::NoteDeed(_) => Ok(Reply::Done),
+            Self::BeginWait(c) => c.apply(state, output),
+            Self::FireTrigger(c) => c.apply(state, output),
+            Self::AmendRun(c) => c.apply(state, output),
+            Self::DeleteRun(c) => c.apply(state, output),
+            Self::ForgetWorker(c) => c.apply(state, output),
+            Self::RefuseEvent(c) => c.apply(state, output),
+            Self::ReturnWorker(c) => c.apply(state, output),
+            Self::BeginDeed(c) => c.apply(state),
+            Self::EndDeed(c) => c.apply(state),
+            Self::PreemptTask(c) => c.apply(state, output),
+            Self::UpgradeCluster(c) => c.apply(state, output),
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Set a variable, an environment, a secret, a channel or a calendar.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::State;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::setting::{SETTING_BYTES_MAX, Setting, SettingKind, SettingValue};
+use crate::types::version_tag::VersionTag;
+
+/// Creates or updates a setting. An unchanged value keeps its version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutSetting {
+    /// The name, unique within the kind of setting.
+    pub name: Name,
+    /// The new value. Attempts that are already assigned keep the old value.
+    pub value: SettingValue,
+    /// The expected version: 0 if the setting must not exist, or `None` to skip the check.
+    pub expected: Option<VersionTag>,
+}
+
+impl PutSetting {
+    pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
+        let Self { name, value, expected } = self;
+        let (kind, bytes) = (value.kind(), value.bytes());
+        if bytes > SETTING_BYTES_MAX {
+            let (bytes, bytes_max) = (bytes as u64, SETTING_BYTES_MAX as u64);
+            return Err(Rejection::SettingTooLarge { kind, name, bytes, bytes_max });
+        }
+        let settings = state.settings(kind);
+        let found = settings.get(&name);
+        if let Some((expected, current)) = VersionTag::mismatch(expected, found.map(Setting::tag)) {
+            return Err(Rejection::SettingMismatch { kind, name, expected, current });
+        }
+        if found.is_none() && settings.len() >= kind.count_max() {
+            return Err(Rejection::TooManySettings { kind });
+        }
+        if let Some(found) = found.filter(|found| found.value == value) {
+            return Ok(Reply::SettingPut { tag: found.tag(), changed: false });
+        }
+        let current = found.map_or(0, |found| found.version);
+        drop(settings);
+        if let (SettingValue::Secret(sealed), Some(key)) = (&value, state.secret_key())
+            && sealed.key != key
+        {
+            return Err(Rejection::OtherKey { key, other: sealed.key });
+        }
+
+        let (version, changed) = (current.saturating_add(1), state.stamp());
+        let settings = Arc::make_mut(state.settings.entry(kind).or_default());
+        let setting = Setting { value, version, changed };
+        let tag = setting.tag();
+        settings.insert(name.clone(), setting);
+        if kind == SettingKind::Channel {
+            state.cancel_retry_delay(&name);
+        }
+        state.on_calendar_changed(kind, &name);
+        Ok(Reply::SettingPut { tag, changed: true })
+    }
+}

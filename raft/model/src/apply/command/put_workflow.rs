@@ -1,0 +1,79 @@
+//! Store a workflow.
+
+use serde::{Deserialize, Serialize};
+
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::effect::Event;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::version_tag::VersionTag;
+use crate::types::workflow::{Definition, Version, Workflow};
+
+/// Maximum number of versions kept per workflow. A run keeps its definition regardless of age.
+pub const VERSIONS_KEPT_MAX: usize = 100;
+
+/// Stores a workflow as a new version, unless the latest version has the same definition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutWorkflow {
+    /// The workflow name.
+    pub name: Name,
+    /// The definition.
+    pub definition: Definition,
+    /// The expected latest version: 0 if the workflow must not exist, or `None` to skip the check.
+    pub expected: Option<VersionTag>,
+}
+
+impl PutWorkflow {
+    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let Self { name, definition, expected } = self;
+        definition.validate().map_err(Rejection::BadDefinition)?;
+        let found = state.workflows.get(&name).map(Workflow::tag);
+        if let Some((expected, current)) = VersionTag::mismatch(expected, found) {
+            return Err(Rejection::VersionMismatch { workflow: name, expected, current });
+        }
+
+        let (tag, changed) = put(state, output, &name, definition);
+        Ok(Reply::WorkflowPut { tag, changed })
+    }
+}
+
+/// Stores a valid definition; returns the newest version and whether it is new.
+pub(super) fn put(
+    state: &mut State,
+    output: &mut Output,
+    name: &Name,
+    definition: Definition,
+) -> (VersionTag, bool) {
+    let id = definition.id();
+    let latest = state.workflows.get(name).map(Workflow::latest);
+    if let Some((version, found)) = latest.filter(|(_, found)| found.definition == id) {
+        return (VersionTag::new(version, found.created_index), false);
+    }
+    let number = latest.map_or(1, |(version, _)| version.saturating_add(1));
+    let stamp = state.stamp();
+    let version = Version { definition: id, created_at: stamp.at, created_index: stamp.index };
+    state.hold_definition(id, || definition);
+    state.unregister_triggers(name);
+    let found = state.workflows.entry(name.clone()).or_insert_with(|| Workflow {
+        versions: [].into(),
+        pause: None,
+        schedules: [].into(),
+        left: stamp.index,
+        triggers: [].into(),
+    });
+    found.versions.insert(number, version);
+    let dropped = if found.versions.len() > VERSIONS_KEPT_MAX {
+        found.versions.pop_first().map(|(_, version)| version.definition)
+    } else {
+        None
+    };
+    if let Some(id) = dropped {
+        state.release_definition(id);
+    }
+    state.sync_schedules(name);
+    state.register_triggers(name);
+    output.events.push(Event::Workflows);
+    (VersionTag::new(number, stamp.index), true)
+}

@@ -1,0 +1,88 @@
+//! Record how an attempt ended.
+
+use serde::{Deserialize, Serialize};
+
+use super::truncate_reason;
+use crate::apply::attempt;
+use crate::apply::output::Output;
+use crate::mutant;
+use crate::state::State;
+use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::task::{Outcome, TaskStatus, Usage};
+
+/// Records how an attempt ended. Proposed for the worker that ran it.
+///
+/// Only a report for the running attempt is accepted, so a worker that lost its lease cannot finish
+/// the task twice. A rejection is final too: the worker need not report again.
+///
+/// There is one exception. While a task is held because the result of its last attempt is unknown,
+/// a late report from that attempt's worker is accepted. This is safe because no other attempt
+/// exists, and none starts automatically.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportTask {
+    /// The task.
+    pub task: TaskId,
+    /// Must be the running attempt, or the last attempt of a held task.
+    pub attempt: Attempt,
+    /// Must be the attempt's fencing token.
+    pub token: FencingToken,
+    /// The worker that ran the attempt.
+    pub worker: WorkerId,
+    /// The registration under which the attempt ran.
+    pub epoch: Epoch,
+    /// How the attempt ended.
+    pub outcome: Outcome,
+    /// The attempt's resource usage.
+    pub usage: Usage,
+}
+
+impl ReportTask {
+    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let Self { task, attempt, token, worker, epoch, outcome, usage } = self;
+        let found = state.task(task)?;
+        let current = found.attempts_begun;
+        let bytes_max = state.runs.get(&task.run).map_or(0, |run| run.output_bytes_max());
+        let is_current = found.running_attempt().is_some_and(|running| {
+            let in_flight = (running.attempt, running.token, running.worker, running.epoch);
+            in_flight == (attempt, token, worker, epoch) || mutant::is("M14")
+        });
+        if is_current {
+            attempt::end_attempt(state, output, task, bounded(outcome, bytes_max), usage);
+            return Ok(Reply::Done);
+        }
+        let is_awaited = found.status == TaskStatus::Held
+            && found.attempts.last().is_some_and(|last| {
+                (last.attempt, last.token, last.worker) == (attempt, token, worker)
+            });
+        if is_awaited
+            && attempt::apply_late_report(state, output, task, bounded(outcome, bytes_max), usage)
+        {
+            return Ok(Reply::Done);
+        }
+        Err(Rejection::StaleAttempt { task, attempt, current })
+    }
+}
+
+/// Reduces an outcome to a size that the state can hold. Rejecting it would not work: the worker
+/// would treat the rejection as final, and the task would wait forever.
+fn bounded(outcome: Outcome, bytes_max: usize) -> Outcome {
+    match outcome {
+        Outcome::Succeeded { outputs: Some(outputs) } if outputs.as_str().len() > bytes_max => {
+            let bytes = outputs.as_str().len();
+            // Stored text: part of format 1, do not reword.
+            let reason = format!("the outputs take {bytes} bytes; {bytes_max} is the most");
+            Outcome::Broken { reason }
+        }
+        Outcome::Broken { reason } => Outcome::Broken { reason: truncate_reason(reason) },
+        // Only the state machine decides whether an attempt was preempted.
+        Outcome::Preempted => Outcome::Stopped,
+        Outcome::Succeeded { .. }
+        | Outcome::Exited { .. }
+        | Outcome::Signalled { .. }
+        | Outcome::Stopped
+        | Outcome::Returned
+        | Outcome::Lost => outcome,
+    }
+}

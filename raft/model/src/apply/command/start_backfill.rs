@@ -1,0 +1,119 @@
+//! Start a backfill.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{PARAMS_BYTES_MAX, truncate_reason};
+use crate::apply::output::Output;
+use crate::state::State;
+use crate::types::backfill::{
+    BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillStatus, BackfillTime, DEPENDENTS_MAX,
+    PARALLEL_MAX,
+};
+use crate::types::effect::Event;
+use crate::types::id::{BackfillId, Json};
+use crate::types::intervention::Attribution;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::schedule::ScheduleId;
+
+/// Runs a workflow for past scheduled times in the given order, then backfills its dependents.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartBackfill {
+    /// The requested backfill.
+    pub first: BackfillSegment,
+    /// At most [`DEPENDENTS_MAX`] dependents. Each starts when the previous one has finished.
+    pub dependents: Vec<BackfillSegment>,
+    /// The maximum number of parallel runs; 1 to [`PARALLEL_MAX`].
+    pub parallel: u32,
+    /// The user and the reason, each truncated to [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
+    pub word: Attribution,
+}
+
+/// One schedule's part of a backfill request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackfillSegment {
+    /// The schedule. Its workflow must exist, but the schedule itself need not.
+    pub schedule: ScheduleId,
+    /// The version of the workflow; pinned by the caller.
+    pub version: u32,
+    /// The scheduled times: at least one, and at most [`BACKFILL_TIMES_MAX`] per request.
+    pub instants: Vec<BackfillTime>,
+    /// Parameters in addition to those of the schedule, as a JSON object.
+    pub params: Json,
+}
+
+impl BackfillSegment {
+    fn check(&self, state: &State) -> Result<(), Rejection> {
+        let Self { schedule, version, params, .. } = self;
+        let workflow = schedule.workflow.clone();
+        let Some(found) = state.workflows.get(&workflow) else {
+            return Err(Rejection::NoSuchWorkflow { workflow });
+        };
+        if !found.versions.contains_key(version) {
+            return Err(Rejection::NoSuchVersion { workflow, version: *version });
+        }
+        let bytes = params.as_str().len();
+        if bytes > PARAMS_BYTES_MAX {
+            let (bytes, bytes_max) = (bytes as u64, PARAMS_BYTES_MAX as u64);
+            return Err(Rejection::ParamsTooLarge { bytes, bytes_max });
+        }
+        Ok(())
+    }
+}
+
+impl StartBackfill {
+    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let Self { first, dependents, parallel, word } = self;
+        let segments: Vec<BackfillSegment> = std::iter::once(first).chain(dependents).collect();
+        segments.iter().try_for_each(|segment| segment.check(state))?;
+        let counts = || segments.iter().map(|segment| segment.instants.len());
+        let count = counts().fold(0, usize::saturating_add);
+        let is_valid = counts().all(|count| count > 0)
+            && count <= BACKFILL_TIMES_MAX
+            && segments.len() <= 1 + DEPENDENTS_MAX
+            && (1..=PARALLEL_MAX).contains(&parallel);
+        if !is_valid {
+            let dependents = (segments.len() - 1) as u64;
+            return Err(Rejection::BadBackfill { instants: count as u64, parallel, dependents });
+        }
+        let surplus = (state.backfills.len() + segments.len()).saturating_sub(BACKFILLS_MAX);
+        let finished = state.backfills.iter().filter(|(_, found)| found.is_finished());
+        let oldest: Vec<BackfillId> = finished.map(|(&id, _)| id).take(surplus).collect();
+        if oldest.len() < surplus {
+            return Err(Rejection::TooManyBackfills);
+        }
+
+        for id in oldest {
+            state.backfills.remove(&id);
+        }
+        let word =
+            Attribution { by: truncate_reason(word.by), reason: truncate_reason(word.reason) };
+        let mut begun = Vec::new();
+        for BackfillSegment { schedule, version, instants, params } in segments {
+            let backfill = BackfillId(state.allocate_id());
+            let new = Backfill {
+                schedule,
+                version,
+                instants: instants.into(),
+                params,
+                parallel,
+                begun: 0,
+                live: BTreeMap::new(),
+                failed: Vec::new(),
+                refusal: None,
+                status: BackfillStatus::Going,
+                after: begun.last().copied(),
+                word: word.clone(),
+                created: state.stamp(),
+            };
+            state.backfills.insert(backfill, Arc::new(new));
+            state.change_backfill(backfill, |_| {});
+            begun.push(backfill);
+        }
+        output.events.push(Event::Workflows);
+        Ok(Reply::BackfillStarted { backfill: begun[0] })
+    }
+}

@@ -1,0 +1,108 @@
+//! Event triggers: runs that start because something happened.
+//!
+//! The node that observes an external event proposes the run under an idempotency key for that
+//! event. A rejection is not cached, so the event can still start its run later, exactly once.
+//!
+//! The end of a run is an internal event. The entry that ends the run records the pending triggers,
+//! and the leader evaluates their parameters and fires them. A leader change therefore neither
+//! loses nor repeats a trigger.
+
+use std::collections::BTreeMap;
+
+use crate::state::State;
+use crate::types::id::{Name, RunId};
+use crate::types::run::RunEnd;
+use crate::types::trigger::{TriggerName, TriggerState};
+use crate::types::workflow::{EventSource, TriggerDefinition};
+
+impl State {
+    /// Returns a trigger of the workflow's latest version.
+    pub(crate) fn trigger(&mut self, workflow: &Name, name: &Name) -> Option<&mut TriggerState> {
+        self.workflows.get_mut(workflow)?.triggers.get_mut(name)
+    }
+
+    /// Returns the triggers of the previous version.
+    fn previous_triggers(&self, workflow: &Name) -> Vec<TriggerDefinition> {
+        let found = self.workflows.get(workflow);
+        let before = found.and_then(|found| {
+            let (latest, _) = found.latest();
+            found.versions.range(..latest).next_back().map(|(_, version)| version.definition)
+        });
+        before.map(|id| self.definition(id).triggers.clone()).unwrap_or_default()
+    }
+
+    /// Unregisters the triggers of the workflow's latest version.
+    pub(crate) fn unregister_triggers(&mut self, workflow: &Name) {
+        for TriggerDefinition { name, source, .. } in self.triggers(workflow) {
+            let id = (workflow.clone(), name);
+            match source {
+                EventSource::Webhook { .. } => {}
+                EventSource::File { .. } => drop(self.file_triggers.remove(&id)),
+                EventSource::Runs { workflow: of, .. } => {
+                    let Some(others) = self.run_triggers.get_mut(&of) else { continue };
+                    others.remove(&id);
+                    if others.is_empty() {
+                        self.run_triggers.remove(&of);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Registers the triggers of the workflow's latest version.
+    pub(crate) fn register_triggers(&mut self, workflow: &Name) {
+        let definitions = self.triggers(workflow);
+        let since = self.stamp();
+        let mut states = BTreeMap::new();
+        let before =
+            self.workflows.get_mut(workflow).map(|found| std::mem::take(&mut found.triggers));
+        let mut before = before.unwrap_or_default();
+        let earlier = self.previous_triggers(workflow);
+        let is_unchanged = |name: &Name, source: &EventSource| {
+            earlier.iter().any(|one| one.name == *name && one.source.watches_same_events(source))
+        };
+        for TriggerDefinition { name, source, .. } in definitions {
+            let id = (workflow.clone(), name.clone());
+            let is_unchanged = is_unchanged(&name, &source);
+            match source {
+                EventSource::Webhook { .. } => {}
+                EventSource::File { .. } => drop(self.file_triggers.insert(id)),
+                EventSource::Runs { workflow: of, .. } => {
+                    self.run_triggers.entry(of).or_default().insert(id);
+                }
+            }
+            let state = match before.remove(&name) {
+                Some(state) if is_unchanged => state,
+                // The source changed, so ignore events from before this version.
+                other => TriggerState {
+                    since,
+                    refusal: None,
+                    begun: other.map(|state| state.begun).unwrap_or_default(),
+                },
+            };
+            states.insert(name, state);
+        }
+        if let Some(found) = self.workflows.get_mut(workflow) {
+            found.triggers = states;
+        }
+    }
+
+    /// Marks the triggers that a finished run fires as pending.
+    pub(crate) fn queue_run_triggers(&mut self, run: RunId, end: RunEnd) {
+        let Some(found) = self.runs.get(&run).filter(|found| found.items().is_none()) else {
+            return;
+        };
+        let Some(listeners) = self.run_triggers.get(&found.workflow) else { return };
+        let matches_result = |(workflow, name): &&TriggerName| {
+            self.triggers(workflow).iter().any(|spec| match &spec.source {
+                EventSource::Runs { wanted, .. } => {
+                    spec.name == *name && wanted.is_met(end == RunEnd::Succeeded)
+                }
+                EventSource::Webhook { .. } | EventSource::File { .. } => false,
+            })
+        };
+        let due: Vec<_> =
+            listeners.iter().filter(matches_result).map(|id| (run, id.clone())).collect();
+        self.due_triggers.extend(due);
+    }
+}

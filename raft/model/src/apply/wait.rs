@@ -1,0 +1,259 @@
+//! Tasks that wait for a time, for runs of other workflows, or for sensors.
+//!
+//! ```text
+//!           logical date of the upstream run
+//!   ├──── a day ────┼──── a day ────┤      in each window, the most recently started run counts;
+//!      run 1  run 3      run 2             the wait ends when each has the expected result
+//! ```
+//!
+//! Runs are not polled: the entry that starts or ends a run notifies the tasks that wait for it.
+//! Runs that finished before the wait began are in the history, which apply cannot see. The leader
+//! searches the history and reports the log index up to which it has searched.
+//!
+//! A sensor is dispatched only when its answer could decide the whole condition, so it uses no slot
+//! while only a time or a run is missing. Changes in the log take effect immediately, even while a
+//! sensor runs.
+
+use std::sync::Arc;
+
+use crate::apply::output::Output;
+use crate::apply::propagate;
+use crate::state::State;
+use crate::state::wait::ConditionState;
+use crate::types::effect::Event;
+use crate::types::id::{Name, RunId, TaskId, UnixMs};
+use crate::types::run::Run;
+use crate::types::task::{ForcedResult, Outcome, TaskEnd, TaskStatus};
+use crate::types::timer::Timer;
+use crate::types::wait::{Progress, WaitState};
+use crate::types::workflow::validate::PERIOD_MIN;
+use crate::types::workflow::{Definition, Poll, Term, Wait};
+
+/// The note of a task whose wait timed out.
+// Stored text: part of format 1, do not reword.
+const TIMEOUT_NOTE: &str = "it has waited as long as it may";
+
+/// The exit code of a sensor check that found nothing: `EX_TEMPFAIL` from `sysexits.h`.
+const NOT_YET: i32 = 75;
+
+/// Returns the definition of the task's run.
+fn definition_of(state: &State, task: TaskId) -> Option<Arc<Definition>> {
+    let run = state.runs.get(&task.run)?;
+    Some(Arc::clone(state.definition(run.definition)))
+}
+
+fn wait_of(definition: &Definition, task: TaskId) -> Option<&Wait> {
+    definition.tasks.get(task.position())?.action.wait()
+}
+
+/// Starts the wait of a task, which must already be dequeued.
+pub(crate) fn begin(state: &mut State, output: &mut Output, task: TaskId, terms: Vec<Progress>) {
+    let Some(definition) = definition_of(state, task) else { return };
+    let Some(wait) = wait_of(&definition, task) else { return };
+    let (now, ready) = (state.now(), state.task(task).ok().and_then(|found| found.ready));
+    let since = ready.map_or(now, |ready| ready.at);
+    let until = wait.timeout.map(|timeout| since.after(timeout));
+    let mut awaited = WaitState { terms, until, next_look: now, wakes: None };
+    for (term, progress) in wait.terms().zip(&mut awaited.terms) {
+        let Term::Runs(wanted) = term else { continue };
+        for &id in state.runs_of.get(&wanted.workflow).into_iter().flatten() {
+            let Some(run) = state.runs.get(&id).filter(|_| id != task.run) else { continue };
+            progress.observe_run(wanted, id, run, state.definition(run.definition));
+        }
+    }
+    for wanted in wait.dependencies() {
+        state.waiters.entry(wanted.workflow.clone()).or_default().insert(task);
+    }
+    state.task_mut(task).awaited = Some(Box::new(awaited));
+    resume(state, output, task);
+}
+
+/// Continues the wait of a task that is neither queued nor running.
+pub(crate) fn resume(state: &mut State, output: &mut Output, task: TaskId) {
+    state.task_mut(task).status = TaskStatus::Awaiting;
+    output.events.push(Event::Task(task));
+    reevaluate(state, output, task);
+}
+
+/// Ends the wait if it is decided or timed out. Otherwise schedules the next timer or sensor check.
+pub(crate) fn reevaluate(state: &mut State, output: &mut Output, task: TaskId) {
+    let Some(definition) = definition_of(state, task) else { return };
+    let Some(wait) = wait_of(&definition, task) else { return };
+    let Some(awaited) = wait_state(state, task) else { return };
+    let now = state.now();
+    let is_overdue = awaited.until.is_some_and(|until| until <= now);
+    let (end, note) = match state.evaluate_condition(wait, awaited, &ConditionState::Open) {
+        ConditionState::Holds => (TaskEnd::Succeeded, None),
+        ConditionState::Fails(why) => (TaskEnd::Failed, Some(why)),
+        ConditionState::Open if is_overdue => {
+            (wait.on_timeout.end(), Some(TIMEOUT_NOTE.to_owned()))
+        }
+        ConditionState::Open => {
+            let sensors_can_decide =
+                state.evaluate_condition(wait, awaited, &ConditionState::Holds)
+                    == ConditionState::Holds;
+            let times = awaited.terms.iter().filter_map(|progress| match progress {
+                Progress::Time(at) => Some(*at),
+                Progress::Runs(_) | Progress::Look => None,
+            });
+            let times =
+                times.chain(awaited.until).chain(sensors_can_decide.then_some(awaited.next_look));
+            let wakes = times.filter(|at| *at > now).min();
+            let is_due = sensors_can_decide && awaited.next_look <= now;
+            set_wake_timer(state, task, wakes);
+            update_sensor_dispatch(state, output, task, is_due);
+            return;
+        }
+    };
+    state.task_mut(task).note = note;
+    propagate::force_result(state, output, task, ForcedResult { end, outputs: None });
+}
+
+/// Queues the sensor check if it is due, or dequeues it if it can no longer decide the condition.
+fn update_sensor_dispatch(state: &mut State, output: &mut Output, task: TaskId, is_due: bool) {
+    let Ok(status) = state.task(task).map(|found| &found.status) else { return };
+    if is_due && *status == TaskStatus::Awaiting {
+        propagate::queue(state, output, task, TaskStatus::Ready);
+    } else if !is_due && *status == TaskStatus::Ready {
+        state.dequeue(task);
+        state.task_mut(task).status = TaskStatus::Awaiting;
+        output.events.push(Event::Task(task));
+    }
+}
+
+/// Discards a sensor's success if another term of the condition has since failed or reopened.
+pub(crate) fn discard_stale_success(
+    state: &State,
+    task: TaskId,
+    forced: Option<&ForcedResult>,
+    outcome: &mut Outcome,
+) {
+    let Some(definition) = definition_of(state, task) else { return };
+    let Some(wait) = wait_of(&definition, task) else { return };
+    let is_enough = match (forced, wait_state(state, task)) {
+        (Some(forced), _) => forced.end == TaskEnd::Succeeded,
+        (None, Some(awaited)) => {
+            state.evaluate_condition(wait, awaited, &ConditionState::Holds) == ConditionState::Holds
+        }
+        (None, None) => true,
+    };
+    if matches!(outcome, Outcome::Succeeded { .. }) && !is_enough {
+        *outcome = Outcome::Exited { code: NOT_YET };
+    }
+}
+
+fn wait_state(state: &State, task: TaskId) -> Option<&WaitState> {
+    state.task(task).ok()?.awaited.as_deref()
+}
+
+fn set_wake_timer(state: &mut State, task: TaskId, wakes: Option<UnixMs>) {
+    let before = wait_state(state, task).and_then(|awaited| awaited.wakes);
+    if before == wakes {
+        return;
+    }
+    if let Some(at) = before {
+        state.unset_timer(at, Timer::Wait(task));
+    }
+    if let Some(at) = wakes {
+        state.set_timer(at, Timer::Wait(task));
+    }
+    if let Some(awaited) = &mut state.task_mut(task).awaited {
+        awaited.wakes = wakes;
+    }
+}
+
+/// Ends a task's wait: removes its timer and its subscriptions to runs.
+pub(crate) fn unregister(state: &mut State, task: TaskId) {
+    if wait_state(state, task).is_none() {
+        return;
+    }
+    set_wake_timer(state, task, None);
+    state.task_mut(task).awaited = None;
+    let Some(definition) = definition_of(state, task) else { return };
+    for wanted in wait_of(&definition, task).into_iter().flat_map(Wait::dependencies) {
+        let Some(waiting) = state.waiters.get_mut(&wanted.workflow) else { continue };
+        waiting.remove(&task);
+        if waiting.is_empty() {
+            state.waiters.remove(&wanted.workflow);
+        }
+    }
+}
+
+/// Marks a run as changed, if any task waits for its workflow.
+pub(crate) fn mark_changed(state: &State, output: &mut Output, run: RunId) {
+    if !state.waiters.is_empty()
+        && state.runs.get(&run).is_some_and(|found| state.waiters.contains_key(&found.workflow))
+    {
+        output.changed_runs.insert(run);
+    }
+}
+
+/// Notifies waiting tasks of the runs that a command changed. Returns `false` if there were none.
+pub(crate) fn wake_waiters(state: &mut State, output: &mut Output) -> bool {
+    let changed_runs = std::mem::take(&mut output.changed_runs);
+    for &id in &changed_runs {
+        let Some(run) = state.runs.get(&id).map(Arc::clone) else { continue };
+        let definition = Arc::clone(state.definition(run.definition));
+        for task in state.waiters.get(&run.workflow).cloned().unwrap_or_default() {
+            if task.run != id && record_run(state, task, id, &run, &definition) {
+                reevaluate(state, output, task);
+            }
+        }
+    }
+    !changed_runs.is_empty()
+}
+
+/// Records a run in a task's wait. Returns whether anything changed.
+fn record_run(
+    state: &mut State,
+    task: TaskId,
+    id: RunId,
+    run: &Run,
+    definition: &Definition,
+) -> bool {
+    let Some(waiter_definition) = definition_of(state, task) else { return false };
+    let Some(wait) = wait_of(&waiter_definition, task) else { return false };
+    let Some(awaited) = wait_state(state, task) else { return false };
+    // Work on a copy, because mutable access marks the waiting run as changed.
+    let mut terms = awaited.terms.clone();
+    let mut is_new = false;
+    for (term, progress) in wait.terms().zip(&mut terms) {
+        if let Term::Runs(wanted) = term {
+            is_new |= progress.observe_run(wanted, id, run, definition);
+        }
+    }
+    if is_new && let Some(awaited) = &mut state.task_mut(task).awaited {
+        awaited.terms = terms;
+    }
+    is_new
+}
+
+/// Reevaluates the waits on a deleted workflow, whose runs may now never come.
+pub(crate) fn on_workflow_deleted(state: &mut State, output: &mut Output, workflow: &Name) {
+    for task in state.waiters.get(workflow).cloned().unwrap_or_default() {
+        reevaluate(state, output, task);
+    }
+}
+
+/// Schedules the next check of a sensor that found nothing, unless it has timed out.
+pub(crate) fn schedule_next_poll(state: &mut State, output: &mut Output, task: TaskId, poll: Poll) {
+    let now = state.now();
+    if let Some(awaited) = &mut state.task_mut(task).awaited {
+        // Schedule the last check early enough to finish before the timeout.
+        let last = awaited.until.map_or(now, |until| UnixMs(until.0.saturating_sub(PERIOD_MIN.0)));
+        awaited.next_look = now.after(poll.every).min(last.max(now.after(PERIOD_MIN)));
+        resume(state, output, task);
+        return;
+    }
+    let since = state.task(task).ok().and_then(|found| found.ready).map_or(now, |ready| ready.at);
+    let until = since.after(poll.timeout);
+    if until <= now {
+        state.task_mut(task).note = Some(TIMEOUT_NOTE.to_owned());
+        propagate::end_task(state, output, task, poll.on_timeout.end());
+        return;
+    }
+    let at = now.after(poll.every).min(until);
+    state.task_mut(task).status = TaskStatus::Delayed { at };
+    state.set_timer(at, Timer::Ready(task));
+    output.events.push(Event::Task(task));
+}

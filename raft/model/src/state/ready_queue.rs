@@ -1,0 +1,152 @@
+//! The ready queue: tasks that wait for a worker.
+//!
+//! Tasks with equal requirements share a line, sorted by priority. If no worker fits the first task
+//! of a line, none fits the rest. The cost of a plan therefore depends only on the number of lines
+//! and assignments, and tasks that no worker fits do not block others.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::State;
+use crate::types::id::{DurationMs, LogIndex, TaskId, UnixMs};
+use crate::types::task::{Outcome, TaskStatus};
+use crate::types::timer::Timer;
+use crate::types::workflow::{Definition, Requirements};
+
+/// The sort key of a task in the ready queue; lower is dispatched first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct QueueKey {
+    /// The priority of the run, then that of the task.
+    urgency: (Reverse<i32>, Reverse<i32>),
+    /// The log entry that made the task ready.
+    pub(crate) since: LogIndex,
+    /// The task.
+    pub task: TaskId,
+}
+
+impl QueueKey {
+    pub(crate) fn new(of_run: i32, of_task: i32, since: LogIndex, task: TaskId) -> Self {
+        Self { urgency: (Reverse(of_run), Reverse(of_task)), since, task }
+    }
+}
+
+/// The ready tasks of active runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct ReadyQueue {
+    /// No line is empty.
+    lines: BTreeMap<Requirements, BTreeSet<QueueKey>>,
+}
+
+impl ReadyQueue {
+    pub(crate) fn insert(&mut self, demand: &Requirements, place: QueueKey) {
+        if let Some(line) = self.lines.get_mut(demand) {
+            line.insert(place);
+        } else {
+            self.lines.insert(demand.clone(), BTreeSet::from([place]));
+        }
+    }
+
+    pub(crate) fn remove(&mut self, demand: &Requirements, place: QueueKey) {
+        let Some(line) = self.lines.get_mut(demand) else { return };
+        line.remove(&place);
+        if line.is_empty() {
+            self.lines.remove(demand);
+        }
+    }
+
+    pub(crate) fn contains(&self, demand: &Requirements, place: QueueKey) -> bool {
+        self.lines.get(demand).is_some_and(|line| line.contains(&place))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.lines.values().map(BTreeSet::len).sum()
+    }
+
+    /// Returns each line with its requirements.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = (&Requirements, &BTreeSet<QueueKey>)> {
+        self.lines.iter()
+    }
+
+    /// Returns all tasks in dispatch order. Sorts the whole queue.
+    pub(crate) fn sorted(&self) -> Vec<QueueKey> {
+        let mut all: Vec<QueueKey> = self.lines.values().flatten().copied().collect();
+        all.sort_unstable();
+        all
+    }
+}
+
+impl State {
+    /// Returns the ready tasks by priority, then longest waiting first. Sorts the whole queue.
+    pub fn ready(&self) -> impl Iterator<Item = TaskId> + '_ {
+        self.ready_keys().into_iter().map(|place| place.task)
+    }
+
+    /// Like [`ready`](Self::ready), but returns the sort keys.
+    #[must_use]
+    pub fn ready_keys(&self) -> Vec<QueueKey> {
+        self.ready.sorted()
+    }
+
+    /// Returns the first task of each line, in dispatch order. If no worker fits one of them, none
+    /// fits the tasks behind it. The cost depends only on the number of lines.
+    #[must_use]
+    pub fn ready_heads(&self) -> Vec<QueueKey> {
+        let mut fronts: Vec<QueueKey> =
+            self.ready.lines().filter_map(|(_, line)| line.first().copied()).collect();
+        fronts.sort_unstable();
+        fronts
+    }
+
+    /// Returns when the longest-waiting ready task became ready. Linear in the size of the queue.
+    #[must_use]
+    pub fn ready_since(&self) -> Option<UnixMs> {
+        let places = self.ready.lines().flat_map(|(_, line)| line);
+        let first = places.min_by_key(|place| place.since)?;
+        Some(self.task(first.task).ok()?.ready?.at)
+    }
+
+    /// Queues a task for a worker or for a decision by the leader.
+    pub(crate) fn enqueue(&mut self, task: TaskId) {
+        let Some((place, spec)) = self.queue_key(task) else { return };
+        if self.task(task).is_ok_and(|found| found.status != TaskStatus::Ready) {
+            self.deciding.insert((place.since, task));
+            return;
+        }
+        self.ready.insert(&spec.tasks[task.position()].demand, place);
+        if let Some(at) = self.dispatch_timeout(task).map(|timeout| self.now().after(timeout)) {
+            self.set_timer(at, Timer::Offer(task));
+            self.task_mut(task).offered_until = Some(at);
+        }
+    }
+
+    /// Returns how long a ready task may wait for a worker. A preempted task has no limit.
+    pub(crate) fn dispatch_timeout(&self, id: TaskId) -> Option<DurationMs> {
+        let last = self.task(id).ok()?.attempts.last().map(|past| &past.outcome);
+        let timeout = self.task_definition(id).ok()?.dispatch_timeout;
+        timeout.filter(|_| last != Some(&Outcome::Preempted))
+    }
+
+    /// Removes a task from the ready queue or the decision queue.
+    pub(crate) fn dequeue(&mut self, task: TaskId) {
+        let Some((place, spec)) = self.queue_key(task) else { return };
+        self.deciding.remove(&(place.since, task));
+        self.ready.remove(&spec.tasks[task.position()].demand, place);
+        if self.task(task).is_ok_and(|found| found.offered_until.is_some())
+            && let Some(at) = self.task_mut(task).offered_until.take()
+        {
+            self.unset_timer(at, Timer::Offer(task));
+        }
+    }
+
+    /// Returns a ready task's sort key and the definition of its run.
+    pub(crate) fn queue_key(&self, id: TaskId) -> Option<(QueueKey, Arc<Definition>)> {
+        let run = self.runs.get(&id.run)?;
+        let definition = self.definition(run.definition);
+        let of_task = definition.tasks.get(id.position())?.priority;
+        let since = run.tasks.get(id.position())?.ready?.index;
+        Some((QueueKey::new(run.priority, of_task, since, id), Arc::clone(definition)))
+    }
+}

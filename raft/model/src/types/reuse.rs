@@ -1,0 +1,108 @@
+//! Tasks that are already finished when a run starts: reused results and excluded tasks.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::child::COLLECTED_BYTES_MAX;
+use crate::types::id::{Json, RunId, UnixMs};
+use crate::types::rejection::Rejection;
+use crate::types::task::{LogStamp, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
+use crate::types::workflow::Definition;
+
+/// The work that a new run can skip. Computed before the log by
+/// [`plan::rerun`](crate::plan::rerun) or [`plan::select_tasks`](crate::plan::select_tasks).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReusedTasks {
+    /// The tasks that are already finished. Never includes hooks, which execute in every run.
+    pub ended: Vec<ReusedTask>,
+    /// The position of the task to start with. Its trigger rule is ignored, because the user chose
+    /// the task explicitly.
+    pub first: Option<u32>,
+}
+
+/// A task that is already finished when its run starts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReusedTask {
+    /// The task's position in the definition.
+    pub task: u32,
+    /// The result; [`TaskEnd::Disabled`] for an excluded task. [`TaskEnd::Cancelled`] means that
+    /// the task runs, but reuses the items or sub-workflow tasks that `origin` completed.
+    pub end: TaskEnd,
+    /// The chosen arm, if the task is a switch.
+    pub branch: Option<u32>,
+    /// The outputs of a successful task: a JSON object of at most [`OUTPUT_BYTES_MAX`] bytes, or a
+    /// list of item outputs of at most [`COLLECTED_BYTES_MAX`] bytes.
+    pub outputs: Option<Json>,
+    /// The run that executed the task; `None` for an excluded task.
+    pub origin: Option<Origin>,
+}
+
+/// The run that executed a reused task, with the details that expressions can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Origin {
+    /// The run that has the task's attempts, logs and artifacts.
+    pub run: RunId,
+    /// When the last attempt was assigned.
+    pub started_at: Option<UnixMs>,
+    /// The exit code of the last attempt.
+    pub exit_code: Option<i32>,
+}
+
+impl ReusedTasks {
+    /// Builds the initial tasks of a new run.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the reused tasks do not match the definition.
+    pub(crate) fn tasks(
+        self,
+        definition: &Definition,
+        now: LogStamp,
+    ) -> Result<Vec<Task>, Rejection> {
+        let Self { ended, first } = self;
+        let mut tasks = vec![Task::waiting(); definition.tasks.len()];
+        for reused in ended {
+            let position = reused.task;
+            let task = tasks.get_mut(position as usize).filter(|task| task.end().is_none());
+            match task {
+                Some(task) if reused.is_valid_for(definition) => *task = reused.into_task(now),
+                Some(_) | None => return Err(Rejection::BadHeadStart { position }),
+            }
+        }
+        let begins = |first: u32| {
+            let is_open = tasks.get(first as usize).is_some_and(|task| task.end().is_none());
+            is_open && definition.tasks[first as usize].hook.is_none()
+        };
+        match first.filter(|&first| !begins(first)) {
+            Some(position) => Err(Rejection::BadHeadStart { position }),
+            None => Ok(tasks),
+        }
+    }
+}
+
+impl ReusedTask {
+    fn is_valid_for(&self, definition: &Definition) -> bool {
+        let Self { task, end, branch, outputs, origin } = self;
+        let Some(spec) = definition.tasks.get(*task as usize) else { return false };
+        let arms = spec.action.switch().map(|switch| switch.arms.len());
+        let is_arm = |&arm: &u32| arms.is_some_and(|arms| arm as usize <= arms);
+        let bytes_max =
+            if spec.for_each.is_some() { COLLECTED_BYTES_MAX } else { OUTPUT_BYTES_MAX };
+        let fits =
+            |outputs: &Json| *end == TaskEnd::Succeeded && outputs.as_str().len() <= bytes_max;
+        let is_begun = || spec.can_reuse_results() && branch.is_none();
+        spec.hook.is_none()
+            && (*end != TaskEnd::Cancelled || is_begun())
+            && (origin.is_some() || *end == TaskEnd::Disabled)
+            && branch.as_ref().is_none_or(is_arm)
+            && outputs.as_ref().is_none_or(fits)
+    }
+
+    fn into_task(self, now: LogStamp) -> Task {
+        let Self { task: _, end, branch, outputs, origin } = self;
+        if end == TaskEnd::Cancelled {
+            return Task { origin, ..Task::waiting() };
+        }
+        let (status, ended) = (TaskStatus::Ended(end), Some(now));
+        Task { status, ended, branch, outputs, origin, ..Task::waiting() }
+    }
+}

@@ -1,0 +1,512 @@
+//! The state of one task of a run.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::child::Child;
+use crate::types::id::{
+    Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId,
+};
+use crate::types::reuse::Origin;
+use crate::types::secret::SecretSlot;
+use crate::types::wait::WaitState;
+
+/// Maximum number of finished attempts kept per task; the oldest is dropped. The definition limits
+/// retries, but not lost workers.
+pub const ATTEMPTS_KEPT_MAX: usize = 32;
+
+/// How many times a task may lose its worker before it ends as lost. This keeps a task that crashes
+/// its workers from taking them all down in turn.
+pub const LOSSES_MAX: u32 = 8;
+
+/// A task of a run and its progress.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Task {
+    /// The current status.
+    pub status: TaskStatus,
+    /// When the task last became ready.
+    pub ready: Option<LogStamp>,
+    /// The dispatch deadline, while the task waits for a worker.
+    pub offered_until: Option<UnixMs>,
+    /// When the task reached its final status.
+    pub ended: Option<LogStamp>,
+    /// The finished attempts, oldest first.
+    pub attempts: Vec<AttemptRecord>,
+    /// The attempts that are child runs, oldest first, including an active one. None is dropped,
+    /// because the retry limit bounds their number.
+    pub children: Vec<Child>,
+    /// The number of attempts so far, including a running one.
+    pub attempts_begun: Attempt,
+    /// The number of attempts that failed or timed out; compared with the retry limit.
+    pub failures: u32,
+    /// The number of attempts whose worker was lost; not counted against the retry limit.
+    pub losses: u32,
+    /// When an attempt first missed its deadline.
+    pub late: Option<LogStamp>,
+    /// When the task was last held.
+    pub held: Option<LogStamp>,
+    /// The progress of the wait condition until it is decided, including while a sensor runs.
+    pub awaited: Option<Box<WaitState>>,
+    /// The message of the approval request.
+    pub question: Option<String>,
+    /// The latest manual action on the task, or the answer to its approval.
+    pub decision: Option<Decision>,
+    /// The arm that a switch chose. One past the last arm means that no condition was true.
+    pub branch: Option<u32>,
+    /// A human-readable reason for the result, if no attempt explains it.
+    pub note: Option<String>,
+    /// The outputs of the successful attempt, as a JSON object.
+    pub outputs: Option<Json>,
+    /// The run whose result this task reuses. For an unfinished task, the run that completed some
+    /// of its items.
+    pub origin: Option<Origin>,
+}
+
+impl Task {
+    /// Creates a task that waits for its upstream tasks.
+    #[must_use]
+    pub fn waiting() -> Self {
+        Self {
+            status: TaskStatus::Waiting(UpstreamCounts::default()),
+            ready: None,
+            offered_until: None,
+            ended: None,
+            attempts: Vec::new(),
+            children: Vec::new(),
+            attempts_begun: Attempt(0),
+            failures: 0,
+            losses: 0,
+            late: None,
+            held: None,
+            awaited: None,
+            question: None,
+            decision: None,
+            branch: None,
+            note: None,
+            outputs: None,
+            origin: None,
+        }
+    }
+
+    /// Returns the run that completed the task, if the result was reused from another run.
+    #[must_use]
+    pub fn reused_from(&self) -> Option<Origin> {
+        self.origin.filter(|_| self.end().is_some_and(|end| end != TaskEnd::Cancelled))
+    }
+
+    /// Returns the running attempt.
+    #[must_use]
+    pub fn running_attempt(&self) -> Option<&RunningAttempt> {
+        match &self.status {
+            TaskStatus::Running(running) => Some(running),
+            TaskStatus::Waiting(_)
+            | TaskStatus::Deciding
+            | TaskStatus::Delayed { .. }
+            | TaskStatus::Asking { .. }
+            | TaskStatus::Ready
+            | TaskStatus::Retrying { .. }
+            | TaskStatus::Held
+            | TaskStatus::Nested
+            | TaskStatus::Awaiting
+            | TaskStatus::Ended(_) => None,
+        }
+    }
+
+    /// Returns the child run that the task waits for.
+    #[must_use]
+    pub fn child(&self) -> Option<&Child> {
+        self.children.last().filter(|_| self.status == TaskStatus::Nested)
+    }
+
+    /// Returns the result, if the task has finished.
+    #[must_use]
+    pub fn end(&self) -> Option<TaskEnd> {
+        match self.status {
+            TaskStatus::Ended(end) => Some(end),
+            TaskStatus::Waiting(_)
+            | TaskStatus::Deciding
+            | TaskStatus::Delayed { .. }
+            | TaskStatus::Asking { .. }
+            | TaskStatus::Ready
+            | TaskStatus::Running(_)
+            | TaskStatus::Retrying { .. }
+            | TaskStatus::Held
+            | TaskStatus::Nested
+            | TaskStatus::Awaiting => None,
+        }
+    }
+}
+
+/// A log index and its timestamp.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LogStamp {
+    /// The index of the log entry.
+    pub index: LogIndex,
+    /// When the entry was proposed.
+    pub at: UnixMs,
+}
+
+/// The status of a task.
+///
+/// ```text
+/// Waiting ──rule met──► Ready ──assign──► Running ──succeeded──► Ended(Succeeded)
+///    │                 ▲ ▲ ▲                │
+///    │                 │ │ └─ worker lost, ─┤
+///    │                 │ │    or handed back│
+///    │                 │ └─ timer ─ Retrying┼─ failed, retries left
+///    │                 └─ a person ─── Held ┼─ worker lost, to be held ──► a person: Ended(Succeeded | Failed)
+///    └─ rule cannot be met ─► Ended(Skipped └─ failed, none left ──► Ended(Failed | TimedOut | Lost)
+///                             | UpstreamFailed)   cancel, kill, from anywhere ──► Ended(Cancelled)
+/// ```
+///
+/// - An operator can end a task as skipped, succeeded or failed from any status.
+/// - A task with a delay is `Delayed` first.
+/// - A task with a condition is `Deciding` before it is `Ready`, while the leader evaluates it.
+/// - A task whose condition is false is skipped. A no-op task ends immediately.
+/// - A `Held` task also ends if its worker reports the result late.
+/// - A sub-workflow or `for_each` task uses `Deciding` and `Nested` for `Ready` and `Running`.
+/// - A wait task is `Deciding`, then `Awaiting`, and `Ready` and `Running` for each sensor check.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TaskStatus {
+    /// Some upstream tasks have not finished.
+    Waiting(UpstreamCounts),
+    /// The leader has to decide whether the task starts, or which branch it takes.
+    Deciding,
+    /// Ready to start and waiting for a worker.
+    Ready,
+    /// Assigned to a worker.
+    Running(RunningAttempt),
+    /// The dependencies are met, but the task's delay has not elapsed.
+    Delayed {
+        /// When the delay ends.
+        at: UnixMs,
+    },
+    /// Waiting for a user to answer [`Task::question`].
+    Asking {
+        /// When the approval times out.
+        until: Option<UnixMs>,
+    },
+    /// Failed, and waiting for a retry.
+    Retrying {
+        /// When the retry is due.
+        at: UnixMs,
+    },
+    /// The result of the last attempt is unknown and the task must not be retried automatically, so
+    /// it waits for an operator.
+    Held,
+    /// Finished.
+    Ended(TaskEnd),
+    /// Running as a child run, the last of [`Task::children`]. After that run succeeds, the task
+    /// stays here until the leader has evaluated its outputs.
+    Nested,
+    /// Waiting for a time, for runs of other workflows, or for the next sensor check. See
+    /// [`Task::awaited`].
+    Awaiting,
+}
+
+/// A manual action on a task, or the answer to its approval.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Decision {
+    /// The action.
+    pub verdict: ManualAction,
+    /// The self-reported name of the user; may be empty.
+    pub by: String,
+    /// The user's comment; may be empty.
+    pub comment: String,
+    /// When the action was applied.
+    pub mark: LogStamp,
+}
+
+/// A manual action on a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ManualAction {
+    /// Retry the task. If a retry is already scheduled, start it now.
+    Retry,
+    /// Mark the task as succeeded.
+    Succeeded,
+    /// Mark the task as failed, without further retries.
+    Failed,
+    /// Skip the task. Downstream tasks are skipped too, unless their trigger rules allow it.
+    Skipped,
+    /// Kill the task. It ends as cancelled, which counts as a failure.
+    Killed,
+}
+
+/// The result of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskEnd {
+    /// The task succeeded.
+    Succeeded,
+    /// The last attempt failed, or the task could not be started.
+    Failed,
+    /// The last attempt timed out.
+    TimedOut,
+    /// The task's trigger rule or condition was not met.
+    Skipped,
+    /// The task is disabled, so it did not run.
+    Disabled,
+    /// An upstream task failed.
+    UpstreamFailed,
+    /// The run was cancelled or timed out, or the task was killed.
+    Cancelled,
+    /// The worker was lost: once with `on_lost: fail`, otherwise [`LOSSES_MAX`] times.
+    Lost,
+}
+
+impl TaskEnd {
+    /// Whether this counts as a failure for successors and for the run.
+    #[must_use]
+    pub fn is_failure(self) -> bool {
+        match self {
+            Self::Failed | Self::TimedOut | Self::UpstreamFailed | Self::Cancelled | Self::Lost => {
+                true
+            }
+            Self::Succeeded | Self::Skipped | Self::Disabled => false,
+        }
+    }
+}
+
+/// Counts the results of a waiting task's finished upstream tasks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct UpstreamCounts {
+    /// Upstream tasks that succeeded or count as succeeded.
+    pub succeeded: u32,
+    /// Upstream tasks that failed.
+    pub failed: u32,
+    /// Upstream tasks that were skipped, plus switches that chose other targets.
+    pub skipped: u32,
+    /// The switches among `skipped`.
+    pub untaken: u32,
+    /// Switches that chose this task.
+    pub taken: u32,
+}
+
+impl UpstreamCounts {
+    /// Counts one more predecessor.
+    pub fn count(&mut self, edge: UpstreamResult) {
+        let counter = match edge {
+            UpstreamResult::Succeeded => &mut self.succeeded,
+            UpstreamResult::Failed => &mut self.failed,
+            UpstreamResult::Skipped | UpstreamResult::Untaken => &mut self.skipped,
+            UpstreamResult::Taken => &mut self.taken,
+        };
+        *counter = counter.saturating_add(1);
+        if edge == UpstreamResult::Untaken {
+            self.untaken = self.untaken.saturating_add(1);
+        }
+    }
+
+    /// Returns the number of finished upstream tasks.
+    #[must_use]
+    pub fn ended(&self) -> u32 {
+        let done = self.succeeded.saturating_add(self.failed);
+        done.saturating_add(self.skipped).saturating_add(self.taken)
+    }
+}
+
+/// A running attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RunningAttempt {
+    /// The attempt number.
+    pub attempt: Attempt,
+    /// The assigned worker.
+    pub worker: WorkerId,
+    /// The worker's registration at the time of the assignment.
+    pub epoch: Epoch,
+    /// The fencing token: the log index of the assignment.
+    pub token: FencingToken,
+    /// When the attempt was assigned.
+    pub assigned_at: UnixMs,
+    /// The rendered parameters and environment, if they differ from the definition.
+    pub rendered: Option<Rendered>,
+    /// Set once the worker has been asked to stop the attempt.
+    pub stop: Option<StopReason>,
+    /// The forced result that applies once the attempt has stopped.
+    pub ruling: Option<ForcedResult>,
+}
+
+/// A task result forced by an operator.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ForcedResult {
+    /// The result.
+    pub end: TaskEnd,
+    /// The outputs to record for a success, as a JSON object.
+    pub outputs: Option<Json>,
+}
+
+impl RunningAttempt {
+    /// Returns when the attempt misses its deadline.
+    pub(crate) fn deadline_at(&self, deadline: Option<DurationMs>) -> Option<UnixMs> {
+        deadline.map(|deadline| self.assigned_at.after(deadline))
+    }
+
+    /// Returns when the attempt times out.
+    pub(crate) fn timeout_at(&self, timeout: Option<DurationMs>) -> Option<UnixMs> {
+        timeout.map(|timeout| self.assigned_at.after(timeout))
+    }
+}
+
+/// The instructions for an attempt, with templates evaluated.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Rendered {
+    /// Replaces the parameters in the definition.
+    pub params: Json,
+    /// Replaces the environment of the task and of the workflow.
+    pub env: BTreeMap<String, String>,
+    /// Where to insert secret values, ordered by position within each string.
+    pub secrets: Vec<SecretSlot>,
+}
+
+/// The reason for stopping a running attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StopReason {
+    /// The run was cancelled or timed out, or an operator ended the task.
+    Cancelled,
+    /// The attempt exceeded the task's timeout.
+    TimedOut,
+    /// Cancelled, with an explicit grace period for the process to exit.
+    CancelledWithin(DurationMs),
+    /// Preempted by higher-priority work. The task restarts later.
+    Preempted,
+}
+
+/// A finished attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct AttemptRecord {
+    /// The attempt number.
+    pub attempt: Attempt,
+    /// The worker that ran the attempt.
+    pub worker: WorkerId,
+    /// The fencing token: the log index of the assignment.
+    pub token: FencingToken,
+    /// When the attempt was assigned.
+    pub assigned_at: UnixMs,
+    /// When the outcome was recorded.
+    pub ended: LogStamp,
+    /// How the attempt ended.
+    pub outcome: Outcome,
+    /// Whether the worker reported the outcome after the attempt was declared lost.
+    pub late: bool,
+    /// Resource usage, if the worker measured it.
+    pub usage: Usage,
+}
+
+/// How an attempt ended.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The attempt succeeded.
+    Succeeded {
+        /// A JSON object of at most [`OUTPUT_BYTES_MAX`] bytes. Always `None` in an
+        /// [`AttemptRecord`], because outputs are stored only once, in [`Task::outputs`].
+        outputs: Option<Json>,
+    },
+    /// The process exited with a non-zero code.
+    Exited {
+        /// The exit code.
+        code: i32,
+    },
+    /// The process was killed by a signal that the worker did not send.
+    Signalled {
+        /// The signal number.
+        signal: i32,
+    },
+    /// The attempt could not be started, or its result was unusable.
+    Broken {
+        /// A human-readable reason.
+        reason: String,
+    },
+    /// The worker stopped the attempt on request, possibly before starting it.
+    Stopped,
+    /// The worker returned the attempt unstarted, because it is shutting down or its lease ended.
+    Returned,
+    /// The worker was lost, or restarted without the attempt.
+    Lost,
+    /// The attempt was preempted. The worker reports this as [`Stopped`](Self::Stopped).
+    Preempted,
+}
+
+/// Maximum size of outputs in bytes, since they are written to the log and kept in memory. Larger
+/// outputs make the attempt [`Broken`](Outcome::Broken).
+pub const OUTPUT_BYTES_MAX: usize = 64 * 1024;
+
+/// The resource usage of an attempt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Usage {
+    /// Time from start to exit, measured by the worker's monotonic clock.
+    pub wall: DurationMs,
+    /// User CPU time in microseconds.
+    pub user_us: u64,
+    /// System CPU time in microseconds.
+    pub system_us: u64,
+    /// Peak resident set size in KiB.
+    pub memory_kib_max: u64,
+}
+
+// Stored text: part of format 1, do not reword.
+impl fmt::Display for TaskStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Waiting(_) => f.write_str("waiting"),
+            Self::Deciding => f.write_str("deciding"),
+            Self::Ready => f.write_str("ready"),
+            Self::Running(running) => {
+                write!(f, "running {} on {}", running.attempt, running.worker)
+            }
+            Self::Delayed { at } => write!(f, "delayed until {at}"),
+            Self::Asking { .. } => f.write_str("asking"),
+            Self::Retrying { at } => write!(f, "retrying at {at}"),
+            Self::Held => f.write_str("held"),
+            Self::Nested => f.write_str("nested"),
+            Self::Awaiting => f.write_str("awaiting"),
+            Self::Ended(end) => end.fmt(f),
+        }
+    }
+}
+
+impl fmt::Display for ManualAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Retry => "retry",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Skipped => "skipped",
+            Self::Killed => "killed",
+        })
+    }
+}
+
+// Stored text: part of format 1, do not reword.
+impl fmt::Display for TaskEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::TimedOut => "timed_out",
+            Self::Skipped => "skipped",
+            Self::Disabled => "disabled",
+            Self::UpstreamFailed => "upstream_failed",
+            Self::Cancelled => "cancelled",
+            Self::Lost => "lost",
+        })
+    }
+}
+
+/// How an upstream task's result counts for a downstream task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum UpstreamResult {
+    /// The upstream task succeeded, or counts as succeeded.
+    Succeeded,
+    /// The upstream task failed.
+    Failed,
+    /// The upstream task was skipped.
+    Skipped,
+    /// The upstream task is a switch that chose other targets.
+    Untaken,
+    /// The upstream task is a switch that chose this task. Counts as neither success nor failure.
+    Taken,
+}

@@ -1,0 +1,165 @@
+//! API tokens and roles. The log stores only the digests of tokens.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::types::id::{Name, NameError, UnixMs};
+use crate::types::task::LogStamp;
+
+/// Maximum number of unexpired tokens. Every node keeps them in memory and scans them on each
+/// request, which takes a few microseconds at this size.
+pub const TOKENS_MAX: usize = 1_000;
+
+/// Maximum number of workflow patterns per token. To cover more workflows, use a name prefix.
+pub const PATTERNS_MAX: usize = 64;
+
+/// The permissions of a token. Each role includes the permissions of the roles before it.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    /// Read everything except tokens and the audit trail.
+    #[default]
+    Viewer,
+    /// Start, stop and control runs of existing workflows, and drain workers.
+    Operator,
+    /// Manage workflows, variables and secrets. This allows running any code on the workers.
+    Author,
+    /// Manage tokens and the cluster.
+    Admin,
+}
+
+impl Role {
+    /// All roles, from least to most privileged.
+    pub const ALL: [Self; 4] = [Self::Viewer, Self::Operator, Self::Author, Self::Admin];
+
+    /// Returns the role's name.
+    #[must_use]
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Operator => "operator",
+            Self::Author => "author",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.text())
+    }
+}
+
+impl FromStr for Role {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|role| role.text() == text);
+        found.ok_or_else(|| {
+            format!("unknown role {text:?}; use one of: {}", Self::ALL.map(Self::text).join(", "))
+        })
+    }
+}
+
+/// The SHA-256 digest of a token. Tokens are long and random, so the digest does not reveal them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TokenDigest(pub [u8; 32]);
+
+impl TokenDigest {
+    /// Computes the digest of a token string.
+    #[must_use]
+    pub fn of(text: &str) -> Self {
+        Self(Sha256::digest(text).into())
+    }
+}
+
+/// A workflow name, or a name prefix such as `sales-*`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct WorkflowPattern(Box<str>);
+
+impl WorkflowPattern {
+    /// Whether the pattern matches `workflow`.
+    #[must_use]
+    pub fn covers(&self, workflow: &Name) -> bool {
+        match self.0.strip_suffix('*') {
+            Some(beginning) => workflow.as_str().starts_with(beginning),
+            None => *workflow.as_str() == *self.0,
+        }
+    }
+}
+
+impl TryFrom<String> for WorkflowPattern {
+    type Error = NameError;
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.strip_suffix('*').unwrap_or(&text).parse::<Name>()?;
+        Ok(Self(text.into()))
+    }
+}
+
+impl FromStr for WorkflowPattern {
+    type Err = NameError;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.to_owned().try_into()
+    }
+}
+
+impl From<WorkflowPattern> for String {
+    fn from(pattern: WorkflowPattern) -> Self {
+        pattern.0.into()
+    }
+}
+
+impl fmt::Display for WorkflowPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// An API token, stored by its digest.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Token {
+    /// The digest of the token string.
+    pub digest: TokenDigest,
+    /// The token's permissions.
+    pub role: Role,
+    /// The workflows that the token may change, including their runs and schedules. Empty means
+    /// all. The token can still read other workflows.
+    pub workflows: Vec<WorkflowPattern>,
+    /// When the token expires.
+    pub expires_at: Option<UnixMs>,
+    /// When the token was created.
+    pub created: LogStamp,
+    /// When the token was last used, accurate to an hour.
+    pub used_at: Option<UnixMs>,
+}
+
+impl Token {
+    /// Whether the token has expired.
+    #[must_use]
+    pub fn has_expired(&self, now: UnixMs) -> bool {
+        self.expires_at.is_some_and(|at| at <= now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pattern_matches_a_name_or_a_prefix() {
+        let covers = |pattern: &str, workflow: &str| {
+            pattern.parse::<WorkflowPattern>().unwrap().covers(&workflow.parse().unwrap())
+        };
+        assert!(covers("sales", "sales") && !covers("sales", "sales-eu"));
+        assert!(covers("sales-*", "sales-eu") && !covers("sales-*", "sales"));
+        for bad in ["", "*", "a*b", "a**", "-a"] {
+            assert!(bad.parse::<WorkflowPattern>().is_err(), "{bad:?}");
+        }
+    }
+}

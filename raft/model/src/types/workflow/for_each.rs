@@ -1,0 +1,117 @@
+//! `for_each`: runs a task once for each item of a list.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::validate::{DefinitionError, TASKS_MAX};
+use super::{Action, Call, Definition, OnFailure, TaskDefinition};
+use crate::types::id::{Json, NAME_BYTES_MAX, Name};
+
+/// Maximum number of items of a task. Each item becomes a task of a child run.
+pub const ITEMS_MAX: usize = TASKS_MAX;
+
+/// Maximum total size of a task's items, in bytes of JSON. Like run parameters, items are written
+/// to the log and kept in memory.
+pub const ITEMS_BYTES_MAX: usize = 256 * 1024;
+
+/// Maximum size in bytes of the settings that are copied for each item, such as labels, artifacts
+/// and an approval message. The script, parameters and environment are not copied.
+pub const COPIED_BYTES_MAX: usize = 4 * 1024;
+
+/// The `for_each` settings of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ForEach {
+    /// A list, or a template that evaluates to a list. Strings in a list may be templates.
+    pub items: Json,
+    /// The variable that holds the item in expressions. `index` holds its zero-based position.
+    pub name: Name,
+    /// How many items may run in parallel, at least 1. Default: all.
+    pub parallel: Option<u32>,
+    /// Whether the first failure cancels the other items.
+    pub fail_fast: bool,
+}
+
+impl Definition {
+    /// Builds the definition of the child run that executes `task` for `count` items.
+    ///
+    /// Each item gets a task with only the settings needed to schedule it. Parameters are rendered
+    /// from the original task, so that a script is not copied ten thousand times.
+    #[must_use]
+    pub(crate) fn for_each(&self, task: &TaskDefinition, each: &ForEach, count: usize) -> Self {
+        let copy = copy(task);
+        let one = |at| TaskDefinition { id: name_of_item(&task.id, at), ..copy.clone() };
+        Self {
+            timezone: self.timezone.clone(),
+            on_failure: if each.fail_fast { OnFailure::Stop } else { OnFailure::Continue },
+            tasks: (0..count).map(one).collect(),
+            ..Self::default()
+        }
+    }
+}
+
+fn copy(task: &TaskDefinition) -> TaskDefinition {
+    let nothing = || Json::new(&Value::Object(Map::new()));
+    let action = match &task.action {
+        Action::Work { kind, .. } => Action::Work { kind: kind.clone(), params: nothing() },
+        Action::Workflow(call) => {
+            Action::Workflow(Call { workflow: call.workflow.clone(), params: nothing(), ..*call })
+        }
+        Action::Noop | Action::Switch(_) | Action::Approval(_) | Action::Wait(_) => {
+            task.action.clone()
+        }
+    };
+    TaskDefinition {
+        retry: task.retry.clone(),
+        on_lost: task.on_lost,
+        on_master_loss: task.on_master_loss,
+        timeout: task.timeout,
+        deadline: task.deadline,
+        demand: task.demand.clone(),
+        priority: task.priority,
+        dispatch_timeout: task.dispatch_timeout,
+        artifacts: task.artifacts.clone(),
+        poll: task.poll,
+        ..TaskDefinition::new(task.id.clone(), action)
+    }
+}
+
+/// Returns a name such as `load.3`. It cannot collide: task ids in a file contain no dot.
+fn name_of_item(task: &Name, at: usize) -> Name {
+    // Stored text: part of format 1, do not reword.
+    let number = format!(".{at}");
+    let kept = task.as_str().len().min(NAME_BYTES_MAX.saturating_sub(number.len()));
+    let name = format!("{}{number}", &task.as_str()[..kept]);
+    name.parse().expect("a truncated name with a numeric suffix is valid")
+}
+
+/// Validates the `for_each` settings of a task.
+pub(super) fn check(task: &TaskDefinition) -> Result<(), DefinitionError> {
+    let Some(each) = &task.for_each else { return Ok(()) };
+    let broken = |why: String| Err(DefinitionError::BadItems { id: task.id.clone(), why });
+    if matches!(task.action, Action::Switch(_)) {
+        // Stored text: part of format 1, do not reword.
+        return broken("a switch chooses once".to_owned());
+    }
+    if each.parallel == Some(0) {
+        // Stored text: part of format 1, do not reword.
+        return broken("none may be under way at once; 1 is the least".to_owned());
+    }
+    let items = each.items.value().as_array().map_or(0, Vec::len);
+    if items > ITEMS_MAX {
+        // Stored text: part of format 1, do not reword.
+        return broken(format!("{items} items; {ITEMS_MAX} is the most"));
+    }
+    let bytes = each.items.as_str().len();
+    if bytes > ITEMS_BYTES_MAX {
+        // Stored text: part of format 1, do not reword.
+        return broken(format!("its items take {bytes} bytes; {ITEMS_BYTES_MAX} is the most"));
+    }
+    let bytes = serde_json::to_string(&copy(task)).map_or(0, |text| text.len());
+    if bytes > COPIED_BYTES_MAX {
+        // Stored text: part of format 1, do not reword.
+        return broken(format!(
+            "labels, artifacts and the like take {bytes} bytes; {COPIED_BYTES_MAX} is the most"
+        ));
+    }
+    Ok(())
+}

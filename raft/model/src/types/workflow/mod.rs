@@ -1,0 +1,452 @@
+//! Workflows: their compiled definitions and their versions.
+//!
+//! This module does not read files. `quorate-api` compiles YAML into a [`Definition`] and reports
+//! source positions. The `params` of a task are opaque here; the worker interprets them.
+
+mod action;
+mod concurrency;
+mod for_each;
+mod graph;
+mod requirements;
+mod retry;
+mod schedule;
+mod sub_workflow;
+mod trigger;
+pub mod validate;
+mod wait;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::format::FormatVersion;
+use crate::types::alert::AlertRule;
+use crate::types::id::{DurationMs, Json, LogIndex, Name, UnixMs};
+use crate::types::intervention::Pause;
+use crate::types::run::RunEnd;
+use crate::types::schedule::Schedule;
+use crate::types::trigger::TriggerState;
+use crate::types::version_tag::VersionTag;
+
+pub use action::{Action, Approval, Arm, Call, OnTimeout, Switch};
+pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
+pub use for_each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
+pub use graph::Graph;
+pub use requirements::{
+    POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Requirements, Resources, is_preemptible,
+};
+pub use retry::{Retry, RetryCause};
+pub use schedule::{
+    CatchUp, CatchUpMode, ClockChange, RepeatedTime, ScheduleDefinition, SkippedTime, Timing,
+};
+pub use trigger::{EventSource, TriggerDefinition};
+pub use wait::{
+    Dependency, ExpectedResult, Node, OnWaitTimeout, Poll, SENSOR_KIND, TERMS_MAX, Term, Wait,
+};
+
+/// Identifies a definition by its content: the first 128 bits of its SHA-256.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct DefinitionId(pub u128);
+
+/// A named workflow: its versions, and the state of its schedules and triggers.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Workflow {
+    /// The retained versions, by number. Never empty.
+    pub versions: BTreeMap<u32, Version>,
+    /// Set while the workflow is paused. Its runs start no tasks and its schedules start no runs.
+    pub pause: Option<Pause>,
+    /// The schedules of the latest version, by name.
+    pub schedules: BTreeMap<Name, Arc<Schedule>>,
+    /// The log entry that last moved a run of this workflow to the history, or else the entry that
+    /// created the workflow.
+    pub left: LogIndex,
+    /// The triggers of the latest version, by name.
+    pub triggers: BTreeMap<Name, TriggerState>,
+}
+
+impl Workflow {
+    /// Returns the latest version and its number.
+    ///
+    /// # Panics
+    ///
+    /// If the workflow has no version. No command leaves a workflow in that state.
+    #[must_use]
+    pub fn latest(&self) -> (u32, &Version) {
+        let (&number, version) = self.versions.last_key_value().expect("a workflow has a version");
+        (number, version)
+    }
+
+    /// Returns the tag of the latest version, for optimistic concurrency control.
+    #[must_use]
+    pub fn tag(&self) -> VersionTag {
+        let (number, version) = self.latest();
+        VersionTag::new(number, version.created_index)
+    }
+}
+
+/// One version of a workflow.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Version {
+    /// The id of the version's definition.
+    pub definition: DefinitionId,
+    /// When the version was created.
+    pub created_at: UnixMs,
+    /// The log entry that created the version.
+    pub created_index: LogIndex,
+}
+
+/// A compiled workflow: validated, and with its references resolved.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Definition {
+    /// Human-readable description.
+    pub description: String,
+    /// Labels for filtering.
+    pub labels: BTreeMap<Name, String>,
+    /// The parameters that a run accepts.
+    pub params: BTreeMap<Name, Param>,
+    /// The values of `vars.NAME`. A run may override them.
+    pub vars: BTreeMap<Name, Json>,
+    /// The name of the base environment for all tasks. May be a template.
+    pub environment: Option<String>,
+    /// Environment variables for all tasks. Values may be templates.
+    pub env: BTreeMap<String, String>,
+    /// An IANA time zone name, validated by the compiler. `None` means UTC.
+    pub timezone: Option<String>,
+    /// How long a run may take before it is killed.
+    pub timeout: Option<DurationMs>,
+    /// How long a run may take before it is marked as late. A late run continues.
+    pub deadline: Option<DurationMs>,
+    /// How a task failure affects tasks that do not depend on it.
+    pub on_failure: OnFailure,
+    /// The concurrency limit; `None` means unlimited.
+    pub concurrency: Option<Concurrency>,
+    /// The default priority of runs. Tasks of a run with a higher priority are dispatched first.
+    pub priority: i32,
+    /// The schedules that start runs.
+    pub schedules: Vec<ScheduleDefinition>,
+    /// Alert routing rules. With `None`, each channel's own subscriptions apply.
+    pub alerts: Option<Vec<AlertRule>>,
+    /// The event triggers that start runs.
+    pub triggers: Vec<TriggerDefinition>,
+    /// The DAG. Its edges are [`TaskDefinition::needs`].
+    pub tasks: Vec<TaskDefinition>,
+    /// The outputs of a run: templates over the outputs of its tasks.
+    pub outputs: BTreeMap<Name, String>,
+    /// The document as it was submitted.
+    pub source: String,
+}
+
+/// The estimated JSON size of a task in bytes, used to size the buffer for hashing.
+const ID_BYTES: usize = 1_024;
+
+impl Definition {
+    /// Returns the content hash of the definition, including its source text.
+    ///
+    /// # Panics
+    ///
+    /// Never: serializing to JSON fails only for map keys that are not strings.
+    #[must_use]
+    pub fn id(&self) -> DefinitionId {
+        // Hash the JSON form because it is self-describing, ordered and stable. Preallocate because
+        // a node that starts may replay a log with many workflows.
+        let mut text = Vec::with_capacity(self.source.len() + ID_BYTES * (1 + self.tasks.len()));
+        // In format 1 a field that was added later appears only if it is set, so ids never change.
+        let written = FormatVersion::V1.scope(|| serde_json::to_writer(&mut text, self));
+        written.expect("a definition has string keys only");
+        let digest = Sha256::digest(&text);
+        let mut head = [0; 16];
+        head.copy_from_slice(&digest[..16]);
+        DefinitionId(u128::from_be_bytes(head))
+    }
+
+    /// Whether a task waits for runs of a workflow.
+    pub(crate) fn waits_for(&self, workflow: &Name) -> bool {
+        let waits = self.tasks.iter().filter_map(|task| task.action.wait());
+        waits.flat_map(Wait::dependencies).any(|found| found.workflow == *workflow)
+    }
+
+    /// Returns the position of the task with this id.
+    #[must_use]
+    pub fn position(&self, id: &str) -> Option<usize> {
+        self.tasks.iter().position(|task| task.id.as_str() == id)
+    }
+}
+
+/// A parameter of a workflow.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Param {
+    /// The parameter type.
+    pub kind: ParamKind,
+    /// The default value. Without one, the parameter is required. Its strings may be templates
+    /// over the run and other parameters.
+    pub default: Option<Json>,
+    /// Constraints on the value. Like the type, they are checked before a run is proposed.
+    pub rules: Rules,
+    /// Human-readable description.
+    pub description: String,
+}
+
+/// Constraints on the value of a parameter, in addition to its type.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Rules {
+    /// The allowed values. If empty, any value is allowed.
+    pub choices: Vec<Json>,
+    /// A regular expression that the whole string must match.
+    pub pattern: Option<String>,
+    /// The minimum number, or the earliest time.
+    pub min: Option<Json>,
+    /// The maximum number, or the latest time.
+    pub max: Option<Json>,
+    /// The minimum number of characters, items or entries.
+    pub length_min: Option<u32>,
+    /// The maximum number of characters, items or entries.
+    pub length_max: Option<u32>,
+}
+
+/// The type of a parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ParamKind {
+    /// A string.
+    String,
+    /// An integer.
+    Int,
+    /// A number.
+    Float,
+    /// `true` or `false`.
+    Bool,
+    /// A date, such as `2026-02-28`.
+    Date,
+    /// A date and time, such as `2026-02-28T02:30:00+01:00`.
+    Datetime,
+    /// A list of values of any type.
+    List,
+    /// A map from names to values of any type.
+    Map,
+    /// The name of a secret. The task receives its value wherever secrets are allowed.
+    Secret,
+}
+
+/// A node of the DAG.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TaskDefinition {
+    /// Unique within the workflow.
+    pub id: Name,
+    /// Display name. If empty, the id is shown.
+    pub title: String,
+    /// The run event that starts this task, if it is a hook outside the DAG.
+    pub hook: Option<Hook>,
+    /// The positions of its predecessors, ascending.
+    pub needs: Vec<u32>,
+    /// The results that the predecessors must have for the task to start.
+    pub trigger_rule: TriggerRule,
+    /// The action to perform.
+    pub action: Action,
+    /// The items, if the action runs once per item.
+    pub for_each: Option<ForEach>,
+    /// A condition, evaluated once after the trigger rule is met. If false, the task is skipped.
+    pub when: Option<String>,
+    /// The positions of the predecessors whose state the task's conditions read, ascending. The
+    /// task may count as the handler of their failures.
+    pub judges: Vec<u32>,
+    /// Whether the task is disabled. Downstream tasks continue as if it had succeeded.
+    pub disabled: bool,
+    /// Whether the task's own failure counts as a success for downstream tasks and for the run.
+    pub continue_on_failure: bool,
+    /// An environment added to the workflow's `env`, by name. May be a template.
+    pub environment: Option<String>,
+    /// Environment variables added on top of `environment`. Values may be templates. A sub-workflow
+    /// passes them to its tasks, whose own values and workflow values take precedence.
+    pub env: BTreeMap<String, String>,
+    /// The start delay, counted from when the trigger rule is met.
+    pub delay: DurationMs,
+    /// The retry policy.
+    pub retry: Retry,
+    /// The policy for an attempt whose result is unknown.
+    pub on_lost: OnLost,
+    /// The policy for an attempt whose worker cannot reach a leader before its lease expires.
+    pub on_master_loss: OnMasterLoss,
+    /// How long one attempt may take before it is killed.
+    pub timeout: Option<DurationMs>,
+    /// How long one attempt may take before the task is marked as late. A late task continues.
+    pub deadline: Option<DurationMs>,
+    /// The required worker labels, resources and pool slots. A sub-workflow passes each label to
+    /// those of its tasks that do not set it.
+    pub demand: Requirements,
+    /// Among runs of equal priority, ready tasks with a higher priority are dispatched first.
+    pub priority: i32,
+    /// How long the task may wait for a worker, each time it is ready, before it fails.
+    pub dispatch_timeout: Option<DurationMs>,
+    /// Files in the task's working directory that are stored with the run.
+    pub artifacts: Vec<String>,
+    /// Polling settings, if the task is a sensor or waits for sensors. A failed attempt then means
+    /// that the condition is not met yet.
+    pub poll: Option<Poll>,
+}
+
+impl TaskDefinition {
+    /// Whether the task's child run can reuse the results of an earlier, unfinished child run.
+    pub(crate) fn can_reuse_results(&self) -> bool {
+        let is_awaited = matches!(&self.action, Action::Workflow(call) if call.is_awaited);
+        self.for_each.is_some() || is_awaited
+    }
+
+    /// Creates a task with no dependencies and default settings.
+    #[must_use]
+    pub fn new(id: Name, action: Action) -> Self {
+        Self {
+            id,
+            title: String::new(),
+            hook: None,
+            needs: Vec::new(),
+            trigger_rule: TriggerRule::default(),
+            action,
+            for_each: None,
+            when: None,
+            judges: Vec::new(),
+            disabled: false,
+            continue_on_failure: false,
+            environment: None,
+            env: BTreeMap::new(),
+            delay: DurationMs(0),
+            retry: Retry::default(),
+            on_lost: OnLost::default(),
+            on_master_loss: OnMasterLoss::default(),
+            timeout: None,
+            deadline: None,
+            demand: Requirements::default(),
+            priority: 0,
+            dispatch_timeout: None,
+            artifacts: Vec::new(),
+            poll: None,
+        }
+    }
+
+    /// Whether the task needs a decision by the leader before it can start.
+    pub(crate) fn is_conditional(&self) -> bool {
+        let decides =
+            matches!(self.action, Action::Switch(_) | Action::Approval(_) | Action::Wait(_));
+        self.when.is_some() || decides || self.is_nested()
+    }
+
+    /// Whether the task is executed by a child run instead of a worker.
+    pub(crate) fn is_nested(&self) -> bool {
+        self.for_each.is_some() || matches!(self.action, Action::Workflow(_))
+    }
+}
+
+/// When a task becomes ready, based on the results of its dependencies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TriggerRule {
+    /// All dependencies succeeded.
+    #[default]
+    AllSuccess,
+    /// All dependencies finished, with any result.
+    AllDone,
+    /// At least one dependency succeeded. Does not wait for the others.
+    OneSuccess,
+    /// At least one dependency failed. Does not wait for the others.
+    OneFailed,
+    /// All dependencies failed.
+    AllFailed,
+    /// All dependencies finished and none failed. A skipped task does not count as failed.
+    NoneFailed,
+    /// No dependency failed and at least one succeeded, after all finished. Use it to join the
+    /// branches of a switch.
+    NoneFailedMinOneSuccess,
+    /// The task starts immediately, without waiting for its dependencies.
+    Always,
+}
+
+/// A run event that starts a task outside the DAG. The result of that task does not affect the
+/// result of the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Hook {
+    /// The run starts. Other tasks do not wait for this hook, but the end of the run does.
+    Start,
+    /// The run succeeded.
+    Success,
+    /// The run failed or timed out.
+    Failure,
+    /// The run was cancelled.
+    Cancel,
+    /// The run finished, with any result.
+    Finally,
+}
+
+impl Hook {
+    /// All hooks, in execution order.
+    pub const ALL: [Self; 5] =
+        [Self::Start, Self::Success, Self::Failure, Self::Cancel, Self::Finally];
+
+    /// Whether the hook runs after a run with this result.
+    pub(crate) fn is_for(self, end: RunEnd) -> bool {
+        match self {
+            Self::Start => false,
+            Self::Success => end == RunEnd::Succeeded,
+            Self::Failure => matches!(end, RunEnd::Failed | RunEnd::TimedOut),
+            Self::Cancel => end == RunEnd::Cancelled,
+            Self::Finally => true,
+        }
+    }
+}
+
+/// How an unhandled failure affects the other tasks of the run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnFailure {
+    /// Other tasks continue as far as their dependencies allow.
+    #[default]
+    Continue,
+    /// Running tasks are killed, no more tasks start, and the run fails.
+    Stop,
+}
+
+/// What happens when an attempt is lost with its worker, so that its outcome is unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnLost {
+    /// Retry the task. It starts at least once.
+    #[default]
+    Retry,
+    /// End the task as lost, which counts as a failure. It starts at most once.
+    Fail,
+    /// Hold the task until an operator decides. It starts at most once unless the operator retries
+    /// it.
+    Hold,
+}
+
+/// What happens to an attempt when its worker cannot reach a leader before its lease expires.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum OnMasterLoss {
+    /// Kill the attempt. The task may start on another worker.
+    #[default]
+    Stop,
+    /// Keep the attempt running. The task does not start elsewhere until the worker returns without
+    /// it, or an operator forgets the worker.
+    Continue,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn id_depends_on_the_whole_definition() {
+        let mut definition = Definition::default();
+        // Pinned, because nodes of all releases must compute the same id.
+        let id = DefinitionId(ID_OF_NOTHING);
+        assert_eq!(definition.id(), id);
+        definition.source.push('#');
+        assert_ne!(definition.id(), id);
+    }
+
+    const ID_OF_NOTHING: u128 = 32_494_634_305_435_227_785_339_142_202_889_736_839;
+}

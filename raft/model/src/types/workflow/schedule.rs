@@ -1,0 +1,143 @@
+//! Schedule definitions, as written in the workflow file.
+//!
+//! Only [`plan`](crate::plan) interprets cron patterns. Apply never does.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::id::{DurationMs, Json, Name, UnixMs};
+
+/// A schedule of a workflow.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ScheduleDefinition {
+    /// The name, unique within the workflow. A schedule keeps its progress across workflow versions
+    /// as long as its name is unchanged.
+    pub name: Name,
+    /// When the schedule fires.
+    pub timing: Timing,
+    /// An IANA time zone name, validated by the proposer. `None` means UTC.
+    pub timezone: Option<String>,
+    /// How to handle daylight saving time changes.
+    pub clock_change: ClockChange,
+    /// The schedule does not fire before this time.
+    pub start: Option<UnixMs>,
+    /// The schedule does not fire after this time.
+    pub end: Option<UnixMs>,
+    /// The maximum extra delay of each run, to spread out start times.
+    pub jitter: DurationMs,
+    /// The parameters of the runs, as a JSON object.
+    pub params: Json,
+    /// How to handle missed scheduled times.
+    pub catch_up: CatchUp,
+    /// The calendar that selects the days to run on. It need not exist until the schedule is due.
+    pub calendar: Option<Name>,
+}
+
+impl ScheduleDefinition {
+    /// Creates a schedule in UTC with no parameters and default settings.
+    #[must_use]
+    pub fn new(name: Name, timing: Timing) -> Self {
+        Self {
+            name,
+            timing,
+            timezone: None,
+            clock_change: ClockChange::default(),
+            start: None,
+            end: None,
+            jitter: DurationMs(0),
+            params: Json::new(&serde_json::json!({})),
+            catch_up: CatchUp::default(),
+            calendar: None,
+        }
+    }
+}
+
+/// When a schedule fires.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Timing {
+    /// At times that match a cron pattern.
+    Cron {
+        /// The pattern.
+        pattern: String,
+        /// Whether the pattern uses Quartz syntax.
+        is_quartz: bool,
+    },
+    /// At a fixed interval, counted from the schedule's start or from the Unix epoch.
+    Every {
+        /// The interval.
+        period: DurationMs,
+    },
+    /// At explicit times.
+    At {
+        /// The times in ascending order; at least one.
+        instants: Vec<UnixMs>,
+    },
+}
+
+/// How a schedule handles daylight saving time changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ClockChange {
+    /// The policy for local times that are skipped.
+    pub skipped: SkippedTime,
+    /// The policy for local times that occur twice.
+    pub repeated: RepeatedTime,
+}
+
+/// How to handle a local time that a clock change skips.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SkippedTime {
+    /// Run later by the length of the clock change.
+    #[default]
+    Shift,
+    /// Do not run on that day.
+    Skip,
+}
+
+/// How to handle a local time that occurs twice because of a clock change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RepeatedTime {
+    /// Run at the first occurrence.
+    #[default]
+    First,
+    /// Run at the second occurrence.
+    Last,
+    /// Run at both occurrences.
+    Both,
+}
+
+/// The catch-up policy for scheduled times that passed while the cluster was down or the schedule
+/// was paused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CatchUp {
+    /// Which missed times to run.
+    pub mode: CatchUpMode,
+    /// Ignore missed times older than this.
+    pub window: Option<DurationMs>,
+    /// Run at most this many missed times, keeping the most recent.
+    pub limit: u32,
+}
+
+impl CatchUp {
+    /// The default catch-up limit: about three months of daily runs.
+    pub const LIMIT_DEFAULT: u32 = 100;
+}
+
+impl Default for CatchUp {
+    fn default() -> Self {
+        Self { mode: CatchUpMode::default(), window: None, limit: Self::LIMIT_DEFAULT }
+    }
+}
+
+/// Which missed scheduled times to run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CatchUpMode {
+    /// Run none.
+    #[default]
+    None,
+    /// Run only the most recent.
+    Last,
+    /// Run all.
+    All,
+}

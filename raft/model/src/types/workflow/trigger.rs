@@ -1,0 +1,53 @@
+//! Definitions of event triggers, which start runs independently of schedules.
+
+use serde::{Deserialize, Serialize};
+
+use super::ExpectedResult;
+use crate::types::id::{DurationMs, Json, Name};
+
+/// A trigger that starts a run for each event.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TriggerDefinition {
+    /// The name, unique within the workflow.
+    pub name: Name,
+    /// The source of the events.
+    pub source: EventSource,
+    /// The parameters of the runs, as a JSON object. Strings may be templates that use `event`.
+    pub params: Json,
+}
+
+/// The source of a trigger's events.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum EventSource {
+    /// A signed HTTP request.
+    Webhook {
+        /// The secret used to verify the signature.
+        secret: Name,
+    },
+    /// The end of a run of another workflow.
+    Runs {
+        /// The upstream workflow.
+        workflow: Name,
+        /// The result that fires the trigger.
+        wanted: ExpectedResult,
+    },
+    /// A new file on a server's file system.
+    File {
+        /// An absolute path or glob pattern.
+        path: String,
+        /// How long the file must stay unmodified.
+        unchanged_for: DurationMs,
+        /// The polling interval.
+        every: DurationMs,
+    },
+}
+
+impl EventSource {
+    /// Whether both sources watch for the same events.
+    pub(crate) fn watches_same_events(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::File { path, .. }, Self::File { path: other, .. }) => path == other,
+            (Self::Webhook { .. } | Self::Runs { .. } | Self::File { .. }, _) => self == other,
+        }
+    }
+}
