@@ -2,17 +2,20 @@
 //! in tests.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    Answer, Attempt, Course, Deed, DurationMs, Entry, Event, FormatVersion, KeyId, LogIndex, Name,
-    Request, Retired, RunEnd, RunId, Sealed, State, TaskId, UnixMs, WorkerId,
+    Answer, Attempt, Course, Deed, DurationMs, Event, KeyId, LogIndex, Name, Request, Retired,
+    RunEnd, RunId, Sealed, State, TaskId, UnixMs, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
+
+pub use quorate_wire::cluster::{
+    Agreement, Attendance, Cluster, Logged, Member, MemberVersion, Storage, Vital,
+};
 
 /// What answers the edge's questions. Cheap to share; every method may be called at once.
 #[async_trait]
@@ -147,53 +150,6 @@ pub trait Backend: Send + Sync + 'static {
     fn attendance(&self) -> BTreeMap<WorkerId, Attendance>;
 }
 
-/// What a leader knows of a worker, and the log does not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attendance {
-    /// When the worker may be given up, if nothing more is heard of it.
-    pub lease_left: Duration,
-    /// Whether it says that it can begin nothing.
-    pub is_lacking: bool,
-}
-
-/// How a node did for a while.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Vital {
-    /// When that began.
-    pub at: UnixMs,
-    /// Whom it knew as leader at the end of it.
-    pub leader: Option<u64>,
-    /// Its term at the end of it.
-    pub term: u64,
-    /// Whether a quorum answered whenever it looked.
-    pub quorate: bool,
-    /// The longest sync of its log.
-    pub sync_max: DurationMs,
-    /// How long a task had waited for a worker, at most.
-    pub wait_max: DurationMs,
-    /// How long a schedule was overdue, at most.
-    pub late_max: DurationMs,
-    /// What was left of the shortest lease, at least; a node that does not lead gives none.
-    pub lease_min: Option<DurationMs>,
-}
-
-impl Vital {
-    /// This while and the next as one.
-    #[must_use]
-    pub fn and(self, next: Self) -> Self {
-        Self {
-            at: self.at,
-            leader: next.leader,
-            term: next.term,
-            quorate: self.quorate && next.quorate,
-            sync_max: self.sync_max.max(next.sync_max),
-            wait_max: self.wait_max.max(next.wait_max),
-            late_max: self.late_max.max(next.late_max),
-            lease_min: self.lease_min.into_iter().chain(next.lease_min).min(),
-        }
-    }
-}
-
 /// Why the past cannot be shown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PastError {
@@ -206,19 +162,6 @@ pub enum PastError {
     /// The disk did not give it.
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-/// An entry of the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Logged {
-    /// Where it stands.
-    pub index: LogIndex,
-    /// The term of the leader that wrote it.
-    pub term: u64,
-    /// The node that led.
-    pub leader: u64,
-    /// What it says; `None` of those by which a leader begins, or the members change.
-    pub entry: Option<Entry>,
 }
 
 /// A file on its way.
@@ -292,81 +235,6 @@ pub struct FinishedQuery {
     pub children: bool,
     /// At most this many.
     pub limit: usize,
-}
-
-/// The cluster as one node sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cluster {
-    /// The same for all nodes of a cluster.
-    pub id: String,
-    /// The node that answers.
-    pub node: u64,
-    /// The leader, if this node knows one.
-    pub leader: Option<u64>,
-    /// The term of this node.
-    pub term: u64,
-    /// The last entry in this node's log.
-    pub last_index: u64,
-    /// The last entry known to be committed.
-    pub committed_index: u64,
-    /// The last entry applied.
-    pub applied_index: u64,
-    /// The last entry that the newest snapshot covers.
-    pub snapshot_index: u64,
-    /// When this node wrote it.
-    pub snapshot_at: Option<UnixMs>,
-    /// How long ago this node heard the leader, or as leader its quorum.
-    pub last_contact_ms: Option<u64>,
-    /// Whether a quorum answers, as far as this node can tell.
-    pub quorate: bool,
-    /// Every node, by id.
-    pub members: Vec<Member>,
-    /// How the disk of this node is doing.
-    pub storage: Storage,
-    /// Whether the other voters have the state of this node.
-    pub agreement: Agreement,
-}
-
-/// The result of comparing state hashes between voters.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Agreement {
-    /// The last log index at which a quorum had the same state as this node; 0 if there is none
-    /// yet.
-    pub index: u64,
-    /// The ids of the nodes whose state differed in the last comparison.
-    pub different: Vec<u64>,
-    /// The log index at which their state differed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub different_at: Option<u64>,
-}
-
-/// The disk status of a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Storage {
-    /// `ok`, `low` (new work is refused), `full` (writes are refused), or `failed` (the
-    /// node stops).
-    pub state: String,
-    /// The size of the file system that is available to the node, in bytes.
-    pub bytes_total: u64,
-    /// The free space, in bytes.
-    pub bytes_free: u64,
-    /// The slowest fsync of the log in the last one to two minutes, in milliseconds.
-    pub sync_max_ms: u64,
-}
-
-/// A node of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    /// Never used again once it is removed.
-    pub id: u64,
-    /// Where it listens, for clients and nodes alike.
-    pub address: String,
-    /// Whether it has a vote.
-    pub voter: bool,
-    /// The last entry it is known to have; known to the leader only.
-    pub matched_index: Option<u64>,
-    /// How many milliseconds ago it answered; known to the leader only.
-    pub last_contact_ms: Option<u64>,
 }
 
 /// A node that asks to join.
@@ -445,13 +313,13 @@ pub enum ReadError {
     Unavailable(String),
 }
 
-/// A member and the release that it runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberVersion {
-    /// The node id.
-    pub id: u64,
-    /// Where the node listens.
-    pub address: String,
-    /// Its package version and the newest format that it supports; `None` if it did not respond.
-    pub release: Option<(String, FormatVersion)>,
+/// Runs a closure on a backend's applied state.
+pub(crate) fn look_at<T>(backend: &dyn Backend, look: impl FnOnce(&State) -> T) -> T {
+    let (mut look, mut seen) = (Some(look), None);
+    backend.with_state(&mut |state| {
+        if let Some(look) = look.take() {
+            seen = Some(look(state));
+        }
+    });
+    seen.expect("with_state calls its closure")
 }

@@ -1,74 +1,58 @@
-//! The HTTP API: server, client and wire types.
+//! The REST API server and the web console.
 //!
-//! This crate depends on the model and on the traits in [`backend`]. It does not depend on Raft or
-//! on the implementations of those traits.
+//! [`router`] serves both over a [`Backend`]. The layers, lowest first, import only downwards:
 //!
-//! ```text
-//! client ─► seal ─► route ─► gate ─► Call, Write ─► handler ─► Backend
-//!            │                │ checks the token and role
-//!            │ adds the request ID and node headers, renders a Failure
-//! ```
+//! | Layer | Contents |
+//! |---|---|
+//! | [`backend`], [`channel`] | The interface to the cluster; notification channel formats |
+//! | `server` | Shared state, extractors, errors and middleware |
+//! | `v1` | The route table and the handlers |
+//! | `console` | HTML pages, which call `v1` as an in-process client |
 //!
-//! The console (`ui`) sits in front of the API and calls it as an in-process client.
+//! This crate does not depend on Raft, storage or workers, and it does not open a listener. It
+//! re-exports the workflow compiler ([`spec`]), the client ([`client`]) and the wire types.
 
-mod answer;
 pub mod backend;
-mod body;
 pub mod channel;
-pub mod client;
-mod commit;
-mod deed;
-pub mod diff;
-mod edge;
-pub mod encoding;
-pub mod error;
-mod feed;
-mod forward;
+mod console;
 #[cfg(test)]
 mod fuzz;
-mod gate;
-pub mod graph;
-mod lines;
-mod pack;
-pub mod page;
-mod parameter;
-mod request;
-mod site;
-pub mod spec;
-pub mod time;
-pub mod token;
-mod ui;
-mod under_way;
+mod server;
+mod suggest;
 mod v1;
-pub mod view;
-mod wait;
-mod wish;
 
 use std::sync::Arc;
 
 use axum::{Router, middleware};
 
-pub use answer::{
-    APPLIED, HEADER_BYTES_MAX, INDEX, KNOWN_LEADER, LAST_CONTACT, LOG_OFFSET, NODE, REPLAYED,
+pub use quorate_client as client;
+pub use quorate_spec as spec;
+pub use quorate_wire::header::{
+    APPLIED, IDEMPOTENCY_KEY, INDEX, KNOWN_LEADER, LAST_CONTACT, LOG_OFFSET, NODE, REPLAYED,
     REQUEST_ID,
 };
-pub use edge::{STREAMS_MAX, WAIT_DEFAULT, WAIT_MAX, WAITS_MAX};
-pub use feed::EVENTS_KEPT_MAX;
-pub use gate::Gate;
-pub use parameter::{PARAMETERS, Parameter};
-pub use request::{BODY_BYTES_MAX, BODY_TIME_MAX, IDEMPOTENCY_KEY};
-pub use under_way::PATIENCE;
+pub use quorate_wire::request::{WAIT_DEFAULT, WAIT_MAX};
+pub use quorate_wire::{diff, encoding, error, graph, page, request, time, token, view};
+pub use server::auth_mode::Gate;
+pub use server::context::{STREAMS_MAX, WAITS_MAX};
+pub use server::feed::EVENTS_KEPT_MAX;
+pub use server::inflight::PATIENCE;
+pub use server::parameter::{PARAMETERS, Parameter};
+pub use server::request::{BODY_BYTES_MAX, BODY_TIME_MAX};
+pub use server::response::HEADER_BYTES_MAX;
 pub use v1::{ROUTES, Route};
 
 use backend::Backend;
-use edge::Edge;
+use server::context::Edge;
+use server::middleware::{compression, forward};
+use server::response;
 
 /// Builds the router for the API and the console. Must be called within a Tokio runtime, because it
 /// spawns a task that follows the backend's events until the backend is dropped.
 pub fn router(backend: Arc<dyn Backend>, gate: Gate) -> Router {
     let edge = Arc::new(Edge::new(backend, gate));
-    let seal = middleware::from_fn_with_state(Arc::clone(&edge), answer::seal);
+    let seal = middleware::from_fn_with_state(Arc::clone(&edge), response::seal);
     let forward = middleware::from_fn_with_state(Arc::clone(&edge), forward::forward);
     let api = v1::routes(&edge).layer(forward).layer(seal).with_state(Arc::clone(&edge));
-    ui::before(api, edge).layer(pack::layer())
+    console::before(api, edge).layer(compression::layer())
 }

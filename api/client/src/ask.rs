@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
+use quorate_wire::error::Problem;
+use quorate_wire::header::IDEMPOTENCY_KEY;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Response, StatusCode, Url};
 use serde::Serialize;
@@ -15,9 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::Error;
-use crate::error::Problem;
-use crate::request::IDEMPOTENCY_KEY;
+use crate::error::Error;
 
 /// How long one try may take, besides what the request itself asks to wait: a second longer
 /// than the server takes to give up, so that it is the server that says what became of it.

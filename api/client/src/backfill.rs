@@ -1,13 +1,14 @@
 //! Backfills.
 
 use quorate_model::BackfillId;
+use quorate_wire::page::Page;
+use quorate_wire::request::{BackfillWish, Words};
+use quorate_wire::view::{BackfillAccepted, BackfillView, InstantView};
 use reqwest::Method;
 
-use super::ask::Ask;
-use super::{Client, Error};
-use crate::page::Page;
-use crate::view::{BackfillAccepted, BackfillView, InstantView};
-use crate::wish::{BackfillWish, Words};
+use crate::Client;
+use crate::ask::Ask;
+use crate::error::Error;
 
 impl Client {
     /// Starts a backfill.

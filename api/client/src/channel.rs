@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::AlertKind;
+use quorate_wire::view::{ChannelTested, ChannelView, Put};
 use reqwest::Method;
 use serde_json::json;
 
-use super::ask::{Ask, segment};
-use super::{Client, Error};
-use crate::view::{ChannelTested, ChannelView, Put};
+use crate::Client;
+use crate::ask::{Ask, segment};
+use crate::error::Error;
 
 impl Client {
     /// Every channel, by name.

@@ -5,15 +5,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::Stream;
 use quorate_model::WorkerId;
+use quorate_wire::page::Page;
+use quorate_wire::view::{
+    ClusterView, EntryView, JoinedView, MemberView, VersionView, WorkerAccepted, WorkerView,
+};
 use reqwest::Method;
 use serde_json::json;
 
-use super::ask::Ask;
-use super::{Client, Error};
-use crate::page::Page;
-use crate::view::{
-    ClusterView, EntryView, JoinedView, MemberView, VersionView, WorkerAccepted, WorkerView,
-};
+use crate::Client;
+use crate::ask::Ask;
+use crate::error::Error;
 
 /// How much longer than other requests a change of the membership may take: a node that joins
 /// has to catch up first.

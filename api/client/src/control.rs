@@ -1,15 +1,16 @@
 //! What people do to runs and workflows.
 
 use quorate_model::{Amendment, RunId};
+use quorate_wire::request::Words;
+use quorate_wire::time::Span;
+use quorate_wire::view::{Accepted, WorkflowAccepted};
 use reqwest::Method;
 use serde_json::json;
 
-use super::ask::Ask;
-use super::run::path;
-use super::{Client, Error, workflow};
-use crate::time::Span;
-use crate::view::{Accepted, WorkflowAccepted};
-use crate::wish::Words;
+use crate::ask::Ask;
+use crate::error::Error;
+use crate::run::path;
+use crate::{Client, workflow};
 
 impl Client {
     /// Has a run stop. It is cancelled once all of it is gone. What runs gets `grace` to end by

@@ -1,8 +1,7 @@
 //! Why a client has no answer to give.
 
 use quorate_model::RunId;
-
-use crate::error::Problem;
+use quorate_wire::error::Problem;
 
 /// Why there is no answer, or not the one that was hoped for.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,7 +54,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The code of the problem; see [`Code`](crate::error::Code).
+    /// The code of the problem; see [`Code`](quorate_wire::error::Code).
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         self.problem().map(|problem| problem.code.as_str())

@@ -32,9 +32,10 @@ pub use run::{Answered, Decided, RunQuery, Start, What};
 pub use stream::{LogQuery, Watch};
 pub use token::AuditQuery;
 
-pub use crate::wish::{BackfillWish, Order, TokenWish, Words};
+pub use quorate_wire::request::{BackfillWish, Order, TokenWish, Words};
 
-use crate::page::{PAGE_LIMIT_MAX, Page};
+use quorate_wire::page::{PAGE_LIMIT_MAX, Page};
+
 use ask::{Ask, Line};
 
 /// How long a call may take with all its tries, unless the client is told otherwise: some

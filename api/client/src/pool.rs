@@ -1,12 +1,13 @@
 //! The queue and the pools.
 
+use quorate_wire::page::Page;
+use quorate_wire::view::{PoolAccepted, PoolView, QueuedView};
 use reqwest::Method;
 use serde_json::json;
 
-use super::ask::{Ask, segment};
-use super::{Client, Error};
-use crate::page::Page;
-use crate::view::{PoolAccepted, PoolView, QueuedView};
+use crate::Client;
+use crate::ask::{Ask, segment};
+use crate::error::Error;
 
 impl Client {
     /// The tasks that wait for a worker, at most `limit`: those that come first.

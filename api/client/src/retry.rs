@@ -1,13 +1,15 @@
 //! Doing runs again that are over.
 
 use quorate_model::RunId;
+use quorate_wire::request::Words;
+use quorate_wire::view::{Preview, Started};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 
-use super::ask::Ask;
-use super::run::path;
-use super::{Client, Error, Words};
-use crate::view::{Preview, Started};
+use crate::Client;
+use crate::ask::Ask;
+use crate::error::Error;
+use crate::run::path;
 
 /// A run that is to be done again, whole or in part.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,21 +6,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::Stream;
 use quorate_model::{RunId, Verdict};
+use quorate_wire::page::{PAGE_LIMIT_DEFAULT, Page};
+use quorate_wire::request::{WAIT_DEFAULT, Words};
+use quorate_wire::time::{Span, Time};
+use quorate_wire::view::{
+    Accepted, ArtifactView, AttemptView, Preview, RunState, RunView, Started, TaskView,
+    TransitionView,
+};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
-use super::ask::{Ask, segment};
-use super::workflow::path as path_of_workflow;
-use super::{Client, Error};
-use crate::edge::WAIT_DEFAULT;
-use crate::page::{PAGE_LIMIT_DEFAULT, Page};
-use crate::time::{Span, Time};
-use crate::view::{
-    Accepted, ArtifactView, AttemptView, Preview, RunState, RunView, Started, TaskView,
-    TransitionView,
-};
-use crate::wish::Words;
+use crate::Client;
+use crate::ask::{Ask, segment};
+use crate::error::Error;
+use crate::workflow::path as path_of_workflow;
 
 /// Digits of the id of a run, without dashes.
 const ID_DIGITS: usize = 32;

@@ -1,14 +1,16 @@
 //! Schedules.
 
 use quorate_model::ScheduleId;
+use quorate_wire::page::Page;
+use quorate_wire::request::Words;
+use quorate_wire::time::Time;
+use quorate_wire::view::{InstantView, ScheduleAccepted, ScheduleView, Started, TickView};
 use reqwest::Method;
 use serde_json::json;
 
-use super::ask::{Ask, segment};
-use super::{Client, Error, Words};
-use crate::page::Page;
-use crate::time::Time;
-use crate::view::{InstantView, ScheduleAccepted, ScheduleView, Started, TickView};
+use crate::Client;
+use crate::ask::{Ask, segment};
+use crate::error::Error;
 
 impl Client {
     /// Every schedule, or those of one workflow.

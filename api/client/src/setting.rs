@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use quorate_model::VersionTag;
+use quorate_wire::view::{
+    Calendar, Content, Environment, Put, Secret, SecretKeyView, SettingView, Variable,
+};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::ask::{Ask, segment};
-use super::workflow::expecting;
-use super::{Client, Error};
-use crate::view::{
-    Calendar, Content, Environment, Put, Secret, SecretKeyView, SettingView, Variable,
-};
+use crate::Client;
+use crate::ask::{Ask, segment};
+use crate::error::Error;
+use crate::workflow::expecting;
 
 impl Client {
     /// All settings of a kind, by name.

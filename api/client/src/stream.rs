@@ -6,17 +6,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use quorate_model::RunId;
+use quorate_wire::header::{INDEX, LOG_OFFSET};
+use quorate_wire::view::{ChangeView, LogLine, LogStream};
 use reqwest::Response;
 use reqwest::header::{ACCEPT, HeaderName};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::ask::{Ask, innermost};
-use super::run::path_of_task;
-use super::{Client, Error};
-use crate::answer::{INDEX, LOG_OFFSET};
-use crate::view::{ChangeView, LogLine, LogStream};
+use crate::Client;
+use crate::ask::{Ask, innermost};
+use crate::error::Error;
+use crate::run::path_of_task;
 
 /// How long a stream may be silent: the server shows every 15 s that it is there.
 const SILENCE_MAX: Duration = Duration::from_secs(45);

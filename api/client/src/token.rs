@@ -1,13 +1,14 @@
 //! Tokens, and what was done with them.
 
+use quorate_wire::page::Page;
+use quorate_wire::request::TokenWish;
+use quorate_wire::time::Time;
+use quorate_wire::view::{CallerView, DeedView, NewToken, TokenView};
 use reqwest::Method;
 
-use super::ask::{Ask, segment};
-use super::{Client, Error};
-use crate::page::Page;
-use crate::time::Time;
-use crate::view::{CallerView, DeedView, NewToken, TokenView};
-use crate::wish::TokenWish;
+use crate::Client;
+use crate::ask::{Ask, segment};
+use crate::error::Error;
 
 /// Which deeds to list; all if nothing is named.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,13 +1,14 @@
 //! Rolling upgrades. Release 0.1.0 lacks these routes, so each call has a fallback for it.
 
 use quorate_model::format::UPGRADE_HOLD;
+use quorate_wire::error::Code;
+use quorate_wire::view::{MemberVersionView, MemberView, UpgradeView, Variable};
 use reqwest::Method;
 use serde_json::json;
 
-use super::ask::Ask;
-use super::{Client, Error};
-use crate::error::Code;
-use crate::view::{MemberVersionView, MemberView, UpgradeView, Variable};
+use crate::Client;
+use crate::ask::Ask;
+use crate::error::Error;
 
 impl Client {
     /// Gets the cluster version and the release of each member.

@@ -1,14 +1,15 @@
 //! Workflows.
 
 use quorate_model::VersionTag;
+use quorate_wire::page::Page;
+use quorate_wire::view::{Put, Validity, VersionSummary, WorkflowSummary, WorkflowView};
 use reqwest::Method;
 use reqwest::header::{IF_MATCH, IF_NONE_MATCH};
 use serde_json::json;
 
-use super::ask::{Ask, segment};
-use super::{Client, Error};
-use crate::page::Page;
-use crate::view::{Put, Validity, VersionSummary, WorkflowSummary, WorkflowView};
+use crate::Client;
+use crate::ask::{Ask, segment};
+use crate::error::Error;
 
 const YAML: &str = "application/yaml";
 

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use quorate_model::{AlertKind, AlertRule};
 
-use super::report::Path;
-use super::section::{Item, Reader, Schema};
-use super::{Code, name};
+use crate::diagnostic::Code;
+use crate::name;
+use crate::report::Path;
+use crate::section::{Item, Reader, Schema};
 
 /// Maximum number of alert rules in a workflow.
 const RULES_MAX: usize = 32;

@@ -6,11 +6,12 @@ use quorate_expression::{Zone, is_template};
 use quorate_model::Name;
 use quorate_model::workflow::{Approval, OnTimeout, Param};
 
-use super::document::Value;
-use super::report::Path;
-use super::section::{Item, Reader, Schema};
-use super::template::Role;
-use super::{Code, params};
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::params;
+use crate::report::Path;
+use crate::section::{Item, Reader, Schema};
+use crate::template::Role;
 
 /// Maximum size of the message, which is shown in lists.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024;

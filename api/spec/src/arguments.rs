@@ -10,8 +10,9 @@ use quorate_model::workflow::{Definition, Param, ParamKind};
 use quorate_model::{Json, Name};
 use serde_json::{Map, Value, json};
 
-use super::value::{broken, kind_name, of_kind, of_text};
-use super::{Code, Diagnostic, Severity, default, name};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::value::{broken, kind_name, of_kind, of_text};
+use crate::{default, name};
 
 /// The model's limit on the total size of a run's parameters.
 const PARAMS_BYTES_MAX: usize = quorate_model::command::PARAMS_BYTES_MAX;

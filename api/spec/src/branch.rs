@@ -4,11 +4,12 @@ use quorate_expression::words::{self, Word};
 use quorate_model::workflow::validate::{ARMS_MAX, CONDITION_BYTES_MAX};
 use quorate_model::workflow::{Action, Arm, Switch, TaskDefinition, TriggerRule};
 
-use super::needs::{self, Positions};
-use super::report::Path;
-use super::section::{Item, Reader, Schema};
-use super::task::{Draft, Need};
-use super::{Code, Diagnostic, Severity, state};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::needs::{self, Positions};
+use crate::report::Path;
+use crate::section::{Item, Reader, Schema};
+use crate::state;
+use crate::task::{Draft, Need};
 
 pub(super) const ARM: Schema = Schema {
     what: "a `switch` branch",

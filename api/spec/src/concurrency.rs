@@ -2,10 +2,10 @@
 
 use quorate_model::workflow::{Concurrency, LIMIT_MAX, OnConflict};
 
-use super::document::Value;
-use super::section::{Item, Reader, Schema};
-use super::template::Role;
-use super::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::Value;
+use crate::section::{Item, Reader, Schema};
+use crate::template::Role;
 
 pub(super) const CONCURRENCY: Schema = Schema {
     what: "`concurrency`",

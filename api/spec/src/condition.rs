@@ -3,7 +3,7 @@
 use quorate_expression::words::{self, Word};
 use quorate_model::workflow::ParamKind;
 
-use super::template::AIRFLOW_WORDS;
+use crate::template::AIRFLOW_WORDS;
 
 /// What stands behind a comparison as a word, and is no text without its quotes.
 const WORDS: [&str; 10] =

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_expression::ExpressionError;
 use serde_json::Value;
 
-use super::reference::{Reference, references_in};
+use crate::reference::{Reference, references_in};
 
 /// Whether any string in the default is a template.
 pub(super) fn is_template(default: &Value) -> bool {

@@ -11,7 +11,7 @@ use serde_saphyr::granit_parser::{
     self as yaml, ErrorKind, Event, Parser, ScalarStyle, ScanError, Tag,
 };
 
-use super::{Code, Diagnostic, Severity, Span};
+use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 
 /// Bytes of a document: what the API takes as a body.
 pub const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -11,7 +11,8 @@ use quorate_model::{IdempotencyKey, RunId, Settings, Trigger, UnixMs};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Code, Diagnostic, Severity, coerce, given_to_run};
+use crate::arguments::{coerce, given_to_run};
+use crate::diagnostic::{Code, Diagnostic, Severity};
 
 /// An event that matches a workflow's trigger.
 #[derive(Clone, Debug)]

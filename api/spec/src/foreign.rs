@@ -1,11 +1,11 @@
 //! Detects template syntax of other tools, such as `{{ ds }}` and `$[yyyyMMdd]`. Quorate does not
 //! evaluate it, so without a warning the mistake would show up late or never.
 
-use super::document::{Node, Value};
-use super::report::Path;
-use super::section::{Item, Reader};
-use super::template::{AIRFLOW_WORDS, ROOTS};
-use super::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::{Node, Value};
+use crate::report::Path;
+use crate::section::{Item, Reader};
+use crate::template::{AIRFLOW_WORDS, ROOTS};
 
 /// Airflow names and what to write instead.
 const AIRFLOW: [(&str, &str); 14] = [

@@ -14,9 +14,10 @@ mod respell;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
-use super::document::{self, Key, Marks, Node, Scalar, Style, Value};
-use super::section::{Reader, Schema};
-use super::{Code, Diagnostic, Severity, parse, workflow};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::{self, Key, Marks, Node, Scalar, Style, Value};
+use crate::section::{Reader, Schema};
+use crate::{parse, workflow};
 
 /// Spaces per indentation level.
 const INDENT: usize = 2;
@@ -378,8 +379,8 @@ mod tests {
 
     #[test]
     fn normalizes_key_order_indentation_blank_lines_and_aliases() {
-        let messy = include_str!("../../testdata/format/messy.yaml");
-        let expected = include_str!("../../testdata/format/messy.formatted.yaml");
+        let messy = include_str!("../testdata/format/messy.yaml");
+        let expected = include_str!("../testdata/format/messy.formatted.yaml");
         assert_eq!(formatted(messy), expected);
         assert_eq!(formatted(expected), expected);
     }
@@ -408,7 +409,7 @@ mod tests {
     fn formatting_is_idempotent_for_all_sample_workflows() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let mut count = 0;
-        for folder in ["../examples", "../examples/postgres", "testdata/spec"] {
+        for folder in ["../../examples", "../../examples/postgres", "../testdata/spec"] {
             for path in fs::read_dir(root.join(folder)).expect("the directory exists").flatten() {
                 let Some(file) = path.path().to_str().map(str::to_owned) else { continue };
                 let Some(name) = name_of_file(&file).filter(|_| file.ends_with(".yaml")) else {

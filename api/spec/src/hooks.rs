@@ -2,11 +2,11 @@
 
 use quorate_model::workflow::{Hook, TaskDefinition};
 
-use super::report::Path;
-use super::section::{Item, Reader, Schema};
-use super::task::{self, Defaults};
-use super::template::Role;
-use super::variable;
+use crate::report::Path;
+use crate::section::{Item, Reader, Schema};
+use crate::task::{self, Defaults};
+use crate::template::Role;
+use crate::variable;
 
 pub(super) const HOOKS: Schema = Schema {
     what: "`hooks`",

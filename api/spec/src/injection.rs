@@ -4,10 +4,10 @@ use quorate_expression::words;
 use quorate_model::workflow::{Action, ParamKind};
 use serde_json::Value;
 
-use super::reference::Reference;
-use super::section::Reader;
-use super::template::{Scope, Template};
-use super::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::reference::Reference;
+use crate::section::Reader;
+use crate::template::{Scope, Template};
 
 /// Warns about an untrusted value in a script, unless it is shell-quoted.
 pub(super) fn check(

@@ -60,7 +60,7 @@ pub use event::{Event, run_of_event};
 pub use format::format;
 pub use kind::ahead_of_workers;
 pub use name::name_of_file;
-pub(crate) use name::{param as check_identifier, variable as check_variable};
+pub use name::{param as check_identifier, variable as check_variable};
 pub use render::{render_ansi, render_text};
 pub use schema::JSON_SCHEMA;
 

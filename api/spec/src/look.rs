@@ -6,11 +6,11 @@ use quorate_model::workflow::{Action, OnLost, OnMasterLoss, Retry, TaskDefinitio
 use quorate_model::{DurationMs, Json};
 use serde_json::{Value as Tree, json};
 
-use super::Code;
-use super::document::Value;
-use super::kind::Kind;
-use super::section::{Item, Reader, Schema};
-use super::template::Role;
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::kind::Kind;
+use crate::section::{Item, Reader, Schema};
+use crate::template::Role;
 
 /// The default poll interval.
 const POLL_DEFAULT: DurationMs = DurationMs(60_000);

@@ -2,7 +2,7 @@
 
 use quorate_model::workflow::{OnLost, OnMasterLoss};
 
-use super::section::{Item, Reader};
+use crate::section::{Item, Reader};
 
 /// `on_master_loss: continue`.
 pub(super) fn on_master_loss<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> OnMasterLoss {

@@ -36,8 +36,12 @@ pub(super) fn task(text: &str) -> Result<Name, String> {
     })
 }
 
-/// The name of a parameter or a variable, which must be a valid identifier in templates.
-pub(crate) fn param(text: &str) -> Result<Name, String> {
+/// Checks the name of a parameter or a variable, which must be a valid identifier in templates.
+///
+/// # Errors
+///
+/// Returns a message that explains why the name is invalid.
+pub fn param(text: &str) -> Result<Name, String> {
     checked(text, is_identifier(text)).ok_or_else(|| {
         format!(
             "{text:?} is not a valid parameter or variable name; use letters, digits and \
@@ -51,8 +55,12 @@ pub(super) fn any(text: &str) -> Result<Name, String> {
     text.parse().map_err(|error: quorate_model::NameError| error.to_string())
 }
 
-/// The name of an environment variable that a task may set.
-pub(crate) fn variable(text: &str) -> Result<(), String> {
+/// Checks the name of an environment variable that a task sets.
+///
+/// # Errors
+///
+/// Returns a message that explains why the name is invalid or reserved.
+pub fn variable(text: &str) -> Result<(), String> {
     // Workers reject these too. LD_* could make a task run code before its program starts.
     if text.starts_with("QUORATE_") || text.starts_with("LD_") {
         return Err(format!("{text:?} cannot be set: QUORATE_* and LD_* are reserved"));

@@ -5,9 +5,10 @@ use std::collections::{HashMap, HashSet};
 use quorate_model::workflow::validate::{DefinitionError, EDGES_MAX};
 use quorate_model::workflow::{Action, Graph, TaskDefinition, TriggerRule};
 
-use super::section::{Item, Reader};
-use super::task::{Draft, Need};
-use super::{Code, Diagnostic, Severity, name};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::name;
+use crate::section::{Item, Reader};
+use crate::task::{Draft, Need};
 
 /// Maximum number of tasks listed for one cycle.
 const CYCLE_SHOWN_MAX: usize = 20;

@@ -4,12 +4,12 @@ use quorate_model::workflow::{Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX,
 use quorate_model::{Json, Name};
 use serde_json::{Map, Value as Tree};
 
-use super::document::Value;
-use super::kind;
-use super::report::Path;
-use super::section::{Item, Reader, Schema};
-use super::template::{AIRFLOW_WORDS, LATER_ROOTS, ROOTS, Role};
-use super::{Code, name};
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::report::Path;
+use crate::section::{Item, Reader, Schema};
+use crate::template::{AIRFLOW_WORDS, LATER_ROOTS, ROOTS, Role};
+use crate::{kind, name};
 
 pub(super) const CALL: Schema = Schema {
     what: "`workflow`",

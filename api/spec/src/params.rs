@@ -7,12 +7,13 @@ use quorate_expression::Zone;
 use quorate_model::workflow::{Param, ParamKind, Rules};
 use quorate_model::{Json, Name};
 
-use super::document::{Node, Scalar, Value};
-use super::report::Path;
-use super::section::{Fields, Item, Reader, Schema};
-use super::template::Role;
-use super::value::{KINDS, broken, compare, compile, kind_name, kind_of, of_kind};
-use super::{Code, Diagnostic, Severity, default, name};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::{Node, Scalar, Value};
+use crate::report::Path;
+use crate::section::{Fields, Item, Reader, Schema};
+use crate::template::Role;
+use crate::value::{KINDS, broken, compare, compile, kind_name, kind_of, of_kind};
+use crate::{default, name};
 
 /// Maximum number of parameters in a workflow.
 const PARAMS_MAX: usize = 256;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use quorate_expression::words::{self, Word};
 use quorate_expression::{SyntaxError, references, references_of_condition};
 
-use super::condition;
+use crate::condition;
 
 /// The parts of a template.
 #[derive(Debug, Default)]

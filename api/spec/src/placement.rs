@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use quorate_model::Name;
 use quorate_model::workflow::{Demand, POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Resources};
 
-use super::document::Value;
-use super::section::{Fields, Item, Reader, Schema};
-use super::{Code, name};
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::name;
+use crate::section::{Fields, Item, Reader, Schema};
 
 /// The worker label that `group` is shorthand for.
 const GROUP: &str = "group";

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Diagnostic, Label, Severity, Span};
+use crate::diagnostic::{Diagnostic, Label, Severity, Span};
 
 /// Maximum width of a source excerpt. Longer lines are cut around the diagnostic.
 const LINE_CHARS_MAX: usize = 120;

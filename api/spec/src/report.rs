@@ -4,8 +4,8 @@ use std::fmt;
 
 use quorate_expression::words;
 
-use super::document::Place;
-use super::{Code, Diagnostic, Severity, Span};
+use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::document::Place;
 
 /// Maximum number of errors reported per document. Warnings and notes have the same limit.
 pub(super) const DIAGNOSTICS_MAX: usize = 200;

@@ -3,9 +3,9 @@
 use quorate_model::workflow::validate::RETRIES_MAX;
 use quorate_model::workflow::{Retry, RetryCause};
 
-use super::Code;
-use super::document::Value;
-use super::section::{Item, Reader, Schema};
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::section::{Item, Reader, Schema};
 
 /// The largest backoff factor. A larger one is probably a typo.
 const BACKOFF_MAX: f64 = 100.0;

@@ -11,12 +11,12 @@ use quorate_model::workflow::{
 use quorate_model::{DurationMs, Json, MAIN, Name, UnixMs};
 use serde_json::Map;
 
-use super::arguments::typed;
-use super::document::{Node, Value};
-use super::report::Path;
-use super::section::{Fields, Item, Reader, Schema};
-use super::{Code, Diagnostic, Severity, default, duration, hashed, name, workflow};
-use crate::time;
+use crate::arguments::typed;
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::{Node, Value};
+use crate::report::Path;
+use crate::section::{Fields, Item, Reader, Schema};
+use crate::{default, duration, hashed, name, workflow};
 
 pub(super) const SCHEDULE: Schema = Schema {
     what: "a schedule",
@@ -406,7 +406,8 @@ fn comes(
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
         return None;
     }
-    if is_over(time::now()) {
+    let now = UnixMs(u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0));
+    if is_over(now) {
         let message = "this schedule will not fire again: all its times are in the past";
         let found = Diagnostic::new(Severity::Warning, Code::BadValue, message);
         let found = found.with_help("set a later `at` or `end`, or remove the schedule");

@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn every_key_table_is_checked() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/spec");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
         let tables: usize = sources(&folder)
             .iter()
             .map(|path| fs::read_to_string(path).expect("a source file is text"))
@@ -123,9 +123,9 @@ mod tests {
         jsonschema::draft202012::meta::validate(&schema).expect("the schema is valid");
         let validator = jsonschema::draft202012::new(&schema).expect("the schema compiles");
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let folders = ["", "postgres", "sql"].map(|name| root.join("../examples").join(name));
+        let folders = ["", "postgres", "sql"].map(|name| root.join("../../examples").join(name));
         let mut checked = 0;
-        for folder in folders.iter().chain([&root.join("testdata/spec")]) {
+        for folder in folders.iter().chain([&root.join("../testdata/spec")]) {
             for path in fs::read_dir(folder).expect("the directory exists").flatten() {
                 let path = path.path();
                 let Some(file) = path.to_str().filter(|file| file.ends_with(".yaml")) else {

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use quorate_model::workflow::validate::ENV_BYTES_MAX;
 use serde_json::json;
 
-use super::document::Value;
-use super::report::Path;
-use super::section::{Item, Reader};
-use super::template::Role;
-use super::{Code, Diagnostic, Severity, name};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::Value;
+use crate::name;
+use crate::report::Path;
+use crate::section::{Item, Reader};
+use crate::template::Role;
 
 /// The maximum script size that workers accept.
 const SCRIPT_BYTES_MAX: usize = 1024 * 1024;

@@ -3,9 +3,9 @@
 use quorate_expression::words;
 use quorate_model::workflow::{Action, ParamKind};
 
-use super::section::Reader;
-use super::template::{Role, Scope, Template};
-use super::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::section::Reader;
+use crate::template::{Role, Scope, Template};
 
 /// Reports a secret that the template would expose.
 pub(super) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Template<'_>) {

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use quorate_model::{DurationMs, Name};
 
-use super::document::{Key, Node, Place, Scalar, Value};
-use super::report::{Path, Report};
-use super::template::Template;
-use super::{Code, Diagnostic, Severity, duration, name};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::{Key, Node, Place, Scalar, Value};
+use crate::report::{Path, Report};
+use crate::template::Template;
+use crate::{duration, name};
 
 /// Maximum size of a label value or a title.
 pub(super) const LABEL_BYTES_MAX: usize = 256;

@@ -3,7 +3,7 @@
 
 use quorate_expression::words::{self, Word};
 
-use super::name;
+use crate::name;
 
 /// The possible values of `tasks.ID.state`.
 const STATES: [&str; 12] = [

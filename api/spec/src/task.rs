@@ -8,16 +8,14 @@ use quorate_model::workflow::{
 use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
 
-use super::approval;
-use super::branch::{self, Targets};
-use super::document::{Key, Node, Place, Value};
-use super::kind::{KINDS, Kind};
-use super::report::Path;
-use super::section::{Fields, Item, Reader, Respelling, Schema};
-use super::template::Role;
-use super::{
-    Code, Diagnostic, Severity, look, loss, name, needs, nested, placement, retry, variable, wait,
-};
+use crate::branch::{self, Targets};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::{Key, Node, Place, Value};
+use crate::kind::{KINDS, Kind};
+use crate::report::Path;
+use crate::section::{Fields, Item, Reader, Respelling, Schema};
+use crate::template::Role;
+use crate::{approval, look, loss, name, needs, nested, placement, retry, variable, wait};
 
 /// Maximum number of artifact paths in a task.
 const ARTIFACTS_MAX: usize = 100;

@@ -8,15 +8,14 @@ use quorate_model::Name;
 use quorate_model::workflow::{Action, Hook, Param, ParamKind, TaskDefinition};
 use serde_json::Value as Json;
 
-use super::ancestors::Ancestors;
-use super::document::{Node, Style, Value};
-use super::needs::Positions;
-use super::parts::{Fault, Parts};
-use super::reference::{Reference, references_in, references_of_condition};
-use super::section::{Item, Reader};
-use super::{
-    Code, Diagnostic, Severity, Span, condition, foreign, injection, name, nested, secret, state,
-};
+use crate::ancestors::Ancestors;
+use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::document::{Node, Style, Value};
+use crate::needs::Positions;
+use crate::parts::{Fault, Parts};
+use crate::reference::{Reference, references_in, references_of_condition};
+use crate::section::{Item, Reader};
+use crate::{condition, foreign, injection, name, nested, secret, state};
 
 /// What a template can look up in this release.
 pub(super) const ROOTS: [&str; 7] =

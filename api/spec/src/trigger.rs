@@ -7,10 +7,11 @@ use quorate_model::workflow::{EventSource, Param, TriggerDefinition};
 use quorate_model::{DurationMs, Json, MAIN, Name};
 use serde_json::{Map, Value as Tree};
 
-use super::document::Value;
-use super::report::Path;
-use super::section::{Fields, Item, Reader, Schema};
-use super::{Code, look, name, wait};
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::report::Path;
+use crate::section::{Fields, Item, Reader, Schema};
+use crate::{look, name, wait};
 
 /// The default poll interval of a file trigger.
 const POLL_DEFAULT: DurationMs = DurationMs(30_000);

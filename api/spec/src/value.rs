@@ -8,7 +8,7 @@ use quorate_model::workflow::{ParamKind, Rules};
 use regex::{Regex, RegexBuilder};
 use serde_json::Value;
 
-use super::name;
+use crate::name;
 
 /// Memory limit of a compiled pattern, in bytes. Matching takes linear time.
 const PATTERN_COMPILED_MAX: usize = 1 << 20;

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use quorate_model::{Json, Name};
 
-use super::report::Path;
-use super::section::{Fields, Item, Reader};
-use super::template::Role;
-use super::{Code, default, name};
+use crate::diagnostic::Code;
+use crate::report::Path;
+use crate::section::{Fields, Item, Reader};
+use crate::template::Role;
+use crate::{default, name};
 
 /// Maximum number of variables in a workflow.
 const VARS_MAX: usize = 256;

@@ -9,13 +9,14 @@ use quorate_model::workflow::{
 };
 use quorate_model::{DurationMs, Name};
 
-use super::document::Value;
-use super::look::LOOKS_MAX;
-use super::report::Path;
-use super::section::{Fields, Item, Reader, Schema};
-use super::task::Draft;
-use super::template::Role;
-use super::{Code, Diagnostic, Severity, duration, look, name};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::Value;
+use crate::look::{self, LOOKS_MAX};
+use crate::report::Path;
+use crate::section::{Fields, Item, Reader, Schema};
+use crate::task::Draft;
+use crate::template::Role;
+use crate::{duration, name};
 
 /// How long a task waits that does not say, for what may never come.
 const TIMEOUT_DEFAULT: DurationMs = DurationMs(7 * 24 * 3_600_000);

@@ -10,15 +10,16 @@ use quorate_model::workflow::{
     Definition, Demand, OnFailure, Param, ScheduleDefinition, TaskDefinition,
 };
 
-use super::document::{Key, Node, Value};
-use super::report::Path;
-use super::schedule::Around;
-use super::section::{Fields, Item, Reader, Schema};
-use super::task::{Defaults, Draft};
-use super::template::{Role, Scope};
-use super::{
-    Code, Diagnostic, Severity, alerts, branch, concurrency, foreign, hooks, loss, name, needs,
-    params, placement, retry, schedule, task, template, trigger, variable, wait,
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::{Key, Node, Value};
+use crate::report::Path;
+use crate::schedule::{self, Around};
+use crate::section::{Fields, Item, Reader, Schema};
+use crate::task::{self, Defaults, Draft};
+use crate::template::{self, Role, Scope};
+use crate::{
+    alerts, branch, concurrency, foreign, hooks, loss, name, needs, params, placement, retry,
+    trigger, variable, wait,
 };
 
 /// Maximum number of outputs of a workflow.

@@ -1,9 +1,8 @@
 //! Alert payloads: human-readable text and structured fields.
 
 use quorate_model::{AlertKind, DurationMs, Notice, ScheduleId, Subject};
+use quorate_wire::time::Time;
 use serde_json::{Map, Value, json};
-
-use crate::time::Time;
 
 /// Some alerts, as whoever is told of them reads it.
 ///

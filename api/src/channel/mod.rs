@@ -16,7 +16,7 @@ use serde_json::Value;
 
 pub use letter::Letter;
 
-use crate::request::nearest;
+use crate::suggest::nearest;
 
 /// A kind of channel.
 #[derive(Clone, Copy, Debug)]

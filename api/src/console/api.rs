@@ -8,13 +8,14 @@ use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, Request, header};
 use axum::response::{IntoResponse, Response};
+use quorate_wire::error::{Code, Problem};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::ServiceExt;
 
-use crate::error::{Code, Failure, Problem};
-use crate::gate;
-use crate::site::cookie;
+use crate::server::error::Failure;
+use crate::server::middleware::auth;
+use crate::server::middleware::csrf::cookie;
 
 /// Asks the routes of `/v1`, for somebody.
 #[derive(Clone, Debug)]
@@ -37,7 +38,7 @@ impl Api {
 
     /// The same for whoever has sent a request.
     pub(super) fn on_behalf_of(&self, parts: &Parts) -> Self {
-        let token = cookie(&parts.headers, gate::COOKIE);
+        let token = cookie(&parts.headers, auth::COOKIE);
         let from = parts.extensions.get().copied();
         Self { from, ..self.clone() }.with_token(token.as_deref())
     }

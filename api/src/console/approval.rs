@@ -3,18 +3,17 @@
 use askama::Template;
 use futures_util::future::try_join_all;
 use quorate_model::{Name, RunId};
+use quorate_wire::error::Problem;
+use quorate_wire::page::Page;
+use quorate_wire::view::{RunView, TaskView};
 
-use super::act;
 use super::api::Trouble;
 use super::dress::{Drawn, draw};
 use super::form::Form;
-use super::mark;
 use super::run::Question;
 use super::visit::Visit;
-use crate::answer::At;
-use crate::error::Problem;
-use crate::page::Page;
-use crate::view::{RunView, TaskView};
+use super::{act, mark};
+use crate::server::response::At;
 
 #[derive(Template)]
 #[template(path = "approvals.html")]

@@ -5,10 +5,11 @@ use std::sync::LazyLock;
 use axum::extract::Path;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use quorate_wire::error::Code;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::dress::Drawn;
-use crate::error::{Code, Failure};
+use crate::server::error::Failure;
 
 const JS: &str = "text/javascript; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";

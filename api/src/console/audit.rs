@@ -2,12 +2,12 @@
 
 use askama::Template;
 use quorate_model::RunId;
+use quorate_wire::page::Page;
+use quorate_wire::view::DeedView;
 
 use super::dress::{Drawn, draw};
 use super::mark;
 use super::visit::Visit;
-use crate::page::Page;
-use crate::view::DeedView;
 
 /// What the trail is filtered by, and what that is called.
 const FILTERS: [(&str, &str); 3] =

@@ -3,6 +3,10 @@
 use askama::Template;
 use axum::http::Method;
 use quorate_expression::Zone;
+use quorate_wire::error::Problem;
+use quorate_wire::page::Page;
+use quorate_wire::time::Time;
+use quorate_wire::view::{BackfillAccepted, BackfillView, InstantView, ScheduleView};
 use serde_json::{Value, json};
 
 use super::act::Act;
@@ -12,10 +16,6 @@ use super::dress::{Drawn, draw};
 use super::form::{Form, back_to};
 use super::mark;
 use super::visit::Visit;
-use crate::error::Problem;
-use crate::page::Page;
-use crate::time::Time;
-use crate::view::{BackfillAccepted, BackfillView, InstantView, ScheduleView};
 
 /// What is asked of whoever wants one.
 const WISHES: [&str; 4] = ["schedule", "from", "to", "parallel"];

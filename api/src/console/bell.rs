@@ -13,15 +13,16 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::stream;
+use quorate_wire::error::Code;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Console;
 use super::dress::Drawn;
 use super::visit::Visit;
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
 
 /// How often a bell shows that it hangs; a page takes three times as much for a broken line.
 const SIGN_EVERY: Duration = Duration::from_secs(5);

@@ -1,13 +1,13 @@
 //! The channels on which people and programs are told what has happened, and how they are doing.
 
 use askama::Template;
+use quorate_wire::page::Page;
+use quorate_wire::view::ChannelView;
 
 use super::act::Act;
 use super::dress::{Drawn, draw};
 use super::mark;
 use super::visit::Visit;
-use crate::page::Page;
-use crate::view::ChannelView;
 
 #[derive(Template)]
 #[template(path = "channels.html")]

@@ -1,14 +1,14 @@
 //! The cluster: who is in it, who leads, and what it can survive.
 
 use askama::Template;
+use quorate_wire::page::Page;
+use quorate_wire::view::{ClusterView, MemberView};
 
 use super::chart::Chart;
 use super::dress::{Drawn, draw};
 use super::mark;
 use super::visit::Visit;
 use super::vital::{self, Vital};
-use crate::page::Page;
-use crate::view::{ClusterView, MemberView};
 
 /// How long a member may say nothing to the leader, which asks several times a second, before it
 /// is taken for dead, in milliseconds.

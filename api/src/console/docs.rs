@@ -8,13 +8,14 @@ use askama::Template;
 use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
+use quorate_wire::error::Code;
 use serde::Deserialize;
 use utoipa_swagger_ui_vendored::SWAGGER_UI_VENDORED as ARCHIVE;
 
 use super::asset::KEPT;
 use super::dress::{Drawn, draw};
 use super::visit::Visit;
-use crate::error::{Code, Failure};
+use crate::server::error::Failure;
 use crate::v1::OPENAPI;
 
 /// It writes its own styles and has its pictures within them; otherwise as for every page.

@@ -8,16 +8,16 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use quorate_wire::error::Problem;
+use quorate_wire::view::CallerView;
 
 use super::Console;
 use super::api::Trouble;
 use super::dress::{Drawn, draw};
 use super::form::{Form, back_to};
 use super::visit::remember;
-use crate::error::Problem;
-use crate::gate::COOKIE;
-use crate::site::cookie;
-use crate::view::CallerView;
+use crate::server::middleware::auth::COOKIE;
+use crate::server::middleware::csrf::cookie;
 
 #[derive(Template)]
 #[template(path = "door.html")]

@@ -7,14 +7,15 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{Html, IntoResponse, Redirect, Response};
+use quorate_wire::cluster::Member;
+use quorate_wire::error::{Code, Problem};
 
 use super::api::Trouble;
 use super::piece::DRAWN;
 use super::visit::Visit;
 use super::{Console, door, mark};
-use crate::backend::Member;
-use crate::error::{Code, Failure, Problem};
-use crate::site::refuse_strangers;
+use crate::server::error::Failure;
+use crate::server::middleware::csrf::refuse_strangers;
 
 /// What a handler comes to.
 pub(super) type Drawn = Result<Response, Trouble>;

@@ -3,6 +3,9 @@
 use askama::Template;
 use axum::http::{Method, header};
 use quorate_model::{LogIndex, Name, VersionTag};
+use quorate_spec;
+use quorate_wire::error::{Code, Problem};
+use quorate_wire::view::{Put, Validity, WorkflowView};
 
 use super::api::Trouble;
 use super::dress::{Drawn, draw};
@@ -10,10 +13,7 @@ use super::form::{Form, back_to};
 use super::mark;
 use super::picture::{self, Picture};
 use super::visit::Visit;
-use crate::answer::At;
-use crate::error::{Code, Problem};
-use crate::spec;
-use crate::view::{Put, Validity, WorkflowView};
+use crate::server::response::At;
 
 /// What the button says that saves nothing.
 const CHECK: &str = "check";
@@ -64,7 +64,7 @@ impl Findings {
         let api = &visit.console.api;
         let validity: Validity = api.send_file(Method::POST, &path, &[], source).await?;
         let parsed = if validity.valid {
-            spec::parse(source, name.map(Name::as_str))
+            quorate_spec::parse(source, name.map(Name::as_str))
         } else {
             Err(Vec::new())
         };

@@ -6,11 +6,11 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_model::Name;
 use quorate_model::workflow::ParamKind;
+use quorate_wire::error::Fault;
+use quorate_wire::view::ParamView;
 use serde_json::Value;
 
 use super::mark;
-use crate::error::Fault;
-use crate::view::ParamView;
 
 /// A parameter to fill in.
 #[derive(Clone, Debug, Template)]

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::Console;
 use super::api::Trouble;
-use crate::request::body_in_time;
+use crate::server::request::body_in_time;
 
 /// The fields of a form, in its order.
 #[derive(Clone, Debug)]

@@ -3,9 +3,9 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
+use quorate_wire::view::{RunView, TaskDefinitionView, TaskState, of_ten};
 
 use super::mark;
-use crate::view::{RunView, TaskDefinitionView, TaskState, of_ten};
 
 /// Cells that are drawn. A workflow of many tasks shows fewer runs.
 const CELLS_MAX: usize = 2_000;

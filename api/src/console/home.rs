@@ -3,6 +3,11 @@
 use askama::Template;
 use futures_util::future::{join_all, try_join_all};
 use quorate_model::UnixMs;
+use quorate_wire::page::Page;
+use quorate_wire::time::Time;
+use quorate_wire::view::{
+    InstantView, QueuedView, RunView, ScheduleView, TaskView, WorkflowSummary,
+};
 
 use super::api::Trouble;
 use super::dress::{Drawn, draw};
@@ -10,9 +15,6 @@ use super::mark;
 use super::run::Question;
 use super::runs::Bars;
 use super::visit::Visit;
-use crate::page::Page;
-use crate::time::Time;
-use crate::view::{InstantView, QueuedView, RunView, ScheduleView, TaskView, WorkflowSummary};
 
 /// How far back failures are shown, in milliseconds: a day.
 const RECENT_MS: u64 = 24 * 3_600_000;

@@ -9,15 +9,17 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use quorate_model::{Name, RunId};
+use quorate_wire::error::Code;
+use quorate_wire::header::LOG_OFFSET;
+use quorate_wire::view::{LogLine, LogStream};
 
 use super::ansi::{self, Look};
 use super::api::Trouble;
 use super::dress::Drawn;
 use super::mark::Markup;
 use super::visit::Visit;
-use crate::answer::{At, LOG_OFFSET};
-use crate::error::{Code, Failure};
-use crate::view::{LogLine, LogStream};
+use crate::server::error::Failure;
+use crate::server::response::At;
 
 /// Lines on a page: a screen shows fifty, and a browser lays out as many in a moment.
 pub(super) const LINES_MAX: usize = 2_000;

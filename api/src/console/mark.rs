@@ -5,14 +5,14 @@ use std::fmt;
 use askama::filters::HtmlSafe;
 use jiff::civil::DateTime;
 use quorate_model::{Containment, DurationMs};
-use serde_json::Value;
-
-use super::ansi::{self, Look};
-use crate::time::{Time, brief};
-use crate::view::{
+use quorate_wire::time::{Time, brief};
+use quorate_wire::view::{
     AlertView, AttemptView, Backlog, InstantView, RunState, RunView, TaskView, TransitionView,
     UsageView, WorkerState, WorkerView,
 };
+use serde_json::Value;
+
+use super::ansi::{self, Look};
 
 /// Text that is HTML already: whoever makes it has seen to what is in it.
 #[derive(Clone, Debug)]

@@ -55,8 +55,8 @@ use std::sync::Arc;
 use axum::routing::{get, post};
 use axum::{Router, middleware};
 
-use crate::edge::Edge;
-use crate::pack;
+use crate::server::context::Edge;
+use crate::server::middleware::compression;
 use api::Api;
 use picture::Pictures;
 use piece::Drawings;
@@ -127,7 +127,7 @@ pub(crate) fn before(api: Router, edge: Arc<Edge>) -> Router {
         .route("/sign-out", post(door::sign_out))
         .route("/theme", post(visit::set_theme))
         .route("/bell", get(bell::ring))
-        .route("/assets/{name}", get(asset::get).layer(pack::tight_layer()))
+        .route("/assets/{name}", get(asset::get).layer(compression::tight_layer()))
         .method_not_allowed_fallback(dress::step_back)
         .layer(dress)
         .with_state(console)

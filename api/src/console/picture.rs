@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_model::RunId;
+use quorate_wire::error::Code;
+use quorate_wire::graph::{Graph, Layout, layout};
+use quorate_wire::view::{TaskDefinitionView, TaskView};
 
 use super::api::Trouble;
-use crate::error::{Code, Failure};
-use crate::graph::{Graph, Layout, layout};
-use crate::view::{TaskDefinitionView, TaskView};
+use crate::server::error::Failure;
 
 /// Layouts that are remembered. A page that many look at is laid out once.
 const LAYOUTS_MAX: usize = 64;
@@ -137,7 +138,7 @@ async fn draw(
     let open = ["", "waiting", "queued", "asking", "running", "retrying"];
     let mut lines: BTreeMap<usize, String> = BTreeMap::new();
     for (&(from, _), line) in graph.edges.iter().zip(&layout.edges) {
-        lines.entry(from).or_default().push_str(&crate::graph::curve(line));
+        lines.entry(from).or_default().push_str(&quorate_wire::graph::curve(line));
     }
     let edges = lines.into_iter().map(|(from, path)| Edge {
         from: graph.nodes[from].id.clone(),

@@ -3,6 +3,9 @@
 use askama::Template;
 use axum::http::Method;
 use quorate_model::{Name, NameError};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::view::{PoolAccepted, PoolView, QueuedView, RunView};
 use serde_json::{Value, json};
 
 use super::act::Act;
@@ -12,10 +15,8 @@ use super::form::{Form, back_to};
 use super::mark;
 use super::visit::Visit;
 use super::vital::{self, Vital};
-use crate::answer::At;
-use crate::error::{Code, Failure};
-use crate::page::Page;
-use crate::view::{PoolAccepted, PoolView, QueuedView, RunView};
+use crate::server::error::Failure;
+use crate::server::response::At;
 
 /// Tasks that are shown of those that wait to begin, and runs.
 const QUEUED: &str = "20";

@@ -3,6 +3,9 @@
 use askama::Template;
 use futures_util::future::{OptionFuture, join_all};
 use quorate_model::RunId;
+use quorate_wire::error::Problem;
+use quorate_wire::page::Page;
+use quorate_wire::view::{ArtifactView, RunState, RunView, TaskState, TaskView, TransitionView};
 
 use super::act::{Act, BACK, INPUT};
 use super::api::Trouble;
@@ -14,10 +17,7 @@ use super::mark;
 use super::picture::{self, Picture};
 use super::timeline::Timeline;
 use super::visit::Visit;
-use crate::answer::At;
-use crate::error::Problem;
-use crate::page::Page;
-use crate::view::{ArtifactView, RunState, RunView, TaskState, TaskView, TransitionView};
+use crate::server::response::At;
 
 /// Tasks of a run that are read for its page.
 const TASKS_MAX: &str = "1000";

@@ -2,14 +2,14 @@
 
 use askama::Template;
 use quorate_model::Name;
+use quorate_wire::error::Problem;
+use quorate_wire::page::Page;
+use quorate_wire::view::{RunView, WorkflowSummary};
 
 use super::api::Trouble;
 use super::dress::{Drawn, draw};
 use super::mark;
 use super::visit::Visit;
-use crate::error::Problem;
-use crate::page::Page;
-use crate::view::{RunView, WorkflowSummary};
 
 /// What people look for, and the words for that.
 const STATES: [(&str, &str); 7] = [

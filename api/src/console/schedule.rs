@@ -3,6 +3,9 @@
 use askama::Template;
 use quorate_expression::Zone;
 use quorate_model::{PauseScope, ScheduleId, UnixMs};
+use quorate_wire::page::Page;
+use quorate_wire::time::Time;
+use quorate_wire::view::{InstantView, ScheduleView, TickView};
 
 use super::act::Act;
 use super::api::Trouble;
@@ -11,10 +14,7 @@ use super::dress::{Drawn, draw};
 use super::mark;
 use super::visit::Visit;
 use super::vital::{self, Vital};
-use crate::answer::At;
-use crate::page::Page;
-use crate::time::Time;
-use crate::view::{InstantView, ScheduleView, TickView};
+use crate::server::response::At;
 
 /// Instants to come that are shown: enough to see a week of days, and a change of the clocks.
 const COMING: &str = "12";

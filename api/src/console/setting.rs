@@ -3,6 +3,9 @@
 use askama::Template;
 use axum::http::Method;
 use quorate_model::{Name, NameError};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::time::Time;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -10,10 +13,8 @@ use super::dress::{Drawn, draw};
 use super::form::{Form, back_to};
 use super::mark;
 use super::visit::Visit;
-use crate::answer::At;
-use crate::error::{Code, Failure};
-use crate::page::Page;
-use crate::time::Time;
+use crate::server::error::Failure;
+use crate::server::response::At;
 
 /// The kinds as the API has them, with what each is for.
 const KINDS: [(&str, &str, &str); 4] = [

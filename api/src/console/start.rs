@@ -3,6 +3,10 @@
 use askama::Template;
 use axum::http::Method;
 use quorate_model::{Name, RunId};
+use quorate_spec::{self, Parsed};
+use quorate_wire::error::{Code, Problem};
+use quorate_wire::header::IDEMPOTENCY_KEY;
+use quorate_wire::view::{RunView, Started, WorkflowView};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -12,11 +16,8 @@ use super::field::{Field, blame, fields};
 use super::form::{Form, back_to};
 use super::mark;
 use super::visit::Visit;
-use crate::answer::At;
-use crate::error::{Code, Failure, Problem};
-use crate::request::IDEMPOTENCY_KEY;
-use crate::spec::{self, Parsed};
-use crate::view::{RunView, Started, WorkflowView};
+use crate::server::error::Failure;
+use crate::server::response::At;
 
 /// Before the names of parameters, so that none is taken for another field.
 const PARAM: &str = "params.";
@@ -92,7 +93,7 @@ fn fill_in(
 ) -> Result<Map<String, Value>, Failure> {
     let mut params = Map::new();
     // As the command line does, so that both mean the same.
-    let parsed = spec::parse(&workflow.source, Some(workflow.name.as_str()));
+    let parsed = quorate_spec::parse(&workflow.source, Some(workflow.name.as_str()));
     // It was valid when it was put, by the rules of that release.
     let Parsed { definition, .. } = parsed.map_err(|_| {
         let text = "is no longer valid; open it in the editor to see the errors";
@@ -103,7 +104,7 @@ fn fill_in(
         if field.value.is_empty() && !field.takes_empty() {
             continue;
         }
-        match spec::coerce(&definition, &field.label, &field.value) {
+        match quorate_spec::coerce(&definition, &field.label, &field.value) {
             Ok(value) => drop(params.insert(field.label.clone(), value)),
             Err(found) => field.fault = Some(found.message),
         }

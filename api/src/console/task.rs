@@ -2,6 +2,8 @@
 
 use askama::Template;
 use quorate_model::{Name, RunId};
+use quorate_wire::error::Problem;
+use quorate_wire::view::{AttemptState, AttemptView, RunView, TaskState, TaskView};
 
 use super::act::Act;
 use super::api::Trouble;
@@ -10,9 +12,7 @@ use super::log::Part;
 use super::mark;
 use super::run::{Question, pairs};
 use super::visit::Visit;
-use crate::answer::At;
-use crate::error::Problem;
-use crate::view::{AttemptState, AttemptView, RunView, TaskState, TaskView};
+use crate::server::response::At;
 
 #[derive(Template)]
 #[template(path = "task.html")]

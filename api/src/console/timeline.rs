@@ -3,9 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use quorate_model::UnixMs;
-
-use crate::time::{Time, brief};
-use crate::view::{AttemptState, AttemptView, RunState, RunView, TaskState, TaskView};
+use quorate_wire::time::{Time, brief};
+use quorate_wire::view::{AttemptState, AttemptView, RunState, RunView, TaskState, TaskView};
 
 /// The tasks of a run, in the order in which they began.
 #[derive(Clone, Debug)]

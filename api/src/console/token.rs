@@ -3,6 +3,9 @@
 use askama::Template;
 use axum::http::Method;
 use quorate_model::{Name, Role};
+use quorate_wire::error::Problem;
+use quorate_wire::page::Page;
+use quorate_wire::view::{NewToken, TokenView};
 use serde_json::{Value, json};
 
 use super::api::Trouble;
@@ -10,10 +13,7 @@ use super::dress::{Drawn, draw};
 use super::form::{Form, back_to};
 use super::mark;
 use super::visit::Visit;
-use crate::answer::At;
-use crate::error::Problem;
-use crate::page::Page;
-use crate::view::{NewToken, TokenView};
+use crate::server::response::At;
 
 #[derive(Template)]
 #[template(path = "tokens.html")]

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use quorate_model::Name;
+use quorate_wire::view::{StretchView, TrendView, WorkflowView};
 
 use super::act::Act;
 use super::calendar::Calendar;
@@ -9,8 +10,7 @@ use super::chart::{Chart, Column};
 use super::dress::{Drawn, draw};
 use super::mark;
 use super::visit::Visit;
-use crate::answer::At;
-use crate::view::{StretchView, TrendView, WorkflowView};
+use crate::server::response::At;
 
 #[derive(Template)]
 #[template(path = "trend.html")]

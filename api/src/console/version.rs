@@ -2,15 +2,15 @@
 
 use askama::Template;
 use quorate_model::Name;
+use quorate_wire::diff::{Change, diff};
+use quorate_wire::page::Page;
+use quorate_wire::view::{VersionSummary, WorkflowView};
 
 use super::act::Act;
 use super::dress::{Drawn, draw};
 use super::mark;
 use super::visit::Visit;
-use crate::answer::At;
-use crate::diff::{Change, diff};
-use crate::page::Page;
-use crate::view::{VersionSummary, WorkflowView};
+use crate::server::response::At;
 
 #[derive(Template)]
 #[template(path = "versions.html")]

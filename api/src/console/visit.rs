@@ -5,15 +5,15 @@ use axum::http::header;
 use axum::http::request::Parts;
 use axum::response::Response;
 use quorate_model::{Role, UnixMs};
+use quorate_wire::page::Page;
+use quorate_wire::time::{Time, now};
+use quorate_wire::view::{CallerView, ClusterView, MemberView};
 use serde::de::DeserializeOwned;
 
 use super::Console;
 use super::api::Trouble;
 use super::form::{Form, back_to};
-use crate::page::Page;
-use crate::site::cookie;
-use crate::time::{Time, now};
-use crate::view::{CallerView, ClusterView, MemberView};
+use crate::server::middleware::csrf::cookie;
 
 /// A place in the navigation.
 #[derive(Clone, Copy, Debug)]

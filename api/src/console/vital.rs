@@ -1,11 +1,12 @@
 //! How this node did lately, as pictures.
 
+use quorate_wire::page::Page;
+use quorate_wire::view::VitalView;
+
 use super::api::Trouble;
 use super::chart::{Chart, Column};
 use super::mark;
 use super::visit::Visit;
-use crate::page::Page;
-use crate::view::VitalView;
 
 /// What of it is shown.
 #[derive(Clone, Copy, Debug)]

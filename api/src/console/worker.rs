@@ -2,6 +2,8 @@
 
 use askama::Template;
 use futures_util::future::try_join_all;
+use quorate_wire::page::Page;
+use quorate_wire::view::{RunView, WorkerState, WorkerView};
 
 use super::act::Act;
 use super::chart::Chart;
@@ -9,9 +11,7 @@ use super::dress::{Drawn, draw};
 use super::mark;
 use super::visit::Visit;
 use super::vital::{self, Vital};
-use crate::answer::At;
-use crate::page::Page;
-use crate::view::{RunView, WorkerState, WorkerView};
+use crate::server::response::At;
 
 #[derive(Template)]
 #[template(path = "workers.html")]

@@ -3,6 +3,8 @@
 use askama::Template;
 use futures_util::future::try_join_all;
 use quorate_model::Name;
+use quorate_wire::page::Page;
+use quorate_wire::view::{InstantView, RunView, ScheduleView, WorkflowSummary, WorkflowView};
 
 use super::act::Act;
 use super::api::Trouble;
@@ -12,9 +14,7 @@ use super::mark;
 use super::picture::{self, Picture};
 use super::runs::Bars;
 use super::visit::Visit;
-use crate::answer::At;
-use crate::page::Page;
-use crate::view::{InstantView, RunView, ScheduleView, WorkflowSummary, WorkflowView};
+use crate::server::response::At;
 
 /// Workflows on a page: what it takes is to look up the runs of each.
 const LIMIT: &str = "25";

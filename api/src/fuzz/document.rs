@@ -3,18 +3,18 @@
 
 use quorate_fuzz::Fuzz;
 use quorate_model::workflow::Definition;
+use quorate_spec::{self, render_text};
 
 use super::{corpus, documents};
-use crate::spec::{self, render_text};
 
 /// The input is the text, or what of it is UTF-8.
 fn read_document(input: &[u8]) -> String {
     let text = String::from_utf8_lossy(input);
-    match spec::parse(&text, Some("w")) {
+    match quorate_spec::parse(&text, Some("w")) {
         Ok(parsed) => {
             parsed.definition.validate().expect("what is read is valid");
             let _shown = render_text(&parsed.warnings, "w.yaml", &text);
-            let again = spec::parse(&text, Some("w")).expect("it was read before");
+            let again = quorate_spec::parse(&text, Some("w")).expect("it was read before");
             assert_eq!(again, parsed, "it is another workflow the next time");
             let written = serde_json::to_string(&parsed.definition).expect("it can be written");
             let carried: Definition = serde_json::from_str(&written).expect("it can be read");

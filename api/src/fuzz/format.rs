@@ -1,16 +1,16 @@
 //! F5: a workflow file in form means what it meant, and can be drawn; nothing panics.
 
 use quorate_fuzz::Fuzz;
+use quorate_spec;
+use quorate_wire::graph::{Graph, layout};
+use quorate_wire::view::WorkflowView;
 
 use super::{corpus, documents};
-use crate::graph::{Graph, layout};
-use crate::spec;
-use crate::view::WorkflowView;
 
 /// The input is the text, or what of it is UTF-8.
 fn bring_into_form(input: &[u8]) -> String {
     let text = String::from_utf8_lossy(input);
-    let formatted = match spec::format(&text, Some("w")) {
+    let formatted = match quorate_spec::format(&text, Some("w")) {
         Ok(formatted) => formatted,
         Err(found) if found.iter().any(|one| one.message.contains("cannot be kept")) => {
             return "cannot be followed".to_owned();
@@ -20,7 +20,7 @@ fn bring_into_form(input: &[u8]) -> String {
             return "refused".to_owned();
         }
     };
-    let parsed = spec::parse(&formatted, Some("w")).expect("it is still a workflow");
+    let parsed = quorate_spec::parse(&formatted, Some("w")).expect("it is still a workflow");
     let graph = Graph::of(&WorkflowView::draft(&parsed).tasks);
     let svg = graph.svg(parsed.name.as_str(), &layout(&graph));
     let drawn = parsed.definition.tasks.iter().filter(|task| task.hook.is_none()).count();

@@ -3,7 +3,7 @@
 use quorate_fuzz::Fuzz;
 
 use super::corpus;
-use crate::lines::Lines;
+use crate::server::log_lines::Lines;
 
 /// The first byte says how large the pieces are; the log follows.
 fn read_log(input: &[u8]) -> String {

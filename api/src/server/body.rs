@@ -5,17 +5,14 @@
 
 use std::fmt::{self, Display};
 
+use quorate_wire::error::{Code, Fault};
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor};
-use serde::{Deserialize, forward_to_deserialize_any};
+use serde::forward_to_deserialize_any;
 use serde_json::{Map, Value};
 
-use crate::error::{Code, Failure, Fault};
-use crate::request::nearest;
-
-/// A body that says nothing.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub(crate) struct Nothing {}
+use super::error::Failure;
+use crate::suggest::nearest;
 
 /// Reads the fields of two types that share a body. One that is null is as good as absent.
 pub(crate) fn read<A, B>(mut fields: Map<String, Value>) -> Result<(A, B), Failure>

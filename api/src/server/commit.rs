@@ -3,11 +3,12 @@
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
 use quorate_model::{Answer, Command, LogIndex, Reply, Request};
+use quorate_wire::error::Code;
+use quorate_wire::header::INDEX;
 
-use crate::answer::{INDEX, mark_replayed};
+use super::error::{Failure, mark_replayed};
+use super::request::Write;
 use crate::backend::Committed;
-use crate::error::{Code, Failure};
-use crate::request::Write;
 
 /// A command that was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]

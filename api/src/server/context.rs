@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::{LogIndex, Retired, RunId, State};
+use quorate_wire::error::Code;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::backend::Backend;
-use crate::error::{Code, Failure};
-use crate::feed::Feed;
-use crate::forward::CONNECT_MAX;
-use crate::gate::Gate;
-use crate::under_way::UnderWay;
+use super::auth_mode::Gate;
+use super::error::Failure;
+use super::feed::Feed;
+use super::inflight::UnderWay;
+use crate::backend::{Backend, look_at};
 
 /// Maximum open log and event streams per node. Each costs a connection and a few buffers.
 pub const STREAMS_MAX: usize = 1_000;
@@ -19,11 +19,8 @@ pub const STREAMS_MAX: usize = 1_000;
 /// Maximum blocking queries per node. Each costs little more than a connection.
 pub const WAITS_MAX: usize = 10_000;
 
-/// Maximum wait time of a blocking query, as in Nomad.
-pub const WAIT_MAX: Duration = Duration::from_secs(300);
-
-/// Default wait time of a blocking query. It is below common proxy timeouts.
-pub const WAIT_DEFAULT: Duration = Duration::from_secs(30);
+/// Timeout for connecting to the leader.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// The backend and the API server's own state.
 #[derive(Debug)]
@@ -99,17 +96,6 @@ impl Edge {
     pub(crate) fn open_wait(&self) -> Result<OwnedSemaphorePermit, Failure> {
         permit(&self.waits, WAITS_MAX)
     }
-}
-
-/// Runs a closure on a backend's applied state.
-pub(crate) fn look_at<T>(backend: &dyn Backend, look: impl FnOnce(&State) -> T) -> T {
-    let (mut look, mut seen) = (Some(look), None);
-    backend.with_state(&mut |state| {
-        if let Some(look) = look.take() {
-            seen = Some(look(state));
-        }
-    });
-    seen.expect("with_state calls its closure")
 }
 
 /// Returns a run from the live state, with its workflow definition.

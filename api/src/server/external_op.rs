@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use quorate_model::command::{BeginDeed, EndDeed};
 use quorate_model::{Answer, Command, Gist, IdempotencyKey, Rejection, Reply, Request};
+use quorate_wire::error::Code;
 
-use crate::commit::Done;
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::request::Write;
-use crate::under_way::under_way;
+use super::commit::Done;
+use super::context::Edge;
+use super::error::Failure;
+use super::inflight::under_way;
+use super::request::Write;
 
 /// The result of an operation. A `Rejection` is stored like a success. After a `Failure`, a
 /// repeated request runs the operation again.

@@ -10,8 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use quorate_model::{Event, LogIndex, RunId, State};
 use tokio::sync::{broadcast, watch};
 
-use crate::backend::Backend;
-use crate::edge::look_at;
+use crate::backend::{Backend, look_at};
 
 /// Events kept for clients that reconnect. At 5,000 events per second, this covers a 3 s outage.
 pub const EVENTS_KEPT_MAX: usize = 16_384;

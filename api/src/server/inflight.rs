@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_wire::error::Code;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::error::{Code, Failure};
+use super::error::Failure;
 
 /// How long a retry waits for the first request. Most take milliseconds, and this covers an
 /// election.

@@ -2,9 +2,8 @@
 
 use jiff::Timestamp;
 use quorate_model::UnixMs;
-
-use crate::time::Time;
-use crate::view::{LogLine, LogStream};
+use quorate_wire::time::Time;
+use quorate_wire::view::{LogLine, LogStream};
 
 /// Longer lines are split. Workers already split lines at a much smaller size.
 const LINE_BYTES_MAX: usize = 1024 * 1024;

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use quorate_model::LogIndex;
+use quorate_wire::request::{WAIT_DEFAULT, WAIT_MAX};
 use tokio::time::{Instant, timeout_at};
 
-use crate::edge::{Edge, WAIT_DEFAULT, WAIT_MAX};
-use crate::error::Failure;
-use crate::feed::Topic;
-use crate::request::{Call, Query};
+use super::context::Edge;
+use super::error::Failure;
+use super::feed::Topic;
+use super::request::{Call, Query};
 
 /// Parameters that every read takes.
 pub(crate) const READ: [&str; 3] = ["stale", "index", "wait"];

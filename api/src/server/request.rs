@@ -13,18 +13,21 @@ use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use quorate_model::{IdempotencyKey, KEY_BYTES_MAX};
-use serde::de::{DeserializeOwned, Error as _};
-use serde::{Deserialize, Deserializer};
+use quorate_wire::error::{Code, Fault};
+use quorate_wire::header::IDEMPOTENCY_KEY;
+use quorate_wire::page::{self, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
+use quorate_wire::request::Nothing;
+use quorate_wire::time::{Span, Time};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::body::{self, Nothing};
-use crate::edge::Edge;
-use crate::error::{Code, Failure, Fault};
-use crate::gate::Caller;
-use crate::page::{self, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
-use crate::time::{Span, Time};
-use crate::under_way::Turn;
+use super::body;
+use super::context::Edge;
+use super::error::Failure;
+use super::inflight::Turn;
+use super::middleware::auth::Caller;
+use crate::suggest::nearest;
 
 /// Maximum body size in bytes. A workflow with 10,000 tasks takes about 2 MB.
 pub const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -35,14 +38,8 @@ const BODY_BYTES_DRAINED: usize = 4 * BODY_BYTES_MAX;
 /// Timeout for reading a body: enough for 4 MiB at 1 Mbit/s.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(34);
 
-/// Header that identifies a request across retries.
-pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-
 /// Parameters that control paging and freshness. They are not filters.
 const READING: [&str; 6] = ["limit", "page_token", "count", "stale", "index", "wait"];
-
-/// Minimum Jaro-Winkler similarity for a "did you mean" suggestion: 1 is identical, 0 is unrelated.
-const SIMILARITY_MIN: f64 = 0.6;
 
 /// A request without its body.
 #[derive(Clone, Debug)]
@@ -280,12 +277,6 @@ async fn read_body(body: Body) -> Result<Bytes, Failure> {
     Ok(read.freeze())
 }
 
-/// Maximum length of a reason or comment, in bytes. It is stored with the object it describes.
-pub(crate) const REASON_BYTES_MAX: usize = 1_024;
-
-/// Maximum length of a `by` name, in bytes.
-pub(crate) const BY_BYTES_MAX: usize = 128;
-
 /// The format of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -346,27 +337,5 @@ impl Write {
             Failure::new(Code::Syntax, "the body is not a JSON object").with_errors(vec![fault])
         })?;
         body::read(fields)
-    }
-}
-
-/// Deserializes a string of at most `BYTES_MAX` bytes.
-pub(crate) fn at_most<'de, const BYTES_MAX: usize, D: Deserializer<'de>>(
-    text: D,
-) -> Result<String, D::Error> {
-    let text = String::deserialize(text)?;
-    if text.len() > BYTES_MAX {
-        return Err(D::Error::custom(format!("must be at most {BYTES_MAX} bytes")));
-    }
-    Ok(text)
-}
-
-/// Returns a suffix for an error message: the closest match, or else the list of valid values.
-pub(crate) fn nearest(word: &str, known: &[&str]) -> String {
-    let scored = known.iter().map(|&known| (strsim::jaro_winkler(word, known), known));
-    let near = scored.filter(|&(score, _)| score >= SIMILARITY_MIN);
-    match near.max_by(|a, b| a.0.total_cmp(&b.0)) {
-        Some((_, known)) => format!("; did you mean {known:?}?"),
-        None if known.is_empty() => "; none are accepted here".to_owned(),
-        None => format!("; valid values: {}", known.join(", ")),
     }
 }

@@ -5,41 +5,19 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{FromRequestParts, Path, Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use quorate_model::LogIndex;
+use quorate_wire::error::{Code, PROBLEM_JSON};
+use quorate_wire::header::{APPLIED, INDEX, KNOWN_LEADER, LAST_CONTACT, NODE, REQUEST_ID};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use crate::edge::Edge;
-use crate::error::{Code, Failure, PROBLEM_JSON};
-use crate::site::refuse_strangers;
-
-/// Log index of the last change to the resource. Pass it as `?index=` to wait for the next change.
-pub const INDEX: HeaderName = HeaderName::from_static("quorate-index");
-
-/// ID of the node that served the request.
-pub const NODE: HeaderName = HeaderName::from_static("quorate-node");
-
-/// ID of the leader known to this node. Absent if it knows no leader.
-pub const KNOWN_LEADER: HeaderName = HeaderName::from_static("quorate-known-leader");
-
-/// The node's applied index when the request arrived. A stale read is at least this recent.
-pub const APPLIED: HeaderName = HeaderName::from_static("quorate-applied-index");
-
-/// Milliseconds since the node last heard from the leader or, on the leader, from a quorum.
-pub const LAST_CONTACT: HeaderName = HeaderName::from_static("quorate-last-contact");
-
-/// Byte offset in the task log at which the response starts. It can be passed as `?offset=`.
-pub const LOG_OFFSET: HeaderName = HeaderName::from_static("quorate-log-offset");
-
-/// `true` if the response is replayed from an earlier request with the same idempotency key.
-pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
-
-/// Identifies a request in the logs. The client's value is used if it is printable.
-pub const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
+use super::context::Edge;
+use super::error::Failure;
+use super::middleware::csrf::refuse_strangers;
 
 /// Maximum length of a client-supplied request ID, in bytes.
 const REQUEST_ID_BYTES_MAX: usize = 128;
@@ -53,11 +31,6 @@ pub(crate) type Answered = Result<Response, Failure>;
 /// Builds a JSON response with the `Quorate-Index` header.
 pub(crate) fn found<T: Serialize>(index: LogIndex, view: &T) -> Response {
     ([(INDEX, HeaderValue::from(index.0))], Json(view)).into_response()
-}
-
-/// Marks a response as replayed from an earlier request with the same idempotency key.
-pub(crate) fn mark_replayed(headers: &mut HeaderMap) {
-    headers.insert(REPLAYED, HeaderValue::from_static("true"));
 }
 
 /// Extractor for path parameters.

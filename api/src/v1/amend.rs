@@ -6,33 +6,16 @@ use axum::Json;
 use axum::http::{StatusCode, header};
 use quorate_model::command::{AmendRun, DeleteRun, PauseWorkflow, ResumeWorkflow};
 use quorate_model::{Amendment, Command, Name, Retired, RunId};
+use quorate_wire::request::{RunChange, Words, WorkflowChange};
+use quorate_wire::view::{Accepted, WorkflowAccepted};
 use serde::Deserialize;
 
 use super::precondition::Precondition;
 use super::run::{find, of_finished};
 use super::start::{check_labels, check_priority};
-use crate::answer::{Answered, At};
-use crate::error::Failure;
-use crate::request::{BY_BYTES_MAX, REASON_BYTES_MAX, Write, at_most, bad_header};
-use crate::view::{Accepted, WorkflowAccepted};
-use crate::wish::Words;
-
-/// Changes to a run's note, labels or priority.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct RunChange {
-    /// Note to add to the run.
-    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
-    note: String,
-    /// Labels to set. A null value removes the label. Other labels are unchanged.
-    labels: BTreeMap<Name, Option<String>>,
-    /// New priority. Tasks of runs with a higher priority are dispatched first. The priority of a
-    /// finished run cannot be changed.
-    priority: Option<i32>,
-    /// Name of the requester. It is not verified.
-    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
-    by: String,
-}
+use crate::server::error::Failure;
+use crate::server::request::{Write, bad_header};
+use crate::server::response::{Answered, At};
 
 impl RunChange {
     /// Validates the change against the run.
@@ -72,14 +55,6 @@ pub(super) async fn delete_run(At(run): At<RunId>, write: Write) -> Answered {
     let delete = workflow.map(|workflow| Command::DeleteRun(DeleteRun { run, workflow }));
     let done = write.commit(delete).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
-}
-
-/// Changes to a workflow's status. The definition is not affected.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct WorkflowChange {
-    /// Whether the workflow is paused. While it is paused, its current and future runs start no
-    /// tasks.
-    paused: bool,
 }
 
 /// `PATCH /v1/workflows/{name}`: pause or resume a workflow.

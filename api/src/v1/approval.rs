@@ -4,39 +4,21 @@ use quorate_expression::Context;
 use quorate_model::command::DecideTask;
 use quorate_model::workflow::{Action, Approval, Definition, ParamKind};
 use quorate_model::{Command, Json, Role, RunId, Verdict};
+use quorate_spec::{self, Diagnostic};
+use quorate_wire::error::Code;
+use quorate_wire::request::{Form, Reply};
+use quorate_wire::view::Accepted;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::document::refused;
 use super::{run, task};
-use crate::answer::{Answered, At};
-use crate::error::{Code, Failure};
-use crate::gate::Caller;
-use crate::request::{BY_BYTES_MAX, REASON_BYTES_MAX, Write, at_most};
-use crate::spec::{self, Diagnostic};
-use crate::view::Accepted;
+use crate::server::error::Failure;
+use crate::server::middleware::auth::Caller;
+use crate::server::request::Write;
+use crate::server::response::{Answered, At};
 
 type Place = At<(RunId, String)>;
-
-/// A response to an approval request.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Reply {
-    /// Name of the person who responds. It is not verified.
-    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
-    by: String,
-    /// Comment on the decision.
-    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
-    comment: String,
-}
-
-/// The form values of an approval.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Form {
-    /// Input values by name. They become the outputs of the task.
-    inputs: Map<String, Value>,
-}
 
 /// `POST /v1/runs/{run}/tasks/{task}/approve`: approve a task.
 pub(super) async fn approve(place: Place, write: Write) -> Answered {
@@ -96,7 +78,8 @@ pub(super) fn is_asked(approval: &Approval, caller: &Caller) -> Result<(), Failu
 fn form(approval: Approval, given: Map<String, Value>) -> Result<Json, Failure> {
     let form = Definition { params: approval.inputs, ..Definition::default() };
     let given = read(&form, given);
-    let filled = given.and_then(|given| spec::resolve_params(&form, &given, Context::default()));
+    let filled =
+        given.and_then(|given| quorate_spec::resolve_params(&form, &given, Context::default()));
     filled.map_err(|mut found| {
         // `quorate approve` takes inputs with `-i`, while runs take parameters with `-p`.
         for help in found.iter_mut().filter_map(|found| found.help.as_mut()) {
@@ -115,7 +98,7 @@ pub(super) fn read(
         let kind = form.params.get(name.as_str()).map(|input| input.kind);
         let value = match (&value, kind) {
             (Value::String(text), Some(kind)) if kind != ParamKind::String => {
-                spec::coerce(form, &name, text).map_err(|found| vec![found])?
+                quorate_spec::coerce(form, &name, text).map_err(|found| vec![found])?
             }
             _ => value,
         };

@@ -5,18 +5,19 @@ use std::collections::BTreeSet;
 use axum::http::HeaderValue;
 use futures_util::{StreamExt as _, future, stream};
 use quorate_model::{Attempt, DurationMs, Outcome, Retired, RunId, TaskId};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::view::ArtifactView;
 
 use super::file::{Source, send};
 use super::run;
-use crate::answer::{Answered, At, found};
 use crate::backend::{READ_BYTES_MAX, ReadFrom};
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::Call;
-use crate::view::ArtifactView;
-use crate::wait::READ;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::Call;
+use crate::server::response::{Answered, At, found};
 
 /// Maximum concurrent size lookups. They may all go to one worker, which also has other work.
 const SIZES_MAX: usize = 32;

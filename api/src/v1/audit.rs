@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use quorate_model::{Deed, LogIndex, Name};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::time::Time;
+use quorate_wire::view::DeedView;
 
-use crate::answer::{Answered, found};
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, Query};
-use crate::time::Time;
-use crate::view::DeedView;
-use crate::wait::READ;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::{Call, Query};
+use crate::server::response::{Answered, found};
 
 /// Audit records per read.
 const READ_AT_ONCE: usize = 500;

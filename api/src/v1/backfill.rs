@@ -13,22 +13,23 @@ use quorate_model::{
     BACKFILL_INSTANTS_MAX, Backfill, BackfillId, BackfillStatus, Command, Name, PastInstant, Reply,
     RunId, ScheduleId, SettingKind, UnixMs, Word,
 };
+use quorate_spec;
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::{BackfillWish, Nothing, Order, Words};
+use quorate_wire::time::{Time, now};
+use quorate_wire::view::{BackfillAccepted, BackfillView, InstantView, zone_of};
 use serde_json::{Map, Value};
 
 use super::document::refused;
 use super::schedule::{has_no_schedule, no_such_schedule};
-use crate::answer::{Answered, At, found};
-use crate::body::{Nothing, invalid};
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, Write};
-use crate::spec;
-use crate::time::{Time, now};
-use crate::view::{BackfillAccepted, BackfillView, InstantView, zone_of};
-use crate::wait::READ;
-use crate::wish::{BackfillWish, Order, Words};
+use crate::server::body::invalid;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::{Call, Write};
+use crate::server::response::{Answered, At, found};
 
 /// `GET /v1/backfills`: list backfills, newest first. Finished backfills are included while they
 /// are retained.
@@ -161,7 +162,7 @@ fn given(
     for (name, value) in given {
         // Strings are converted to the parameter's type, as on the command line.
         let value = match value.as_str() {
-            Some(text) => spec::coerce(&found.definition, &name, text)
+            Some(text) => quorate_spec::coerce(&found.definition, &name, text)
                 .map_err(|found| refused(vec![found]))?,
             None => value,
         };
@@ -223,7 +224,7 @@ fn check(
     let given = params.as_object().cloned().unwrap_or_default();
     let of_all = edge.look(|state| state.settings(SettingKind::Variable));
     let vars = Variables::new(of_all, definition, &BTreeMap::new());
-    let checked = spec::given_to_run(&found.id.workflow, definition, &given, &facts, vars);
+    let checked = quorate_spec::given_to_run(&found.id.workflow, definition, &given, &facts, vars);
     checked.map(drop).map_err(refused)
 }
 

@@ -9,20 +9,21 @@ use quorate_model::{
     AlertKind, Channel, DurationMs, Gist, Name, Rejection, Reply, Setting, SettingKind,
     SettingValue, State,
 };
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::{ChannelWish, Words};
+use quorate_wire::time::Span;
+use quorate_wire::view::{ChannelTested, ChannelView};
 use serde::Deserialize;
 
 use super::setting;
-use crate::answer::{Answered, At, found};
-use crate::body::invalid;
 use crate::channel::{Kind, secrets_of};
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, Write};
-use crate::time::Span;
-use crate::view::{ChannelTested, ChannelView};
-use crate::wait::READ;
-use crate::wish::Words;
+use crate::server::body::invalid;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::{Call, Write};
+use crate::server::response::{Answered, At, found};
 
 /// Default minimum interval between messages. A recipient who was alerted a minute ago can wait
 /// that long for the next alert.
@@ -75,21 +76,6 @@ fn no_such(name: &Name) -> Failure {
     let detail =
         format!("channel {name} not found; create it with `quorate channel set {name} KIND`");
     Failure::new(Code::NoSuchSetting, detail)
-}
-
-/// A request to create or update a notification channel.
-#[derive(Clone, Debug, Deserialize)]
-pub(super) struct ChannelWish {
-    /// Channel kind, such as `slack` or `email`.
-    kind: String,
-    /// Options for this kind of channel, such as `url`.
-    #[serde(default)]
-    options: BTreeMap<String, String>,
-    /// Events to send, for the cluster and for workflows without `alerts`. Default: all events that
-    /// report a problem.
-    when: Option<BTreeSet<AlertKind>>,
-    /// Minimum interval between messages, up to `24h`. Default: `1m`.
-    every: Option<String>,
 }
 
 /// `PUT /v1/channels/{name}`: create or update a notification channel.

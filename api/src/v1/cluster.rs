@@ -10,17 +10,20 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::NoteDeed;
 use quorate_model::{Command, Gist, LogIndex, Rejection, Reply, State};
+use quorate_wire::cluster::Vital;
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::{Candidate, Nothing, Successor};
+use quorate_wire::view::{ClusterView, JoinedView, SecretKeyView, VitalView};
 use serde::Deserialize;
 
-use crate::answer::{Answered, At};
-use crate::backend::{Join, Joined, ProposeError, Vital};
-use crate::body::{Nothing, invalid};
-use crate::deed::Outcome;
-use crate::error::{Code, Failure};
-use crate::forward;
-use crate::page::Page;
-use crate::request::{Call, Write};
-use crate::view::{ClusterView, JoinedView, SecretKeyView, VitalView};
+use crate::backend::{Join, Joined, ProposeError};
+use crate::server::body::invalid;
+use crate::server::error::Failure;
+use crate::server::external_op::Outcome;
+use crate::server::middleware::forward;
+use crate::server::request::{Call, Write};
+use crate::server::response::{Answered, At};
 
 /// The longest address of a member, in bytes: a host name and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
@@ -74,22 +77,6 @@ pub(super) async fn rotate(write: Write) -> Answered {
 pub(super) async fn members(call: Call) -> Answered {
     call.query(&[])?;
     Ok(Json(Page::whole(forward::members(&call.edge, &call.headers).await)).into_response())
-}
-
-/// A request to add a node.
-#[derive(Clone, Debug, Deserialize)]
-pub(super) struct Candidate {
-    /// The node's address, as `HOST:PORT`.
-    address: String,
-    /// Whether the node becomes a voter. Default: true.
-    voter: Option<bool>,
-}
-
-/// A request to transfer leadership.
-#[derive(Clone, Debug, Deserialize)]
-pub(super) struct Successor {
-    /// The id of the new leader. Default: any other voter.
-    to: Option<u64>,
 }
 
 /// `POST /v1/cluster/members`: add a node to the cluster.

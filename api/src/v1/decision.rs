@@ -4,40 +4,18 @@
 use quorate_model::command::DecideTask;
 use quorate_model::workflow::Action;
 use quorate_model::{Command, Json, RunId, TaskId, Verdict};
+use quorate_wire::request::{Nothing, Product, Ruling};
+use quorate_wire::view::Accepted;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::{approval, run, task};
-use crate::answer::{Answered, At};
-use crate::body::Nothing;
-use crate::error::Failure;
-use crate::request::{BY_BYTES_MAX, REASON_BYTES_MAX, Write, at_most};
-use crate::view::Accepted;
+use crate::server::error::Failure;
+use crate::server::request::Write;
+use crate::server::response::{Answered, At};
 
 type Place = At<(RunId, String)>;
-
-/// A manual action on a task.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Ruling {
-    /// Name of the requester. It is not verified.
-    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
-    by: String,
-    /// Comment on the action.
-    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
-    comment: String,
-    /// Reject the request unless the task is held for a manual decision.
-    only_held: bool,
-}
-
-/// Outputs for a task that is marked as succeeded.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Product {
-    /// Output values by name, for use by downstream tasks.
-    outputs: Option<Map<String, Value>>,
-}
 
 /// `POST /v1/runs/{run}/tasks/{task}/retry`: retry a task in an active run. If the task is waiting
 /// for an automatic retry, it is retried immediately.

@@ -2,12 +2,13 @@
 
 use quorate_model::workflow::Definition;
 use quorate_model::{Name, Settings};
+use quorate_spec::{self, Diagnostic, Parsed, Severity};
+use quorate_wire::error::{Code, Fault};
+use quorate_wire::time::now;
+use quorate_wire::view::{Validity, forecast};
 
-use crate::error::{Code, Failure, Fault};
-use crate::request::Write;
-use crate::spec::{self, Diagnostic, Parsed, Severity};
-use crate::time::now;
-use crate::view::{Validity, forecast};
+use crate::server::error::Failure;
+use crate::server::request::Write;
 
 /// Upcoming times shown per schedule: enough to check what a pattern means.
 const FORECAST: usize = 3;
@@ -43,7 +44,7 @@ impl Document {
     pub(super) async fn read(text: String, default_name: Option<String>) -> Result<Read, Failure> {
         let read = move || {
             let Parsed { name, definition, warnings } =
-                spec::parse(&text, default_name.as_deref())?;
+                quorate_spec::parse(&text, default_name.as_deref())?;
             let warnings = warnings.into_iter().map(Fault::from).collect();
             Ok(Self { name, definition, warnings })
         };
@@ -57,7 +58,7 @@ impl Document {
 /// Converts diagnostics to an API error.
 pub(super) fn refused(found: Vec<Diagnostic>) -> Failure {
     let is_error = |found: &&Diagnostic| found.severity == Severity::Error;
-    let is_syntax = found.iter().any(|found| found.code == spec::Code::Syntax);
+    let is_syntax = found.iter().any(|found| found.code == quorate_spec::Code::Syntax);
     let code = if is_syntax { Code::Syntax } else { Code::Validation };
     let detail = match found.iter().find(is_error) {
         Some(first) => match found.iter().filter(is_error).count() {

@@ -15,15 +15,16 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::stream;
 use quorate_model::{Event, LogIndex, Name, Retired, RunId, State, WorkerId};
+use quorate_wire::header::INDEX;
+use quorate_wire::view::{ChangeView, RunView, TaskView, WorkerView};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::answer::{Answered, INDEX};
-use crate::edge::{Edge, live_run};
-use crate::error::Failure;
-use crate::feed::{Cursor, Overrun, Topic};
-use crate::request::{Call, Query, bad_header, bad_query};
-use crate::view::{ChangeView, RunView, TaskView, WorkerView};
+use crate::server::context::{Edge, live_run};
+use crate::server::error::Failure;
+use crate::server::feed::{Cursor, Overrun, Topic};
+use crate::server::request::{Call, Query, bad_header, bad_query};
+use crate::server::response::Answered;
 
 /// Keep-alive interval. Proxies close connections that are idle for a minute.
 const PING_EVERY: Duration = Duration::from_secs(15);

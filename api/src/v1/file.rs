@@ -8,13 +8,14 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
 use quorate_model::{Attempt, DurationMs, TaskId};
+use quorate_wire::error::Code;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::answer::Answered;
 use crate::backend::{Chunk, READ_BYTES_MAX, Read, ReadError, ReadFrom};
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::request::Call;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::request::Call;
+use crate::server::response::Answered;
 
 /// A file of an attempt.
 #[derive(Clone, Debug)]

@@ -5,20 +5,21 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use quorate_model::{Name, Retired, Run, RunId, State, Trigger, UnixMs};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::time::Time;
+use quorate_wire::view::{RunState, RunView};
 use uuid::Uuid;
 
 use super::run;
 use super::task::asks;
-use crate::answer::{Answered, At, found};
 use crate::backend::FinishedQuery;
-use crate::edge::{Edge, live_run};
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, Query, bad_query};
-use crate::time::Time;
-use crate::view::{RunState, RunView};
-use crate::wait::READ;
+use crate::server::context::{Edge, live_run};
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::{Call, Query, bad_query};
+use crate::server::response::{Answered, At, found};
 
 /// Live runs scanned per lock acquisition. This blocks apply for well under a millisecond.
 const LIVE_SCANNED_MAX: usize = 1_000;

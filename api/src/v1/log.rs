@@ -10,19 +10,20 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::stream;
 use quorate_model::{DurationMs, RunId, UnixMs};
+use quorate_wire::header::LOG_OFFSET;
+use quorate_wire::time::{Span, Time, now};
+use quorate_wire::view::LogStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::file::{Source, send};
 use super::task::{Which, find_attempt};
-use crate::answer::{Answered, At, LOG_OFFSET};
 use crate::backend::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, ReadError, ReadFrom};
-use crate::edge::Edge;
-use crate::error::Failure;
-use crate::lines::{Line, Lines};
-use crate::request::{Call, Query, bad_query};
-use crate::time::{Span, Time, now};
-use crate::view::LogStream;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::log_lines::{Line, Lines};
+use crate::server::request::{Call, Query, bad_query};
+use crate::server::response::{Answered, At};
 
 /// Bytes read per step of the binary search for a timestamp: enough for several lines.
 const LOOK_BYTES: u32 = 16 * 1024;

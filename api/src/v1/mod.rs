@@ -42,11 +42,12 @@ use axum::Router;
 use axum::http::{Method, Uri};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
 use quorate_model::Role;
+use quorate_wire::error::Code;
+use quorate_wire::view::{Calendar, Channel, Environment, Secret, Variable};
 
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::gate::guard;
-use crate::view::{Calendar, Channel, Environment, Secret, Variable};
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::middleware::auth::guard;
 pub(crate) use schema::OPENAPI;
 
 /// No token required. These routes reveal nothing about the cluster (probes and schemas), or

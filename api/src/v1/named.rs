@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use quorate_model::workflow::Definition;
 use quorate_model::{Name, SettingKind, State};
+use quorate_spec::{self, Code, Diagnostic, Severity};
 
-use crate::edge::Edge;
-use crate::error::Failure;
-use crate::spec::{self, Code, Diagnostic, Severity};
+use crate::server::context::Edge;
+use crate::server::error::Failure;
 
 /// A reference from a workflow to a cluster resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +79,7 @@ pub(super) async fn missing(
 /// Reports task kinds that the parser accepts but no worker supports, so that the run is rejected
 /// at submission and does not fail later.
 pub(super) fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = Diagnostic> {
-    spec::ahead_of_workers(definition).map(|task| {
+    quorate_spec::ahead_of_workers(definition).map(|task| {
         let (id, kind) = (&task.id, task.action.kind());
         let way_out = "set `disabled: true` to skip it";
         let message =

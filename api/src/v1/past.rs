@@ -7,11 +7,11 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use futures_util::stream;
 use quorate_model::LogIndex;
+use quorate_wire::page::Page;
+use quorate_wire::view::EntryView;
 
-use crate::answer::Answered;
-use crate::page::Page;
-use crate::request::Call;
-use crate::view::EntryView;
+use crate::server::request::Call;
+use crate::server::response::Answered;
 
 /// `GET /v1/cluster/snapshot`: download a backup. If the backup cannot be completed, the download
 /// is aborted. The end of the file shows whether it is complete.

@@ -3,13 +3,12 @@
 use axum::Json;
 use quorate_model::command::{PauseRun, PauseWorkflow, ResumeRun, ResumeWorkflow};
 use quorate_model::{Command, Name, RunId};
+use quorate_wire::request::{Nothing, Words};
+use quorate_wire::view::{Accepted, WorkflowAccepted};
 
 use super::run::of_finished;
-use crate::answer::{Answered, At};
-use crate::body::Nothing;
-use crate::request::Write;
-use crate::view::{Accepted, WorkflowAccepted};
-use crate::wish::Words;
+use crate::server::request::Write;
+use crate::server::response::{Answered, At};
 
 /// `POST /v1/runs/{run}/pause`: pause a run. Running tasks finish, and no new tasks start.
 pub(super) async fn run(At(run): At<RunId>, write: Write) -> Answered {

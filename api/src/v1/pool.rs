@@ -7,16 +7,18 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse as _;
 use quorate_model::command::{DeletePool, SetPool};
 use quorate_model::{Command, LogIndex, Name, Pool, Reply, State, VersionTag};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::Slots;
+use quorate_wire::view::{PoolAccepted, PoolView};
 use serde::Deserialize;
 
 use super::precondition::{Precondition, etag, etag_as_of};
-use crate::answer::{Answered, At, found};
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, Write};
-use crate::view::{PoolAccepted, PoolView};
-use crate::wait::READ;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::{Call, Write};
+use crate::server::response::{Answered, At, found};
 
 /// `GET /v1/pools`: list pools.
 pub(super) async fn list(call: Call) -> Answered {
@@ -55,13 +57,6 @@ pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
         return Ok((StatusCode::NOT_MODIFIED, tag).into_response());
     }
     Ok((tag, found(index, &view)).into_response())
-}
-
-/// The size of a pool.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct Slots {
-    /// Number of slots. By default, each running task uses one.
-    slots: u32,
 }
 
 /// `PUT /v1/pools/{name}`: create or resize a pool.

@@ -3,8 +3,8 @@
 use axum::http::{HeaderValue, header};
 use quorate_model::{LogIndex, VersionTag};
 
-use crate::error::Failure;
-use crate::request::{Call, bad_header};
+use crate::server::error::Failure;
+use crate::server::request::{Call, bad_header};
 
 /// The condition of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,12 +5,13 @@ use axum::response::IntoResponse as _;
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::workflow::Definition;
 use quorate_model::{Command, Entry, LogIndex, State};
+use quorate_wire::error::Fault;
+use quorate_wire::time::now;
+use quorate_wire::view::{Preview, RunView, TaskView};
 
-use crate::answer::Answered;
-use crate::edge::{Edge, live_run};
-use crate::error::{Failure, Fault};
-use crate::time::now;
-use crate::view::{Preview, RunView, TaskView};
+use crate::server::context::{Edge, live_run};
+use crate::server::error::Failure;
+use crate::server::response::Answered;
 
 /// Previews a run by applying the real command to a scratch state.
 pub(super) fn preview(edge: &Edge, start: StartRun, warnings: Vec<Fault>) -> Answered {

@@ -3,11 +3,12 @@
 use axum::Json;
 use axum::http::{HeaderValue, header};
 use axum::response::IntoResponse;
+use quorate_wire::error::Code;
+use quorate_wire::view::VersionView;
 
-use crate::answer::Answered;
-use crate::error::{Code, Failure};
-use crate::request::Call;
-use crate::view::VersionView;
+use crate::server::error::Failure;
+use crate::server::request::Call;
+use crate::server::response::Answered;
 
 /// Maximum number of committed but unapplied entries on a ready node: a fraction of a second of
 /// work.

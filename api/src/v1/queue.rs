@@ -1,14 +1,14 @@
 //! The queue of ready tasks, and what each is waiting for.
 
 use quorate_model::Place;
+use quorate_wire::page::Page;
+use quorate_wire::view::QueuedView;
 
-use crate::answer::{Answered, found};
-use crate::error::Failure;
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::Call;
-use crate::view::QueuedView;
-use crate::wait::READ;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::Call;
+use crate::server::response::{Answered, found};
 
 /// `GET /v1/queue`: list queued tasks in dispatch order.
 pub(super) async fn list(call: Call) -> Answered {

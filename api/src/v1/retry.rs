@@ -6,6 +6,8 @@ use quorate_model::command::StartRun;
 use quorate_model::plan::{self, Scope};
 use quorate_model::workflow::{Definition, TaskDefinition};
 use quorate_model::{Json, Name, Retired, Run, RunId, TaskEnd, Trigger};
+use quorate_wire::error::{Code, Fault};
+use quorate_wire::request::{Part, RetryWish, Words};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use uuid::Uuid;
@@ -13,12 +15,11 @@ use uuid::Uuid;
 use super::approval::read;
 use super::document::refused;
 use super::{run, start};
-use crate::answer::{Answered, At};
-use crate::body::invalid;
-use crate::edge::Edge;
-use crate::error::{Code, Failure, Fault};
-use crate::request::Write;
-use crate::wish::Words;
+use crate::server::body::invalid;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::request::Write;
+use crate::server::response::{Answered, At};
 
 /// `POST /v1/runs/{run}/retry`: rerun a finished run. This creates a new run and leaves the
 /// original unchanged.
@@ -32,32 +33,6 @@ pub(super) async fn retry(At(id): At<RunId>, write: Write) -> Answered {
     let start = wish.start(&write.call.edge, &earlier, words);
     let warnings = start.as_ref().map_or_else(|_| Vec::new(), |start| outdated(&earlier, start));
     start::begin(&write, start, is_dry, workflow, warnings).await
-}
-
-/// A request to rerun a finished run.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct RetryWish {
-    /// Which tasks to rerun. Set at most one of `scope`, `from` and `only`. Default: `failed`.
-    scope: Option<Part>,
-    /// Rerun this task and all tasks downstream of it.
-    from: Option<String>,
-    /// Rerun only this task.
-    only: Option<String>,
-    /// Parameters to override.
-    params: Map<String, Value>,
-    /// Preview the run without starting it.
-    dry_run: bool,
-}
-
-/// Which tasks of a run to rerun.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Part {
-    /// Failed tasks and all tasks downstream of them.
-    Failed,
-    /// All tasks.
-    All,
 }
 
 impl RetryWish {

@@ -4,19 +4,20 @@ use axum::Json;
 use axum::http::StatusCode;
 use quorate_model::command::CancelRun;
 use quorate_model::{Command, DurationMs, LogIndex, Retired, RunId};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::{Haste, WAIT_DEFAULT, WAIT_MAX, Words};
+use quorate_wire::time::{Span, SpanError};
+use quorate_wire::view::{Accepted, RunView, Transition, TransitionView};
 use serde::Deserialize;
 
-use crate::answer::{Answered, At, found};
-use crate::body::invalid;
-use crate::edge::{Edge, WAIT_DEFAULT, WAIT_MAX};
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, Write};
-use crate::time::{Span, SpanError};
-use crate::view::{Accepted, RunView, Transition, TransitionView};
-use crate::wait::{READ, until};
-use crate::wish::Words;
+use crate::server::body::invalid;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::{READ, until};
+use crate::server::request::{Call, Write};
+use crate::server::response::{Answered, At, found};
 
 /// Returns a run, or a not-found error.
 pub(super) fn find(edge: &Edge, id: RunId) -> Result<Retired, Failure> {
@@ -51,18 +52,6 @@ pub(super) async fn wait(At(id): At<RunId>, call: Call) -> Answered {
     let has_ended = |seen: &(LogIndex, Retired)| seen.1.run.has_ended();
     let (index, run) = until(edge, Topic::Run(id), timeout, || look(edge, id), has_ended).await?;
     Ok(found(index, &full(edge, &run)))
-}
-
-/// Options for cancelling a run.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Haste {
-    /// Kill running tasks immediately, with no grace period. This also works on a run that is
-    /// already stopping.
-    force: bool,
-    /// Time that running tasks get to exit, such as `30s`. Default: the worker's grace period. The
-    /// grace period of a task that is already stopping is never extended.
-    grace: Option<String>,
 }
 
 impl Haste {

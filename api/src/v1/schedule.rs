@@ -10,21 +10,21 @@ use quorate_model::command::{PauseSchedule, ResumeSchedule};
 use quorate_model::plan::DueSchedule;
 use quorate_model::workflow::ScheduleDefinition;
 use quorate_model::{Command, LogIndex, Name, Next, Pause, ScheduleId, State, Tick, UnixMs};
-
-use crate::answer::{Answered, At, found};
-use crate::body::Nothing;
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, Write, bad_query};
-use crate::time::{Time, now};
-use crate::view::{
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::{Nothing, Words};
+use quorate_wire::time::{Time, now};
+use quorate_wire::view::{
     BackfilledView, Backlog, PauseView, ScheduleAccepted, ScheduleView, TickView, made_up_for,
     next_instants, next_of,
 };
-use crate::wait::READ;
-use crate::wish::Words;
+
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::{Call, Write, bad_query};
+use crate::server::response::{Answered, At, found};
 
 /// Maximum and default number of scheduled times per response.
 const INSTANTS_MAX: usize = 1_000;

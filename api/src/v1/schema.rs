@@ -2,10 +2,10 @@
 
 use axum::http::{HeaderValue, header};
 use axum::response::IntoResponse;
+use quorate_spec::JSON_SCHEMA;
 
-use crate::answer::Answered;
-use crate::request::Call;
-use crate::spec::JSON_SCHEMA;
+use crate::server::request::Call;
+use crate::server::response::Answered;
 
 /// The OpenAPI 3.1 document. A test generates it from the routes and their types.
 pub(crate) const OPENAPI: &str = include_str!("../../openapi.json");

@@ -1,14 +1,14 @@
 //! Search by partial name or run ID.
 
 use quorate_model::{SettingKind, State, WorkerId};
+use quorate_wire::page::Page;
+use quorate_wire::view::{Find, HitView, RunState};
 
 use super::listing;
-use crate::answer::{Answered, found};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, bad_query};
-use crate::view::{Find, HitView, RunState};
-use crate::wait::READ;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::{Call, bad_query};
+use crate::server::response::{Answered, found};
 
 /// Each kind of setting, with its search kind and API path.
 const SETTINGS: [(SettingKind, Find, &str); 5] = [

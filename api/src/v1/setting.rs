@@ -9,18 +9,20 @@ use axum::response::IntoResponse;
 use quorate_expression::DaySet;
 use quorate_model::command::{DeleteSetting, PutSetting};
 use quorate_model::{Command, Json, LogIndex, Name, Reply, SettingKind, SettingValue, VersionTag};
+use quorate_spec::{check_identifier, check_variable};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::Plain;
+use quorate_wire::view::{Calendar, Content, Environment, Put, SettingView, Variable};
 use serde::Deserialize;
 
 use super::precondition::{Precondition, etag};
-use crate::answer::{Answered, At, found};
-use crate::body::invalid;
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, Write};
-use crate::spec::{check_identifier, check_variable};
-use crate::view::{Calendar, Content, Environment, Put, SettingView, Variable};
-use crate::wait::READ;
+use crate::server::body::invalid;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::{Call, Write};
+use crate::server::response::{Answered, At, found};
 
 /// Minimum length of a secret. Masking shorter values would clutter logs and hide nothing.
 const SECRET_BYTES_MIN: usize = 4;
@@ -82,13 +84,6 @@ pub(super) async fn put_environment(At(name): At<Name>, write: Write) -> Answere
             .map_err(|error| invalid("env", format!("{name} is not a valid template: {error}")))?;
     }
     put(&write, name, Ok(SettingValue::Environment(env))).await
-}
-
-/// The plaintext value of a secret.
-#[derive(Deserialize)]
-pub(super) struct Plain {
-    /// Value of the secret, from 4 bytes to 32 KiB.
-    value: String,
 }
 
 /// `PUT /v1/secrets/{name}`: set a secret. The receiving node encrypts the value before it is

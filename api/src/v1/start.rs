@@ -7,12 +7,17 @@ use axum::Json as Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{Given, StartRun, WorkflowSource};
-use quorate_model::plan::Variables;
+use quorate_model::plan::{self, Variables};
 use quorate_model::workflow::{Definition, PRIORITY_MAX};
 use quorate_model::{
     Command, HeadStart, Json, Name, Reply, RunId, ScheduleId, SettingKind, State, Trigger, UnixMs,
-    Word, plan,
+    Word,
 };
+use quorate_spec::{self, Diagnostic};
+use quorate_wire::error::{Code, Fault};
+use quorate_wire::request::{Inline, OfVersion, RunWish};
+use quorate_wire::time::now;
+use quorate_wire::view::Started;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use uuid::Uuid;
@@ -21,15 +26,12 @@ use super::document::{Document, refused};
 use super::named;
 use super::preview::preview;
 use super::schedule::no_such_schedule;
-use super::workflow::no_such_workflow;
-use crate::answer::{Answered, At};
-use crate::body::invalid;
-use crate::edge::Edge;
-use crate::error::{Code, Failure, Fault};
-use crate::request::{BY_BYTES_MAX, Format, REASON_BYTES_MAX, Write, at_most, nearest};
-use crate::spec::{self, Diagnostic};
-use crate::time::now;
-use crate::view::Started;
+use crate::server::body::invalid;
+use crate::server::context::Edge;
+use crate::server::error::{Failure, no_such_workflow};
+use crate::server::request::{Format, Write};
+use crate::server::response::{Answered, At};
+use crate::suggest::nearest;
 
 /// Maximum labels per run.
 const LABELS_MAX: usize = 64;
@@ -135,54 +137,6 @@ fn or_inline(name: Option<String>) -> String {
     name.unwrap_or_else(|| INLINE_NAME.to_owned())
 }
 
-/// Options for starting a run.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct RunWish {
-    /// Values for the workflow's parameters.
-    params: Map<String, Value>,
-    /// Variables to override for this run.
-    vars: BTreeMap<Name, Value>,
-    /// Labels to add to those of the workflow.
-    labels: BTreeMap<Name, String>,
-    /// Priority. Tasks of runs with a higher priority are dispatched first. Default: the workflow's
-    /// priority.
-    priority: Option<i32>,
-    /// Note to add to the run.
-    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
-    note: String,
-    /// Name of the requester. It is not verified.
-    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
-    by: String,
-    /// Logical date of the run, such as `2026-11-20`, `2026-11-20T09:30` or `2026-11-20T09:30:00Z`.
-    /// A value without an offset is in the workflow's time zone. Default: now.
-    logical_time: Option<String>,
-    /// ID for the new run. It must be an unused UUID. By default, one is generated.
-    run_id: Option<RunId>,
-    /// Run only this task and the tasks downstream of it.
-    from: Option<String>,
-    /// Run only this task and the tasks upstream of it.
-    until: Option<String>,
-    /// Preview the run without starting it.
-    dry_run: bool,
-}
-
-/// The workflow version to run.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct OfVersion {
-    /// Version number, starting at 1. Default: the latest version.
-    version: Option<u32>,
-}
-
-/// A workflow sent with the request.
-#[derive(Clone, Debug, Deserialize)]
-pub(super) struct Inline {
-    /// The workflow file, as a string or as a JSON object.
-    workflow: Value,
-    /// Workflow name to use if the file does not set one.
-    name: Option<String>,
-}
-
 /// Checks the number and length of a run's labels.
 pub(super) fn check_labels(labels: &BTreeMap<Name, String>) -> Result<(), Failure> {
     if labels.len() > LABELS_MAX {
@@ -283,7 +237,7 @@ pub(super) fn with_params(
     let of_all = edge.look(|state| state.settings(SettingKind::Variable));
     let vars = Variables::new(of_all, definition, &start.vars);
     let Given { params, concurrency_key } =
-        spec::given_to_run(start.source.name(), definition, given, &facts, vars)?;
+        quorate_spec::given_to_run(start.source.name(), definition, given, &facts, vars)?;
     Ok(StartRun { params, concurrency_key, ..start })
 }
 

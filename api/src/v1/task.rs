@@ -5,17 +5,18 @@ use std::str::FromStr;
 
 use quorate_model::workflow::TaskDefinition;
 use quorate_model::{Attempt, LogIndex, Retired, RunId, State, Task, TaskId, TaskStatus};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::view::{AttemptView, TaskState, TaskView};
 use serde::Deserialize;
 
 use super::run;
-use crate::answer::{Answered, At, found};
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::Call;
-use crate::view::{AttemptView, TaskState, TaskView};
-use crate::wait::READ;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::Call;
+use crate::server::response::{Answered, At, found};
 
 /// `GET /v1/runs/{run}/tasks`: list the tasks of a run in workflow order.
 pub(super) async fn list(At(id): At<RunId>, call: Call) -> Answered {

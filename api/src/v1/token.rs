@@ -7,18 +7,20 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateToken, RevokeToken};
 use quorate_model::{Command, DurationMs, Name, Token, TokenDigest, UnixMs};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::TokenWish;
+use quorate_wire::time::{Span, SpanError, Time, now};
+use quorate_wire::token::mint;
+use quorate_wire::view::{CallerView, NewToken, TokenView};
 
-use crate::answer::{Answered, At, found};
-use crate::body::invalid;
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::page::Page;
-use crate::request::{Call, Write};
-use crate::time::{Span, SpanError, Time, now};
-use crate::token::mint;
-use crate::view::{CallerView, NewToken, TokenView};
-use crate::wait::READ;
-use crate::wish::TokenWish;
+use crate::server::body::invalid;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::middleware::auth::Caller;
+use crate::server::request::{Call, Write};
+use crate::server::response::{Answered, At, found};
 
 /// `GET /v1/tokens`: list tokens.
 pub(super) async fn list(call: Call) -> Answered {
@@ -78,5 +80,6 @@ pub(super) async fn revoke(At(name): At<Name>, write: Write) -> Answered {
 /// `GET /v1/auth/me`: get the identity and role of the caller.
 pub(super) async fn me(call: Call) -> Answered {
     call.query(&[])?;
-    Ok(Json(CallerView::of(&call.caller)).into_response())
+    let Caller { asker, role, workflows } = call.caller;
+    Ok(Json(CallerView { name: asker.who, role, workflows }).into_response())
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use quorate_expression::ZONE_DEFAULT;
 use quorate_model::{Course, DurationMs, Name, State, UnixMs};
+use quorate_wire::error::Code;
+use quorate_wire::view::TrendView;
 
-use super::workflow::no_such_workflow;
-use crate::answer::{Answered, At, found};
-use crate::error::{Code, Failure};
-use crate::request::Call;
-use crate::view::TrendView;
+use crate::server::error::{Failure, no_such_workflow};
+use crate::server::request::Call;
+use crate::server::response::{Answered, At, found};
 
 /// The period covered: one year and one day.
 const SINCE: DurationMs = DurationMs(366 * 24 * 3_600_000);

@@ -7,6 +7,10 @@ use quorate_model::command::RefuseEvent;
 use quorate_model::plan::FoundTrigger;
 use quorate_model::workflow::EventSource;
 use quorate_model::{Command, Name, RunId, SettingKind};
+use quorate_spec::{Event, run_of_event};
+use quorate_wire::encoding::{base64, hex};
+use quorate_wire::error::Code;
+use quorate_wire::time::now;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -14,12 +18,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::document::refused;
 use super::start::begin;
-use crate::answer::{Answered, At};
-use crate::encoding::{base64, hex};
-use crate::error::{Code, Failure};
-use crate::request::{Write, bad_header};
-use crate::spec::{Event, run_of_event};
-use crate::time::now;
+use crate::server::error::Failure;
+use crate::server::request::{Write, bad_header};
+use crate::server::response::{Answered, At};
 
 /// Maximum difference between a request's timestamp and this node's clock, in seconds, as
 /// recommended by the Standard Webhooks specification.

@@ -5,12 +5,12 @@ use axum::response::IntoResponse;
 use quorate_model::command::{PutSetting, UpgradeCluster};
 use quorate_model::format::UPGRADE_HOLD;
 use quorate_model::{Command, FormatVersion, SettingValue};
+use quorate_wire::request::Nothing;
+use quorate_wire::view::UpgradeView;
 
-use crate::answer::Answered;
-use crate::body::Nothing;
-use crate::edge::Edge;
-use crate::request::{Call, Write};
-use crate::view::UpgradeView;
+use crate::server::context::Edge;
+use crate::server::request::{Call, Write};
+use crate::server::response::Answered;
 
 /// `GET /v1/cluster/upgrade`: get the cluster version and the release of each member.
 pub(super) async fn get(call: Call) -> Answered {

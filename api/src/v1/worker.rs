@@ -5,17 +5,18 @@ use std::ops::Bound;
 use axum::http::StatusCode;
 use quorate_model::command::{ForgetWorker, SetEligibility};
 use quorate_model::{Command, State, WorkerId};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::{Who, Words};
+use quorate_wire::view::{WorkerAccepted, WorkerView};
 use serde::Deserialize;
 
-use crate::answer::{Answered, At, found};
-use crate::error::{Code, Failure};
-use crate::feed::Topic;
-use crate::forward;
-use crate::page::Page;
-use crate::request::{BY_BYTES_MAX, Call, Write, at_most};
-use crate::view::{WorkerAccepted, WorkerView};
-use crate::wait::READ;
-use crate::wish::Words;
+use crate::server::error::Failure;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::middleware::forward;
+use crate::server::request::{Call, Write};
+use crate::server::response::{Answered, At, found};
 
 /// `GET /v1/workers`: list workers. Workers that are gone stay listed until they are removed.
 pub(super) async fn list(call: Call) -> Answered {
@@ -70,15 +71,6 @@ pub(super) async fn drain(worker: At<u64>, write: Write) -> Answered {
 pub(super) async fn eligible(worker: At<u64>, write: Write) -> Answered {
     let Who { by } = write.read()?;
     set_eligibility(worker, &write, true, Words { by, ..Words::default() }).await
-}
-
-/// Who requests an action.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Who {
-    /// Name of the requester. It is not verified.
-    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
-    by: String,
 }
 
 async fn set_eligibility(

@@ -9,22 +9,23 @@ use axum::response::IntoResponse;
 use quorate_model::command::{DeleteWorkflow, PutWorkflow};
 use quorate_model::workflow::{Definition, Workflow};
 use quorate_model::{Command, LogIndex, Name, Reply, SettingKind, State, VersionTag};
+use quorate_spec::Parsed;
+use quorate_wire::error::{Code, Fault};
+use quorate_wire::graph::{Graph, layout};
+use quorate_wire::page::Page;
+use quorate_wire::request::Nothing;
+use quorate_wire::view::{GraphView, Put, Validity, VersionSummary, WorkflowSummary, WorkflowView};
 
 use super::document::{Document, refused, validity};
 use super::listing::{Labels, have, labels};
 use super::precondition::{Precondition, etag, etag_as_of};
 use super::{named, start};
-use crate::answer::{Answered, At, found};
-use crate::body::Nothing;
-use crate::edge::Edge;
-use crate::error::{Code, Failure, Fault};
-use crate::feed::Topic;
-use crate::graph::{Graph, layout};
-use crate::page::Page;
-use crate::request::{Call, Query, Write, bad_query};
-use crate::spec::Parsed;
-use crate::view::{GraphView, Put, Validity, VersionSummary, WorkflowSummary, WorkflowView};
-use crate::wait::READ;
+use crate::server::context::Edge;
+use crate::server::error::{Failure, no_such_workflow};
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ;
+use crate::server::request::{Call, Query, Write, bad_query};
+use crate::server::response::{Answered, At, found};
 
 /// Filters for listing workflows.
 #[derive(Clone, Debug)]
@@ -293,7 +294,7 @@ pub(super) async fn versions(At(name): At<Name>, call: Call) -> Answered {
         let mut rest = workflow.versions.range(..before.unwrap_or(u32::MAX)).rev();
         let items = rest.by_ref().take(limit).map(|(&number, version)| VersionSummary {
             version: number,
-            created_at: crate::time::Time(version.created_at),
+            created_at: quorate_wire::time::Time(version.created_at),
             index: version.created_index.0,
             tasks: state.definition(version.definition).tasks.len(),
         });
@@ -311,10 +312,6 @@ async fn present(call: &Call, name: &Name) -> Result<VersionTag, Failure> {
     call.edge.backend.catch_up().await?;
     let latest = |state: &State| state.workflows().get(name).map(Workflow::tag);
     call.edge.look(latest).ok_or_else(|| no_such_workflow(name))
-}
-
-pub(super) fn no_such_workflow(name: &Name) -> Failure {
-    Failure::new(Code::NoSuchWorkflow, format!("workflow {name} not found"))
 }
 
 fn text(value: &str) -> HeaderValue {

@@ -314,7 +314,7 @@ async fn every_write_has_a_line_in_the_audit_trail() {
 
 /// The pages, as the router has them.
 fn pages() -> impl Iterator<Item = &'static str> {
-    let text = include_str!("../../src/ui/mod.rs");
+    let text = include_str!("../../src/console/mod.rs");
     let routes = text.lines().filter_map(|line| line.trim().strip_prefix(".route(\""));
     let pages = routes.filter(|route| route.contains("get("));
     pages.filter_map(|route| route.split('"').next()).filter(|path| !path.starts_with("/assets"))

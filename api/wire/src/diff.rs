@@ -116,7 +116,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::spec;
+    use quorate_spec;
 
     fn view(text: &str) -> WorkflowView {
         WorkflowView::draft(&spec::parse(text, Some("w")).expect("the workflow is valid"))

@@ -36,13 +36,13 @@ impl<T> Page<T> {
 }
 
 /// Encodes a position as a page token. `list` identifies the list by its path and filters.
-pub(crate) fn seal(list: &str, position: &[u8]) -> String {
+pub fn seal(list: &str, position: &[u8]) -> String {
     let check = checksum(list, position);
     position.iter().chain(&check).map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Decodes a page token. Returns `None` unless the token was issued for this list.
-pub(crate) fn open(list: &str, token: &str) -> Option<Vec<u8>> {
+pub fn open(list: &str, token: &str) -> Option<Vec<u8>> {
     let bytes = hex(token)?;
     let (position, check) = bytes.split_at_checked(bytes.len().checked_sub(CHECK_BYTES)?)?;
     (checksum(list, position) == check).then(|| position.to_vec())

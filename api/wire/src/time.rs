@@ -9,7 +9,7 @@ use quorate_model::{DurationMs, UnixMs};
 use serde::{Deserialize, Serialize};
 
 /// Returns the current time on this node.
-pub(crate) fn now() -> UnixMs {
+pub fn now() -> UnixMs {
     UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0))
 }
 

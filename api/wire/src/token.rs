@@ -34,7 +34,7 @@ pub fn mint() -> String {
 }
 
 /// Whether `text` has the token prefix and a valid checksum.
-pub(crate) fn is_whole(text: &str) -> bool {
+pub fn is_whole(text: &str) -> bool {
     let parts = text.len().checked_sub(CHECK_DIGITS).and_then(|at| text.split_at_checked(at));
     parts.is_some_and(|(rest, digits)| rest.starts_with(PREFIX) && check(rest) == digits)
 }

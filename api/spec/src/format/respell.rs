@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use super::super::document::{self, Key, Node, Value};
-use super::super::section::{Reader, Respelling};
-use super::super::workflow;
+use crate::document::{self, Key, Node, Value};
+use crate::section::{Reader, Respelling};
+use crate::workflow;
 
 /// Returns the text with canonical key names. Text that cannot be parsed is returned unchanged.
 pub(super) fn ours(text: &str, default_name: Option<&str>) -> String {

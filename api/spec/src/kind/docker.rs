@@ -2,11 +2,11 @@
 
 use serde_json::{Map, Value as Json, json};
 
-use super::super::section::{Item, Reader, Schema};
-use super::super::{Code, Diagnostic, Severity};
 use super::{Response, template};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::section::{Item, Reader, Schema};
 
-pub(in crate::spec) const DOCKER: Schema = Schema {
+pub(crate) const DOCKER: Schema = Schema {
     what: "`docker`",
     keys: &["image", "command"],
     spellings: &[("args", "command")],

@@ -3,10 +3,11 @@
 use quorate_expression::is_template;
 use serde_json::{Map, Value as Json, json};
 
-use super::super::document::Value;
-use super::super::section::{Item, Reader, Schema};
-use super::super::{Code, name};
 use super::{Response, template, templates, tree};
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::name;
+use crate::section::{Item, Reader, Schema};
 
 /// Maximum number of redirects. More than this indicates a loop.
 const REDIRECTS_MAX: u32 = 20;
@@ -16,7 +17,7 @@ const STATUSES_MAX: usize = 50;
 
 const METHODS: [&str; 7] = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
 
-pub(in crate::spec) const HTTP: Schema = Schema {
+pub(crate) const HTTP: Schema = Schema {
     what: "`http`",
     keys: &[
         "method",
@@ -40,7 +41,7 @@ pub(in crate::spec) const HTTP: Schema = Schema {
     )],
 };
 
-pub(in crate::spec) const EXPECT: Schema = Schema {
+pub(crate) const EXPECT: Schema = Schema {
     what: "`expect`",
     keys: &["status", "condition"],
     spellings: &[("when", "condition")],
@@ -48,7 +49,7 @@ pub(in crate::spec) const EXPECT: Schema = Schema {
     hints: &[("body", "use `condition: response.text == \"ok\"`")],
 };
 
-pub(in crate::spec) const TLS: Schema = Schema {
+pub(crate) const TLS: Schema = Schema {
     what: "`tls`",
     keys: &["ca", "verify", "cert", "key"],
     spellings: &[],
@@ -56,7 +57,7 @@ pub(in crate::spec) const TLS: Schema = Schema {
     hints: &[],
 };
 
-pub(in crate::spec) const JOB: Schema = Schema {
+pub(crate) const JOB: Schema = Schema {
     what: "`job`",
     keys: &["poll", "every", "done", "failed"],
     spellings: &[("url", "poll"), ("interval", "every")],

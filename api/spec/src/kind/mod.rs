@@ -15,11 +15,12 @@ use quorate_model::plan::RESPONSE;
 use quorate_model::workflow::{Definition, TaskDefinition};
 use serde_json::{Map, Value as Json, json};
 
-use super::document::Value;
-use super::report::Path;
-use super::section::{Item, Reader};
-use super::template::Role;
-use super::{Code, name};
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::name;
+use crate::report::Path;
+use crate::section::{Item, Reader};
+use crate::template::Role;
 
 /// The task kinds besides scripts. To add a kind, add a module, a line here, and its key to the
 /// task key table.

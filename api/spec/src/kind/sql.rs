@@ -2,12 +2,13 @@
 
 use serde_json::{Map, Value as Json, json};
 
-use super::super::document::Value;
-use super::super::report::Path;
-use super::super::section::{Item, Reader, Schema};
-use super::super::{Code, Diagnostic, Severity, name};
 use super::statement::{self, Statement};
 use super::{Response, template, tree};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::Value;
+use crate::name;
+use crate::report::Path;
+use crate::section::{Item, Reader, Schema};
 
 /// Maximum total size of the statements. Longer SQL belongs in a file run by the database's client.
 const QUERY_BYTES_MAX: usize = 256 * 1024;
@@ -18,7 +19,7 @@ const STATEMENTS_MAX: usize = 1_000;
 /// Bind parameters that the worker provides, so they need no entry in `params`.
 const GIVEN: [&str; 2] = ["quorate_fencing_token", "quorate_idempotency_key"];
 
-pub(in crate::spec) const SQL: Schema = Schema {
+pub(crate) const SQL: Schema = Schema {
     what: "`sql`",
     keys: &["connection", "query", "params", "expect", "transaction", "once"],
     spellings: &[

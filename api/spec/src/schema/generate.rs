@@ -13,7 +13,7 @@ const ITEMS_MAX: usize = 3;
 const TEXT: &str = "[ a-zA-Z0-9.:#{}'\"|>&*!%@`,?~-]{1,24}";
 
 /// Generates documents that match `schema`.
-pub(in crate::spec) fn document(schema: &Value) -> BoxedStrategy<Value> {
+pub(crate) fn document(schema: &Value) -> BoxedStrategy<Value> {
     value(schema, schema)
 }
 

@@ -17,24 +17,14 @@ use quorate_model::format::UPGRADE_HOLD;
 use quorate_model::{
     Asker, Command, DurationMs, Gist, Name, Role, SettingKind, Token, TokenDigest, WorkflowPattern,
 };
+use quorate_wire::error::Code;
+use quorate_wire::time::now;
+use quorate_wire::token;
 
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::site::cookie;
-use crate::time::now;
-use crate::token;
-
-/// The authentication mode of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gate {
-    /// No authentication: every caller is an admin. For a node that nobody else can reach.
-    Open,
-    /// Like `Open`, on a loopback address. Requests for a non-local host name are rejected, to
-    /// prevent DNS rebinding.
-    Loopback,
-    /// Requires a cluster token, or the node's own token with this digest, which is not in the log.
-    Tokens(TokenDigest),
-}
+use super::csrf::cookie;
+use crate::server::auth_mode::Gate;
+use crate::server::context::Edge;
+use crate::server::error::Failure;
 
 /// Caller name for the node's own token. It is not a valid name for a cluster token.
 const NODE_ITSELF: &str = "@node";

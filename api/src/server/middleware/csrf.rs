@@ -8,9 +8,10 @@ use std::net::IpAddr;
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, Uri, header};
+use quorate_wire::error::Code;
 
-use crate::error::{Code, Failure};
-use crate::gate::Gate;
+use crate::server::auth_mode::Gate;
+use crate::server::error::Failure;
 
 /// `same-origin`, `same-site`, `cross-site`, or `none` if the user started the request. Browsers
 /// send this header only to `https` and loopback addresses.

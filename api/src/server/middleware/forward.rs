@@ -13,19 +13,17 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use quorate_model::WorkerId;
+use quorate_wire::error::Code;
+use quorate_wire::page::{self, Page};
+use quorate_wire::view::{ClusterView, MemberView, WorkerView};
 use serde::de::DeserializeOwned;
 
-use crate::edge::Edge;
-use crate::error::{Code, Failure};
-use crate::page::{self, Page};
-use crate::view::{ClusterView, MemberView, WorkerView};
+use crate::server::context::Edge;
+use crate::server::error::Failure;
 
 /// Marks a forwarded request with the ID of the forwarding node. Such a request is not forwarded
 /// again, because two nodes that each consider the other the leader would loop forever.
 const FORWARDED: HeaderName = HeaderName::from_static("quorate-forwarded");
-
-/// Timeout for connecting to the leader.
-pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// Timeout for fetching member or worker liveness from the leader.
 const LEADER_MAX: Duration = Duration::from_millis(500);

@@ -17,7 +17,7 @@ use syn::{
 
 /// Directories to search for types. If two types share a name, the later one wins, because some
 /// wire types have the same name as a model type.
-const FOLDERS: [&str; 3] = ["../raft/model/src", "src", "src/v1"];
+const FOLDERS: [&str; 3] = ["../raft/model/src", "wire/src", "src/v1"];
 
 /// Returns the schema of a type that serializes as a scalar.
 fn scalar(name: &str) -> Option<Value> {
@@ -74,7 +74,7 @@ impl Types {
             fs::read_dir(folder).unwrap().map(|one| one.unwrap().path()).collect();
         paths.sort();
         for path in paths {
-            if path.is_dir() && !path.ends_with("client") {
+            if path.is_dir() {
                 self.read_folder(&path);
             } else if path.extension().is_some_and(|ending| ending == "rs") {
                 let file = syn::parse_file(&fs::read_to_string(&path).unwrap()).unwrap();

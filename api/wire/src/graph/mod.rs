@@ -11,7 +11,7 @@ use std::collections::HashMap;
 
 use layout::TITLE_CHARS_MAX;
 pub use layout::{Layout, Point, Rect, layout};
-pub(crate) use svg::curve;
+pub use svg::curve;
 
 use quorate_model::Name;
 
@@ -72,7 +72,7 @@ fn node(id: &Name, title: &str, kind: &str) -> Node {
 
 impl Node {
     /// As much of its title as its box has room for.
-    pub(crate) fn label(&self) -> String {
+    pub fn label(&self) -> String {
         match self.title.char_indices().nth(TITLE_CHARS_MAX) {
             Some((end, _)) => format!("{}…", &self.title[..end]),
             None => self.title.clone(),

@@ -45,7 +45,7 @@ fn write(out: &mut String, graph: &Graph, title: &str, layout: &Layout) -> fmt::
 }
 
 /// The path of an edge: leaves downwards and arrives from above, however far aside.
-pub(crate) fn curve([from, to]: &[Point; 2]) -> String {
+pub fn curve([from, to]: &[Point; 2]) -> String {
     let bend = (to.y - from.y) / 2.0;
     let (leave, arrive) = (from.y + bend, to.y - bend);
     format!(

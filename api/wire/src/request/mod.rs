@@ -1,10 +1,40 @@
-//! Request bodies shared by the client and the handlers.
+//! Request bodies, shared by the client and the server. Their doc comments become the OpenAPI
+//! descriptions.
+//!
+//! Some routes combine two of these types in one JSON object. The server rejects unknown fields and
+//! treats null as absent. An idempotency key is bound to the exact bytes of the body, so a change
+//! in how a request is serialized breaks retries across client versions.
+
+mod admin;
+mod run;
+mod task;
+
+use std::time::Duration;
 
 use quorate_model::{BackfillId, Name, Role, ScheduleId, WorkflowPattern};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
-use crate::request::{BY_BYTES_MAX, REASON_BYTES_MAX, at_most};
+pub use admin::{Candidate, ChannelWish, Plain, Slots, Successor, Who, WorkflowChange};
+pub use run::{Haste, Inline, OfVersion, Part, RetryWish, RunChange, RunWish};
+use serde::de::Error as _;
+pub use task::{Form, Product, Reply, Ruling};
+
+/// Maximum wait time of a blocking query, as in Nomad.
+pub const WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// Default wait time of a blocking query. It is below common proxy timeouts.
+pub const WAIT_DEFAULT: Duration = Duration::from_secs(30);
+
+/// Maximum length of a reason or comment, in bytes. It is stored with the object it describes.
+const REASON_BYTES_MAX: usize = 1_024;
+
+/// Maximum length of a `by` name, in bytes.
+const BY_BYTES_MAX: usize = 128;
+
+/// A body that says nothing.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Nothing {}
 
 /// Who requests an action, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,4 +104,13 @@ pub struct TokenWish {
     pub workflows: Vec<WorkflowPattern>,
     /// Lifetime of the token, such as `90d` or `12h`. By default, the token never expires.
     pub expires_in: Option<String>,
+}
+
+/// Deserializes a string of at most `BYTES_MAX` bytes.
+fn at_most<'de, const BYTES_MAX: usize, D: Deserializer<'de>>(text: D) -> Result<String, D::Error> {
+    let text = String::deserialize(text)?;
+    if text.len() > BYTES_MAX {
+        return Err(D::Error::custom(format!("must be at most {BYTES_MAX} bytes")));
+    }
+    Ok(text)
 }

@@ -114,7 +114,7 @@ pub struct AttemptView {
 
 impl AttemptView {
     /// Returns the retained attempts, followed by the running one.
-    pub(crate) fn all(task: &Task) -> Vec<Self> {
+    pub fn all(task: &Task) -> Vec<Self> {
         let ended = task.attempts.iter().map(Self::ended);
         ended.chain(task.flight().map(Self::in_flight)).collect()
     }

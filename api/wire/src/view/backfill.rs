@@ -66,7 +66,7 @@ pub struct BackfilledView {
 
 impl BackfilledView {
     /// Returns the status of a scheduled time in each retained backfill, oldest first.
-    pub(crate) fn all(state: &State, schedule: &ScheduleId, at: UnixMs) -> Vec<Self> {
+    pub fn all(state: &State, schedule: &ScheduleId, at: UnixMs) -> Vec<Self> {
         let of_it = state.backfills().iter().filter(|(_, found)| found.schedule == *schedule);
         let made = of_it.filter_map(|(&id, found)| {
             let position = found.instants.iter().position(|instant| instant.at == at)?;
@@ -92,7 +92,8 @@ impl BackfilledView {
 }
 
 impl BackfillView {
-    pub(crate) fn of(id: BackfillId, found: &Backfill) -> Self {
+    /// Builds the view from the stored state.
+    pub fn of(id: BackfillId, found: &Backfill) -> Self {
         let at = |position: usize| found.instants.get(position).map(|instant| Time(instant.at));
         let state = match (found.is_over(), found.status) {
             (false, BackfillStatus::Going) if found.after.is_some() => "waiting",

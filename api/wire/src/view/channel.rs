@@ -61,7 +61,8 @@ pub struct ChannelView {
 }
 
 impl ChannelView {
-    pub(crate) fn of(name: &Name, setting: &Setting, mailbox: Option<&Mailbox>) -> Option<Self> {
+    /// Builds the view from the stored state.
+    pub fn of(name: &Name, setting: &Setting, mailbox: Option<&Mailbox>) -> Option<Self> {
         let trouble = mailbox.and_then(|found| found.trouble.as_ref());
         let last_sent = mailbox.and_then(|found| found.last_sent);
         Some(Self {
@@ -90,7 +91,8 @@ pub struct AlertView {
 }
 
 impl AlertView {
-    pub(crate) fn of(alert: &Alert, state: &State) -> Self {
+    /// Builds the view from the stored state.
+    pub fn of(alert: &Alert, state: &State) -> Self {
         let Alert { kind, at, channel, message } = alert;
         let mailbox = state.mailboxes().get(channel);
         let pending = mailbox.is_some_and(|found| found.message(*message).is_some());

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::backend::{Agreement, Cluster, Member, Storage};
+use crate::cluster::{Agreement, Cluster, Member, Storage};
 use crate::time::Time;
 
 /// Cluster status as seen by the responding node.
@@ -55,8 +55,8 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// What the backend says, and nothing of the state yet.
-    pub(crate) fn of(cluster: Cluster) -> Self {
+    /// Builds the view from the node's status. The caller adds the fields of the replicated state.
+    pub fn of(cluster: Cluster) -> Self {
         let leader = cluster.leader;
         let members = cluster.members.into_iter().map(|m| MemberView::of(m, leader)).collect();
         Self {

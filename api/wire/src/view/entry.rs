@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::backend::Logged;
+use crate::cluster::Logged;
 use crate::time::Time;
 
 /// A Raft log entry. Commands are shown in their internal format, which may gain fields and kinds

@@ -46,7 +46,8 @@ pub struct EdgeView {
 }
 
 impl GraphView {
-    pub(crate) fn of(graph: &Graph, layout: &Layout) -> Self {
+    /// Builds the view from a graph and its layout.
+    pub fn of(graph: &Graph, layout: &Layout) -> Self {
         let id = |at: usize| graph.nodes[at].id.clone();
         let nodes = graph.nodes.iter().zip(&layout.nodes).map(|(node, place)| NodeView {
             id: node.id.clone(),

@@ -21,7 +21,8 @@ pub struct PauseView {
 }
 
 impl PauseView {
-    pub(crate) fn of(pause: &Pause) -> Self {
+    /// Builds the view from the stored state.
+    pub fn of(pause: &Pause) -> Self {
         let Pause { scope, by, reason, mark } = pause.clone();
         Self { scope, by, reason, at: Time(mark.at), index: mark.index.0 }
     }
@@ -43,7 +44,8 @@ pub struct InterventionView {
 }
 
 impl InterventionView {
-    pub(crate) fn of(made: &Intervention) -> Self {
+    /// Builds the view from the stored state.
+    pub fn of(made: &Intervention) -> Self {
         let Intervention { act, by, reason, mark } = made.clone();
         Self { act, by, reason, at: Time(mark.at), index: mark.index.0 }
     }

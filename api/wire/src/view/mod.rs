@@ -1,4 +1,4 @@
-//! Wire types of the API, shared by the handlers and the client. Their doc comments become the
+//! Response bodies, shared by the server and the client. Their doc comments become the
 //! OpenAPI descriptions.
 //!
 //! Fields and values are only ever added, and clients ignore those they do not know. Times are RFC
@@ -46,10 +46,9 @@ pub use queued::QueuedView;
 pub use run::{
     Accepted, Preview, RetryOfView, RunState, RunStateError, RunView, Started, TaskCounts,
 };
-pub(crate) use schedule::zone_of;
 pub use schedule::{
     Backlog, Forecast, InstantView, ScheduleAccepted, ScheduleDefinitionView, ScheduleView,
-    TickView, forecast, next_instants, next_of,
+    TickView, forecast, made_up_for, next_instants, next_of, zone_of,
 };
 pub use search::{Find, HitView};
 pub use setting::{Calendar, Content, Environment, Secret, SettingView, Variable};
@@ -57,8 +56,8 @@ pub use task::{
     ArtifactView, DecisionView, LogLine, LogStream, TaskState, TaskStateError, TaskView,
 };
 pub use token::{CallerView, NewToken, TokenView};
-pub use transition::{Transition, TransitionView};
-pub use trend::{DayView, StretchView, TrendView};
+pub use transition::{Transition, TransitionKey, TransitionView};
+pub use trend::{DayView, StretchView, TrendView, of_ten};
 pub use trigger::{EventView, TriggerView};
 pub use upgrade::{MemberVersionView, UpgradeView};
 pub use vital::VitalView;
@@ -70,8 +69,6 @@ pub use workflow::{
 };
 
 use quorate_model::DurationMs;
-pub(crate) use schedule::made_up_for;
-pub(crate) use trend::of_ten;
 
 use crate::time::Span;
 

@@ -38,7 +38,8 @@ pub struct HolderView {
 }
 
 impl PoolView {
-    pub(crate) fn brief(name: &Name, pool: &Pool) -> Self {
+    /// Builds the summary for lists.
+    pub fn brief(name: &Name, pool: &Pool) -> Self {
         Self {
             name: name.clone(),
             slots: pool.slots,
@@ -50,7 +51,8 @@ impl PoolView {
         }
     }
 
-    pub(crate) fn full(state: &State, name: &Name, pool: &Pool) -> Self {
+    /// Builds the detailed view.
+    pub fn full(state: &State, name: &Name, pool: &Pool) -> Self {
         let holder = |(&id, &slots)| {
             let task = state.task_definition(id).ok()?.id.clone();
             Some(HolderView { run: id.run, task, slots })

@@ -23,7 +23,8 @@ pub struct QueuedView {
 }
 
 impl QueuedView {
-    pub(crate) fn of(state: &State, id: TaskId) -> Option<Self> {
+    /// Builds the view from the stored state.
+    pub fn of(state: &State, id: TaskId) -> Option<Self> {
         let said = state.task_definition(id).ok()?;
         let obstacle = state.obstacle(id)?;
         Some(Self {

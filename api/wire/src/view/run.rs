@@ -80,7 +80,7 @@ impl RunState {
     }
 
     /// Returns the run's result if this is a final state.
-    pub(crate) fn end(self) -> Option<RunEnd> {
+    pub fn end(self) -> Option<RunEnd> {
         match self {
             Self::Queued | Self::Running | Self::Paused => None,
             Self::Succeeded => Some(RunEnd::Succeeded),
@@ -296,7 +296,7 @@ pub struct RunView {
 
 impl RunView {
     /// For lists and streams.
-    pub(crate) fn brief(found: &Retired) -> Self {
+    pub fn brief(found: &Retired) -> Self {
         let Retired { id, run, definition } = found;
         let (stopping, reason) = stop(&run.status);
         let ended_at = run.ended_at().map(Time);
@@ -341,14 +341,14 @@ impl RunView {
     }
 
     /// Like `brief`, with the state of each task.
-    pub(crate) fn with_tasks(found: &Retired) -> Self {
+    pub fn with_tasks(found: &Retired) -> Self {
         let tasks = found.run.tasks.iter().zip(&found.definition.tasks);
         let states = tasks.map(|(task, said)| (said.id.clone(), TaskState::from(&task.status)));
         Self { task_states: states.collect(), ..Self::brief(found) }
     }
 
     /// The detailed view.
-    pub(crate) fn full(found: &Retired) -> Self {
+    pub fn full(found: &Retired) -> Self {
         let Retired { id, run, definition } = found;
         let outputs = || render_outputs(definition, *id, run).value();
         let missing = || missing_outputs(definition, *id, run);
@@ -363,7 +363,7 @@ impl RunView {
     }
 
     /// Adds the runs that block a queued run, and the delivery status of alerts.
-    pub(crate) fn within(self, found: &Retired, state: &State) -> Self {
+    pub fn within(self, found: &Retired, state: &State) -> Self {
         let alerts = found.run.alerts.iter().map(|alert| AlertView::of(alert, state)).collect();
         Self { alerts, ..self.behind(state.ahead_of(found.id)) }
     }
@@ -410,7 +410,8 @@ pub struct RetryOfView {
 }
 
 impl RetryOfView {
-    pub(crate) fn of(trigger: &Trigger) -> Option<Self> {
+    /// Builds the view from the stored state.
+    pub fn of(trigger: &Trigger) -> Option<Self> {
         match trigger.clone() {
             Trigger::Manual
             | Trigger::Schedule { .. }

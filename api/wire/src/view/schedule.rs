@@ -180,11 +180,13 @@ pub struct InstantView {
 }
 
 impl InstantView {
-    pub(crate) fn of(at: UnixMs, zone: &Zone) -> Self {
+    /// Builds the view from the stored state.
+    pub fn of(at: UnixMs, zone: &Zone) -> Self {
         Self { at: Time(at), local: zone.date_time(at.0), schedule: None }
     }
 
-    pub(crate) fn of_schedule(self, schedule: Option<&ScheduleId>) -> Self {
+    /// Sets the schedule that this time belongs to.
+    pub fn of_schedule(self, schedule: Option<&ScheduleId>) -> Self {
         Self { schedule: schedule.cloned(), ..self }
     }
 }
@@ -248,7 +250,8 @@ pub fn forecast(
     coming.collect()
 }
 
-pub(crate) fn zone_of(said: &ScheduleDefinition) -> Zone {
+/// Returns the time zone of a schedule.
+pub fn zone_of(said: &ScheduleDefinition) -> Zone {
     said.timezone.as_deref().and_then(Zone::named).unwrap_or_default()
 }
 
@@ -267,7 +270,7 @@ fn when(timing: &Timing) -> String {
 
 impl ScheduleView {
     /// `pause` is the schedule's own pause or that of its workflow.
-    pub(crate) fn of(found: &DueSchedule, pause: Option<PauseView>) -> Option<Self> {
+    pub fn of(found: &DueSchedule, pause: Option<PauseView>) -> Option<Self> {
         let DueSchedule { id, schedule, version, .. } = found;
         let said = found.said()?;
         let TickCounts { fired, skipped, missed } = schedule.counts;
@@ -299,7 +302,7 @@ impl ScheduleView {
 
 impl Backlog {
     /// Computes the catch-up for a resume at `now`, counting up to [`COUNTED_MAX`] times.
-    pub(crate) fn of(found: &DueSchedule, now: UnixMs) -> Self {
+    pub fn of(found: &DueSchedule, now: UnixMs) -> Self {
         let (ticks, more) = made_up(found, None, now);
         let mut backlog = Self { more, ..Self::default() };
         for tick in ticks {
@@ -315,11 +318,7 @@ impl Backlog {
 
 /// Simulates catch-up for the unprocessed times up to `now`: those since the pause or, with
 /// `since`, those in an outage that began then.
-pub(crate) fn made_up_for(
-    found: &DueSchedule,
-    since: Option<UnixMs>,
-    now: UnixMs,
-) -> Vec<TickView> {
+pub fn made_up_for(found: &DueSchedule, since: Option<UnixMs>, now: UnixMs) -> Vec<TickView> {
     made_up(found, since, now).0
 }
 
@@ -379,7 +378,8 @@ pub struct TickView {
 }
 
 impl TickView {
-    pub(crate) fn of(tick: &Tick, said: &ScheduleDefinition) -> Self {
+    /// Builds the view from the stored state.
+    pub fn of(tick: &Tick, said: &ScheduleDefinition) -> Self {
         let Tick { first, last, count, end, mark } = tick;
         let decided = match end {
             TickEnd::Fired { run } => {
@@ -405,7 +405,7 @@ impl TickView {
     }
 
     /// A scheduled time that has not been processed yet.
-    pub(crate) fn undecided(
+    pub fn undecided(
         at: UnixMs,
         found: &DueSchedule,
         said: &ScheduleDefinition,
@@ -435,7 +435,7 @@ impl TickView {
     }
 
     /// A single scheduled time that has no stored record.
-    pub(crate) fn alone(at: UnixMs, said: &ScheduleDefinition, outcome: &str) -> Self {
+    pub fn alone(at: UnixMs, said: &ScheduleDefinition, outcome: &str) -> Self {
         Self {
             at: InstantView::of(at, &zone_of(said)),
             to: None,

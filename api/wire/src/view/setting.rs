@@ -133,7 +133,8 @@ impl Content for Calendar {
 }
 
 impl<T: Content> SettingView<T> {
-    pub(crate) fn of(name: &Name, setting: &Setting) -> Option<Self> {
+    /// Builds the view from the stored state.
+    pub fn of(name: &Name, setting: &Setting) -> Option<Self> {
         Some(Self {
             name: name.clone(),
             content: T::of(&setting.value)?,

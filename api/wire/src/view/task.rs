@@ -281,14 +281,14 @@ fn tries(task: &Task, said: &TaskDefinition) -> Vec<AttemptView> {
 
 impl AttemptView {
     /// Whether this is a sensor poll that found nothing, which is not a failure.
-    pub(crate) fn is_vain(&self) -> bool {
+    pub fn is_vain(&self) -> bool {
         self.reason.as_deref() == Some(NOT_THERE)
     }
 }
 
 impl TaskView {
     /// The task at a position, which must be within the run.
-    pub(crate) fn of(found: &Retired, position: usize) -> Option<Self> {
+    pub fn of(found: &Retired, position: usize) -> Option<Self> {
         let Retired { run, definition, .. } = found;
         let (task, said) = (run.tasks.get(position)?, definition.tasks.get(position)?);
         let id = |&need: &u32| definition.tasks.get(need as usize).map(|need| need.id.clone());
@@ -353,7 +353,7 @@ fn inputs(task: &Task, said: &TaskDefinition) -> BTreeMap<Name, ParamView> {
 
 impl TaskView {
     /// Adds what blocks a ready task, or a task that is running on an unreachable worker.
-    pub(crate) fn within(self, state: &State, run: RunId) -> Self {
+    pub fn within(self, state: &State, run: RunId) -> Self {
         let id = TaskId { run, index: self.position };
         let status = state.task(id).map(|task| &task.status);
         let may_begin = matches!(status, Ok(TaskStatus::Ready)) && !state.is_held(run);

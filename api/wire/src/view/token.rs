@@ -3,7 +3,6 @@
 use quorate_model::{Name, Role, Token, UnixMs, WorkflowPattern};
 use serde::{Deserialize, Serialize};
 
-use crate::gate::Caller;
 use crate::time::Time;
 
 /// An API token. Its secret value is not included.
@@ -31,7 +30,8 @@ pub struct TokenView {
 }
 
 impl TokenView {
-    pub(crate) fn of(name: &Name, token: &Token, now: UnixMs) -> Self {
+    /// Builds the view from the stored state.
+    pub fn of(name: &Name, token: &Token, now: UnixMs) -> Self {
         let Token { digest: _, role, workflows, expires_at, created, used_at } = token;
         Self {
             name: name.clone(),
@@ -70,11 +70,4 @@ pub struct CallerView {
     /// Workflows that the caller may change. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<WorkflowPattern>,
-}
-
-impl CallerView {
-    pub(crate) fn of(caller: &Caller) -> Self {
-        let Caller { asker, role, workflows } = caller.clone();
-        Self { name: asker.who, role, workflows }
-    }
 }

@@ -104,11 +104,11 @@ pub struct TransitionView {
 }
 
 /// An event's sort key within its run. Unlike an ordinal, it is stable when events are added.
-pub(crate) type Place = (u64, Transition, u32, u32);
+pub type TransitionKey = (u64, Transition, u32, u32);
 
 impl TransitionView {
     /// Returns all retained events of a run, in order.
-    pub(crate) fn all(found: &Retired) -> Vec<Self> {
+    pub fn all(found: &Retired) -> Vec<Self> {
         let Retired { run, definition, .. } = found;
         let retry = RetryOfView::of(&run.trigger);
         let mut all = vec![Self {
@@ -230,7 +230,7 @@ impl TransitionView {
     }
 
     /// Returns the sort key.
-    pub(crate) fn place(&self) -> Place {
+    pub fn place(&self) -> TransitionKey {
         (self.index, self.event, self.position.unwrap_or(0), self.attempt.unwrap_or(0))
     }
 }

@@ -56,7 +56,7 @@ pub struct StretchView {
 
 impl TrendView {
     /// Aggregates runs, given in any order, by the days of `timezone`.
-    pub(crate) fn of(workflow: Name, timezone: &str, mut courses: Vec<Course>) -> Self {
+    pub fn of(workflow: Name, timezone: &str, mut courses: Vec<Course>) -> Self {
         let zone = Zone::named(timezone).unwrap_or_default();
         courses.sort_unstable_by_key(|course| (course.created_at, course.run));
         let mut days: BTreeMap<String, DayView> = BTreeMap::new();
@@ -107,7 +107,7 @@ fn count<'a>(courses: impl Iterator<Item = &'a Course>) -> u32 {
 }
 
 /// Returns a decile of sorted values, using the nearest-rank method.
-pub(crate) fn of_ten(sorted: &[u64], tenths: usize) -> Option<u64> {
+pub fn of_ten(sorted: &[u64], tenths: usize) -> Option<u64> {
     sorted.get((sorted.len() * tenths).div_ceil(10).saturating_sub(1)).copied()
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::backend::MemberVersion;
+use crate::cluster::MemberVersion;
 
 /// The cluster version and the release of each member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::backend::Vital;
+use crate::cluster::Vital;
 use crate::time::Time;
 
 /// Health metrics of the responding node over one sampling interval.

@@ -8,7 +8,7 @@ use quorate_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::backend::Attendance;
+use crate::cluster::Attendance;
 use crate::time::{Span, Time};
 
 /// A worker, which executes tasks. This is its state in the log. Only the leader knows whether it
@@ -93,7 +93,7 @@ pub enum WorkerState {
 
 impl WorkerView {
     /// For lists and streams.
-    pub(crate) fn brief(id: WorkerId, worker: &Worker) -> Self {
+    pub fn brief(id: WorkerId, worker: &Worker) -> Self {
         let (state, mark, cause) = match worker.status {
             WorkerStatus::Live => (WorkerState::Live, None, None),
             WorkerStatus::Gone { mark, cause } => (WorkerState::Gone, Some(mark), Some(cause)),
@@ -127,7 +127,7 @@ impl WorkerView {
     }
 
     /// The detailed view.
-    pub(crate) fn full(id: WorkerId, worker: &Worker) -> Self {
+    pub fn full(id: WorkerId, worker: &Worker) -> Self {
         let mut runs: Vec<RunId> = worker.running.iter().map(|task| task.run).collect();
         runs.dedup();
         Self { runs, ..Self::brief(id, worker) }
@@ -136,7 +136,7 @@ impl WorkerView {
 
 impl WorkerView {
     /// Adds the liveness details that only the leader knows.
-    pub(crate) fn attend(&mut self, known: Attendance) {
+    pub fn attend(&mut self, known: Attendance) {
         self.lease_left_ms = u64::try_from(known.lease_left.as_millis()).ok();
         if known.is_lacking {
             (self.eligible, self.slots_free) = (false, 0);
@@ -145,7 +145,7 @@ impl WorkerView {
     }
 
     /// Copies the liveness details from the leader's view of this worker.
-    pub(crate) fn heed(&mut self, told: Self) {
+    pub fn heed(&mut self, told: Self) {
         self.lease_left_ms = told.lease_left_ms;
         (self.eligible, self.ineligible) = (told.eligible, told.ineligible);
         self.slots_free = self.slots_free.min(told.slots_free);

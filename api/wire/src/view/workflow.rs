@@ -9,6 +9,7 @@ use quorate_model::workflow::{
     Switch, TaskDefinition, TriggerRule, Version, Workflow,
 };
 use quorate_model::{AlertKind, AlertRule, Json, LogIndex, Name, UnixMs};
+use quorate_spec::Parsed;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -19,7 +20,6 @@ use super::schedule::{Forecast, ScheduleDefinitionView};
 use super::trigger::TriggerView;
 use super::wait::PollView;
 use crate::error::Fault;
-use crate::spec::Parsed;
 use crate::time::{Span, Time};
 
 /// A summary of a workflow.
@@ -45,7 +45,8 @@ pub struct WorkflowSummary {
 }
 
 impl WorkflowSummary {
-    pub(crate) fn of(name: &Name, workflow: &Workflow, said: &Definition) -> Self {
+    /// Builds the view from the stored state.
+    pub fn of(name: &Name, workflow: &Workflow, said: &Definition) -> Self {
         let (number, version) = workflow.latest();
         Self {
             name: name.clone(),
@@ -157,7 +158,8 @@ impl WorkflowView {
         Self::of(name.clone(), &workflow, (0, &version), definition)
     }
 
-    pub(crate) fn of(
+    /// Builds the view of a stored version.
+    pub fn of(
         name: Name,
         workflow: &Workflow,
         (number, version): (u32, &Version),

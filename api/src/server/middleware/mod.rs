@@ -1,0 +1,6 @@
+//! Checks and transformations that run before or after a handler.
+
+pub(crate) mod auth;
+pub(crate) mod compression;
+pub(crate) mod csrf;
+pub(crate) mod forward;

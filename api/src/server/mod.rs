@@ -1,0 +1,27 @@
+//! The HTTP plumbing that all handlers share: state, extractors, errors and middleware.
+//!
+//! ```text
+//! request ─► finalize ─► forward ─► auth ─► extractors ─► handler ─► commit ─► Backend
+//! ```
+//!
+//! - A write reaches the log only after the caller's role and workflow scope are checked.
+//! - A read reflects every acknowledged write, unless the request asks for a stale read.
+//! - Unknown query parameters and body fields are rejected.
+//! - Handlers return errors as values. Only the outermost middleware renders them.
+//!
+//! This layer defines no routes. They are in `v1` and `console`.
+
+pub(crate) mod auth_mode;
+pub(crate) mod body;
+pub(crate) mod commit;
+pub(crate) mod context;
+pub(crate) mod error;
+pub(crate) mod external_op;
+pub(crate) mod feed;
+pub(crate) mod inflight;
+pub(crate) mod log_lines;
+pub(crate) mod long_poll;
+pub(crate) mod middleware;
+pub(crate) mod parameter;
+pub(crate) mod request;
+pub(crate) mod response;

@@ -1,0 +1,7 @@
+//! Tests of the workflow file compiler: golden files, size limits and run parameters.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod golden;
+mod limits;
+mod params;

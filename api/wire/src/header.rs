@@ -1,0 +1,30 @@
+//! The HTTP headers that the API defines.
+
+use http::HeaderName;
+
+/// Log index of the last change to the resource. Pass it as `?index=` to wait for the next change.
+pub const INDEX: HeaderName = HeaderName::from_static("quorate-index");
+
+/// ID of the node that served the request.
+pub const NODE: HeaderName = HeaderName::from_static("quorate-node");
+
+/// ID of the leader known to this node. Absent if it knows no leader.
+pub const KNOWN_LEADER: HeaderName = HeaderName::from_static("quorate-known-leader");
+
+/// The node's applied index when the request arrived. A stale read is at least this recent.
+pub const APPLIED: HeaderName = HeaderName::from_static("quorate-applied-index");
+
+/// Milliseconds since the node last heard from the leader or, on the leader, from a quorum.
+pub const LAST_CONTACT: HeaderName = HeaderName::from_static("quorate-last-contact");
+
+/// Byte offset in the task log at which the response starts. It can be passed as `?offset=`.
+pub const LOG_OFFSET: HeaderName = HeaderName::from_static("quorate-log-offset");
+
+/// `true` if the response is replayed from an earlier request with the same idempotency key.
+pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
+
+/// Identifies a request in the logs. The client's value is used if it is printable.
+pub const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
+
+/// Header that identifies a request across retries.
+pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");

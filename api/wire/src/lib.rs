@@ -1,0 +1,21 @@
+//! The wire format of the Quorate REST API: the types that the server and the client share.
+//!
+//! - [`request`] and [`view`] hold the request and response bodies, and [`error`] the error codes.
+//! - [`header`], [`page`], [`time`], [`token`] and [`encoding`] define the smaller formats.
+//! - [`graph`] and [`diff`] render views, so that the CLI and the console show the same result.
+//!
+//! JSON field names and values are stable: they are only ever added, and clients ignore those they
+//! do not know. This crate has no network code and no async runtime. Routes and handlers are in
+//! `quorate-api`, and the HTTP client is in `quorate-client`.
+
+pub mod cluster;
+pub mod diff;
+pub mod encoding;
+pub mod error;
+pub mod graph;
+pub mod header;
+pub mod page;
+pub mod request;
+pub mod time;
+pub mod token;
+pub mod view;

@@ -1,0 +1,78 @@
+//! Request bodies for workflows, channels, pools, secrets, workers and cluster membership.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use quorate_model::AlertKind;
+use serde::{Deserialize, Serialize};
+
+use super::{BY_BYTES_MAX, at_most};
+
+/// Changes to a workflow's status. The definition is not affected.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct WorkflowChange {
+    /// Whether the workflow is paused. While it is paused, its current and future runs start no
+    /// tasks.
+    pub paused: bool,
+}
+
+/// A request to create or update a notification channel.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ChannelWish {
+    /// Channel kind, such as `slack` or `email`.
+    pub kind: String,
+    /// Options for this kind of channel, such as `url`.
+    #[serde(default)]
+    pub options: BTreeMap<String, String>,
+    /// Events to send, for the cluster and for workflows without `alerts`. Default: all events that
+    /// report a problem.
+    pub when: Option<BTreeSet<AlertKind>>,
+    /// Minimum interval between messages, up to `24h`. Default: `1m`.
+    pub every: Option<String>,
+}
+
+/// The size of a pool.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Slots {
+    /// Number of slots. By default, each running task uses one.
+    pub slots: u32,
+}
+
+/// The plaintext value of a secret.
+#[derive(Serialize, Deserialize)]
+pub struct Plain {
+    /// Value of the secret, from 4 bytes to 32 KiB.
+    pub value: String,
+}
+
+/// Omits the value, so that it never reaches a log.
+impl fmt::Debug for Plain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plain").finish_non_exhaustive()
+    }
+}
+
+/// Who requests an action.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Who {
+    /// Name of the requester. It is not verified.
+    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
+    pub by: String,
+}
+
+/// A request to add a node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Candidate {
+    /// The node's address, as `HOST:PORT`.
+    pub address: String,
+    /// Whether the node becomes a voter. Default: true.
+    pub voter: Option<bool>,
+}
+
+/// A request to transfer leadership.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Successor {
+    /// The id of the new leader. Default: any other voter.
+    pub to: Option<u64>,
+}

@@ -1,0 +1,136 @@
+//! Request bodies that start, rerun, change and cancel runs.
+
+use std::collections::BTreeMap;
+
+use quorate_model::{Name, RunId};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::{BY_BYTES_MAX, REASON_BYTES_MAX, at_most};
+
+/// Options for starting a run.
+// The server parses the keys of `vars` and `labels` as names. The client sends plain strings, so
+// that the server reports an invalid name with its position.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunWish<K: Ord = Name> {
+    /// Values for the workflow's parameters.
+    pub params: Map<String, Value>,
+    /// Variables to override for this run.
+    pub vars: BTreeMap<K, Value>,
+    /// Labels to add to those of the workflow.
+    pub labels: BTreeMap<K, String>,
+    /// Priority. Tasks of runs with a higher priority are dispatched first. Default: the workflow's
+    /// priority.
+    pub priority: Option<i32>,
+    /// Note to add to the run.
+    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    pub note: String,
+    /// Name of the requester. It is not verified.
+    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
+    pub by: String,
+    /// Logical date of the run, such as `2026-11-20`, `2026-11-20T09:30` or `2026-11-20T09:30:00Z`.
+    /// A value without an offset is in the workflow's time zone. Default: now.
+    pub logical_time: Option<String>,
+    /// ID for the new run. It must be an unused UUID. By default, one is generated.
+    pub run_id: Option<RunId>,
+    /// Run only this task and the tasks downstream of it.
+    pub from: Option<String>,
+    /// Run only this task and the tasks upstream of it.
+    pub until: Option<String>,
+    /// Preview the run without starting it.
+    pub dry_run: bool,
+}
+
+impl<K: Ord> Default for RunWish<K> {
+    fn default() -> Self {
+        Self {
+            params: Map::new(),
+            vars: BTreeMap::new(),
+            labels: BTreeMap::new(),
+            priority: None,
+            note: String::new(),
+            by: String::new(),
+            logical_time: None,
+            run_id: None,
+            from: None,
+            until: None,
+            dry_run: false,
+        }
+    }
+}
+
+/// The workflow version to run.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct OfVersion {
+    /// Version number, starting at 1. Default: the latest version.
+    pub version: Option<u32>,
+}
+
+/// A workflow sent with the request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Inline {
+    /// The workflow file, as a string or as a JSON object.
+    pub workflow: Value,
+    /// Workflow name to use if the file does not set one.
+    pub name: Option<String>,
+}
+
+/// A request to rerun a finished run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetryWish {
+    /// Which tasks to rerun. Set at most one of `scope`, `from` and `only`. Default: `failed`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Part>,
+    /// Rerun this task and all tasks downstream of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// Rerun only this task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only: Option<String>,
+    /// Parameters to override.
+    pub params: Map<String, Value>,
+    /// Preview the run without starting it.
+    pub dry_run: bool,
+}
+
+/// Which tasks of a run to rerun.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Part {
+    /// Failed tasks and all tasks downstream of them.
+    Failed,
+    /// All tasks.
+    All,
+}
+
+/// Changes to a run's note, labels or priority.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunChange {
+    /// Note to add to the run.
+    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    pub note: String,
+    /// Labels to set. A null value removes the label. Other labels are unchanged.
+    pub labels: BTreeMap<Name, Option<String>>,
+    /// New priority. Tasks of runs with a higher priority are dispatched first. The priority of a
+    /// finished run cannot be changed.
+    pub priority: Option<i32>,
+    /// Name of the requester. It is not verified.
+    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
+    pub by: String,
+}
+
+/// Options for cancelling a run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Haste {
+    /// Kill running tasks immediately, with no grace period. This also works on a run that is
+    /// already stopping.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// Time that running tasks get to exit, such as `30s`. Default: the worker's grace period. The
+    /// grace period of a task that is already stopping is never extended.
+    pub grace: Option<String>,
+}

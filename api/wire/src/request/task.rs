@@ -1,0 +1,49 @@
+//! Request bodies for approvals and for manual actions on tasks.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::{BY_BYTES_MAX, REASON_BYTES_MAX, at_most};
+
+/// A response to an approval request.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Reply {
+    /// Name of the person who responds. It is not verified.
+    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
+    pub by: String,
+    /// Comment on the decision.
+    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    pub comment: String,
+}
+
+/// The form values of an approval.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Form {
+    /// Input values by name. They become the outputs of the task.
+    pub inputs: Map<String, Value>,
+}
+
+/// A manual action on a task.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ruling {
+    /// Name of the requester. It is not verified.
+    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
+    pub by: String,
+    /// Comment on the action.
+    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    pub comment: String,
+    /// Reject the request unless the task is held for a manual decision.
+    pub only_held: bool,
+}
+
+/// Outputs for a task that is marked as succeeded.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Product {
+    /// Output values by name, for use by downstream tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outputs: Option<Map<String, Value>>,
+}
