@@ -8,7 +8,6 @@ use quorate_model::command::{AmendRun, DeleteRun, PauseWorkflow, ResumeWorkflow}
 use quorate_model::{Amendment, Command, Name, Retired, RunId};
 use quorate_wire::request::{RunChange, Words, WorkflowChange};
 use quorate_wire::view::{Accepted, WorkflowAccepted};
-use serde::Deserialize;
 
 use super::precondition::Precondition;
 use super::run::{find, of_finished};
@@ -17,29 +16,27 @@ use crate::server::error::Failure;
 use crate::server::request::{Write, bad_header};
 use crate::server::response::{Answered, At};
 
-impl RunChange {
-    /// Validates the change against the run.
-    fn of(self, found: &Retired) -> Result<AmendRun, Failure> {
-        let Self { note, labels, priority, by } = self;
-        let mut all = found.run.labels.clone();
-        for (name, value) in &labels {
-            match value {
-                Some(value) => drop(all.insert(name.clone(), value.clone())),
-                None => drop(all.remove(name)),
-            }
+/// Validates the change against the run.
+fn plan_update(body: RunChange, found: &Retired) -> Result<AmendRun, Failure> {
+    let RunChange { note, labels, priority, by } = body;
+    let mut all = found.run.labels.clone();
+    for (name, value) in &labels {
+        match value {
+            Some(value) => drop(all.insert(name.clone(), value.clone())),
+            None => drop(all.remove(name)),
         }
-        check_labels(&all)?;
-        check_priority(priority)?;
-        let amendment = Amendment { note, labels, priority, by };
-        Ok(AmendRun { run: found.id, workflow: found.run.workflow.clone(), amendment })
     }
+    check_labels(&all)?;
+    check_priority(priority)?;
+    let amendment = Amendment { note, labels, priority, by };
+    Ok(AmendRun { run: found.id, workflow: found.run.workflow.clone(), amendment })
 }
 
 /// `PATCH /v1/runs/{run}`: update the note, labels or priority of a run.
 pub(super) async fn run(At(run): At<RunId>, write: Write) -> Answered {
     let change: RunChange = write.read()?;
     write.call.edge.backend.catch_up().await?;
-    let amend = find(&write.call.edge, run).and_then(|found| change.of(&found));
+    let amend = find(&write.call.edge, run).and_then(|found| plan_update(change, &found));
     let committed = write.commit(amend.map(Command::AmendRun)).await;
     let done = committed.map_err(|failure| of_finished(&write.call.edge, run, failure))?;
     Ok(done.on(Json(Accepted { id: run })))

@@ -8,7 +8,6 @@ use quorate_spec::{self, Diagnostic};
 use quorate_wire::error::Code;
 use quorate_wire::request::{Form, Reply};
 use quorate_wire::view::Accepted;
-use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::document::refused;

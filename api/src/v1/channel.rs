@@ -5,16 +5,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use axum::Json;
-use quorate_model::{
-    AlertKind, Channel, DurationMs, Gist, Name, Rejection, Reply, Setting, SettingKind,
-    SettingValue, State,
-};
+use quorate_model::{AlertKind, Channel, DurationMs, Gist, Name, Rejection, Reply, Setting, SettingKind, SettingValue, State};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{ChannelWish, Words};
 use quorate_wire::time::Span;
 use quorate_wire::view::{ChannelTested, ChannelView};
-use serde::Deserialize;
 
 use super::setting;
 use crate::channel::{Kind, secrets_of};

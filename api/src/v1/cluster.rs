@@ -15,7 +15,6 @@ use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{Candidate, Nothing, Successor};
 use quorate_wire::view::{ClusterView, JoinedView, SecretKeyView, VitalView};
-use serde::Deserialize;
 
 use crate::backend::{Join, Joined, ProposeError};
 use crate::server::body::invalid;

@@ -6,7 +6,6 @@ use quorate_model::workflow::Action;
 use quorate_model::{Command, Json, RunId, TaskId, Verdict};
 use quorate_wire::request::{Nothing, Product, Ruling};
 use quorate_wire::view::Accepted;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -41,12 +40,6 @@ pub(super) async fn skip(place: Place, write: Write) -> Answered {
 /// `POST /v1/runs/{run}/tasks/{task}/kill`: kill a task.
 pub(super) async fn kill(place: Place, write: Write) -> Answered {
     decide::<Nothing>(place, write, Verdict::Killed).await
-}
-
-impl From<Nothing> for Product {
-    fn from(Nothing {}: Nothing) -> Self {
-        Self::default()
-    }
 }
 
 async fn decide<T: DeserializeOwned + Into<Product>>(

@@ -11,7 +11,6 @@ use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::Slots;
 use quorate_wire::view::{PoolAccepted, PoolView};
-use serde::Deserialize;
 
 use super::precondition::{Precondition, etag, etag_as_of};
 use crate::server::error::Failure;

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_model::command::StartRun;
+use quorate_model::{Json, Name, Retired, Run, RunId, TaskEnd, Trigger};
 use quorate_model::plan::{self, Scope};
 use quorate_model::workflow::{Definition, TaskDefinition};
-use quorate_model::{Json, Name, Retired, Run, RunId, TaskEnd, Trigger};
 use quorate_wire::error::{Code, Fault};
 use quorate_wire::request::{Part, RetryWish, Words};
-use serde::Deserialize;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
@@ -30,54 +29,52 @@ pub(super) async fn retry(At(id): At<RunId>, write: Write) -> Answered {
     write.call.edge.backend.catch_up().await?;
     let earlier = run::find(&write.call.edge, id)?;
     let workflow = earlier.run.workflow.clone();
-    let start = wish.start(&write.call.edge, &earlier, words);
+    let start = plan_rerun(wish, &write.call.edge, &earlier, words);
     let warnings = start.as_ref().map_or_else(|_| Vec::new(), |start| outdated(&earlier, start));
     start::begin(&write, start, is_dry, workflow, warnings).await
 }
 
-impl RetryWish {
-    /// Resolves the selected tasks.
-    fn scope(&self, definition: &Definition) -> Result<Scope, Failure> {
-        match (&self.scope, &self.from, &self.only) {
-            (None | Some(Part::Failed), None, None) => Ok(Scope::Failed),
-            (Some(Part::All), None, None) => Ok(Scope::All),
-            (None, Some(from), None) => start::position(definition, "from", from).map(Scope::From),
-            (None, None, Some(only)) => start::position(definition, "only", only).map(Scope::Only),
-            _ => Err(invalid("scope", "set only one of scope, from and only")),
-        }
+/// Resolves the selected tasks.
+fn resolve_scope(body: &RetryWish, definition: &Definition) -> Result<Scope, Failure> {
+    match (body: &RetryWish.scope, &body.from, &body.only) {
+        (None | Some(Part::Failed), None, None) => Ok(Scope::Failed),
+        (Some(Part::All), None, None) => Ok(Scope::All),
+        (None, Some(from), None) => start::position(definition, "from", from).map(Scope::From),
+        (None, None, Some(only)) => start::position(definition, "only", only).map(Scope::Only),
+        _ => Err(invalid("scope", "set only one of scope, from and only")),
     }
+}
 
-    fn start(self, edge: &Edge, earlier: &Retired, words: Words) -> Result<StartRun, Failure> {
-        let Retired { id, run: past, definition } = earlier;
-        let scope = self.scope(definition)?;
-        if !past.has_ended() {
-            let detail = format!("run {id} has not finished; retry its tasks individually");
-            return Err(Failure::new(Code::RunGoesOn, detail).of_run(*id));
-        }
-        if let Some(parent) = past.parent.as_ref().filter(|parent| parent.items.is_some()) {
-            let (task, of) = (&parent.name, parent.task.run);
-            let detail =
-                format!("run {id} belongs to task {task} of run {of}; retry that run instead");
-            return Err(Failure::new(Code::Conflict, detail).of_run(of));
-        }
-        let start = plan::repeat(RunId(Uuid::now_v7()), earlier, scope).ok_or_else(|| {
-            let detail = format!("run {id} has no failed tasks; use scope all to rerun every task");
-            Failure::new(Code::NothingFailed, detail).of_run(*id)
-        })?;
-        let (Words { by, reason }, since) = (words, past.data_since());
-        let (trigger, vars) = (Trigger::Retry { of: *id, by, reason, since }, vars_of(edge, past));
-        let start = StartRun { trigger, vars, ..start };
-        if self.params.is_empty() {
-            return Ok(start);
-        }
-        // The parameters changed, so items that ran with the old values are rerun.
-        let mut start = start;
-        start.head_start.ended.retain(|task| task.end != TaskEnd::Cancelled);
-        // Start from the original parameters and apply the overrides.
-        let mut all = start.params.value().as_object().cloned().unwrap_or_default();
-        all.extend(read(definition, self.params).map_err(refused)?);
-        start::with_params(edge, start, definition, &all).map_err(refused)
+fn plan_rerun(body: RetryWish, edge: &Edge, earlier: &Retired, words: Words) -> Result<StartRun, Failure> {
+    let Retired { id, run: past, definition } = earlier;
+    let scope = resolve_scope(&body, definition)?;
+    if !past.has_ended() {
+        let detail = format!("run {id} has not finished; retry its tasks individually");
+        return Err(Failure::new(Code::RunGoesOn, detail).of_run(*id));
     }
+    if let Some(parent) = past.parent.as_ref().filter(|parent| parent.items.is_some()) {
+        let (task, of) = (&parent.name, parent.task.run);
+        let detail =
+            format!("run {id} belongs to task {task} of run {of}; retry that run instead");
+        return Err(Failure::new(Code::Conflict, detail).of_run(of));
+    }
+    let start = plan::repeat(RunId(Uuid::now_v7()), earlier, scope).ok_or_else(|| {
+        let detail = format!("run {id} has no failed tasks; use scope all to rerun every task");
+        Failure::new(Code::NothingFailed, detail).of_run(*id)
+    })?;
+    let (Words { by, reason }, since) = (words, past.data_since());
+    let (trigger, vars) = (Trigger::Retry { of: *id, by, reason, since }, vars_of(edge, past));
+    let start = StartRun { trigger, vars, ..start };
+    if body.params.is_empty() {
+        return Ok(start);
+    }
+    // The parameters changed, so items that ran with the old values are rerun.
+    let mut start = start;
+    start.head_start.ended.retain(|task| task.end != TaskEnd::Cancelled);
+    // Start from the original parameters and apply the overrides.
+    let mut all = start.params.value().as_object().cloned().unwrap_or_default();
+    all.extend(read(definition, body.params).map_err(refused)?);
+    start::with_params(edge, start, definition, &all).map_err(refused)
 }
 
 /// Returns a run's variables, including those inherited from its parent runs, because the rerun has

@@ -9,7 +9,6 @@ use quorate_wire::page::Page;
 use quorate_wire::request::{Haste, WAIT_DEFAULT, WAIT_MAX, Words};
 use quorate_wire::time::{Span, SpanError};
 use quorate_wire::view::{Accepted, RunView, Transition, TransitionView};
-use serde::Deserialize;
 
 use crate::server::body::invalid;
 use crate::server::context::Edge;
@@ -54,18 +53,16 @@ pub(super) async fn wait(At(id): At<RunId>, call: Call) -> Answered {
     Ok(found(index, &full(edge, &run)))
 }
 
-impl Haste {
-    fn grace(self) -> Result<Option<DurationMs>, Failure> {
-        let Some(text) = self.grace else { return Ok(self.force.then_some(DurationMs(0))) };
-        let Span(grace) = text.parse().map_err(|error: SpanError| invalid("grace", error))?;
-        if self.force && grace != DurationMs(0) {
-            return Err(invalid(
-                "grace",
-                "cannot be combined with `force`, which allows no grace period",
-            ));
-        }
-        Ok(Some(grace))
+fn grace_period(body: Haste) -> Result<Option<DurationMs>, Failure> {
+    let Some(text) = body.grace else { return Ok(body.force.then_some(DurationMs(0))) };
+    let Span(grace) = text.parse().map_err(|error: SpanError| invalid("grace", error))?;
+    if body.force && grace != DurationMs(0) {
+        return Err(invalid(
+            "grace",
+            "cannot be combined with `force`, which allows no grace period",
+        ));
     }
+    Ok(Some(grace))
 }
 
 /// `POST /v1/runs/{run}/cancel`: cancel a run. Its state becomes `cancelled` after all of its tasks
@@ -73,7 +70,7 @@ impl Haste {
 pub(super) async fn cancel(At(run): At<RunId>, write: Write) -> Answered {
     write.call.query(&[])?;
     let (Words { by, reason }, haste): (_, Haste) = write.fields()?;
-    let command = CancelRun { run, reason, by, grace: haste.grace()? };
+    let command = CancelRun { run, reason, by, grace: grace_period(haste)? };
     let committed = write.commit(Ok(Command::CancelRun(command))).await;
     let done = committed.map_err(|failure| of_finished(&write.call.edge, run, failure))?;
     Ok(done.on((StatusCode::ACCEPTED, Json(Accepted { id: run }))))

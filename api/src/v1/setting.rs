@@ -14,7 +14,6 @@ use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::Plain;
 use quorate_wire::view::{Calendar, Content, Environment, Put, SettingView, Variable};
-use serde::Deserialize;
 
 use super::precondition::{Precondition, etag};
 use crate::server::body::invalid;

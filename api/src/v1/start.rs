@@ -7,18 +7,14 @@ use axum::Json as Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{Given, StartRun, WorkflowSource};
+use quorate_model::{Command, HeadStart, Json, Name, Reply, RunId, ScheduleId, SettingKind, State, Trigger, UnixMs, Word};
 use quorate_model::plan::{self, Variables};
 use quorate_model::workflow::{Definition, PRIORITY_MAX};
-use quorate_model::{
-    Command, HeadStart, Json, Name, Reply, RunId, ScheduleId, SettingKind, State, Trigger, UnixMs,
-    Word,
-};
 use quorate_spec::{self, Diagnostic};
 use quorate_wire::error::{Code, Fault};
 use quorate_wire::request::{Inline, OfVersion, RunWish};
 use quorate_wire::time::now;
 use quorate_wire::view::Started;
-use serde::Deserialize;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
@@ -46,14 +42,14 @@ const INLINE_NAME: &str = "inline";
 pub(super) async fn stored(At(name): At<Name>, write: Write) -> Answered {
     write.call.query(&[])?;
     let (wish, OfVersion { version }): (RunWish, _) = write.fields()?;
-    wish.check()?;
+    check_request(&wish)?;
     // The name must resolve to the current version, even if this node is behind.
     write.call.edge.backend.catch_up().await?;
     let is_dry = wish.dry_run;
     let start = match find(&write, &name, version) {
         Ok((version, definition)) => {
             let source = WorkflowSource::Stored { name: name.clone(), version };
-            wish.start(&write, source, &definition).await
+            plan_run(wish, &write, source, &definition).await
         }
         Err(failure) => Err(failure),
     };
@@ -79,7 +75,7 @@ pub(super) fn find(
 /// `POST /v1/schedules/{schedule}/trigger`: start a run now with the parameters of a schedule.
 pub(super) async fn of_schedule(At(id): At<ScheduleId>, write: Write) -> Answered {
     let mut wish: RunWish = write.read()?;
-    wish.check()?;
+    check_request(&wish)?;
     write.call.edge.backend.catch_up().await?;
     let name = id.workflow.clone();
     let said = |definition: &Definition| {
@@ -93,7 +89,7 @@ pub(super) async fn of_schedule(At(id): At<ScheduleId>, write: Write) -> Answere
                 params.append(&mut wish.params);
                 wish.params = params;
                 let source = WorkflowSource::Stored { name: name.clone(), version };
-                wish.start(&write, source, &definition).await
+                plan_run(wish, &write, source, &definition).await
             }
             None => Err(no_such_schedule(&id)),
         },
@@ -110,7 +106,7 @@ pub(super) async fn inline(write: Write) -> Answered {
         Format::Yaml => (Document::of(&write, Some(or_inline(name))).await?, RunWish::default()),
         Format::Json => {
             let (wish, inline): (RunWish, Inline) = write.fields()?;
-            wish.check()?;
+            check_request(&wish)?;
             let tree = inline.workflow;
             if let Some(stored) = tree.as_str().and_then(|text| text.parse::<Name>().ok()) {
                 let detail = format!(
@@ -129,7 +125,7 @@ pub(super) async fn inline(write: Write) -> Answered {
     let said = Definition::clone(&definition);
     let source = WorkflowSource::Inline { name: name.clone(), definition: said };
     let is_dry = wish.dry_run;
-    let start = wish.start(&write, source, &definition).await;
+    let start = plan_run(wish, &write, source, &definition).await;
     begin(&write, start, is_dry, name, warnings).await
 }
 
@@ -162,61 +158,58 @@ pub(super) fn check_priority(priority: Option<i32>) -> Result<(), Failure> {
     Ok(())
 }
 
-impl RunWish {
-    fn check(&self) -> Result<(), Failure> {
-        check_labels(&self.labels)?;
-        check_priority(self.priority)
-    }
+fn check_request(body: &RunWish) -> Result<(), Failure> {
+    check_labels(body: &RunWish.labels)?;
+    check_priority(body.priority)
+}
 
-    /// Validates the request against the workflow and the cluster, and builds the command.
-    async fn start(
-        self,
-        write: &Write,
-        source: WorkflowSource,
-        definition: &Definition,
-    ) -> Result<StartRun, Failure> {
-        let Self { params, vars, labels, priority, note, by, logical_time, .. } = self;
-        let edge = &write.call.edge;
-        let mut named = named::pools(definition);
-        if matches!(source, WorkflowSource::Inline { .. }) {
-            named.append(&mut named::channels(definition));
-            named.append(&mut named::calendars(definition));
-        }
-        let mut found = named::missing(edge, &named).await?;
-        found.extend(named::ahead_of_workers(definition));
-        let head_start = part(definition, self.from.as_deref(), self.until.as_deref())?;
-        if let Some(run) = self.run_id {
-            // The state machine checks only live runs, so the history must be checked here.
-            edge.backend.catch_up().await?;
-            if edge.run(run)?.is_some() {
-                let detail = format!("run {run} already exists");
-                return Err(Failure::new(Code::RunExists, detail).of_run(run));
-            }
-        }
-        let mut all = definition.labels.clone();
-        all.extend(labels);
-        let (run, trigger) =
-            (self.run_id.unwrap_or_else(|| RunId(Uuid::now_v7())), Trigger::Manual);
-        let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-        let logical_time = match logical_time {
-            Some(text) => zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
-                let wanted =
-                    "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
-                invalid("logical_time", format!("invalid time {text:?}; {wanted}"))
-            })?,
-            None => now(),
-        };
-        let about = StartRun { note: Word { by, reason: note }, ..StartRun::new(run, source) };
-        let vars = vars.iter().map(|(name, value)| (name.clone(), Json::new(value))).collect();
-        let start =
-            StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
-        match with_params(edge, start, definition, &params) {
-            Ok(start) if found.is_empty() => return Ok(start),
-            Ok(_) => {}
-            Err(more) => found.extend(more),
-        }
-        Err(refused(found))
+/// Validates the request against the workflow and the cluster, and builds the command.
+async fn plan_run(body: RunWish,
+    write: &Write,
+    source: WorkflowSource,
+    definition: &Definition,
+) -> Result<StartRun, Failure> {
+    let RunWish { params, vars, labels, priority, note, by, logical_time, .. } = body;
+    let edge = &write.call.edge;
+    let mut named = named::pools(definition);
+    if matches!(source, WorkflowSource::Inline { .. }) {
+        named.append(&mut named::channels(definition));
+        named.append(&mut named::calendars(definition));
     }
+    let mut found = named::missing(edge, &named).await?;
+    found.extend(named::ahead_of_workers(definition));
+    let head_start = part(definition, body.from.as_deref(), body.until.as_deref())?;
+    if let Some(run) = body.run_id {
+        // The state machine checks only live runs, so the history must be checked here.
+        edge.backend.catch_up().await?;
+        if edge.run(run)?.is_some() {
+            let detail = format!("run {run} already exists");
+            return Err(Failure::new(Code::RunExists, detail).of_run(run));
+        }
+    }
+    let mut all = definition.labels.clone();
+    all.extend(labels);
+    let (run, trigger) =
+        (body.run_id.unwrap_or_else(|| RunId(Uuid::now_v7())), Trigger::Manual);
+    let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+    let logical_time = match logical_time {
+        Some(text) => zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
+            let wanted =
+                "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
+            invalid("logical_time", format!("invalid time {text:?}; {wanted}"))
+        })?,
+        None => now(),
+    };
+    let about = StartRun { note: Word { by, reason: note }, ..StartRun::new(run, source) };
+    let vars = vars.iter().map(|(name, value)| (name.clone(), Json::new(value))).collect();
+    let start =
+        StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
+    match with_params(edge, start, definition, &params) {
+        Ok(start) if found.is_empty() => return Ok(start),
+        Ok(_) => {}
+        Err(more) => found.extend(more),
+    }
+    Err(refused(found))
 }
 
 /// Resolves a run's parameters, with their defaults, and its concurrency key. Returns all

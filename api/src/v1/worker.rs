@@ -9,7 +9,6 @@ use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{Who, Words};
 use quorate_wire::view::{WorkerAccepted, WorkerView};
-use serde::Deserialize;
 
 use crate::server::error::Failure;
 use crate::server::feed::Topic;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{BY_BYTES_MAX, REASON_BYTES_MAX, at_most};
+use super::{BY_BYTES_MAX, Nothing, REASON_BYTES_MAX, at_most};
 
 /// A response to an approval request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -46,4 +46,10 @@ pub struct Product {
     /// Output values by name, for use by downstream tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outputs: Option<Map<String, Value>>,
+}
+
+impl From<Nothing> for Product {
+    fn from(Nothing {}: Nothing) -> Self {
+        Self::default()
+    }
 }
