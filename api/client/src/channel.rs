@@ -1,4 +1,4 @@
-//! Channels.
+//! Notification channels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::ask::{Ask, segment};
 use crate::error::Error;
 
 impl Client {
-    /// Every channel, by name.
+    /// Lists all channels, sorted by name.
     ///
     /// # Errors
     ///
@@ -21,7 +21,7 @@ impl Client {
         self.all(self.read("/v1/channels")).await
     }
 
-    /// A channel.
+    /// Gets a channel.
     ///
     /// # Errors
     ///
@@ -30,8 +30,8 @@ impl Client {
         self.view(self.read(format!("/v1/channels/{}", segment(name)))).await
     }
 
-    /// Makes a channel, or another of it. Without `when` it is told of all trouble; without
-    /// `every`, at most once a minute.
+    /// Creates or replaces a channel. Without `when`, it receives all problem alerts. Without
+    /// `every`, it is notified at most once a minute.
     ///
     /// # Errors
     ///
@@ -49,11 +49,11 @@ impl Client {
         self.view(Ask::write(Method::PUT, path).json(&body)).await
     }
 
-    /// Has a node tell something on a channel.
+    /// Sends a test notification to a channel.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; also if the channel does not take it.
+    /// See [`Error`]. A failed delivery is also an error.
     pub async fn test_channel(&self, name: &str) -> Result<ChannelTested, Error> {
         let path = format!("/v1/channels/{}/test", segment(name));
         self.view(Ask::write(Method::POST, path)).await

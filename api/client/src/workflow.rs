@@ -14,7 +14,7 @@ use crate::error::Error;
 const YAML: &str = "application/yaml";
 
 impl Client {
-    /// A page of the workflows, by name.
+    /// Lists a page of workflows, sorted by name.
     ///
     /// # Errors
     ///
@@ -24,11 +24,11 @@ impl Client {
         token: Option<&str>,
         limit: usize,
     ) -> Result<Page<WorkflowSummary>, Error> {
-        let ask = self.read("/v1/workflows").query("limit", &limit);
-        self.view(ask.query_if("page_token", token)).await
+        let request = self.read("/v1/workflows").query("limit", &limit);
+        self.view(request.query_if("page_token", token)).await
     }
 
-    /// The newest version of a workflow.
+    /// Gets the latest version of a workflow.
     ///
     /// # Errors
     ///
@@ -37,8 +37,8 @@ impl Client {
         self.view(self.read(path(name))).await
     }
 
-    /// Puts a workflow: as a new version, unless the newest says the same. With `expected`
-    /// only if that is the newest; 0 if there must be none yet.
+    /// Stores a new version of a workflow, unless it equals the latest. `expected` is the
+    /// required latest version; 0 means that the workflow must not exist.
     ///
     /// # Errors
     ///
@@ -49,11 +49,11 @@ impl Client {
         source: &str,
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
-        let ask = Ask::write(Method::PUT, path(name)).body(YAML, source.to_owned());
-        self.view(expecting(ask, expected)).await
+        let request = Ask::write(Method::PUT, path(name)).body(YAML, source.to_owned());
+        self.view(expecting(request, expected)).await
     }
 
-    /// Has an earlier version be the newest again.
+    /// Restores an earlier version as the latest.
     ///
     /// # Errors
     ///
@@ -63,7 +63,7 @@ impl Client {
         self.view(Ask::write(Method::POST, path).json(&json!({}))).await
     }
 
-    /// Deletes a workflow and all its versions. Its runs go on, and stay.
+    /// Deletes a workflow and all its versions. Its runs continue and are kept.
     ///
     /// # Errors
     ///
@@ -73,11 +73,11 @@ impl Client {
         name: &str,
         expected: Option<VersionTag>,
     ) -> Result<(), Error> {
-        let ask = expecting(Ask::write(Method::DELETE, path(name)), expected);
-        self.line.bytes(ask, self.deadline).await.map(drop)
+        let request = expecting(Ask::write(Method::DELETE, path(name)), expected);
+        self.line.bytes(request, self.deadline).await.map(drop)
     }
 
-    /// A page of the versions of a workflow, the newest first.
+    /// Lists a page of a workflow's versions, newest first.
     ///
     /// # Errors
     ///
@@ -88,11 +88,11 @@ impl Client {
         token: Option<&str>,
         limit: usize,
     ) -> Result<Page<VersionSummary>, Error> {
-        let ask = self.read(format!("{}/versions", path(name))).query("limit", &limit);
-        self.view(ask.query_if("page_token", token)).await
+        let request = self.read(format!("{}/versions", path(name))).query("limit", &limit);
+        self.view(request.query_if("page_token", token)).await
     }
 
-    /// One version of a workflow.
+    /// Gets one version of a workflow.
     ///
     /// # Errors
     ///
@@ -101,14 +101,15 @@ impl Client {
         self.view(self.read(format!("{}/versions/{number}", path(name)))).await
     }
 
-    /// What is wrong with a document. One that is bad is no error here.
+    /// Validates a workflow file. An invalid file is reported in the result, not as an error.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn validate(&self, source: &str) -> Result<Validity, Error> {
-        let ask = Ask::write(Method::POST, "/v1/workflows/validate").body(YAML, source.to_owned());
-        self.view(ask).await
+        let request =
+            Ask::write(Method::POST, "/v1/workflows/validate").body(YAML, source.to_owned());
+        self.view(request).await
     }
 }
 
@@ -116,10 +117,10 @@ pub(super) fn path(name: &str) -> String {
     format!("/v1/workflows/{}", segment(name))
 }
 
-pub(super) fn expecting(ask: Ask, expected: Option<VersionTag>) -> Ask {
+pub(super) fn expecting(request: Ask, expected: Option<VersionTag>) -> Ask {
     match expected {
-        None => ask,
-        Some(VersionTag { version: 0, .. }) => ask.header(IF_NONE_MATCH, "*"),
-        Some(tag) => ask.header(IF_MATCH, format!("\"{tag}\"")),
+        None => request,
+        Some(VersionTag { version: 0, .. }) => request.header(IF_NONE_MATCH, "*"),
+        Some(tag) => request.header(IF_MATCH, format!("\"{tag}\"")),
     }
 }

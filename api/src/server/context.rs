@@ -70,8 +70,8 @@ impl Edge {
     }
 
     /// Runs a closure on the locally applied state. This blocks apply, so keep the closure short.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        look_at(&*self.backend, look)
+    pub(crate) fn look<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        look_at(&*self.backend, read)
     }
 
     /// Returns a live or finished run with its workflow definition.

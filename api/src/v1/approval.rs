@@ -4,7 +4,7 @@ use quorate_expression::Context;
 use quorate_model::command::DecideTask;
 use quorate_model::workflow::{Action, Approval, Definition, ParamKind};
 use quorate_model::{Command, Json, Role, RunId, Verdict};
-use quorate_spec::{self, Diagnostic};
+use quorate_spec::Diagnostic;
 use quorate_wire::error::Code;
 use quorate_wire::request::{Form, Reply};
 use quorate_wire::view::Accepted;

@@ -13,7 +13,6 @@ use quorate_model::{
     BACKFILL_INSTANTS_MAX, Backfill, BackfillId, BackfillStatus, Command, Name, PastInstant, Reply,
     RunId, ScheduleId, SettingKind, UnixMs, Word,
 };
-use quorate_spec;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{BackfillWish, Nothing, Order, Words};

@@ -2,7 +2,7 @@
 
 use quorate_model::workflow::Definition;
 use quorate_model::{Name, Settings};
-use quorate_spec::{self, Diagnostic, Parsed, Severity};
+use quorate_spec::{Diagnostic, Parsed, Severity};
 use quorate_wire::error::{Code, Fault};
 use quorate_wire::time::now;
 use quorate_wire::view::{Validity, forecast};

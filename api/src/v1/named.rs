@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_model::workflow::Definition;
 use quorate_model::{Name, SettingKind, State};
-use quorate_spec::{self, Code, Diagnostic, Severity};
+use quorate_spec::{Code, Diagnostic, Severity};
 
 use crate::server::context::Edge;
 use crate::server::error::Failure;

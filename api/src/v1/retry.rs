@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_model::command::StartRun;
-use quorate_model::{Json, Name, Retired, Run, RunId, TaskEnd, Trigger};
 use quorate_model::plan::{self, Scope};
 use quorate_model::workflow::{Definition, TaskDefinition};
+use quorate_model::{Json, Name, Retired, Run, RunId, TaskEnd, Trigger};
 use quorate_wire::error::{Code, Fault};
 use quorate_wire::request::{Part, RetryWish, Words};
 use serde_json::{Map, Value};
@@ -36,7 +36,7 @@ pub(super) async fn retry(At(id): At<RunId>, write: Write) -> Answered {
 
 /// Resolves the selected tasks.
 fn resolve_scope(body: &RetryWish, definition: &Definition) -> Result<Scope, Failure> {
-    match (body: &RetryWish.scope, &body.from, &body.only) {
+    match (&body.scope, &body.from, &body.only) {
         (None | Some(Part::Failed), None, None) => Ok(Scope::Failed),
         (Some(Part::All), None, None) => Ok(Scope::All),
         (None, Some(from), None) => start::position(definition, "from", from).map(Scope::From),
@@ -45,7 +45,12 @@ fn resolve_scope(body: &RetryWish, definition: &Definition) -> Result<Scope, Fai
     }
 }
 
-fn plan_rerun(body: RetryWish, edge: &Edge, earlier: &Retired, words: Words) -> Result<StartRun, Failure> {
+fn plan_rerun(
+    body: RetryWish,
+    edge: &Edge,
+    earlier: &Retired,
+    words: Words,
+) -> Result<StartRun, Failure> {
     let Retired { id, run: past, definition } = earlier;
     let scope = resolve_scope(&body, definition)?;
     if !past.has_ended() {
@@ -54,8 +59,7 @@ fn plan_rerun(body: RetryWish, edge: &Edge, earlier: &Retired, words: Words) -> 
     }
     if let Some(parent) = past.parent.as_ref().filter(|parent| parent.items.is_some()) {
         let (task, of) = (&parent.name, parent.task.run);
-        let detail =
-            format!("run {id} belongs to task {task} of run {of}; retry that run instead");
+        let detail = format!("run {id} belongs to task {task} of run {of}; retry that run instead");
         return Err(Failure::new(Code::Conflict, detail).of_run(of));
     }
     let start = plan::repeat(RunId(Uuid::now_v7()), earlier, scope).ok_or_else(|| {

@@ -7,10 +7,13 @@ use axum::Json as Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{Given, StartRun, WorkflowSource};
-use quorate_model::{Command, HeadStart, Json, Name, Reply, RunId, ScheduleId, SettingKind, State, Trigger, UnixMs, Word};
 use quorate_model::plan::{self, Variables};
 use quorate_model::workflow::{Definition, PRIORITY_MAX};
-use quorate_spec::{self, Diagnostic};
+use quorate_model::{
+    Command, HeadStart, Json, Name, Reply, RunId, ScheduleId, SettingKind, State, Trigger, UnixMs,
+    Word,
+};
+use quorate_spec::Diagnostic;
 use quorate_wire::error::{Code, Fault};
 use quorate_wire::request::{Inline, OfVersion, RunWish};
 use quorate_wire::time::now;
@@ -159,12 +162,13 @@ pub(super) fn check_priority(priority: Option<i32>) -> Result<(), Failure> {
 }
 
 fn check_request(body: &RunWish) -> Result<(), Failure> {
-    check_labels(body: &RunWish.labels)?;
+    check_labels(&body.labels)?;
     check_priority(body.priority)
 }
 
 /// Validates the request against the workflow and the cluster, and builds the command.
-async fn plan_run(body: RunWish,
+async fn plan_run(
+    body: RunWish,
     write: &Write,
     source: WorkflowSource,
     definition: &Definition,
@@ -189,13 +193,11 @@ async fn plan_run(body: RunWish,
     }
     let mut all = definition.labels.clone();
     all.extend(labels);
-    let (run, trigger) =
-        (body.run_id.unwrap_or_else(|| RunId(Uuid::now_v7())), Trigger::Manual);
+    let (run, trigger) = (body.run_id.unwrap_or_else(|| RunId(Uuid::now_v7())), Trigger::Manual);
     let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     let logical_time = match logical_time {
         Some(text) => zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
-            let wanted =
-                "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
+            let wanted = "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
             invalid("logical_time", format!("invalid time {text:?}; {wanted}"))
         })?,
         None => now(),

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// The same for all nodes of a cluster.
+    /// The cluster ID.
     pub id: String,
-    /// The node that answers.
+    /// The ID of this node.
     pub node: u64,
     /// The leader, if this node knows one.
     pub leader: Option<u64>,
@@ -26,17 +26,17 @@ pub struct Cluster {
     pub applied_index: u64,
     /// The last entry that the newest snapshot covers.
     pub snapshot_index: u64,
-    /// When this node wrote it.
+    /// When this node wrote that snapshot.
     pub snapshot_at: Option<UnixMs>,
-    /// How long ago this node heard the leader, or as leader its quorum.
+    /// Milliseconds since this node heard from the leader or, on the leader, from a quorum.
     pub last_contact_ms: Option<u64>,
-    /// Whether a quorum answers, as far as this node can tell.
+    /// Whether a quorum is reachable, as far as this node knows.
     pub quorate: bool,
-    /// Every node, by id.
+    /// All members, sorted by ID.
     pub members: Vec<Member>,
-    /// How the disk of this node is doing.
+    /// This node's disk status.
     pub storage: Storage,
-    /// Whether the other voters have the state of this node.
+    /// Whether the other voters have the same state as this node.
     pub agreement: Agreement,
 }
 
@@ -70,15 +70,15 @@ pub struct Storage {
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Never used again once it is removed.
+    /// The node ID. It is never reused.
     pub id: u64,
-    /// Where it listens, for clients and nodes alike.
+    /// The address for both clients and other nodes.
     pub address: String,
-    /// Whether it has a vote.
+    /// Whether the node is a voter.
     pub voter: bool,
-    /// The last entry it is known to have; known to the leader only.
+    /// The last entry known to be replicated to the node. Only the leader knows this.
     pub matched_index: Option<u64>,
-    /// How many milliseconds ago it answered; known to the leader only.
+    /// Milliseconds since the node last responded. Only the leader knows this.
     pub last_contact_ms: Option<u64>,
 }
 
@@ -96,48 +96,48 @@ pub struct MemberVersion {
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logged {
-    /// Where it stands.
+    /// The log index.
     pub index: LogIndex,
     /// The term of the leader that wrote it.
     pub term: u64,
-    /// The node that led.
+    /// The ID of that leader.
     pub leader: u64,
-    /// What it says; `None` of those by which a leader begins, or the members change.
+    /// The payload. `None` for a leader's initial entry and for membership changes.
     pub entry: Option<Entry>,
 }
 
-/// What a leader knows of a worker, and the log does not.
+/// Worker liveness that only the leader knows. It is not in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attendance {
-    /// When the worker may be given up, if nothing more is heard of it.
+    /// Time until the worker's lease expires, unless it is renewed.
     pub lease_left: Duration,
-    /// Whether it says that it can begin nothing.
+    /// Whether the worker reports that it cannot start tasks.
     pub is_lacking: bool,
 }
 
-/// How a node did for a while.
+/// A sample of a node's health over an interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vital {
-    /// When that began.
+    /// The start of the interval.
     pub at: UnixMs,
-    /// Whom it knew as leader at the end of it.
+    /// The known leader at the end of the interval.
     pub leader: Option<u64>,
-    /// Its term at the end of it.
+    /// The term at the end of the interval.
     pub term: u64,
-    /// Whether a quorum answered whenever it looked.
+    /// Whether a quorum was reachable at every check.
     pub quorate: bool,
-    /// The longest sync of its log.
+    /// The slowest fsync of the log.
     pub sync_max: DurationMs,
-    /// How long a task had waited for a worker, at most.
+    /// The longest time that a task had waited for a worker.
     pub wait_max: DurationMs,
-    /// How long a schedule was overdue, at most.
+    /// The longest time that a schedule was overdue.
     pub late_max: DurationMs,
-    /// What was left of the shortest lease, at least; a node that does not lead gives none.
+    /// The shortest remaining lease. Only the leader reports it.
     pub lease_min: Option<DurationMs>,
 }
 
 impl Vital {
-    /// This while and the next as one.
+    /// Merges this sample with the next one.
     #[must_use]
     pub fn and(self, next: Self) -> Self {
         Self {

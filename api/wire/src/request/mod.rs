@@ -32,7 +32,7 @@ const REASON_BYTES_MAX: usize = 1_024;
 /// Maximum length of a `by` name, in bytes.
 const BY_BYTES_MAX: usize = 128;
 
-/// A body that says nothing.
+/// An empty body.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Nothing {}
 
