@@ -7,8 +7,8 @@ use quorate_wire::view::{BackfillAccepted, BackfillView, InstantView};
 use reqwest::Method;
 
 use crate::Client;
-use crate::ask::Ask;
 use crate::error::Error;
+use crate::request::Ask;
 
 impl Client {
     /// Starts a backfill.

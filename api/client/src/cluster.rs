@@ -13,8 +13,8 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::Client;
-use crate::ask::Ask;
 use crate::error::Error;
+use crate::request::Ask;
 
 /// Extra time allowed for a membership change, because a joining node must catch up first.
 const MEMBERSHIP_PATIENCE: Duration = Duration::from_secs(20);

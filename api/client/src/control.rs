@@ -7,8 +7,8 @@ use quorate_wire::view::{Accepted, WorkflowAccepted};
 use reqwest::Method;
 use serde_json::json;
 
-use crate::ask::Ask;
 use crate::error::Error;
+use crate::request::Ask;
 use crate::run::path;
 use crate::{Client, workflow};
 

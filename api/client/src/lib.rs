@@ -3,13 +3,13 @@
 //! It tries each address in turn until one responds, and retries while the cluster elects a
 //! leader. Every write carries an idempotency key, so retries are safe.
 
-mod ask;
 mod backfill;
 mod channel;
 mod cluster;
 mod control;
 mod error;
 mod pool;
+mod request;
 mod retry;
 mod run;
 mod schedule;
@@ -36,7 +36,7 @@ pub use quorate_wire::request::{BackfillWish, Order, TokenWish, Words};
 
 use quorate_wire::page::{PAGE_LIMIT_MAX, Page};
 
-use ask::{Ask, Line};
+use request::{Ask, Line};
 
 /// Default deadline of a call, including retries. It covers several elections in a row.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);

@@ -37,9 +37,9 @@ const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The server addresses and the HTTP client. Shared by the clones of a client.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(crate) struct Line {
     http: reqwest::Client,
-    pub(super) addresses: Vec<String>,
+    pub(crate) addresses: Vec<String>,
     urls: Vec<Url>,
     /// Index of the address that last responded successfully.
     preferred: AtomicUsize,
@@ -47,7 +47,7 @@ pub(super) struct Line {
 
 /// A request.
 #[derive(Clone, Debug)]
-pub(super) struct Ask {
+pub(crate) struct Ask {
     method: Method,
     path: String,
     query: Vec<(Cow<'static, str>, String)>,
@@ -73,17 +73,17 @@ impl Ask {
     }
 
     /// Creates a read request.
-    pub(super) fn get(path: impl Into<String>) -> Self {
+    pub(crate) fn get(path: impl Into<String>) -> Self {
         Self::new(Method::GET, path.into())
     }
 
     /// Creates a write request with a fresh idempotency key, so that it can be retried.
-    pub(super) fn write(method: Method, path: impl Into<String>) -> Self {
+    pub(crate) fn write(method: Method, path: impl Into<String>) -> Self {
         Self::new(method, path.into()).key(Uuid::now_v7().to_string())
     }
 
     /// Creates a request from a path and query, such as `/v1/runs?limit=2`.
-    pub(super) fn raw(method: Method, target: &str) -> Self {
+    pub(crate) fn raw(method: Method, target: &str) -> Self {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let request =
             if method == Method::GET { Self::get(path) } else { Self::write(method, path) };
@@ -92,24 +92,24 @@ impl Ask {
     }
 
     /// Replaces the idempotency key.
-    pub(super) fn key(mut self, key: String) -> Self {
+    pub(crate) fn key(mut self, key: String) -> Self {
         self.headers.retain(|(name, _)| *name != IDEMPOTENCY_KEY);
         self.header(IDEMPOTENCY_KEY, key)
     }
 
     /// Marks a write that the server does not deduplicate by its key.
-    pub(super) fn once(self) -> Self {
+    pub(crate) fn once(self) -> Self {
         Self { is_repeatable: false, ..self }
     }
 
     /// Adds a query parameter.
-    pub(super) fn query(mut self, name: &'static str, value: &impl ToString) -> Self {
+    pub(crate) fn query(mut self, name: &'static str, value: &impl ToString) -> Self {
         self.query.push((name.into(), value.to_string()));
         self
     }
 
     /// Adds a query parameter if it has a value.
-    pub(super) fn query_if(self, name: &'static str, value: Option<impl ToString>) -> Self {
+    pub(crate) fn query_if(self, name: &'static str, value: Option<impl ToString>) -> Self {
         match value {
             Some(value) => self.query(name, &value),
             None => self,
@@ -117,19 +117,19 @@ impl Ask {
     }
 
     /// Adds a header.
-    pub(super) fn header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
+    pub(crate) fn header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 
     /// Sets a JSON body.
-    pub(super) fn json(self, body: &impl Serialize) -> Self {
+    pub(crate) fn json(self, body: &impl Serialize) -> Self {
         let body = serde_json::to_vec(body).expect("bodies have string keys only");
         self.body("application/json", body)
     }
 
     /// Sets a body of the given media type.
-    pub(super) fn body(self, media: &str, body: impl Into<Bytes>) -> Self {
+    pub(crate) fn body(self, media: &str, body: impl Into<Bytes>) -> Self {
         Self { body: Some(body.into()), ..self.header(CONTENT_TYPE, media) }
     }
 
@@ -141,7 +141,7 @@ impl Ask {
     }
 
     /// Extends the timeouts by the time that the server is asked to wait.
-    pub(super) fn patience(self, patience: Duration) -> Self {
+    pub(crate) fn patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
 }
@@ -187,7 +187,7 @@ impl fmt::Display for Try {
 
 impl Line {
     /// Creates an HTTP client for these addresses that authenticates with `token`.
-    pub(super) fn new(addresses: Vec<String>, token: Option<&str>) -> Result<Arc<Self>, Error> {
+    pub(crate) fn new(addresses: Vec<String>, token: Option<&str>) -> Result<Arc<Self>, Error> {
         let urls: Result<Vec<Url>, Error> = addresses.iter().map(|address| url(address)).collect();
         let urls = urls?;
         let bad = |reason: String| Error::BadAddress { address: addresses.join(","), reason };
@@ -214,7 +214,7 @@ impl Line {
     }
 
     /// Sends a request with retries and parses the response as JSON.
-    pub(super) async fn view<T: DeserializeOwned>(
+    pub(crate) async fn view<T: DeserializeOwned>(
         &self,
         request: Ask,
         deadline: Duration,
@@ -225,7 +225,7 @@ impl Line {
     }
 
     /// Sends a request with retries and returns the whole body.
-    pub(super) async fn bytes(&self, request: Ask, deadline: Duration) -> Result<Bytes, Error> {
+    pub(crate) async fn bytes(&self, request: Ask, deadline: Duration) -> Result<Bytes, Error> {
         match self.retry(request, deadline, Take::Whole).await? {
             Taken::Whole(bytes) => Ok(bytes),
             Taken::Head(_) => unreachable!("the whole body was requested"),
@@ -233,7 +233,7 @@ impl Line {
     }
 
     /// Sends a request with retries and returns the response with its body unread.
-    pub(super) async fn open(&self, request: Ask, deadline: Duration) -> Result<Response, Error> {
+    pub(crate) async fn open(&self, request: Ask, deadline: Duration) -> Result<Response, Error> {
         match self.retry(request, deadline, Take::Head).await? {
             Taken::Head(response) => Ok(response),
             Taken::Whole(_) => unreachable!("only the head was requested"),
@@ -242,7 +242,7 @@ impl Line {
 
     /// Sends a request with retries and streams the body. An error in the body ends the stream
     /// and is not retried.
-    pub(super) async fn pieces(
+    pub(crate) async fn pieces(
         &self,
         request: Ask,
         deadline: Duration,
@@ -392,7 +392,7 @@ async fn read_error(response: Response) -> Try {
 }
 
 /// Returns the root cause of an HTTP error. The outer errors only repeat the address.
-pub(super) fn innermost(error: &dyn std::error::Error) -> String {
+pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;
@@ -415,7 +415,7 @@ fn url(address: &str) -> Result<Url, Error> {
 }
 
 /// Percent-encodes a path segment.
-pub(super) fn segment(text: &str) -> String {
+pub(crate) fn segment(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {

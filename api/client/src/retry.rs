@@ -7,8 +7,8 @@ use reqwest::Method;
 use serde_json::{Map, Value, json};
 
 use crate::Client;
-use crate::ask::Ask;
 use crate::error::Error;
+use crate::request::Ask;
 use crate::run::path;
 
 /// A request to rerun all or part of a run.

@@ -18,8 +18,8 @@ use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use crate::Client;
-use crate::ask::{Ask, segment};
 use crate::error::Error;
+use crate::request::{Ask, segment};
 use crate::workflow::path as path_of_workflow;
 
 /// Number of digits in a run ID, without dashes.
@@ -421,10 +421,10 @@ fn start_request(start: &Start, dry_run: bool) -> Ask {
     }
 }
 
-pub(super) fn path(id: RunId) -> String {
+pub(crate) fn path(id: RunId) -> String {
     format!("/v1/runs/{id}")
 }
 
-pub(super) fn path_of_task(id: RunId, task: &str) -> String {
+pub(crate) fn path_of_task(id: RunId, task: &str) -> String {
     format!("{}/tasks/{}", path(id), segment(task))
 }

@@ -9,8 +9,8 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::Client;
-use crate::ask::{Ask, segment};
 use crate::error::Error;
+use crate::request::{Ask, segment};
 
 impl Client {
     /// Lists all schedules, or those of one workflow.

@@ -10,8 +10,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::Client;
-use crate::ask::{Ask, segment};
 use crate::error::Error;
+use crate::request::{Ask, segment};
 use crate::workflow::expecting;
 
 impl Client {

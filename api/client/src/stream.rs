@@ -15,8 +15,8 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::Client;
-use crate::ask::{Ask, innermost};
 use crate::error::Error;
+use crate::request::{Ask, innermost};
 use crate::run::path_of_task;
 
 /// Idle timeout of a stream. The server sends a keep-alive every 15 s.

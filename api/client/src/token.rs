@@ -7,8 +7,8 @@ use quorate_wire::view::{CallerView, DeedView, NewToken, TokenView};
 use reqwest::Method;
 
 use crate::Client;
-use crate::ask::{Ask, segment};
 use crate::error::Error;
+use crate::request::{Ask, segment};
 
 /// Filters for listing audit records. An empty filter matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::Client;
-use crate::ask::Ask;
 use crate::error::Error;
+use crate::request::Ask;
 
 impl Client {
     /// Gets the cluster version and the release of each member.

@@ -8,8 +8,8 @@ use reqwest::header::{IF_MATCH, IF_NONE_MATCH};
 use serde_json::json;
 
 use crate::Client;
-use crate::ask::{Ask, segment};
 use crate::error::Error;
+use crate::request::{Ask, segment};
 
 const YAML: &str = "application/yaml";
 
@@ -113,11 +113,11 @@ impl Client {
     }
 }
 
-pub(super) fn path(name: &str) -> String {
+pub(crate) fn path(name: &str) -> String {
     format!("/v1/workflows/{}", segment(name))
 }
 
-pub(super) fn expecting(request: Ask, expected: Option<VersionTag>) -> Ask {
+pub(crate) fn expecting(request: Ask, expected: Option<VersionTag>) -> Ask {
     match expected {
         None => request,
         Some(VersionTag { version: 0, .. }) => request.header(IF_NONE_MATCH, "*"),

@@ -12,7 +12,7 @@ use crate::section::{Item, Reader, Schema};
 /// Maximum number of alert rules in a workflow.
 const RULES_MAX: usize = 32;
 
-pub(super) const ALERT: Schema = Schema {
+pub(crate) const ALERT: Schema = Schema {
     what: "an alert",
     keys: &["when", "to"],
     spellings: &[("event", "when"), ("events", "when"), ("channels", "to"), ("channel", "to")],
@@ -21,7 +21,7 @@ pub(super) const ALERT: Schema = Schema {
 };
 
 /// Reads `alerts: [{when: [failure, deadline], to: ops}]`. An empty list disables alerts.
-pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Vec<AlertRule>> {
+pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Vec<AlertRule>> {
     let rules = reader.list(item, "a list of {when: ..., to: ...}")?;
     if rules.len() > RULES_MAX {
         let message = format!("too many alerts ({}); the limit is {RULES_MAX}", rules.len());

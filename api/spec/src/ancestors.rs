@@ -4,14 +4,14 @@ use quorate_model::workflow::{Graph, TaskDefinition};
 
 /// A bit matrix of the ancestors of each task. Takes 12 MiB for ten thousand tasks.
 #[derive(Debug)]
-pub(super) struct Ancestors {
+pub(crate) struct Ancestors {
     words: usize,
     bits: Vec<u64>,
 }
 
 impl Ancestors {
     /// Returns `None` if the tasks have a dependency cycle.
-    pub(super) fn new(tasks: &[TaskDefinition]) -> Option<Self> {
+    pub(crate) fn new(tasks: &[TaskDefinition]) -> Option<Self> {
         let graph = Graph::new(tasks);
         let words = tasks.len().div_ceil(64);
         let mut bits = vec![0_u64; words * tasks.len()];
@@ -36,7 +36,7 @@ impl Ancestors {
     }
 
     /// Whether `before` is an ancestor of `task`.
-    pub(super) fn contains(&self, task: usize, before: usize) -> bool {
+    pub(crate) fn contains(&self, task: usize, before: usize) -> bool {
         self.bits[task * self.words + before / 64] & (1 << (before % 64)) != 0
     }
 }

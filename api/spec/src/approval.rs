@@ -19,7 +19,7 @@ const MESSAGE_BYTES_MAX: usize = 4 * 1024;
 /// Maximum number of approvers (people or groups).
 const APPROVERS_MAX: usize = 32;
 
-pub(super) const APPROVAL: Schema = Schema {
+pub(crate) const APPROVAL: Schema = Schema {
     what: "`approval`",
     keys: &["message", "approvers", "inputs", "timeout", "on_timeout"],
     spellings: &[("prompt", "message"), ("input", "inputs")],
@@ -28,7 +28,7 @@ pub(super) const APPROVAL: Schema = Schema {
 };
 
 /// Reads `approval: Publish?` or the mapping form.
-pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Approval {
+pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Approval {
     let mut approval = Approval {
         message: String::new(),
         approvers: Vec::new(),

@@ -189,7 +189,7 @@ fn missing(name: &Name, param: &Param) -> Diagnostic {
     about(Code::MissingParam, name.as_str(), message).with_help(help)
 }
 
-pub(super) fn typed(
+pub(crate) fn typed(
     name: &Name,
     param: &Param,
     value: &Value,

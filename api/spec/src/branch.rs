@@ -11,7 +11,7 @@ use crate::section::{Item, Reader, Schema};
 use crate::state;
 use crate::task::{Draft, Need};
 
-pub(super) const ARM: Schema = Schema {
+pub(crate) const ARM: Schema = Schema {
     what: "a `switch` branch",
     keys: &["when", "then", "else"],
     spellings: &[("if", "when"), ("condition", "when"), ("default", "else"), ("otherwise", "else")],
@@ -20,10 +20,10 @@ pub(super) const ARM: Schema = Schema {
 };
 
 /// The targets of each switch arm, as written. The last entry is for `else` and is always present.
-pub(super) type Targets<'n> = Vec<Vec<Need<'n>>>;
+pub(crate) type Targets<'n> = Vec<Vec<Need<'n>>>;
 
 /// Reads `when`: an expression, with or without `${{ }}` around it.
-pub(super) fn condition<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> String {
+pub(crate) fn condition<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> String {
     let Some(text) = reader.text(item) else { return String::new() };
     if text.len() > CONDITION_BYTES_MAX {
         let bytes = text.len();
@@ -37,7 +37,7 @@ pub(super) fn condition<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: 
 
 /// The trigger rule of a task that sets none. A condition that checks for an upstream failure needs
 /// `all_done`: under the default rule it would never be evaluated after a failure.
-pub(super) fn trigger_rule(
+pub(crate) fn trigger_rule(
     when: Option<&str>,
     action: &Action,
     targets: &Targets<'_>,
@@ -59,7 +59,7 @@ pub(super) fn trigger_rule(
 }
 
 /// Reads `switch`: its conditions and the ids of its targets.
-pub(super) fn switch<'n>(
+pub(crate) fn switch<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,
@@ -104,7 +104,7 @@ pub(super) fn switch<'n>(
 }
 
 /// Resolves the targets of each switch. Each target implicitly depends on its switch.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     reader: &mut Reader<'_>,
     drafts: &[Draft<'_>],
     tasks: &mut [TaskDefinition],
@@ -147,7 +147,7 @@ pub(super) fn resolve(
 }
 
 /// Records the upstream tasks whose state a task's conditions read.
-pub(super) fn judge(tasks: &mut [TaskDefinition], judged: &[(usize, usize)]) {
+pub(crate) fn judge(tasks: &mut [TaskDefinition], judged: &[(usize, usize)]) {
     for &(task, before) in judged {
         let Some(task) = tasks.get_mut(task) else { continue };
         let before = u32::try_from(before).unwrap_or(u32::MAX);

@@ -7,7 +7,7 @@ use crate::document::Value;
 use crate::section::{Item, Reader, Schema};
 use crate::template::Role;
 
-pub(super) const CONCURRENCY: Schema = Schema {
+pub(crate) const CONCURRENCY: Schema = Schema {
     what: "`concurrency`",
     keys: &["limit", "on_conflict", "key"],
     spellings: &[("group", "key"), ("overlap_policy", "on_conflict")],
@@ -35,7 +35,7 @@ const SPELLINGS: [(&str, &str); 14] = [
 ];
 
 /// `concurrency: 1`, or a mapping.
-pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Concurrency> {
+pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Concurrency> {
     if let Value::Scalar(_) = item.node.value {
         let limit = limit(reader, item)?;
         return Some(Concurrency { limit, on_conflict: OnConflict::default(), key: None });

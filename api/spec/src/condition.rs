@@ -10,7 +10,7 @@ const WORDS: [&str; 10] =
     ["true", "false", "none", "null", "True", "False", "None", "not", "item", "index"];
 
 /// What to write in place of the signs of other languages.
-pub(super) fn signs(expression: &str) -> Vec<String> {
+pub(crate) fn signs(expression: &str) -> Vec<String> {
     let words = words::words(expression);
     let is_twice = |sign| words.windows(2).any(|pair| pair == [Word::Sign(sign), Word::Sign(sign)]);
     let mut ways = Vec::new();
@@ -24,7 +24,7 @@ pub(super) fn signs(expression: &str) -> Vec<String> {
 }
 
 /// What to write in place of a condition that cannot be read.
-pub(super) fn ways_out(condition: &str) -> Vec<String> {
+pub(crate) fn ways_out(condition: &str) -> Vec<String> {
     let whole = condition.trim().strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
     let inner = whole.filter(|inner| !inner.contains("{{")).unwrap_or(condition);
     let words = words::words(inner);
@@ -65,7 +65,7 @@ fn variable_of_shell<'t>(words: &[Word<'t>]) -> Option<&'t str> {
 }
 
 /// Words behind comparisons that name nothing, and so are texts: `eu-west`.
-pub(super) fn unquoted(expression: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn unquoted(expression: &str) -> impl Iterator<Item = &str> {
     let sides = expression.split('=').skip(1).map(str::trim_start);
     let words = sides.filter_map(|side| side.split([' ', '\n', ')']).next());
     let is_part = |char: char| char.is_alphanumeric() || matches!(char, '_' | '-');
@@ -76,12 +76,12 @@ pub(super) fn unquoted(expression: &str) -> impl Iterator<Item = &str> {
 }
 
 /// What to say of an [`unquoted`] text.
-pub(super) fn quote(text: &str) -> String {
+pub(crate) fn quote(text: &str) -> String {
     format!("put strings in quotes: `\"{text}\"`")
 }
 
 /// What to ask of a parameter that is no condition by itself.
-pub(super) fn question(param: &str, kind: ParamKind) -> Option<String> {
+pub(crate) fn question(param: &str, kind: ParamKind) -> Option<String> {
     match kind {
         // A text may read as true or false.
         ParamKind::Bool | ParamKind::String => None,

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const RANGES: [(u64, u64); 5] = [(0, 59), (0, 23), (1, 28), (1, 12), (0, 6)];
 
 /// Replaces `H`, `H/15` and `H(0-7)` with numbers.
-pub(super) fn settle(pattern: &str, name: &str) -> String {
+pub(crate) fn settle(pattern: &str, name: &str) -> String {
     let fields: Vec<&str> = pattern.split_whitespace().collect();
     if !fields.iter().any(|field| field.starts_with('H')) {
         return pattern.trim().to_owned();

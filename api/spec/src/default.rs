@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::reference::{Reference, references_in};
 
 /// Whether any string in the default is a template.
-pub(super) fn is_template(default: &Value) -> bool {
+pub(crate) fn is_template(default: &Value) -> bool {
     match default {
         Value::String(text) => quorate_expression::is_template(text),
         Value::Array(items) => items.iter().any(is_template),
@@ -18,7 +18,7 @@ pub(super) fn is_template(default: &Value) -> bool {
 }
 
 /// The parameters that a default refers to.
-pub(super) fn params_of(default: &Value) -> BTreeSet<String> {
+pub(crate) fn params_of(default: &Value) -> BTreeSet<String> {
     let mut params = BTreeSet::new();
     collect(default, &mut params);
     params
@@ -38,7 +38,7 @@ fn collect(value: &Value, params: &mut BTreeSet<String>) {
 }
 
 /// Evaluates every string in a default.
-pub(super) fn evaluate(
+pub(crate) fn evaluate(
     value: &mut Value,
     by: &impl Fn(&str) -> Result<Value, ExpressionError>,
 ) -> Result<(), ExpressionError> {

@@ -32,14 +32,14 @@ const ALIASED_BYTES_MAX: usize = DOCUMENT_BYTES_MAX;
 
 /// A node of the tree.
 #[derive(Clone, Debug)]
-pub(super) struct Node<'t> {
-    pub(super) value: Value<'t>,
-    pub(super) place: Place,
+pub(crate) struct Node<'t> {
+    pub(crate) value: Value<'t>,
+    pub(crate) place: Place,
 }
 
 /// What a node is. Lists and mappings are shared: an alias costs nothing.
 #[derive(Clone, Debug)]
-pub(super) enum Value<'t> {
+pub(crate) enum Value<'t> {
     Scalar(Scalar<'t>),
     List(Rc<Vec<Node<'t>>>),
     Map(Rc<Vec<(Key<'t>, Node<'t>)>>),
@@ -47,21 +47,21 @@ pub(super) enum Value<'t> {
 
 /// A key of a mapping.
 #[derive(Clone, Debug)]
-pub(super) struct Key<'t> {
-    pub(super) text: Cow<'t, str>,
-    pub(super) place: Place,
+pub(crate) struct Key<'t> {
+    pub(crate) text: Cow<'t, str>,
+    pub(crate) place: Place,
 }
 
 /// A text as written; what it stands for is asked later, when it is known what is expected.
 #[derive(Clone, Debug)]
-pub(super) struct Scalar<'t> {
-    pub(super) text: Cow<'t, str>,
-    pub(super) style: Style,
+pub(crate) struct Scalar<'t> {
+    pub(crate) text: Cow<'t, str>,
+    pub(crate) style: Style,
 }
 
 /// How a scalar is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Style {
+pub(crate) enum Style {
     /// Bare: may be a number, a boolean or nothing.
     Plain,
     /// In quotes: a text.
@@ -74,17 +74,17 @@ pub(super) enum Style {
 
 /// Where a node stands.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Place {
-    pub(super) span: Span,
+pub(crate) struct Place {
+    pub(crate) span: Span,
     /// The first byte.
-    pub(super) from: usize,
+    pub(crate) from: usize,
     /// The byte behind the last.
-    pub(super) to: usize,
+    pub(crate) to: usize,
 }
 
 impl Scalar<'_> {
     /// What a plain scalar stands for by the core schema of YAML 1.2: `no` is a text.
-    pub(super) fn json(&self) -> serde_json::Value {
+    pub(crate) fn json(&self) -> serde_json::Value {
         if self.style != Style::Plain {
             return self.text.as_ref().into();
         }
@@ -96,7 +96,7 @@ impl Scalar<'_> {
         }
     }
 
-    pub(super) fn is_null(&self) -> bool {
+    pub(crate) fn is_null(&self) -> bool {
         self.style == Style::Plain && self.json().is_null()
     }
 }
@@ -121,7 +121,7 @@ fn number(text: &str) -> Option<serde_json::Number> {
 /// # Errors
 ///
 /// The first thing that makes it no document.
-pub(super) fn read(text: &str) -> Result<Node<'_>, Diagnostic> {
+pub(crate) fn read(text: &str) -> Result<Node<'_>, Diagnostic> {
     if text.len() > DOCUMENT_BYTES_MAX {
         let bytes = text.len();
         let message = format!("the file is too large: {bytes} bytes, limit {DOCUMENT_BYTES_MAX}");
@@ -142,18 +142,18 @@ pub(super) fn read(text: &str) -> Result<Node<'_>, Diagnostic> {
 
 /// What the tree of a text does not tell.
 #[derive(Debug, Default)]
-pub(super) struct Marks {
+pub(crate) struct Marks {
     /// Lines with nothing but a comment, from 0.
-    pub(super) comment_lines: BTreeSet<usize>,
+    pub(crate) comment_lines: BTreeSet<usize>,
     /// What the comments say, without `#`.
-    pub(super) comments: Vec<String>,
+    pub(crate) comments: Vec<String>,
     /// Whether something is named, to be referred to later.
-    pub(super) has_anchors: bool,
+    pub(crate) has_anchors: bool,
 }
 
 /// The marks of a text, as far as it is a document.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the library's other events say nothing")]
-pub(super) fn marks(text: &str) -> Marks {
+pub(crate) fn marks(text: &str) -> Marks {
     let lines: Vec<&str> = text.lines().collect();
     let mut marks = Marks::default();
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {

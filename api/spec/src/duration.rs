@@ -11,7 +11,7 @@ pub const DURATION_MAX: DurationMs = DurationMs(3_652 * 24 * 3_600 * 1_000);
 /// # Errors
 ///
 /// Returns the error message and a suggested fix.
-pub(super) fn parse(text: &str) -> Result<DurationMs, (String, String)> {
+pub(crate) fn parse(text: &str) -> Result<DurationMs, (String, String)> {
     let trimmed = text.trim();
     if !trimmed.is_empty() && trimmed.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
         let message = format!("{text:?} has no unit");
@@ -34,7 +34,7 @@ fn parse_span<E>(text: &str, wrong: impl FnOnce() -> E) -> Result<Span, E> {
 }
 
 /// Converts milliseconds to a duration and checks its range.
-pub(super) fn from_ms(ms: f64) -> Result<DurationMs, String> {
+pub(crate) fn from_ms(ms: f64) -> Result<DurationMs, String> {
     if ms < 0.0 {
         return Err("a duration cannot be negative".to_owned());
     }

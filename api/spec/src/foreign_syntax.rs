@@ -60,13 +60,13 @@ const SYSTEM: [(&str, &str); 8] = [
 ];
 
 /// The hint for a template name from another tool.
-pub(super) fn ours(name: &str) -> Option<&'static str> {
+pub(crate) fn ours(name: &str) -> Option<&'static str> {
     let mut names = AIRFLOW.iter().chain(&GITHUB);
     names.find(|(other, _)| *other == name).map(|(_, help)| *help)
 }
 
 /// Translates a `needs.*` or `steps.*` reference to its `tasks.*` equivalent.
-pub(super) fn of_task(fields: &[&str]) -> String {
+pub(crate) fn of_task(fields: &[&str]) -> String {
     match fields {
         [id, "result" | "outcome" | "conclusion", ..] => {
             format!("tasks.{id}.state == \"succeeded\"")
@@ -76,7 +76,7 @@ pub(super) fn of_task(fields: &[&str]) -> String {
 }
 
 /// Reports a Kubernetes manifest with a single error, because all of its keys would be unknown.
-pub(super) fn is_manifest<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> bool {
+pub(crate) fn is_manifest<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> bool {
     let Value::Map(entries) = &root.value else { return false };
     let Some((key, _)) = entries.iter().find(|(key, _)| key.text == "apiVersion") else {
         return false;
@@ -93,7 +93,7 @@ pub(super) fn is_manifest<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> bo
 const TABLE: &str = "see `quorate help expressions` for the equivalents";
 
 /// Warns about template syntax of other tools.
-pub(super) fn check<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, text: &'n str) {
+pub(crate) fn check<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, text: &'n str) {
     let mut found = Vec::new();
     if text.contains("{{") {
         found.extend(braces(text));

@@ -365,9 +365,9 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::Value as Json;
 
-    use super::super::schema::generate;
-    use super::super::{JSON_SCHEMA, name_of_file, render_text};
     use super::*;
+    use crate::schema::generate;
+    use crate::{JSON_SCHEMA, name_of_file, render_text};
 
     #[track_caller]
     fn formatted(text: &str) -> String {

@@ -8,7 +8,7 @@ use crate::task::{self, Defaults};
 use crate::template::Role;
 use crate::variable;
 
-pub(super) const HOOKS: Schema = Schema {
+pub(crate) const HOOKS: Schema = Schema {
     what: "`hooks`",
     keys: &["start", "success", "failure", "cancel", "finally"],
     spellings: &[
@@ -22,7 +22,7 @@ pub(super) const HOOKS: Schema = Schema {
     hints: &[],
 };
 
-pub(super) const HOOK: Schema = Schema {
+pub(crate) const HOOK: Schema = Schema {
     what: "a hook",
     keys: &[
         "run",
@@ -50,7 +50,7 @@ pub(super) const HOOK: Schema = Schema {
 };
 
 /// Reads `hooks`. Their task indexes start at `first`, after the tasks of the DAG.
-pub(super) fn read<'n>(
+pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     first: usize,

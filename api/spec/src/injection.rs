@@ -10,7 +10,7 @@ use crate::section::Reader;
 use crate::template::{Scope, Template};
 
 /// Warns about an untrusted value in a script, unless it is shell-quoted.
-pub(super) fn check(
+pub(crate) fn check(
     reader: &mut Reader<'_>,
     scope: &Scope<'_>,
     template: &Template<'_>,

@@ -3,7 +3,7 @@
 use quorate_model::{NAME_BYTES_MAX, Name};
 
 /// The closest known word, if it is close enough to be a typo.
-pub(super) fn nearest<'w>(word: &str, known: impl IntoIterator<Item = &'w str>) -> Option<&'w str> {
+pub(crate) fn nearest<'w>(word: &str, known: impl IntoIterator<Item = &'w str>) -> Option<&'w str> {
     let length = word.chars().count();
     let slips_max = (length / 3).clamp(1, 3).min(length.saturating_sub(1));
     known
@@ -16,7 +16,7 @@ pub(super) fn nearest<'w>(word: &str, known: impl IntoIterator<Item = &'w str>) 
 }
 
 /// The name of a workflow: `[a-z0-9][a-z0-9._-]*`.
-pub(super) fn workflow(text: &str) -> Result<Name, String> {
+pub(crate) fn workflow(text: &str) -> Result<Name, String> {
     let narrow = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"._-".contains(&b);
     checked(text, text.bytes().all(narrow) && !text.starts_with('_')).ok_or_else(|| {
         format!(
@@ -27,7 +27,7 @@ pub(super) fn workflow(text: &str) -> Result<Name, String> {
 }
 
 /// The id of a task: `[A-Za-z0-9_][A-Za-z0-9_-]*`. Dots are separators in templates.
-pub(super) fn task(text: &str) -> Result<Name, String> {
+pub(crate) fn task(text: &str) -> Result<Name, String> {
     checked(text, !text.contains('.')).ok_or_else(|| {
         format!(
             "{text:?} is not a valid task id; use 1 to {NAME_BYTES_MAX} letters, digits, \
@@ -51,7 +51,7 @@ pub fn param(text: &str) -> Result<Name, String> {
 }
 
 /// The name of a label or an output.
-pub(super) fn any(text: &str) -> Result<Name, String> {
+pub(crate) fn any(text: &str) -> Result<Name, String> {
     text.parse().map_err(|error: quorate_model::NameError| error.to_string())
 }
 

@@ -17,12 +17,12 @@ const CYCLE_SHOWN_MAX: usize = 20;
 const CYCLES_SHOWN_MAX: usize = 10;
 
 /// The index of each task by id. For a duplicate id, the first task wins.
-pub(super) type Positions<'n> = HashMap<&'n str, usize>;
+pub(crate) type Positions<'n> = HashMap<&'n str, usize>;
 
 /// Implements `order: sequential`: a task without `needs` depends on the previous task. The targets
 /// of a switch depend on the switch. The first task after the branches waits for whichever branches
 /// were chosen.
-pub(super) fn in_sequence(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition]) {
+pub(crate) fn in_sequence(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition]) {
     let mut chosen: HashMap<&str, usize> = HashMap::new();
     for (switch, draft) in drafts.iter().enumerate() {
         chosen.extend(draft.targets.iter().flatten().map(|target| (&*target.id, switch)));
@@ -104,7 +104,7 @@ fn ends_behind(
 }
 
 /// Indexes the tasks by id and reports duplicate ids.
-pub(super) fn positions<'d>(reader: &mut Reader<'_>, drafts: &'d [Draft<'_>]) -> Positions<'d> {
+pub(crate) fn positions<'d>(reader: &mut Reader<'_>, drafts: &'d [Draft<'_>]) -> Positions<'d> {
     let mut positions = Positions::with_capacity(drafts.len());
     for (index, draft) in drafts.iter().enumerate() {
         if draft.id.is_empty() {
@@ -124,7 +124,7 @@ pub(super) fn positions<'d>(reader: &mut Reader<'_>, drafts: &'d [Draft<'_>]) ->
 }
 
 /// Fills in [`TaskDefinition::needs`] and reports invalid dependencies.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     reader: &mut Reader<'_>,
     drafts: &[Draft<'_>],
     tasks: &mut [TaskDefinition],
@@ -158,7 +158,7 @@ pub(super) fn resolve(
 }
 
 /// Reads the ids of tasks: one, or a list.
-pub(super) fn ids<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Need<'n>> {
+pub(crate) fn ids<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Need<'n>> {
     let mut ids = Vec::new();
     reader.one_or_more(item, "a task id or a list of ids", |reader, item| {
         if let Some(id) = reader.fixed(item) {
@@ -173,7 +173,7 @@ pub(super) fn ids<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Need<'
 }
 
 /// Reports a reference to a task that does not exist.
-pub(super) fn unknown(
+pub(crate) fn unknown(
     reader: &mut Reader<'_>,
     drafts: &[Draft<'_>],
     id: &str,
@@ -207,7 +207,7 @@ fn ids_within<'t>(text: &'t str, positions: &Positions<'_>) -> Vec<&'t str> {
 }
 
 /// Reports each cycle with its path and all of its edges.
-pub(super) fn check_cycles(
+pub(crate) fn check_cycles(
     reader: &mut Reader<'_>,
     drafts: &[Draft<'_>],
     tasks: &[TaskDefinition],
@@ -259,7 +259,7 @@ fn report_cycle(reader: &mut Reader<'_>, drafts: &[Draft<'_>], mut cycle: Vec<us
 }
 
 /// Warns about tasks that can never start.
-pub(super) fn check_reach(reader: &mut Reader<'_>, drafts: &[Draft<'_>], tasks: &[TaskDefinition]) {
+pub(crate) fn check_reach(reader: &mut Reader<'_>, drafts: &[Draft<'_>], tasks: &[TaskDefinition]) {
     let arms = arms(tasks);
     for (draft, task) in drafts.iter().zip(tasks) {
         let waits_for_failure =

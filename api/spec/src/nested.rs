@@ -11,7 +11,7 @@ use crate::section::{Item, Reader, Schema};
 use crate::template::{AIRFLOW_WORDS, LATER_ROOTS, ROOTS, Role};
 use crate::{kind, name};
 
-pub(super) const CALL: Schema = Schema {
+pub(crate) const CALL: Schema = Schema {
     what: "`workflow`",
     keys: &["name", "version", "params", "wait"],
     spellings: &[("with", "params"), ("inputs", "params"), ("arguments", "params")],
@@ -19,7 +19,7 @@ pub(super) const CALL: Schema = Schema {
     hints: &[("tasks", "define the sub-workflow in its own file and refer to it by `name`")],
 };
 
-pub(super) const EACH: Schema = Schema {
+pub(crate) const EACH: Schema = Schema {
     what: "`for_each`",
     keys: &["items", "as", "max_parallel", "fail_fast"],
     spellings: &[
@@ -35,10 +35,10 @@ pub(super) const EACH: Schema = Schema {
 
 /// The default template names of the item and its index.
 const ITEM: &str = "item";
-pub(super) const INDEX: &str = "index";
+pub(crate) const INDEX: &str = "index";
 
 /// `workflow: bulk-load`, or a mapping.
-pub(super) fn call<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Action {
+pub(crate) fn call<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Action {
     let mut call = Call {
         workflow: super::task::placeholder(),
         version: None,
@@ -93,7 +93,7 @@ fn version<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<u32> {
 }
 
 /// Reads `for_each: [a, b]`, `for_each: "${{ params.regions }}"` or the mapping form.
-pub(super) fn for_each<'n>(
+pub(crate) fn for_each<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,
@@ -162,6 +162,6 @@ fn variable<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Name> {
 }
 
 /// Whether `root` is the name of the task's `for_each` item or index.
-pub(super) fn is_of_item(task: &TaskDefinition, root: &str) -> bool {
+pub(crate) fn is_of_item(task: &TaskDefinition, root: &str) -> bool {
     task.for_each.as_ref().is_some_and(|each| root == INDEX || root == each.name.as_str())
 }

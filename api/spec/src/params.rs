@@ -24,7 +24,7 @@ const CHOICES_MAX: usize = 256;
 /// Upper bound for length constraints. A longer value would exceed the total size limit.
 const LENGTH_MAX: u32 = 256 * 1024;
 
-pub(super) const PARAM: Schema = Schema {
+pub(crate) const PARAM: Schema = Schema {
     what: "a parameter",
     keys: &[
         "type",
@@ -72,18 +72,18 @@ const OTHER_KINDS: [(&str, &str); 12] = [
 const ENUM: &str = "enum";
 
 /// Looks up a type by name or alias.
-pub(super) fn kind_named(name: &str) -> Option<ParamKind> {
+pub(crate) fn kind_named(name: &str) -> Option<ParamKind> {
     let ours = OTHER_KINDS.iter().find(|(other, _)| *other == name).map_or(name, |(_, ours)| ours);
     KINDS.iter().find(|(known, _)| *known == ours).map(|&(_, kind)| kind)
 }
 
 /// The type name that `word` is probably a typo of.
-pub(super) fn kind_near(word: &str) -> Option<&'static str> {
+pub(crate) fn kind_near(word: &str) -> Option<&'static str> {
     name::nearest(word, KINDS.map(|(known, _)| known))
 }
 
 /// Reads `params`.
-pub(super) fn read<'n>(
+pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     zone: &Zone,
@@ -374,7 +374,7 @@ fn pattern<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<String> {
 
 impl<'n> Reader<'n> {
     /// A value of any type.
-    pub(super) fn json(&mut self, item: Item<'n, '_>) -> Option<serde_json::Value> {
+    pub(crate) fn json(&mut self, item: Item<'n, '_>) -> Option<serde_json::Value> {
         match &item.node.value {
             Value::Scalar(scalar) if scalar.is_null() => Some(serde_json::Value::Null),
             Value::Scalar(scalar) => {

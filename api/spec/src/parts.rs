@@ -10,29 +10,29 @@ use crate::condition;
 
 /// The parts of a template.
 #[derive(Debug, Default)]
-pub(super) struct Parts<'t> {
+pub(crate) struct Parts<'t> {
     /// The names it refers to, as reported by the template engine.
-    pub(super) names: BTreeSet<String>,
+    pub(crate) names: BTreeSet<String>,
     /// The filters that it uses.
-    pub(super) filters: Vec<&'t str>,
+    pub(crate) filters: Vec<&'t str>,
     /// The formats it passes to the `date` filter.
-    pub(super) formats: Vec<&'t str>,
-    pub(super) faults: Vec<Fault<'t>>,
+    pub(crate) formats: Vec<&'t str>,
+    pub(crate) faults: Vec<Fault<'t>>,
 }
 
 /// A syntax error.
 #[derive(Debug)]
-pub(super) struct Fault<'t> {
+pub(crate) struct Fault<'t> {
     /// The `${{ }}` block with the error, or `None` if it applies to the whole text.
-    pub(super) block: Option<&'t str>,
-    pub(super) error: SyntaxError,
+    pub(crate) block: Option<&'t str>,
+    pub(crate) error: SyntaxError,
     /// Suggested fixes, if any.
-    pub(super) help: Vec<String>,
+    pub(crate) help: Vec<String>,
 }
 
 impl<'t> Parts<'t> {
     /// Parses a condition or a template.
-    pub(super) fn of(text: &'t str, is_condition: bool) -> Self {
+    pub(crate) fn of(text: &'t str, is_condition: bool) -> Self {
         let read = if is_condition { references_of_condition(text) } else { references(text) };
         let blocks = if is_condition && !text.contains("${{") {
             vec![(0, text)]

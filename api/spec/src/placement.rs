@@ -13,7 +13,7 @@ use crate::section::{Fields, Item, Reader, Schema};
 /// The worker label that `group` is shorthand for.
 const GROUP: &str = "group";
 
-pub(super) const RESOURCES: Schema = Schema {
+pub(crate) const RESOURCES: Schema = Schema {
     what: "`resources`",
     keys: &["cpu", "memory"],
     spellings: &[("cpus", "cpu"), ("mem", "memory")],
@@ -21,7 +21,7 @@ pub(super) const RESOURCES: Schema = Schema {
     hints: &[("gpu", "use `runs_on: {gpu: NAME}`, and start workers with `--label gpu=NAME`")],
 };
 
-pub(super) const POOL: Schema = Schema {
+pub(crate) const POOL: Schema = Schema {
     what: "`pool`",
     keys: &["name", "slots"],
     spellings: &[("pool_slots", "slots")],
@@ -30,7 +30,7 @@ pub(super) const POOL: Schema = Schema {
 };
 
 /// Reads a task's requirements and takes unset ones from `defaults`.
-pub(super) fn demand<'n>(
+pub(crate) fn demand<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
     defaults: &Demand,
@@ -120,7 +120,7 @@ fn pool<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<PoolShare> {
 }
 
 /// Reads a priority. Higher values run first.
-pub(super) fn priority<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> i32 {
+pub(crate) fn priority<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> i32 {
     let Some(scalar) = reader.scalar(item, "an integer") else { return 0 };
     let number = scalar.json().as_i64().and_then(|number| i32::try_from(number).ok());
     let number = number.filter(|number| (-PRIORITY_MAX..=PRIORITY_MAX).contains(number));

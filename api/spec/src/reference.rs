@@ -4,28 +4,28 @@ use std::collections::BTreeSet;
 
 /// One reference in a template.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Reference {
+pub(crate) struct Reference {
     /// The reference as written, used to locate it in the source.
-    pub(super) text: String,
-    pub(super) root: String,
-    pub(super) fields: Vec<String>,
+    pub(crate) text: String,
+    pub(crate) root: String,
+    pub(crate) fields: Vec<String>,
 }
 
 impl Reference {
     /// The parameter's name, if this refers to a parameter.
-    pub(super) fn param(self) -> Option<String> {
+    pub(crate) fn param(self) -> Option<String> {
         let is_param = self.root == "params";
         self.fields.into_iter().next().filter(|_| is_param)
     }
 }
 
 /// The references in a template, given the names that the template engine found in it.
-pub(super) fn references_in(names: BTreeSet<String>, text: &str) -> BTreeSet<Reference> {
+pub(crate) fn references_in(names: BTreeSet<String>, text: &str) -> BTreeSet<Reference> {
     references(names, expressions(text).flat_map(subscripts).collect())
 }
 
 /// Like [`references_in`], for a condition.
-pub(super) fn references_of_condition(names: BTreeSet<String>, text: &str) -> BTreeSet<Reference> {
+pub(crate) fn references_of_condition(names: BTreeSet<String>, text: &str) -> BTreeSet<Reference> {
     references(names, subscripts(text).into_iter().collect())
 }
 

@@ -151,8 +151,8 @@ fn visible(char: char) -> char {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parse;
     use super::*;
+    use crate::parse;
 
     #[test]
     fn coloured_output_matches_plain_output() {

@@ -8,11 +8,11 @@ use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::Place;
 
 /// Maximum number of errors reported per document. Warnings and notes have the same limit.
-pub(super) const DIAGNOSTICS_MAX: usize = 200;
+pub(crate) const DIAGNOSTICS_MAX: usize = 200;
 
 /// The path from the document root to a node. Displayed as a JSON pointer.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Path<'p> {
+pub(crate) enum Path<'p> {
     /// The document.
     Root,
     /// The value of a key, as written.
@@ -23,7 +23,7 @@ pub(super) enum Path<'p> {
 
 impl Path<'_> {
     /// The node's name in messages, such as `needs` or `needs[2]`.
-    pub(super) fn label(&self) -> String {
+    pub(crate) fn label(&self) -> String {
         match self {
             Self::Root => "workflow".to_owned(),
             Self::Key(_, key) => (*key).to_owned(),
@@ -47,7 +47,7 @@ impl fmt::Display for Path<'_> {
 
 /// The diagnostics collected so far.
 #[derive(Debug)]
-pub(super) struct Report<'t> {
+pub(crate) struct Report<'t> {
     source: &'t str,
     found: Vec<Diagnostic>,
     errors: usize,
@@ -55,12 +55,12 @@ pub(super) struct Report<'t> {
 }
 
 impl<'t> Report<'t> {
-    pub(super) fn new(source: &'t str) -> Self {
+    pub(crate) fn new(source: &'t str) -> Self {
         Self { source, found: Vec::new(), errors: 0, remarks: 0 }
     }
 
     /// Adds a diagnostic. Beyond the limit, it is only counted.
-    pub(super) fn add(&mut self, found: Diagnostic) {
+    pub(crate) fn add(&mut self, found: Diagnostic) {
         let count = match found.severity {
             Severity::Error => &mut self.errors,
             Severity::Warning | Severity::Note => &mut self.remarks,
@@ -72,7 +72,7 @@ impl<'t> Report<'t> {
     }
 
     /// Adds an error at a node.
-    pub(super) fn error(&mut self, code: Code, place: Place, path: &Path<'_>, message: String) {
+    pub(crate) fn error(&mut self, code: Code, place: Place, path: &Path<'_>, message: String) {
         if !self.is_full() {
             let found = Diagnostic::new(Severity::Error, code, message);
             self.add(found.at(place.span, path.to_string()));
@@ -82,7 +82,7 @@ impl<'t> Report<'t> {
     }
 
     /// Adds an error at a node, with a suggested fix.
-    pub(super) fn error_with_help(
+    pub(crate) fn error_with_help(
         &mut self,
         code: Code,
         place: Place,
@@ -95,12 +95,12 @@ impl<'t> Report<'t> {
     }
 
     /// Whether the error limit is reached, so callers can skip building expensive messages.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.errors >= DIAGNOSTICS_MAX
     }
 
     /// Whether another diagnostic of this severity would be shown.
-    pub(super) fn shows_more(&self, severity: Severity) -> bool {
+    pub(crate) fn shows_more(&self, severity: Severity) -> bool {
         match severity {
             Severity::Error => !self.is_full(),
             Severity::Warning | Severity::Note => self.remarks < DIAGNOSTICS_MAX,
@@ -108,18 +108,18 @@ impl<'t> Report<'t> {
     }
 
     /// Whether the document is rejected.
-    pub(super) fn has_errors(&self) -> bool {
+    pub(crate) fn has_errors(&self) -> bool {
         self.errors > 0
     }
 
     /// The span of `needle` in the source of a node, or the node's span if it is not found.
-    pub(super) fn locate(&self, place: Place, needle: &str) -> Span {
+    pub(crate) fn locate(&self, place: Place, needle: &str) -> Span {
         self.locate_by(place, needle, |text| text.find(needle))
     }
 
     /// Like [`Self::locate`], but prefers a match inside `${{ }}`, because outside it the word is
     /// plain text.
-    pub(super) fn locate_looked_up(&self, place: Place, word: &str) -> Span {
+    pub(crate) fn locate_looked_up(&self, place: Place, word: &str) -> Span {
         self.locate_by(place, word, |text| {
             let blocks = words::blocks(text);
             let found = blocks.iter().find_map(|(from, inner)| Some(from + whole(inner, word)?));
@@ -142,7 +142,7 @@ impl<'t> Report<'t> {
     }
 
     /// The span of a line without leading and trailing whitespace.
-    pub(super) fn line(&self, line: u32) -> Span {
+    pub(crate) fn line(&self, line: u32) -> Span {
         let text = self.source.lines().nth(line.saturating_sub(1) as usize).unwrap_or("");
         let column = |bytes: usize| {
             let before = text.get(..bytes).unwrap_or("").chars().count();
@@ -154,7 +154,7 @@ impl<'t> Report<'t> {
     }
 
     /// Returns the diagnostics in source order, followed by a count of those omitted.
-    pub(super) fn finish(mut self) -> Vec<Diagnostic> {
+    pub(crate) fn finish(mut self) -> Vec<Diagnostic> {
         self.found.sort_by_key(|found| found.span);
         for (count, severity, what) in [
             (self.errors, Severity::Error, "errors"),

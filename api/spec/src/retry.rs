@@ -10,7 +10,7 @@ use crate::section::{Item, Reader, Schema};
 /// The largest backoff factor. A larger one is probably a typo.
 const BACKOFF_MAX: f64 = 100.0;
 
-pub(super) const RETRY: Schema = Schema {
+pub(crate) const RETRY: Schema = Schema {
     what: "`retry`",
     keys: &["limit", "delay", "backoff", "max_delay", "jitter", "on"],
     spellings: &[
@@ -27,7 +27,7 @@ pub(super) const RETRY: Schema = Schema {
 };
 
 /// `retry: 3`, or a mapping.
-pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Retry {
+pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Retry {
     let mut retry = Retry::default();
     if let Value::Scalar(_) = item.node.value {
         retry.limit = reader.whole(item, RETRIES_MAX).unwrap_or(0);

@@ -16,9 +16,9 @@ use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::{Node, Value};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader, Schema};
-use crate::{default, duration, hashed, name, workflow};
+use crate::{cron_hash, default, duration, name, workflow};
 
-pub(super) const SCHEDULE: Schema = Schema {
+pub(crate) const SCHEDULE: Schema = Schema {
     what: "a schedule",
     keys: &[
         "name", "cron", "every", "at", "timezone", "dialect", "dst", "start", "end", "jitter",
@@ -39,7 +39,7 @@ pub(super) const SCHEDULE: Schema = Schema {
     hints: &[("catchup", "put `catchup` next to `schedule`; it applies to all schedules")],
 };
 
-pub(super) const CATCH_UP: Schema = Schema {
+pub(crate) const CATCH_UP: Schema = Schema {
     what: "`catchup`",
     keys: &["mode", "window", "limit"],
     spellings: &[("max", "limit")],
@@ -52,19 +52,19 @@ const MODES: [(&str, CatchUpMode); 3] =
 
 /// Workflow-level settings that schedules depend on.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Around<'a> {
+pub(crate) struct Around<'a> {
     /// The workflow's name, which determines `H` in a cron expression.
-    pub(super) workflow: &'a str,
+    pub(crate) workflow: &'a str,
     /// The default time zone of the schedules.
-    pub(super) timezone: Option<&'a str>,
+    pub(crate) timezone: Option<&'a str>,
     /// The declared parameters.
-    pub(super) params: &'a BTreeMap<Name, Param>,
+    pub(crate) params: &'a BTreeMap<Name, Param>,
     /// The value of `catchup`.
-    pub(super) catch_up: CatchUp,
+    pub(crate) catch_up: CatchUp,
 }
 
 /// Reads `catchup: last`, or a mapping.
-pub(super) fn catch_up<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> CatchUp {
+pub(crate) fn catch_up<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> CatchUp {
     let mut catch_up = CatchUp::default();
     if let Value::Scalar(scalar) = &item.node.value {
         catch_up.mode = match scalar.json().as_bool() {
@@ -87,7 +87,7 @@ pub(super) fn catch_up<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Catch
 }
 
 /// Reads `schedule`: a cron expression, a mapping, or a list of these.
-pub(super) fn read<'n>(
+pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     around: Around<'_>,
@@ -241,7 +241,7 @@ fn pattern<'n>(
     }
     // A standard cron alias.
     let text = if text.trim() == "@midnight" { "@daily" } else { text };
-    let pattern = hashed::settle(text, around.workflow);
+    let pattern = cron_hash::settle(text, around.workflow);
     if let Err(error) = Cron::read(&pattern, dialect) {
         let (message, help) = match text.trim() {
             "@reboot" => (

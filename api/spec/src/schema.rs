@@ -12,7 +12,7 @@
 pub const JSON_SCHEMA: &str = include_str!("workflow.schema.json");
 
 #[cfg(test)]
-pub(super) mod generate;
+pub(crate) mod generate;
 
 #[cfg(test)]
 mod tests {
@@ -23,15 +23,15 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::Value;
 
-    use super::super::document::{self, Node};
-    use super::super::kind::{docker, http, sql};
-    use super::super::section::Schema;
-    use super::super::{Code, Severity, name_of_file, parse, render_text};
-    use super::super::{
+    use super::{JSON_SCHEMA, generate};
+    use crate::document::{self, Node};
+    use crate::kind::{docker, http, sql};
+    use crate::section::Schema;
+    use crate::{Code, Severity, name_of_file, parse, render_text};
+    use crate::{
         alerts, approval, branch, concurrency, hooks, look, nested, params, placement, retry,
         schedule, task, trigger, wait, workflow,
     };
-    use super::{JSON_SCHEMA, generate};
 
     /// Each key table, with the JSON pointer of its definition in the schema.
     const TABLES: [(&str, &Schema); 27] = [

@@ -23,7 +23,7 @@ const SHELLS: [&str; 3] = ["bash", "sh", "dash"];
 
 impl<'n> Reader<'n> {
     /// Reads a script for a shell or another interpreter.
-    pub(super) fn script(&mut self, item: Item<'n, '_>, index: usize) -> &'n str {
+    pub(crate) fn script(&mut self, item: Item<'n, '_>, index: usize) -> &'n str {
         if let Value::List(_) = item.node.value {
             let message = format!("`{}` must be a string, not a list", item.path.label());
             let help = "write it as a shell command: `run: echo hello`";
@@ -46,7 +46,7 @@ impl<'n> Reader<'n> {
     }
 
     /// Warns if the shebang names another interpreter and `shell` is not set. Shebangs are ignored.
-    pub(super) fn check_first_line(&mut self, item: Item<'n, '_>, script: &str) {
+    pub(crate) fn check_first_line(&mut self, item: Item<'n, '_>, script: &str) {
         let Some(line) = script.lines().next().and_then(|line| line.strip_prefix("#!")) else {
             return;
         };
@@ -65,7 +65,7 @@ impl<'n> Reader<'n> {
     }
 
     /// The environment of a workflow or a task.
-    pub(super) fn env(&mut self, item: Item<'n, '_>, role: Role) -> BTreeMap<String, String> {
+    pub(crate) fn env(&mut self, item: Item<'n, '_>, role: Role) -> BTreeMap<String, String> {
         let mut env = BTreeMap::new();
         let mut bytes = 0;
         for (key, node) in self.entries(item, "a mapping of names to values").unwrap_or_default() {
@@ -88,7 +88,7 @@ impl<'n> Reader<'n> {
     }
 
     /// Reads the interpreter: a program name, a path, or a command as a list of arguments.
-    pub(super) fn shell(&mut self, item: Item<'n, '_>, role: Role) -> serde_json::Value {
+    pub(crate) fn shell(&mut self, item: Item<'n, '_>, role: Role) -> serde_json::Value {
         let mut words = Vec::new();
         self.one_or_more(item, "a program or a list of arguments", |reader, item| {
             let Some(word) = reader.text(item) else { return };

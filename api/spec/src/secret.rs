@@ -8,7 +8,7 @@ use crate::section::Reader;
 use crate::template::{Role, Scope, Template};
 
 /// Reports a secret that the template would expose.
-pub(super) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Template<'_>) {
+pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Template<'_>) {
     let is_work = |task: usize| {
         let found = scope.tasks.get(task);
         found.is_none_or(|task| matches!(task.action, Action::Work { .. }) || task.poll.is_some())

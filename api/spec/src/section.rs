@@ -12,10 +12,10 @@ use crate::template::Template;
 use crate::{duration, name};
 
 /// Maximum size of a label value or a title.
-pub(super) const LABEL_BYTES_MAX: usize = 256;
+pub(crate) const LABEL_BYTES_MAX: usize = 256;
 
 /// Maximum number of labels on a workflow or in `runs_on`.
-pub(super) const LABELS_MAX: usize = 16;
+pub(crate) const LABELS_MAX: usize = 16;
 
 /// Key aliases that apply in every mapping, with their canonical names.
 const SPELLINGS: [(&str, &str); 10] = [
@@ -33,23 +33,23 @@ const SPELLINGS: [(&str, &str); 10] = [
 
 /// The keys that a mapping may have.
 #[derive(Debug)]
-pub(super) struct Schema {
+pub(crate) struct Schema {
     /// The name of the mapping in messages.
-    pub(super) what: &'static str,
+    pub(crate) what: &'static str,
     /// The keys in canonical order.
-    pub(super) keys: &'static [&'static str],
+    pub(crate) keys: &'static [&'static str],
     /// Key aliases and their canonical names, in addition to [`SPELLINGS`].
-    pub(super) spellings: &'static [(&'static str, &'static str)],
+    pub(crate) spellings: &'static [(&'static str, &'static str)],
     /// Keys reserved for a later release.
-    pub(super) later: &'static [&'static str],
+    pub(crate) later: &'static [&'static str],
     /// Hints for keys that belong elsewhere.
-    pub(super) hints: &'static [(&'static str, &'static str)],
+    pub(crate) hints: &'static [(&'static str, &'static str)],
 }
 
 impl Schema {
     /// The canonical name of a key. If there is no exact match, `retryPolicy` and `retry-policy`
     /// are treated as `retry_policy`.
-    pub(super) fn word(&self, text: &str) -> Option<&'static str> {
+    pub(crate) fn word(&self, text: &str) -> Option<&'static str> {
         let ours = self.keys.iter().chain(self.later).map(|key| (*key, *key));
         let of_all = SPELLINGS.iter().filter(|(_, ours)| self.keys.contains(ours));
         let words = ours.chain(self.spellings.iter().chain(of_all).copied());
@@ -70,11 +70,11 @@ fn folded(key: &str) -> String {
 
 /// A node and its path.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Item<'n, 'p> {
-    pub(super) node: &'n Node<'n>,
+pub(crate) struct Item<'n, 'p> {
+    pub(crate) node: &'n Node<'n>,
     /// The node's key, if it is a mapping value.
-    pub(super) key: Option<&'n Key<'n>>,
-    pub(super) path: Path<'p>,
+    pub(crate) key: Option<&'n Key<'n>>,
+    pub(crate) path: Path<'p>,
 }
 
 impl Item<'_, '_> {
@@ -86,24 +86,24 @@ impl Item<'_, '_> {
 
 /// The fields of a mapping that has a [`Schema`].
 #[derive(Debug)]
-pub(super) struct Fields<'n, 'p> {
+pub(crate) struct Fields<'n, 'p> {
     /// As in the [`Schema`].
     what: &'static str,
-    pub(super) place: Place,
+    pub(crate) place: Place,
     /// Whether the mapping has an unknown key, which may be a misspelling of a missing one.
-    pub(super) is_refused: bool,
+    pub(crate) is_refused: bool,
     parent: &'p Path<'p>,
     found: Vec<(&'static str, &'n Key<'n>, &'n Node<'n>)>,
 }
 
 impl<'n, 'p> Fields<'n, 'p> {
     /// Whether a key is present, even with a null value.
-    pub(super) fn has(&self, key: &str) -> bool {
+    pub(crate) fn has(&self, key: &str) -> bool {
         self.found.iter().any(|(name, ..)| *name == key)
     }
 
     /// The value of a key, unless it is not there or null.
-    pub(super) fn get(&self, key: &str) -> Option<Item<'n, 'p>>
+    pub(crate) fn get(&self, key: &str) -> Option<Item<'n, 'p>>
     where
         'n: 'p,
     {
@@ -117,30 +117,30 @@ impl<'n, 'p> Fields<'n, 'p> {
 
 /// The parser's state: the diagnostics so far, and the templates to check at the end.
 #[derive(Debug)]
-pub(super) struct Reader<'n> {
-    pub(super) report: Report<'n>,
-    pub(super) templates: Vec<Template<'n>>,
+pub(crate) struct Reader<'n> {
+    pub(crate) report: Report<'n>,
+    pub(crate) templates: Vec<Template<'n>>,
     /// Pairs of task indexes: a task, and a task whose state its conditions read.
-    pub(super) judged: Vec<(usize, usize)>,
+    pub(crate) judged: Vec<(usize, usize)>,
     /// The byte offset and key table of each mapping that was read.
-    pub(super) shapes: Vec<(usize, &'static Schema)>,
+    pub(crate) shapes: Vec<(usize, &'static Schema)>,
     /// The keys that were written as aliases.
-    pub(super) respellings: Vec<Respelling>,
+    pub(crate) respellings: Vec<Respelling>,
 }
 
 /// A key written as an alias.
 #[derive(Debug)]
-pub(super) struct Respelling {
+pub(crate) struct Respelling {
     /// The position of the key.
-    pub(super) key: Place,
+    pub(crate) key: Place,
     /// The canonical name.
-    pub(super) ours: &'static str,
+    pub(crate) ours: &'static str,
     /// The byte offset where the value ends, and the unit that the alias implies.
-    pub(super) unit: Option<(usize, &'static str)>,
+    pub(crate) unit: Option<(usize, &'static str)>,
 }
 
 impl<'n> Reader<'n> {
-    pub(super) fn new(source: &'n str) -> Self {
+    pub(crate) fn new(source: &'n str) -> Self {
         Self {
             report: Report::new(source),
             templates: Vec::new(),
@@ -151,7 +151,7 @@ impl<'n> Reader<'n> {
     }
 
     /// Reads a mapping and reports unknown and duplicate keys.
-    pub(super) fn fields<'p>(
+    pub(crate) fn fields<'p>(
         &mut self,
         node: &'n Node<'n>,
         path: &'p Path<'p>,
@@ -233,7 +233,7 @@ impl<'n> Reader<'n> {
 
     /// The value of a required key. A missing key is not reported if the mapping has an unknown
     /// key, which may be a misspelling of it.
-    pub(super) fn need<'p>(
+    pub(crate) fn need<'p>(
         &mut self,
         fields: &Fields<'n, 'p>,
         key: &str,
@@ -252,7 +252,7 @@ impl<'n> Reader<'n> {
     }
 
     /// The entries of a mapping. Empty if there are more than `max` or the node is not a mapping.
-    pub(super) fn entries_up_to(
+    pub(crate) fn entries_up_to(
         &mut self,
         max: usize,
         item: Item<'n, '_>,
@@ -269,7 +269,7 @@ impl<'n> Reader<'n> {
     }
 
     /// The entries of a mapping, without duplicate keys.
-    pub(super) fn entries(
+    pub(crate) fn entries(
         &mut self,
         item: Item<'n, '_>,
         what: &str,
@@ -326,7 +326,7 @@ impl<'n> Reader<'n> {
     }
 
     /// The items of a list.
-    pub(super) fn list(&mut self, item: Item<'n, '_>, what: &str) -> Option<&'n [Node<'n>]> {
+    pub(crate) fn list(&mut self, item: Item<'n, '_>, what: &str) -> Option<&'n [Node<'n>]> {
         if let Value::List(items) = &item.node.value {
             return Some(items);
         }
@@ -334,17 +334,17 @@ impl<'n> Reader<'n> {
         None
     }
 
-    pub(super) fn wrong_type(&mut self, item: Item<'_, '_>, what: &str) {
+    pub(crate) fn wrong_type(&mut self, item: Item<'_, '_>, what: &str) {
         let message = format!("`{}` must be {what}, not {}", item.label(), kind(item.node));
         self.report.error(Code::WrongType, item.node.place, &item.path, message);
     }
 
-    pub(super) fn bad_value(&mut self, item: Item<'_, '_>, code: Code, message: String) {
+    pub(crate) fn bad_value(&mut self, item: Item<'_, '_>, code: Code, message: String) {
         self.report.error(code, item.node.place, &item.path, message);
     }
 
     /// A non-null scalar.
-    pub(super) fn scalar(&mut self, item: Item<'n, '_>, what: &str) -> Option<&'n Scalar<'n>> {
+    pub(crate) fn scalar(&mut self, item: Item<'n, '_>, what: &str) -> Option<&'n Scalar<'n>> {
         match &item.node.value {
             Value::Scalar(scalar) if !scalar.is_null() => Some(scalar),
             Value::Scalar(_) | Value::List(_) | Value::Map(_) => {
@@ -355,7 +355,7 @@ impl<'n> Reader<'n> {
     }
 
     /// A scalar as it is written: `1.10` stays `1.10`.
-    pub(super) fn text(&mut self, item: Item<'n, '_>) -> Option<&'n str> {
+    pub(crate) fn text(&mut self, item: Item<'n, '_>) -> Option<&'n str> {
         let text = self.scalar(item, "a string")?.text.as_ref();
         if text.contains('\0') {
             let message = format!("`{}` contains a NUL byte", item.label());
@@ -366,7 +366,7 @@ impl<'n> Reader<'n> {
     }
 
     /// A string that must not be a template.
-    pub(super) fn fixed(&mut self, item: Item<'n, '_>) -> Option<&'n str> {
+    pub(crate) fn fixed(&mut self, item: Item<'n, '_>) -> Option<&'n str> {
         let text = self.text(item)?;
         if quorate_expression::is_template(text) {
             let message = format!("not supported yet: a template in `{}`", item.label());
@@ -377,7 +377,7 @@ impl<'n> Reader<'n> {
     }
 
     /// A literal string of limited length.
-    pub(super) fn short(&mut self, item: Item<'n, '_>) -> Option<&'n str> {
+    pub(crate) fn short(&mut self, item: Item<'n, '_>) -> Option<&'n str> {
         let text = self.fixed(item)?;
         if text.len() > LABEL_BYTES_MAX {
             let bytes = text.len();
@@ -390,7 +390,7 @@ impl<'n> Reader<'n> {
     }
 
     /// A boolean. Returns `false` for an invalid value.
-    pub(super) fn flag(&mut self, item: Item<'n, '_>) -> bool {
+    pub(crate) fn flag(&mut self, item: Item<'n, '_>) -> bool {
         let flag = self.scalar(item, "true or false").map(|scalar| scalar.json().as_bool());
         if flag == Some(None) {
             self.wrong_type(item, "true or false");
@@ -399,7 +399,7 @@ impl<'n> Reader<'n> {
     }
 
     /// An integer from 0 to `max`.
-    pub(super) fn whole(&mut self, item: Item<'n, '_>, max: u32) -> Option<u32> {
+    pub(crate) fn whole(&mut self, item: Item<'n, '_>, max: u32) -> Option<u32> {
         let what = "an integer";
         let number = self.scalar(item, what)?.json();
         let Some(number) = number.as_number() else {
@@ -416,7 +416,7 @@ impl<'n> Reader<'n> {
     }
 
     /// A duration. Keys that name their unit, such as `timeout_sec`, accept a number.
-    pub(super) fn duration(&mut self, item: Item<'n, '_>) -> Option<DurationMs> {
+    pub(crate) fn duration(&mut self, item: Item<'n, '_>) -> Option<DurationMs> {
         let scalar = self.scalar(item, "a duration such as 90s")?;
         let unit_ms = item.key.and_then(|key| implied_unit(&key.text)).map(|(_, ms)| ms);
         let count = scalar.json().as_f64();
@@ -437,7 +437,7 @@ impl<'n> Reader<'n> {
     }
 
     /// A duration greater than zero.
-    pub(super) fn timeout(&mut self, item: Item<'n, '_>) -> Option<DurationMs> {
+    pub(crate) fn timeout(&mut self, item: Item<'n, '_>) -> Option<DurationMs> {
         let timeout = self.duration(item)?;
         if timeout.0 == 0 {
             let message = format!("`{}` must be greater than 0", item.label());
@@ -448,7 +448,7 @@ impl<'n> Reader<'n> {
     }
 
     /// A mapping of names to short strings.
-    pub(super) fn labels(&mut self, item: Item<'n, '_>) -> BTreeMap<Name, String> {
+    pub(crate) fn labels(&mut self, item: Item<'n, '_>) -> BTreeMap<Name, String> {
         let mut labels = BTreeMap::new();
         for (key, node) in self.entries_up_to(LABELS_MAX, item, "a mapping such as {zone: eu}") {
             let path = Path::Key(&item.path, &key.text);
@@ -460,7 +460,7 @@ impl<'n> Reader<'n> {
     }
 
     /// One of a fixed set of values. Returns the default for an invalid value.
-    pub(super) fn one_of<T: Copy + Default>(
+    pub(crate) fn one_of<T: Copy + Default>(
         &mut self,
         item: Item<'n, '_>,
         known: &[(&str, T)],
@@ -482,7 +482,7 @@ impl<'n> Reader<'n> {
     }
 
     /// Calls `each` for a scalar, or for every item of a list.
-    pub(super) fn one_or_more(
+    pub(crate) fn one_or_more(
         &mut self,
         item: Item<'n, '_>,
         what: &str,
@@ -501,7 +501,7 @@ impl<'n> Reader<'n> {
     }
 
     /// Unwraps a validated name, or reports its error.
-    pub(super) fn name<T>(
+    pub(crate) fn name<T>(
         &mut self,
         read: Result<T, String>,
         place: Place,

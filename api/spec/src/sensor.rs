@@ -22,9 +22,9 @@ const HAS_ROWS: &str = "response.count > 0";
 const LOOK_MAX: DurationMs = DurationMs(60_000);
 
 /// Maximum number of checks in one poll. They all run concurrently.
-pub(super) const LOOKS_MAX: usize = 20;
+pub(crate) const LOOKS_MAX: usize = 20;
 
-pub(super) const ARRIVAL: Schema = Schema {
+pub(crate) const ARRIVAL: Schema = Schema {
     what: "`file`",
     keys: &["path", "unchanged_for"],
     spellings: &[("pattern", "path"), ("min_age", "unchanged_for")],
@@ -33,7 +33,7 @@ pub(super) const ARRIVAL: Schema = Schema {
 };
 
 /// Applies the settings of a sensor task: each poll is short and safe to repeat.
-pub(super) fn of_looks(task: TaskDefinition) -> TaskDefinition {
+pub(crate) fn of_looks(task: TaskDefinition) -> TaskDefinition {
     let (retry, on_lost, on_master_loss) = (Retry::default(), OnLost::Retry, OnMasterLoss::Stop);
     TaskDefinition {
         retry,
@@ -46,7 +46,7 @@ pub(super) fn of_looks(task: TaskDefinition) -> TaskDefinition {
 }
 
 /// Reads a sensor with a single check. `kind` is the key that selects the check.
-pub(super) fn read<'n>(
+pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     outputs: Option<Item<'n, '_>>,
@@ -58,7 +58,7 @@ pub(super) fn read<'n>(
 }
 
 /// Reads a check that is part of a compound condition.
-pub(super) fn term<'n>(
+pub(crate) fn term<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,
@@ -73,7 +73,7 @@ pub(super) fn term<'n>(
 }
 
 /// Reads the poll interval.
-pub(super) fn every<'n>(reader: &mut Reader<'n>, item: Option<Item<'n, '_>>) -> DurationMs {
+pub(crate) fn every<'n>(reader: &mut Reader<'n>, item: Option<Item<'n, '_>>) -> DurationMs {
     let Some(item) = item else { return POLL_DEFAULT };
     let Some(every) = reader.duration(item) else { return POLL_DEFAULT };
     if every < PERIOD_MIN {
@@ -121,7 +121,7 @@ fn file<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Tree {
 }
 
 /// Reads the file of a trigger. No run exists yet, so the path cannot be a template.
-pub(super) fn arrival<'n>(
+pub(crate) fn arrival<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
 ) -> Option<(String, DurationMs)> {

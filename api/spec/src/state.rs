@@ -36,19 +36,19 @@ const SPELLINGS: [(&str, &str); 7] = [
 ];
 
 /// The invalid state names that the expression compares a task's state with, each with a hint.
-pub(super) fn unknown(expression: &str) -> Vec<(&str, String)> {
+pub(crate) fn unknown(expression: &str) -> Vec<(&str, String)> {
     let asked = asked(expression).into_iter().flat_map(|asked| asked.states);
     let unknown = asked.filter(|text| !STATES.contains(text));
     unknown.map(|text| (text, meant(text))).collect()
 }
 
 /// Whether a condition reads the state of a task.
-pub(super) fn is_asked(expression: &str) -> bool {
+pub(crate) fn is_asked(expression: &str) -> bool {
     !asked(expression).is_empty()
 }
 
 /// Whether a condition may be true because a task failed. False for `tasks.a.state == "succeeded"`.
-pub(super) fn expects_failure(expression: &str) -> bool {
+pub(crate) fn expects_failure(expression: &str) -> bool {
     asked(expression).iter().any(|Asked { states, is_other }| {
         let names = |some: &[&str]| states.iter().any(|state| some.contains(state));
         states.is_empty() || names(if *is_other { &["succeeded"][..] } else { &FAILURES })

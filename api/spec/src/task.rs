@@ -15,7 +15,7 @@ use crate::kind::{KINDS, Kind};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader, Respelling, Schema};
 use crate::template::Role;
-use crate::{approval, look, loss, name, needs, nested, placement, retry, variable, wait};
+use crate::{approval, name, needs, nested, placement, retry, sensor, variable, wait, worker_loss};
 
 /// Maximum number of artifact paths in a task.
 const ARTIFACTS_MAX: usize = 100;
@@ -48,7 +48,7 @@ const WORK_KEYS: [&str; 12] = [
 /// Keys for tasks that can be retried: worker tasks and sub-workflows.
 const TRY_KEYS: [&str; 3] = ["retry", "timeout", "deadline"];
 
-pub(super) const TASK: Schema = Schema {
+pub(crate) const TASK: Schema = Schema {
     what: "a task",
     keys: &[
         "id",
@@ -150,45 +150,45 @@ pub(super) const TASK: Schema = Schema {
 
 /// The workflow's defaults for its tasks.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Defaults {
+pub(crate) struct Defaults {
     /// `None` if unset. The rule then depends on the task's conditions.
-    pub(super) trigger_rule: Option<TriggerRule>,
-    pub(super) retry: Retry,
-    pub(super) on_lost: OnLost,
-    pub(super) on_master_loss: OnMasterLoss,
-    pub(super) timeout: Option<DurationMs>,
-    pub(super) demand: Demand,
-    pub(super) priority: i32,
-    pub(super) dispatch_timeout: Option<DurationMs>,
-    pub(super) shell: serde_json::Value,
+    pub(crate) trigger_rule: Option<TriggerRule>,
+    pub(crate) retry: Retry,
+    pub(crate) on_lost: OnLost,
+    pub(crate) on_master_loss: OnMasterLoss,
+    pub(crate) timeout: Option<DurationMs>,
+    pub(crate) demand: Demand,
+    pub(crate) priority: i32,
+    pub(crate) dispatch_timeout: Option<DurationMs>,
+    pub(crate) shell: serde_json::Value,
 }
 
 /// A task's id and dependencies as written, before they are resolved.
 #[derive(Debug)]
-pub(super) struct Draft<'n> {
+pub(crate) struct Draft<'n> {
     /// The id as written or derived from the name. Empty if there is neither.
-    pub(super) id: Cow<'n, str>,
+    pub(crate) id: Cow<'n, str>,
     /// The position of the id.
-    pub(super) place: Place,
-    pub(super) needs: Vec<Need<'n>>,
+    pub(crate) place: Place,
+    pub(crate) needs: Vec<Need<'n>>,
     /// The branch targets, if the task is a switch.
-    pub(super) targets: Targets<'n>,
+    pub(crate) targets: Targets<'n>,
     /// Whether the task sets `needs`, even to an empty list.
-    pub(super) says_needs: bool,
+    pub(crate) says_needs: bool,
     /// Whether the task or `defaults` sets a trigger rule.
-    pub(super) says_rule: bool,
+    pub(crate) says_rule: bool,
 }
 
 /// One entry of a task's `needs`.
 #[derive(Clone, Debug)]
-pub(super) struct Need<'n> {
-    pub(super) id: Cow<'n, str>,
-    pub(super) place: Place,
-    pub(super) pointer: String,
+pub(crate) struct Need<'n> {
+    pub(crate) id: Cow<'n, str>,
+    pub(crate) place: Place,
+    pub(crate) pointer: String,
 }
 
 /// Reads an item of `tasks`. Its dependencies are resolved later.
-pub(super) fn read<'n>(
+pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     (key, node): (Option<&'n Key<'n>>, &'n Node<'n>),
     path: &Path<'_>,
@@ -297,7 +297,7 @@ fn id<'n>(
     (text.into(), place, reader.name(read, place, &item.path).unwrap_or_else(placeholder))
 }
 
-pub(super) fn placeholder() -> Name {
+pub(crate) fn placeholder() -> Name {
     "unnamed".parse().expect("the name is valid")
 }
 
@@ -309,7 +309,7 @@ fn slug(title: &str) -> String {
 
 /// Reads a task's action and its settings. In a single-task workflow these keys are at the top of
 /// the file.
-pub(super) fn body<'n>(
+pub(crate) fn body<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
     path: &Path<'_>,
@@ -361,10 +361,12 @@ pub(super) fn body<'n>(
             .get("environment")
             .filter(|_| !matches!(path, Path::Root))
             .and_then(|item| variable::environment(reader, item, Role::Env(index))),
-        on_lost: fields.get("on_lost").map_or(defaults.on_lost, |item| loss::on_lost(reader, item)),
+        on_lost: fields
+            .get("on_lost")
+            .map_or(defaults.on_lost, |item| worker_loss::on_lost(reader, item)),
         on_master_loss: fields
             .get("on_master_loss")
-            .map_or(defaults.on_master_loss, |item| loss::on_master_loss(reader, item)),
+            .map_or(defaults.on_master_loss, |item| worker_loss::on_master_loss(reader, item)),
         demand: placement::demand(reader, fields, &defaults.demand),
         // At the top of the file, `priority` applies to the run.
         priority: match fields.get("priority").filter(|_| !matches!(path, Path::Root)) {
@@ -378,7 +380,7 @@ pub(super) fn body<'n>(
         artifacts: fields.get("artifacts").map(|item| artifacts(reader, item)).unwrap_or_default(),
         ..task
     };
-    (if task.poll.is_some() { look::of_looks(task) } else { task }, targets)
+    (if task.poll.is_some() { sensor::of_looks(task) } else { task }, targets)
 }
 
 /// Reads any action except `wait`.
@@ -522,7 +524,7 @@ fn continue_on_failure<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> bool 
 }
 
 /// `trigger_rule: all_done`.
-pub(super) fn trigger_rule<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> TriggerRule {
+pub(crate) fn trigger_rule<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> TriggerRule {
     const RULES: [(&str, TriggerRule); 8] = [
         ("all_success", TriggerRule::AllSuccess),
         ("all_done", TriggerRule::AllDone),

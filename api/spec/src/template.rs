@@ -15,14 +15,14 @@ use crate::needs::Positions;
 use crate::parts::{Fault, Parts};
 use crate::reference::{Reference, references_in, references_of_condition};
 use crate::section::{Item, Reader};
-use crate::{condition, foreign, injection, name, nested, secret, state};
+use crate::{condition, foreign_syntax, injection, name, nested, secret, state};
 
 /// What a template can look up in this release.
-pub(super) const ROOTS: [&str; 7] =
+pub(crate) const ROOTS: [&str; 7] =
     ["env", "params", "run", "secrets", "tasks", "vars", "workflow"];
 
 /// What a later release will offer.
-pub(super) const LATER_ROOTS: [&str; 1] = ["response"];
+pub(crate) const LATER_ROOTS: [&str; 1] = ["response"];
 
 /// What there is to know of a task.
 const TASK_FIELDS: [&str; 4] = ["state", "outputs", "exit_code", "started_at"];
@@ -31,23 +31,23 @@ const TASK_FIELDS: [&str; 4] = ["state", "outputs", "exit_code", "started_at"];
 const RUN_FIELDS: [&str; 4] = ["id", "logical_time", "data_interval", "trigger"];
 
 /// The time of the run in the words of Airflow.
-pub(super) const AIRFLOW_WORDS: [&str; 4] =
+pub(crate) const AIRFLOW_WORDS: [&str; 4] =
     ["ds", "ds_nodash", "data_interval_start", "data_interval_end"];
 
 /// A text that is a template, to be checked once all tasks are known.
 #[derive(Debug)]
-pub(super) struct Template<'n> {
-    pub(super) text: &'n str,
+pub(crate) struct Template<'n> {
+    pub(crate) text: &'n str,
     node: &'n Node<'n>,
     pointer: String,
-    pub(super) role: Role,
+    pub(crate) role: Role,
     /// What of it is no word of a shell; worked out when it is first asked.
-    pub(super) unquoted: OnceCell<String>,
+    pub(crate) unquoted: OnceCell<String>,
 }
 
 /// Where a template stands; for those of a task, with its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(crate) enum Role {
     /// The environment of all tasks.
     WorkflowEnv,
     /// The environment of a task.
@@ -70,30 +70,30 @@ pub(super) enum Role {
 
 impl<'n> Reader<'n> {
     /// Remembers a text, if it is a template.
-    pub(super) fn template(&mut self, item: Item<'n, '_>, text: &'n str, role: Role) {
-        foreign::check(self, item, text);
+    pub(crate) fn template(&mut self, item: Item<'n, '_>, text: &'n str, role: Role) {
+        foreign_syntax::check(self, item, text);
         if is_template(text) {
             self.templates.push(Template::new(&item, text, role));
         }
     }
 
     /// Remembers a condition of the task at this position.
-    pub(super) fn condition(&mut self, item: Item<'n, '_>, text: &'n str, task: usize) {
+    pub(crate) fn condition(&mut self, item: Item<'n, '_>, text: &'n str, task: usize) {
         self.templates.push(Template::new(&item, text, Role::Condition(task)));
     }
 }
 
 /// What there is to refer to.
 #[derive(Debug)]
-pub(super) struct Scope<'s> {
-    pub(super) params: &'s BTreeMap<Name, Param>,
+pub(crate) struct Scope<'s> {
+    pub(crate) params: &'s BTreeMap<Name, Param>,
     /// The environment of all tasks.
-    pub(super) env: &'s BTreeMap<String, String>,
-    pub(super) positions: &'s Positions<'s>,
-    pub(super) tasks: &'s [TaskDefinition],
+    pub(crate) env: &'s BTreeMap<String, String>,
+    pub(crate) positions: &'s Positions<'s>,
+    pub(crate) tasks: &'s [TaskDefinition],
     /// `None` if the tasks wait for each other, and nothing comes before anything. Worked out when
     /// it is first asked: most refer to what they need.
-    pub(super) ancestors: OnceCell<Option<Ancestors>>,
+    pub(crate) ancestors: OnceCell<Option<Ancestors>>,
 }
 
 impl Scope<'_> {
@@ -110,13 +110,13 @@ impl Scope<'_> {
     }
 
     /// The type of a parameter, if there is one.
-    pub(super) fn kind_of(&self, param: &str) -> Option<ParamKind> {
+    pub(crate) fn kind_of(&self, param: &str) -> Option<ParamKind> {
         self.params.get(param).map(|param| param.kind)
     }
 }
 
 /// Checks every template of the document.
-pub(super) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
+pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
     for template in std::mem::take(&mut reader.templates) {
         secret::check(reader, scope, &template);
         let parts = Parts::of(template.text, template.is_condition());
@@ -257,7 +257,7 @@ impl<'n> Template<'n> {
     }
 
     /// Adds a finding about a word in it.
-    pub(super) fn report(&self, reader: &mut Reader<'_>, found: Diagnostic, word: &str) {
+    pub(crate) fn report(&self, reader: &mut Reader<'_>, found: Diagnostic, word: &str) {
         // To find the place takes as long as the text is.
         let span = if reader.report.shows_more(found.severity) {
             reader.report.locate_looked_up(self.node.place, word)
@@ -313,7 +313,7 @@ fn check_one(
         }
         ("needs" | "steps", [_, ..]) => {
             let message = format!("task results are under `tasks`, not `{}`", reference.root);
-            Err(Wrong::new(message, Some(format!("use `{}`", foreign::of_task(&fields)))))
+            Err(Wrong::new(message, Some(format!("use `{}`", foreign_syntax::of_task(&fields)))))
         }
         ("inputs", [_, ..]) => {
             let message = "run parameters are under `params`, not `inputs`".to_owned();
@@ -540,7 +540,7 @@ fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<
     let mut unquoted = condition::unquoted(text);
     let unquoted = unquoted.find(|word| word.split('-').any(|part| part == root));
     let known = ROOTS.into_iter().chain(AIRFLOW_WORDS);
-    let help = match (foreign::ours(root), unquoted, name::nearest(root, known)) {
+    let help = match (foreign_syntax::ours(root), unquoted, name::nearest(root, known)) {
         (Some(help), ..) => help.to_owned(),
         (None, Some(text), _) => condition::quote(text),
         (None, None, Some(near)) => format!("did you mean `{near}`?"),

@@ -11,7 +11,7 @@ use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader, Schema};
-use crate::{look, name, wait};
+use crate::{name, sensor, wait};
 
 /// The default poll interval of a file trigger.
 const POLL_DEFAULT: DurationMs = DurationMs(30_000);
@@ -19,7 +19,7 @@ const POLL_DEFAULT: DurationMs = DurationMs(30_000);
 /// The only name available in a trigger's templates.
 const EVENT: &str = "event";
 
-pub(super) const TRIGGER: Schema = Schema {
+pub(crate) const TRIGGER: Schema = Schema {
     what: "a trigger",
     keys: &["name", "webhook", "workflow", "state", "file", "poll", "params"],
     spellings: &[("secret", "webhook"), ("path", "file"), ("interval", "poll")],
@@ -28,7 +28,7 @@ pub(super) const TRIGGER: Schema = Schema {
 };
 
 /// Reads `triggers`: one trigger or a list.
-pub(super) fn read<'n>(
+pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     params: &BTreeMap<Name, Param>,
@@ -105,7 +105,7 @@ fn source<'n>(
         }
         [None, None, Some(item)] => {
             let every = fields.get("poll").map_or(Some(POLL_DEFAULT), |item| reader.duration(item));
-            let (path, unchanged_for) = look::arrival(reader, item)?;
+            let (path, unchanged_for) = sensor::arrival(reader, item)?;
             EventSource::File { path, unchanged_for, every: every?.max(PERIOD_MIN) }
         }
         _ if fields.is_refused => return None,

@@ -20,7 +20,7 @@ const PATTERN_BYTES_MAX: usize = 1024;
 const CHOICES_SHOWN_MAX: usize = 20;
 
 /// The type names used in workflow files.
-pub(super) const KINDS: [(&str, ParamKind); 9] = [
+pub(crate) const KINDS: [(&str, ParamKind); 9] = [
     ("string", ParamKind::String),
     ("int", ParamKind::Int),
     ("float", ParamKind::Float),
@@ -32,12 +32,12 @@ pub(super) const KINDS: [(&str, ParamKind); 9] = [
     ("secret", ParamKind::Secret),
 ];
 
-pub(super) fn kind_name(kind: ParamKind) -> &'static str {
+pub(crate) fn kind_name(kind: ParamKind) -> &'static str {
     KINDS.iter().find(|(_, other)| *other == kind).map_or("", |(name, _)| name)
 }
 
 /// Infers the type of a value that has no declared type.
-pub(super) fn kind_of(value: &Value) -> ParamKind {
+pub(crate) fn kind_of(value: &Value) -> ParamKind {
     match value {
         Value::Null | Value::String(_) => ParamKind::String,
         Value::Bool(_) => ParamKind::Bool,
@@ -50,7 +50,7 @@ pub(super) fn kind_of(value: &Value) -> ParamKind {
 
 /// Returns the value as a run stores it, if it has the given type. Dates are normalized, and other
 /// values are unchanged. An integer is also a valid float.
-pub(super) fn of_kind(kind: ParamKind, value: &Value, zone: &Zone) -> Option<Value> {
+pub(crate) fn of_kind(kind: ParamKind, value: &Value, zone: &Zone) -> Option<Value> {
     let fits = match kind {
         ParamKind::String => value.is_string(),
         ParamKind::Int => value.is_i64() || value.is_u64(),
@@ -66,7 +66,7 @@ pub(super) fn of_kind(kind: ParamKind, value: &Value, zone: &Zone) -> Option<Val
 }
 
 /// Parses a string as the given type. Lists and maps are parsed as JSON.
-pub(super) fn of_text(kind: ParamKind, text: &str, zone: &Zone) -> Option<Value> {
+pub(crate) fn of_text(kind: ParamKind, text: &str, zone: &Zone) -> Option<Value> {
     let value: Value = match kind {
         ParamKind::String | ParamKind::Date | ParamKind::Datetime | ParamKind::Secret => {
             text.into()
@@ -80,7 +80,7 @@ pub(super) fn of_text(kind: ParamKind, text: &str, zone: &Zone) -> Option<Value>
 }
 
 /// The constraint that a well-typed value violates, worded to follow "must".
-pub(super) fn broken(rules: &Rules, kind: ParamKind, value: &Value, zone: &Zone) -> Option<String> {
+pub(crate) fn broken(rules: &Rules, kind: ParamKind, value: &Value, zone: &Zone) -> Option<String> {
     let is = |one: &Json| {
         let one = one.value();
         one == *value || compare(kind, &one, value, zone) == Some(Ordering::Equal)
@@ -114,7 +114,7 @@ pub(super) fn broken(rules: &Rules, kind: ParamKind, value: &Value, zone: &Zone)
 }
 
 /// Compiles a pattern that must match the whole string.
-pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > PATTERN_BYTES_MAX {
         let bytes = pattern.len();
         return Err(format!("it is {bytes} bytes; the limit is {PATTERN_BYTES_MAX}"));
@@ -131,7 +131,7 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
 }
 
 /// How two values of an ordered type compare.
-pub(super) fn compare(kind: ParamKind, a: &Value, b: &Value, zone: &Zone) -> Option<Ordering> {
+pub(crate) fn compare(kind: ParamKind, a: &Value, b: &Value, zone: &Zone) -> Option<Ordering> {
     match kind {
         ParamKind::Int => {
             let whole = |value: &Value| match value.as_i64() {

@@ -14,7 +14,7 @@ use crate::{default, name};
 const VARS_MAX: usize = 256;
 
 /// Reads `vars`: names and values.
-pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<Name, Json> {
+pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<Name, Json> {
     let mut vars = BTreeMap::new();
     for (key, node) in reader.entries_up_to(VARS_MAX, item, "a mapping of names to values") {
         let path = Path::Key(&item.path, &key.text);
@@ -34,7 +34,7 @@ pub(super) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<
 const SECRETS_MAX: usize = 256;
 
 /// Reads `env` and adds each entry of `secrets` under its own name.
-pub(super) fn env<'n>(
+pub(crate) fn env<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
     role: Role,
@@ -72,7 +72,7 @@ pub(super) fn env<'n>(
 }
 
 /// Reads `environment`: a name, or a template that evaluates to a name.
-pub(super) fn environment<'n>(
+pub(crate) fn environment<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     role: Role,

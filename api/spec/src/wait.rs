@@ -11,9 +11,9 @@ use quorate_model::{DurationMs, Name};
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
-use crate::look::{self, LOOKS_MAX};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader, Schema};
+use crate::sensor::{self, LOOKS_MAX};
 use crate::task::Draft;
 use crate::template::Role;
 use crate::{duration, name};
@@ -24,7 +24,7 @@ const TIMEOUT_DEFAULT: DurationMs = DurationMs(7 * 24 * 3_600_000);
 /// In the middle of a week and of a month, in milliseconds since 1970.
 const SOME_NOON: u64 = 1_795_005_000_000;
 
-pub(super) const WAIT: Schema = Schema {
+pub(crate) const WAIT: Schema = Schema {
     what: "`wait`",
     keys: &[
         "for",
@@ -58,7 +58,7 @@ pub(super) const WAIT: Schema = Schema {
     hints: &[("params", "a `wait` does not take parameters")],
 };
 
-pub(super) const TERM: Schema = Schema {
+pub(crate) const TERM: Schema = Schema {
     what: "a `wait` condition",
     keys: &[
         "for",
@@ -92,7 +92,7 @@ const KINDS: [&str; 8] = ["for", "until", "workflow", "all", "any", "file", "htt
 
 /// Reads the keys of a task that waits: `wait: 10m`, `wait: 06:00` or a mapping. Where a worker
 /// looks for something, also how.
-pub(super) fn read<'n>(
+pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     task: &Fields<'n, '_>,
     index: usize,
@@ -131,7 +131,7 @@ pub(super) fn read<'n>(
     let action = match looked_for.and_then(|kind| Some((kind, fields.get(kind)?))) {
         Some((kind, found)) => {
             refuse(reader, &fields, "on_failure", "`workflow`");
-            look::read(reader, found, outputs, index, kind)
+            sensor::read(reader, found, outputs, index, kind)
         }
         None => {
             condition(reader, item, &fields, kind, index, &mut wait.condition);
@@ -148,7 +148,7 @@ pub(super) fn read<'n>(
         }
     };
     let poll = Poll {
-        every: look::every(reader, fields.get("poll")),
+        every: sensor::every(reader, fields.get("poll")),
         timeout: wait.timeout.unwrap_or(TIMEOUT_DEFAULT),
         on_timeout: wait.on_timeout,
     };
@@ -243,7 +243,7 @@ fn condition<'n>(
         }
         "until" => nodes.extend(until(reader, found, index).map(Node::Term)),
         "workflow" => nodes.extend(runs(reader, found, fields).map(Node::Term)),
-        "file" | "http" | "sql" => nodes.push(Node::Term(look::term(reader, found, index, kind))),
+        "file" | "http" | "sql" => nodes.push(Node::Term(sensor::term(reader, found, index, kind))),
         _ => {
             let Some(parts) = reader.list(found, "a list of conditions") else { return };
             let mut count = 0;
@@ -315,7 +315,7 @@ fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>
 }
 
 /// What a run or a task is to come to.
-pub(super) fn state<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Wanted {
+pub(crate) fn state<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Wanted {
     const STATES: [(&str, Wanted); 3] =
         [("succeeded", Wanted::Succeeded), ("failed", Wanted::Failed), ("ended", Wanted::Ended)];
     reader.one_of(item, &STATES, "state to wait for")
@@ -353,7 +353,7 @@ fn in_our_words(text: &str) -> String {
 }
 
 /// Refuses what waits for the run that it is a part of: of its own day, that is the latest.
-pub(super) fn check_own(
+pub(crate) fn check_own(
     reader: &mut Reader<'_>,
     workflow: &str,
     drafts: &[Draft<'_>],

@@ -18,8 +18,8 @@ use crate::section::{Fields, Item, Reader, Schema};
 use crate::task::{self, Defaults, Draft};
 use crate::template::{self, Role, Scope};
 use crate::{
-    alerts, branch, concurrency, foreign, hooks, loss, name, needs, params, placement, retry,
-    trigger, variable, wait,
+    alerts, branch, concurrency, foreign_syntax, hooks, name, needs, params, placement, retry,
+    trigger, variable, wait, worker_loss,
 };
 
 /// Maximum number of outputs of a workflow.
@@ -33,7 +33,7 @@ const ON_CONFLICT: &str =
     "use `concurrency: {limit: 1, on_conflict: skip}`, or `queue`, `replace` or `allow`";
 
 /// The keys after `run` apply to the task of a single-task workflow.
-pub(super) const FILE: Schema = Schema {
+pub(crate) const FILE: Schema = Schema {
     what: "a workflow",
     keys: &[
         "name",
@@ -119,7 +119,7 @@ pub(super) const FILE: Schema = Schema {
     ],
 };
 
-pub(super) const DEFAULTS: Schema = Schema {
+pub(crate) const DEFAULTS: Schema = Schema {
     what: "`defaults`",
     keys: &[
         "trigger_rule",
@@ -146,13 +146,13 @@ pub(super) const DEFAULTS: Schema = Schema {
 };
 
 /// Reads a whole file. The result is only meaningful if no error was reported.
-pub(super) fn read<'n>(
+pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     root: &'n Node<'n>,
     source: &str,
     default_name: Option<&str>,
 ) -> Option<(Name, Definition)> {
-    if foreign::is_manifest(reader, root) {
+    if foreign_syntax::is_manifest(reader, root) {
         return None;
     }
     let path = Path::Root;
@@ -239,7 +239,7 @@ fn schedules<'n>(
 }
 
 /// Reads an IANA time zone name.
-pub(super) fn timezone<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
+pub(crate) fn timezone<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
     let text = reader.fixed(item)?;
     if Zone::named(text).is_some() {
         return Some(text);
@@ -312,10 +312,13 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
     Defaults {
         trigger_rule: fields.get("trigger_rule").map(|item| task::trigger_rule(reader, item)),
         retry: fields.get("retry").map(|item| retry::read(reader, item)).unwrap_or_default(),
-        on_lost: fields.get("on_lost").map(|item| loss::on_lost(reader, item)).unwrap_or_default(),
+        on_lost: fields
+            .get("on_lost")
+            .map(|item| worker_loss::on_lost(reader, item))
+            .unwrap_or_default(),
         on_master_loss: fields
             .get("on_master_loss")
-            .map(|item| loss::on_master_loss(reader, item))
+            .map(|item| worker_loss::on_master_loss(reader, item))
             .unwrap_or_default(),
         timeout: fields.get("timeout").and_then(|item| reader.timeout(item)),
         demand: placement::demand(reader, &fields, &Demand::default()),

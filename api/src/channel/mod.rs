@@ -4,7 +4,7 @@
 //! Most receivers accept an HTTP request and differ only in the body. Each kind is therefore a row
 //! of [`KINDS`], and a new kind needs only a new row.
 
-mod letter;
+mod payload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +14,7 @@ use quorate_expression::{Context, Piece, is_template, pieces, references, secret
 use quorate_model::{NOTICES_MAX, Notice};
 use serde_json::Value;
 
-pub use letter::Letter;
+pub use payload::Letter;
 
 use crate::suggest::nearest;
 

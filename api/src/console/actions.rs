@@ -8,24 +8,24 @@ use axum::http::Method;
 use quorate_model::{Name, RunId};
 use serde_json::{Map, Value, json};
 
-use super::dress::Drawn;
+use super::context::{Visit, remember};
 use super::form::{Form, back_to};
-use super::visit::{Visit, remember};
+use super::render::Drawn;
 
 /// Prefix of the form fields that hold an approval's inputs.
-pub(super) const INPUT: &str = "inputs.";
+pub(crate) const INPUT: &str = "inputs.";
 
 /// Sent as `true` if the form has it, so that a decision on a held task cannot affect an attempt
 /// that has started since.
 const ONLY_HELD: &str = "only_held";
 
 /// The form field with the page to return to. It is not sent to the API.
-pub(super) const BACK: &str = "back";
+pub(crate) const BACK: &str = "back";
 
 /// A button that asks for a name and a reason before it acts.
 #[derive(Clone, Debug, Template)]
 #[template(path = "act.html")]
-pub(super) struct Act<'a> {
+pub(crate) struct Act<'a> {
     visit: &'a Visit,
     label: &'static str,
     /// The object, shown on the confirm button where "Cancel" could be read as closing the form.
@@ -46,7 +46,7 @@ impl HtmlSafe for Act<'_> {}
 
 impl<'a> Act<'a> {
     /// Creates a button for one of `runs`, `workflows` or `workers`. The label is also the verb.
-    pub(super) fn new(
+    pub(crate) fn new(
         visit: &'a Visit,
         kind: &str,
         id: &impl Display,
@@ -59,7 +59,7 @@ impl<'a> Act<'a> {
     }
 
     /// Creates a button for a task. The label is also the verb.
-    pub(super) fn task(
+    pub(crate) fn task(
         visit: &'a Visit,
         run: &RunId,
         task: &Name,
@@ -71,31 +71,31 @@ impl<'a> Act<'a> {
     }
 
     /// Adds an extra field to the request.
-    pub(super) fn only(self, name: &'static str, value: &impl Display) -> Self {
+    pub(crate) fn only(self, name: &'static str, value: &impl Display) -> Self {
         Self { only: Some((name, value.to_string())), ..self }
     }
 
-    pub(super) fn key(self, key: &'static str) -> Self {
+    pub(crate) fn key(self, key: &'static str) -> Self {
         Self { key, ..self }
     }
 
     /// Names the object on the confirm button.
-    pub(super) fn the(self, what: &'static str) -> Self {
+    pub(crate) fn the(self, what: &'static str) -> Self {
         Self { what, ..self }
     }
 
-    pub(super) fn grave(self, key: &'static str) -> Self {
+    pub(crate) fn grave(self, key: &'static str) -> Self {
         Self { is_grave: true, key, ..self }
     }
 }
 
 /// `POST` for any API action on a run, task, workflow, worker or the cluster.
-pub(super) async fn send(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn send(visit: Visit, form: Form) -> Drawn {
     press(&visit, &form).await
 }
 
 /// Forwards a form to the API route with the same path, then redirects.
-pub(super) async fn press(visit: &Visit, form: &Form) -> Drawn {
+pub(crate) async fn press(visit: &Visit, form: &Form) -> Drawn {
     let path = format!("/v1{}", visit.path);
     let body = Value::Object(fields(form));
     let reply: Value = visit.console.api.send(Method::POST, &path, &[], &body).await?;

@@ -19,7 +19,7 @@ use crate::server::middleware::csrf::cookie;
 
 /// Calls the `/v1` routes on behalf of a console user.
 #[derive(Clone, Debug)]
-pub(super) struct Api {
+pub(crate) struct Api {
     router: Router,
     /// The user's token.
     token: Option<HeaderValue>,
@@ -29,29 +29,29 @@ pub(super) struct Api {
 
 /// An error from the API or the console, shown instead of the page.
 #[derive(Clone, Debug)]
-pub(super) struct Trouble(pub(super) Box<Problem>);
+pub(crate) struct Trouble(pub(crate) Box<Problem>);
 
 impl Api {
-    pub(super) fn new(router: Router) -> Self {
+    pub(crate) fn new(router: Router) -> Self {
         Self { router, token: None, from: None }
     }
 
     /// Returns a client with the token and address of a request's sender.
-    pub(super) fn on_behalf_of(&self, parts: &Parts) -> Self {
+    pub(crate) fn on_behalf_of(&self, parts: &Parts) -> Self {
         let token = cookie(&parts.headers, auth::COOKIE);
         let from = parts.extensions.get().copied();
         Self { from, ..self.clone() }.with_token(token.as_deref())
     }
 
     /// Replaces the token.
-    pub(super) fn with_token(self, token: Option<&str>) -> Self {
+    pub(crate) fn with_token(self, token: Option<&str>) -> Self {
         // A token that is not a valid header value is treated as missing.
         let token = token.and_then(|token| HeaderValue::from_str(&format!("Bearer {token}")).ok());
         Self { token, ..self }
     }
 
     /// Sends a `GET` request and parses the JSON response.
-    pub(super) async fn get<T: DeserializeOwned>(
+    pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
         query: &[(&str, &str)],
@@ -60,7 +60,7 @@ impl Api {
     }
 
     /// Sends a `GET` request and returns the response for streaming.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         &self,
         path: &str,
         query: &[(&str, &str)],
@@ -70,7 +70,7 @@ impl Api {
     }
 
     /// Sends a write request with a JSON body.
-    pub(super) async fn send<T: DeserializeOwned>(
+    pub(crate) async fn send<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -83,7 +83,7 @@ impl Api {
     }
 
     /// Sends a workflow file.
-    pub(super) async fn send_file<T: DeserializeOwned>(
+    pub(crate) async fn send_file<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use quorate_wire::error::Code;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::dress::Drawn;
+use super::render::Drawn;
 use crate::server::error::Failure;
 
 const JS: &str = "text/javascript; charset=utf-8";
@@ -29,7 +29,7 @@ const ASSETS: [(&str, &str, &str); 10] = [
 ];
 
 /// For responses that are the same for all users: browsers cache them but always revalidate.
-pub(super) const KEPT: (HeaderName, &str) = (header::CACHE_CONTROL, "no-cache");
+pub(crate) const KEPT: (HeaderName, &str) = (header::CACHE_CONTROL, "no-cache");
 
 /// One entity tag for all assets.
 static TAG: LazyLock<String> = LazyLock::new(|| {
@@ -39,7 +39,7 @@ static TAG: LazyLock<String> = LazyLock::new(|| {
 
 /// `GET /assets/{name}`. Browsers revalidate on every use, so an upgrade takes effect immediately.
 /// An unchanged asset costs only a 304 response.
-pub(super) async fn get(Path(name): Path<String>, headers: HeaderMap) -> Drawn {
+pub(crate) async fn get(Path(name): Path<String>, headers: HeaderMap) -> Drawn {
     let found = ASSETS.iter().find(|asset| asset.0 == name);
     let Some(&(_, media, text)) = found else {
         return Err(Failure::new(Code::NoSuchRoute, format!("/assets/{name} not found")).into());

@@ -17,15 +17,15 @@ use crate::server::middleware::csrf::cookie;
 
 /// A navigation entry.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
-    pub(super) path: &'static str,
-    pub(super) name: &'static str,
+pub(crate) struct Place {
+    pub(crate) path: &'static str,
+    pub(crate) name: &'static str,
     /// A symbol of `symbols.html`.
-    pub(super) icon: &'static str,
+    pub(crate) icon: &'static str,
     /// The keyboard shortcut, pressed after `g`.
-    pub(super) key: char,
+    pub(crate) key: char,
     /// The minimum role. The entry is hidden from other users.
-    pub(super) role: Role,
+    pub(crate) role: Role,
 }
 
 const fn place(path: &'static str, name: &'static str, icon: &'static str, key: char) -> Place {
@@ -68,20 +68,20 @@ const COOKIE_MAX_AGE: u32 = 365 * 24 * 3_600;
 
 /// The context of a page request.
 #[derive(Clone, Debug)]
-pub(super) struct Visit {
+pub(crate) struct Visit {
     /// The console, with an API client that acts as this user.
-    pub(super) console: Console,
+    pub(crate) console: Console,
     /// The user's identity and permissions.
-    pub(super) me: CallerView,
+    pub(crate) me: CallerView,
     /// This node's view of the cluster.
-    pub(super) cluster: ClusterView,
+    pub(crate) cluster: ClusterView,
     /// The current time on this node.
-    pub(super) now: Time,
+    pub(crate) now: Time,
     /// `light` or `dark`. `None` follows the system preference.
-    pub(super) theme: Option<&'static str>,
+    pub(crate) theme: Option<&'static str>,
     /// The name that the user last entered in a form.
-    pub(super) by: String,
-    pub(super) path: String,
+    pub(crate) by: String,
+    pub(crate) path: String,
     pairs: Vec<(String, String)>,
 }
 
@@ -94,7 +94,7 @@ impl FromRequestParts<Console> for Visit {
 }
 
 impl Visit {
-    pub(super) async fn of(console: &Console, parts: &Parts) -> Result<Self, Trouble> {
+    pub(crate) async fn of(console: &Console, parts: &Parts) -> Result<Self, Trouble> {
         let Parts { headers, uri, .. } = parts;
         let theme = cookie(headers, "theme");
         let query = uri.query().unwrap_or_default();
@@ -114,7 +114,7 @@ impl Visit {
 
     /// Performs a stale read. A page must not wait for a leader; it shows a warning if there is
     /// none.
-    pub(super) async fn get<T: DeserializeOwned>(
+    pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
         query: &[(&str, &str)],
@@ -125,7 +125,7 @@ impl Visit {
     }
 
     /// Reads the page of a list that the request's `page_token` selects.
-    pub(super) async fn get_page<T: DeserializeOwned>(
+    pub(crate) async fn get_page<T: DeserializeOwned>(
         &self,
         path: &str,
         query: &[(&str, &str)],
@@ -137,13 +137,13 @@ impl Visit {
     }
 
     /// Returns a query parameter, or an empty string if it is missing.
-    pub(super) fn asked(&self, name: &str) -> &str {
+    pub(crate) fn asked(&self, name: &str) -> &str {
         let pair = self.pairs.iter().find(|pair| pair.0 == name);
         pair.map_or("", |pair| pair.1.as_str())
     }
 
     /// Returns this page's URL with one query parameter replaced and pagination reset.
-    pub(super) fn with(&self, name: &str, value: &str) -> String {
+    pub(crate) fn with(&self, name: &str, value: &str) -> String {
         let kept = self.pairs.iter().filter(|(known, _)| known != name && known != "page_token");
         let mut query = form_urlencoded::Serializer::new(String::new());
         query.extend_pairs(kept.filter(|(_, value)| !value.is_empty()));
@@ -156,33 +156,33 @@ impl Visit {
         }
     }
 
-    pub(super) fn places() -> &'static [&'static [Place]] {
+    pub(crate) fn places() -> &'static [&'static [Place]] {
         &PLACES
     }
 
-    pub(super) fn is_at(&self, place: &Place) -> bool {
+    pub(crate) fn is_at(&self, place: &Place) -> bool {
         let below = self.path.strip_prefix(place.path);
         below.is_some_and(|rest| rest.is_empty() || (place.path != "/" && rest.starts_with('/')))
     }
 
     /// Whether a change can be committed, as far as this node knows.
-    pub(super) fn can_change(&self) -> bool {
+    pub(crate) fn can_change(&self) -> bool {
         self.cluster.quorate && self.cluster.leader.is_some()
     }
 
     /// Returns the `disabled` attribute for buttons if the user cannot make changes now.
-    pub(super) fn lock(&self) -> &'static str {
+    pub(crate) fn lock(&self) -> &'static str {
         if self.can_change() && self.me.role > Role::Viewer { "" } else { "disabled" }
     }
 
     /// Returns the other members, for failover.
-    pub(super) fn others(&self) -> impl Iterator<Item = &MemberView> {
+    pub(crate) fn others(&self) -> impl Iterator<Item = &MemberView> {
         self.cluster.members.iter().filter(|member| member.id != self.cluster.node)
     }
 
     /// Returns the themes to offer. Until the user chooses, both are returned, and the stylesheet
     /// hides the one that matches the system preference.
-    pub(super) fn other_themes(&self) -> &'static [&'static str] {
+    pub(crate) fn other_themes(&self) -> &'static [&'static str] {
         match self.theme {
             Some("dark") => &["light"],
             Some(_) => &["dark"],
@@ -191,14 +191,14 @@ impl Visit {
     }
 
     /// Returns when this node last heard from a leader with a quorum.
-    pub(super) fn heard_at(&self) -> Option<Time> {
+    pub(crate) fn heard_at(&self) -> Option<Time> {
         let silence_ms = self.cluster.last_contact_ms?;
         Some(Time(UnixMs(self.now.0.0.saturating_sub(silence_ms))))
     }
 }
 
 /// Sets a cookie. An empty value deletes it.
-pub(super) fn remember(response: &mut Response, name: &str, value: &str) {
+pub(crate) fn remember(response: &mut Response, name: &str, value: &str) {
     let pair = form_urlencoded::Serializer::new(String::new()).append_pair(name, value).finish();
     let seconds = if value.is_empty() { 0 } else { COOKIE_MAX_AGE };
     let cookie = format!("{pair}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax");
@@ -208,7 +208,7 @@ pub(super) fn remember(response: &mut Response, name: &str, value: &str) {
 }
 
 /// `POST /theme`.
-pub(super) async fn set_theme(form: Form) -> Response {
+pub(crate) async fn set_theme(form: Form) -> Response {
     let mut response = back_to(form.one("back"));
     remember(&mut response, "theme", form.one("theme"));
     response

@@ -10,7 +10,7 @@ use crate::server::request::body_in_time;
 
 /// The fields of a submitted form, in order.
 #[derive(Clone, Debug)]
-pub(super) struct Form(pub(super) Vec<(String, String)>);
+pub(crate) struct Form(pub(crate) Vec<(String, String)>);
 
 impl FromRequest<Console> for Form {
     type Rejection = Trouble;
@@ -23,13 +23,13 @@ impl FromRequest<Console> for Form {
 
 impl Form {
     /// Returns the first value of a field, or an empty string if it is missing.
-    pub(super) fn one(&self, name: &str) -> &str {
+    pub(crate) fn one(&self, name: &str) -> &str {
         self.0.iter().find(|field| field.0 == name).map_or("", |field| field.1.as_str())
     }
 }
 
 /// Redirects to a console page, or to the home page if the path leads to another site.
-pub(super) fn back_to(path: &str) -> Response {
+pub(crate) fn back_to(path: &str) -> Response {
     // Browsers treat `//host` and `/\host` as other sites.
     let is_ours = path.starts_with('/') && !path[1..].starts_with(['/', '\\']);
     let path = HeaderValue::from_str(path).ok().filter(|_| is_ours);

@@ -12,7 +12,7 @@ use axum::response::Response;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Identifies a rendering. The request names the browser's current one, and the response the next.
-pub(super) const DRAWN: HeaderName = HeaderName::from_static("quorate-drawn");
+pub(crate) const DRAWN: HeaderName = HeaderName::from_static("quorate-drawn");
 
 /// Size of the rendering cache, which needs one entry per open window. A miss sends the full page.
 const DRAWINGS_MAX: usize = 256;
@@ -23,11 +23,11 @@ const KINDS: [(&str, &str); 3] =
 
 /// The renderings that browsers have, each with the hashes of its fragments.
 #[derive(Debug, Default)]
-pub(super) struct Drawings(Mutex<VecDeque<(u64, HashSet<u64>)>>);
+pub(crate) struct Drawings(Mutex<VecDeque<(u64, HashSet<u64>)>>);
 
 impl Drawings {
     /// Removes the fragments that the browser already has from the rendering `known`.
-    pub(super) async fn leave_out(&self, known: &HeaderValue, response: Response) -> Response {
+    pub(crate) async fn leave_out(&self, known: &HeaderValue, response: Response) -> Response {
         // A streamed response is not a page.
         if response.body().size_hint().exact().is_none() {
             return response;

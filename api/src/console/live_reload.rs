@@ -18,8 +18,8 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Console;
-use super::dress::Drawn;
-use super::visit::Visit;
+use super::context::Visit;
+use super::render::Drawn;
 use crate::server::context::Edge;
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
@@ -36,7 +36,7 @@ const NOTIFY_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// `GET /bell?topic=run:ID`. The other topics are `runs`, `workflows`, `schedules`, `workers`,
 /// `settings`, `quorum`, `cluster` and `all`. Streams the line `changed` for each change, and an
 /// empty line as a heartbeat.
-pub(super) async fn ring(State(console): State<Console>, visit: Visit) -> Drawn {
+pub(crate) async fn ring(State(console): State<Console>, visit: Visit) -> Drawn {
     let topic = match visit.asked("topic").split_once(':') {
         Some(("run", id)) => {
             let id =

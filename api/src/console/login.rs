@@ -13,14 +13,14 @@ use quorate_wire::view::CallerView;
 
 use super::Console;
 use super::api::Trouble;
-use super::dress::{Drawn, draw};
+use super::context::remember;
 use super::form::{Form, back_to};
-use super::visit::remember;
+use super::render::{Drawn, draw};
 use crate::server::middleware::auth::COOKIE;
 use crate::server::middleware::csrf::cookie;
 
 #[derive(Template)]
-#[template(path = "door.html")]
+#[template(path = "login.html")]
 struct DoorPage<'a> {
     /// The page to return to after sign-in.
     back: &'a str,
@@ -35,7 +35,7 @@ impl DoorPage<'_> {
 }
 
 /// Renders the sign-in form in place of the requested page.
-pub(super) fn ask(parts: &Parts, why: &Problem) -> Drawn {
+pub(crate) fn ask(parts: &Parts, why: &Problem) -> Drawn {
     let has_token = cookie(&parts.headers, COOKIE).is_some();
     let back = if parts.method.is_safe() { parts.uri.path_and_query() } else { None };
     let back = back.map_or("/", |path| path.as_str());
@@ -43,7 +43,7 @@ pub(super) fn ask(parts: &Parts, why: &Problem) -> Drawn {
 }
 
 /// `POST /sign-in`.
-pub(super) async fn sign_in(State(console): State<Console>, form: Form) -> Drawn {
+pub(crate) async fn sign_in(State(console): State<Console>, form: Form) -> Drawn {
     let (token, back) = (form.one("token").trim(), form.one("back"));
     let api = console.api.with_token(Some(token));
     match api.get::<CallerView>("/v1/auth/me", &[]).await {
@@ -57,7 +57,7 @@ pub(super) async fn sign_in(State(console): State<Console>, form: Form) -> Drawn
 }
 
 /// `POST /sign-out`.
-pub(super) async fn sign_out() -> Response {
+pub(crate) async fn sign_out() -> Response {
     let mut response = back_to("/");
     remember(&mut response, COOKIE, "");
     response

@@ -6,19 +6,17 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
-use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use quorate_wire::cluster::Member;
 use quorate_wire::error::{Code, Problem};
 
 use super::api::Trouble;
-use super::piece::DRAWN;
-use super::visit::Visit;
-use super::{Console, door, mark};
+use super::context::Visit;
+use super::fragment::DRAWN;
+use super::render::{Drawn, draw};
+use super::{Console, login, widgets};
 use crate::server::error::Failure;
 use crate::server::middleware::csrf::refuse_strangers;
-
-/// The result of a page handler.
-pub(super) type Drawn = Result<Response, Trouble>;
 
 /// The content security policy: only same-origin resources, and no inline scripts or styles.
 const POLICY: &str = "default-src 'self'; object-src 'none'; base-uri 'none'; \
@@ -54,13 +52,6 @@ fn policy(members: &[Member]) -> HeaderValue {
     policy.unwrap_or(HeaderValue::from_static(POLICY))
 }
 
-/// Renders a template as an HTML response.
-pub(super) fn draw(page: &impl Template) -> Drawn {
-    let html = page.render();
-    let broken = |error| Failure::new(Code::Internal, format!("cannot render page: {error}"));
-    Ok(Html(html.map_err(broken)?).into_response())
-}
-
 #[derive(Template)]
 #[template(path = "problem.html")]
 struct ProblemPage<'a> {
@@ -68,7 +59,7 @@ struct ProblemPage<'a> {
     problem: &'a Problem,
 }
 
-pub(super) async fn dress(
+pub(crate) async fn dress(
     State(console): State<Console>,
     request: Request,
     next: Next,
@@ -88,7 +79,7 @@ pub(super) async fn dress(
 }
 
 /// Middleware in front of the API that gives browsers an HTML page for an unknown path.
-pub(super) async fn stray(
+pub(crate) async fn stray(
     State(console): State<Console>,
     request: Request,
     next: Next,
@@ -110,7 +101,7 @@ pub(super) async fn stray(
 }
 
 /// Redirects a `GET` of a form's action URL to the page that has the form.
-pub(super) async fn step_back(method: Method, uri: Uri) -> Drawn {
+pub(crate) async fn step_back(method: Method, uri: Uri) -> Drawn {
     if method != Method::GET {
         let detail = format!("method {method} is not allowed here");
         return Err(Failure::new(Code::MethodNotAllowed, detail).into());
@@ -130,7 +121,7 @@ async fn error_page(console: &Console, parts: &Parts, Trouble(problem): &Trouble
         Err(Trouble(why))
             if [Code::Unauthorized, Code::NoLeader].iter().any(|code| why.code == code.text()) =>
         {
-            door::ask(parts, &why).into_response()
+            login::ask(parts, &why).into_response()
         }
         Err(Trouble(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error.detail).into_response(),
     }

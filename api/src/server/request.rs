@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{FromRequest, FromRequestParts, Query as Pairs, Request};
+use axum::extract::{self, FromRequest, FromRequestParts, Query as Pairs, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 use bytes::{Bytes, BytesMut};
@@ -40,6 +40,20 @@ pub const BODY_TIME_MAX: Duration = Duration::from_secs(34);
 
 /// Parameters that control paging and freshness. They are not filters.
 const READING: [&str; 6] = ["limit", "page_token", "count", "stale", "index", "wait"];
+
+/// Extractor for path parameters.
+#[derive(Clone, Debug)]
+pub(crate) struct At<T>(pub(crate) T);
+
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for At<T> {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
+        let path = extract::Path::from_request_parts(parts, state).await;
+        path.map(|extract::Path(names)| Self(names))
+            .map_err(|error| Failure::new(Code::BadPath, error.body_text()))
+    }
+}
 
 /// A request without its body.
 #[derive(Clone, Debug)]

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::{FromRequestParts, Path, Request, State};
-use axum::http::request::Parts;
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -12,7 +11,6 @@ use quorate_model::LogIndex;
 use quorate_wire::error::{Code, PROBLEM_JSON};
 use quorate_wire::header::{APPLIED, INDEX, KNOWN_LEADER, LAST_CONTACT, NODE, REQUEST_ID};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::context::Edge;
@@ -31,20 +29,6 @@ pub(crate) type Answered = Result<Response, Failure>;
 /// Builds a JSON response with the `Quorate-Index` header.
 pub(crate) fn found<T: Serialize>(index: LogIndex, view: &T) -> Response {
     ([(INDEX, HeaderValue::from(index.0))], Json(view)).into_response()
-}
-
-/// Extractor for path parameters.
-#[derive(Clone, Debug)]
-pub(crate) struct At<T>(pub(crate) T);
-
-impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for At<T> {
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
-        let path = Path::from_request_parts(parts, state).await;
-        path.map(|Path(names)| Self(names))
-            .map_err(|error| Failure::new(Code::BadPath, error.body_text()))
-    }
 }
 
 /// The outermost middleware. Adds the common headers and renders failures as problem details.

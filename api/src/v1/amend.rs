@@ -13,8 +13,8 @@ use super::precondition::Precondition;
 use super::run::{find, of_finished};
 use super::start::{check_labels, check_priority};
 use crate::server::error::Failure;
-use crate::server::request::{Write, bad_header};
-use crate::server::response::{Answered, At};
+use crate::server::request::{At, Write, bad_header};
+use crate::server::response::Answered;
 
 /// Validates the change against the run.
 fn plan_update(body: RunChange, found: &Retired) -> Result<AmendRun, Failure> {

@@ -14,8 +14,8 @@ use super::document::refused;
 use super::{run, task};
 use crate::server::error::Failure;
 use crate::server::middleware::auth::Caller;
-use crate::server::request::Write;
-use crate::server::response::{Answered, At};
+use crate::server::request::{At, Write};
+use crate::server::response::Answered;
 
 type Place = At<(RunId, String)>;
 

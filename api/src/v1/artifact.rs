@@ -16,8 +16,8 @@ use crate::server::context::Edge;
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
-use crate::server::request::Call;
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call};
+use crate::server::response::{Answered, found};
 
 /// Maximum concurrent size lookups. They may all go to one worker, which also has other work.
 const SIZES_MAX: usize = 32;

@@ -27,8 +27,8 @@ use crate::server::context::Edge;
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
-use crate::server::request::{Call, Write};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Write};
+use crate::server::response::{Answered, found};
 
 /// `GET /v1/backfills`: list backfills, newest first. Finished backfills are included while they
 /// are retained.

@@ -21,8 +21,8 @@ use crate::server::body::invalid;
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
-use crate::server::request::{Call, Write};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Write};
+use crate::server::response::{Answered, found};
 
 /// Default minimum interval between messages. A recipient who was alerted a minute ago can wait
 /// that long for the next alert.

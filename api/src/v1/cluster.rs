@@ -21,8 +21,8 @@ use crate::server::body::invalid;
 use crate::server::error::Failure;
 use crate::server::external_op::Outcome;
 use crate::server::middleware::forward;
-use crate::server::request::{Call, Write};
-use crate::server::response::{Answered, At};
+use crate::server::request::{At, Call, Write};
+use crate::server::response::Answered;
 
 /// The longest address of a member, in bytes: a host name and a port.
 const ADDRESS_BYTES_MAX: usize = 260;

@@ -11,8 +11,8 @@ use serde_json::{Map, Value};
 
 use super::{approval, run, task};
 use crate::server::error::Failure;
-use crate::server::request::Write;
-use crate::server::response::{Answered, At};
+use crate::server::request::{At, Write};
+use crate::server::response::Answered;
 
 type Place = At<(RunId, String)>;
 

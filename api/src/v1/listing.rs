@@ -18,8 +18,8 @@ use crate::server::context::{Edge, live_run};
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
-use crate::server::request::{Call, Query, bad_query};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Query, bad_query};
+use crate::server::response::{Answered, found};
 
 /// Live runs scanned per lock acquisition. This blocks apply for well under a millisecond.
 const LIVE_SCANNED_MAX: usize = 1_000;

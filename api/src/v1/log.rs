@@ -22,8 +22,8 @@ use crate::backend::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, ReadError, ReadFrom};
 use crate::server::context::Edge;
 use crate::server::error::Failure;
 use crate::server::log_lines::{Line, Lines};
-use crate::server::request::{Call, Query, bad_query};
-use crate::server::response::{Answered, At};
+use crate::server::request::{At, Call, Query, bad_query};
+use crate::server::response::Answered;
 
 /// Bytes read per step of the binary search for a timestamp: enough for several lines.
 const LOOK_BYTES: u32 = 16 * 1024;

@@ -13,14 +13,14 @@ mod event;
 mod file;
 mod listing;
 mod log;
-mod named;
-mod past;
 mod pause;
 mod pool;
 mod precondition;
 mod preview;
 mod probe;
 mod queue;
+mod raft_log;
+mod references;
 mod retry;
 mod run;
 mod schedule;
@@ -214,8 +214,8 @@ routes! {
     "/v1/cluster/upgrade": get VIEWER upgrade::get => 200 UpgradeView;
     "/v1/cluster/upgrade/hold": post ADMIN upgrade::hold(Nothing) => 200 UpgradeView;
     "/v1/cluster/upgrade/finalize": post ADMIN upgrade::finalize(Nothing) => 200 UpgradeView;
-    "/v1/cluster/snapshot": get ADMIN past::snapshot => 200 Bytes;
-    "/v1/cluster/log": get ADMIN past::log => 200 Page<EntryView>;
+    "/v1/cluster/snapshot": get ADMIN raft_log::snapshot => 200 Bytes;
+    "/v1/cluster/log": get ADMIN raft_log::log => 200 Page<EntryView>;
     "/v1/cluster/secret-key": post ADMIN cluster::rotate(Nothing) => 200 SecretKeyView;
     "/v1/tokens":
         get ADMIN token::list => 200 Page<TokenView>,

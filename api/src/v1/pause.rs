@@ -7,8 +7,8 @@ use quorate_wire::request::{Nothing, Words};
 use quorate_wire::view::{Accepted, WorkflowAccepted};
 
 use super::run::of_finished;
-use crate::server::request::Write;
-use crate::server::response::{Answered, At};
+use crate::server::request::{At, Write};
+use crate::server::response::Answered;
 
 /// `POST /v1/runs/{run}/pause`: pause a run. Running tasks finish, and no new tasks start.
 pub(super) async fn run(At(run): At<RunId>, write: Write) -> Answered {

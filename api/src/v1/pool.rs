@@ -16,8 +16,8 @@ use super::precondition::{Precondition, etag, etag_as_of};
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
-use crate::server::request::{Call, Write};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Write};
+use crate::server::response::{Answered, found};
 
 /// `GET /v1/pools`: list pools.
 pub(super) async fn list(call: Call) -> Answered {

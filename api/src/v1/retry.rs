@@ -17,8 +17,8 @@ use super::{run, start};
 use crate::server::body::invalid;
 use crate::server::context::Edge;
 use crate::server::error::Failure;
-use crate::server::request::Write;
-use crate::server::response::{Answered, At};
+use crate::server::request::{At, Write};
+use crate::server::response::Answered;
 
 /// `POST /v1/runs/{run}/retry`: rerun a finished run. This creates a new run and leaves the
 /// original unchanged.

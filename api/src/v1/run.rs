@@ -15,8 +15,8 @@ use crate::server::context::Edge;
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::{READ, until};
-use crate::server::request::{Call, Write};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Write};
+use crate::server::response::{Answered, found};
 
 /// Returns a run, or a not-found error.
 pub(super) fn find(edge: &Edge, id: RunId) -> Result<Retired, Failure> {

@@ -23,8 +23,8 @@ use crate::server::context::Edge;
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
-use crate::server::request::{Call, Write, bad_query};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Write, bad_query};
+use crate::server::response::{Answered, found};
 
 /// Maximum and default number of scheduled times per response.
 const INSTANTS_MAX: usize = 1_000;

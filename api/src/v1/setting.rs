@@ -20,8 +20,8 @@ use crate::server::body::invalid;
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
-use crate::server::request::{Call, Write};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Write};
+use crate::server::response::{Answered, found};
 
 /// Minimum length of a secret. Masking shorter values would clutter logs and hide nothing.
 const SECRET_BYTES_MIN: usize = 4;

@@ -22,14 +22,14 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::document::{Document, refused};
-use super::named;
 use super::preview::preview;
+use super::references;
 use super::schedule::no_such_schedule;
 use crate::server::body::invalid;
 use crate::server::context::Edge;
 use crate::server::error::{Failure, no_such_workflow};
-use crate::server::request::{Format, Write};
-use crate::server::response::{Answered, At};
+use crate::server::request::{At, Format, Write};
+use crate::server::response::Answered;
 use crate::suggest::nearest;
 
 /// Maximum labels per run.
@@ -175,13 +175,13 @@ async fn plan_run(
 ) -> Result<StartRun, Failure> {
     let RunWish { params, vars, labels, priority, note, by, logical_time, .. } = body;
     let edge = &write.call.edge;
-    let mut named = named::pools(definition);
+    let mut named = references::pools(definition);
     if matches!(source, WorkflowSource::Inline { .. }) {
-        named.append(&mut named::channels(definition));
-        named.append(&mut named::calendars(definition));
+        named.append(&mut references::channels(definition));
+        named.append(&mut references::calendars(definition));
     }
-    let mut found = named::missing(edge, &named).await?;
-    found.extend(named::ahead_of_workers(definition));
+    let mut found = references::missing(edge, &named).await?;
+    found.extend(references::ahead_of_workers(definition));
     let head_start = part(definition, body.from.as_deref(), body.until.as_deref())?;
     if let Some(run) = body.run_id {
         // The state machine checks only live runs, so the history must be checked here.

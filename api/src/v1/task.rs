@@ -15,8 +15,8 @@ use crate::server::context::Edge;
 use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
-use crate::server::request::Call;
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call};
+use crate::server::response::{Answered, found};
 
 /// `GET /v1/runs/{run}/tasks`: list the tasks of a run in workflow order.
 pub(super) async fn list(At(id): At<RunId>, call: Call) -> Answered {

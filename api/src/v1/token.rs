@@ -19,8 +19,8 @@ use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
 use crate::server::middleware::auth::Caller;
-use crate::server::request::{Call, Write};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Write};
+use crate::server::response::{Answered, found};
 
 /// `GET /v1/tokens`: list tokens.
 pub(super) async fn list(call: Call) -> Answered {

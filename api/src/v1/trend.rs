@@ -8,8 +8,8 @@ use quorate_wire::error::Code;
 use quorate_wire::view::TrendView;
 
 use crate::server::error::{Failure, no_such_workflow};
-use crate::server::request::Call;
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call};
+use crate::server::response::{Answered, found};
 
 /// The period covered: one year and one day.
 const SINCE: DurationMs = DurationMs(366 * 24 * 3_600_000);

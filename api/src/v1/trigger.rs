@@ -19,8 +19,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::document::refused;
 use super::start::begin;
 use crate::server::error::Failure;
-use crate::server::request::{Write, bad_header};
-use crate::server::response::{Answered, At};
+use crate::server::request::{At, Write, bad_header};
+use crate::server::response::Answered;
 
 /// Maximum difference between a request's timestamp and this node's clock, in seconds, as
 /// recommended by the Standard Webhooks specification.

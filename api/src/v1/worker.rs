@@ -14,8 +14,8 @@ use crate::server::error::Failure;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
 use crate::server::middleware::forward;
-use crate::server::request::{Call, Write};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Write};
+use crate::server::response::{Answered, found};
 
 /// `GET /v1/workers`: list workers. Workers that are gone stay listed until they are removed.
 pub(super) async fn list(call: Call) -> Answered {

@@ -19,13 +19,13 @@ use quorate_wire::view::{GraphView, Put, Validity, VersionSummary, WorkflowSumma
 use super::document::{Document, refused, validity};
 use super::listing::{Labels, have, labels};
 use super::precondition::{Precondition, etag, etag_as_of};
-use super::{named, start};
+use super::{references, start};
 use crate::server::context::Edge;
 use crate::server::error::{Failure, no_such_workflow};
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ;
-use crate::server::request::{Call, Query, Write, bad_query};
-use crate::server::response::{Answered, At, found};
+use crate::server::request::{At, Call, Query, Write, bad_query};
+use crate::server::response::{Answered, found};
 
 /// Filters for listing workflows.
 #[derive(Clone, Debug)]
@@ -133,9 +133,9 @@ async fn expected(
 
 /// Checks that the workflow's channels and calendars exist.
 async fn check(edge: &Edge, definition: &Definition) -> Result<(), Failure> {
-    let mut named = named::channels(definition);
-    named.append(&mut named::calendars(definition));
-    let missing = named::missing(edge, &named).await?;
+    let mut named = references::channels(definition);
+    named.append(&mut references::calendars(definition));
+    let missing = references::missing(edge, &named).await?;
     if missing.is_empty() { Ok(()) } else { Err(refused(missing)) }
 }
 

@@ -7,13 +7,13 @@ use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
 use quorate_wire::view::{RunView, TaskView};
 
-use super::api::Trouble;
-use super::dress::{Drawn, draw};
-use super::form::Form;
 use super::run::Question;
-use super::visit::Visit;
-use super::{act, mark};
-use crate::server::response::At;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::form::Form;
+use crate::console::render::{Drawn, draw};
+use crate::console::{actions, widgets};
+use crate::server::request::At;
 
 #[derive(Template)]
 #[template(path = "approvals.html")]
@@ -25,7 +25,7 @@ struct ApprovalsPage<'a> {
 }
 
 /// `GET /approvals`.
-pub(super) async fn page(visit: Visit) -> Drawn {
+pub(crate) async fn page(visit: Visit) -> Drawn {
     let query = [("asking", "true"), ("limit", "20")];
     let runs: Page<RunView> = visit.get_page("/v1/runs", &query).await?;
     let visit = &visit;
@@ -47,8 +47,8 @@ struct RefusedPage<'a> {
 }
 
 /// `POST /runs/{run}/tasks/{task}/approve`. Validation errors are shown next to their fields.
-pub(super) async fn answer(At((run, task)): At<(RunId, Name)>, visit: Visit, form: Form) -> Drawn {
-    let problem = match act::press(&visit, &form).await {
+pub(crate) async fn answer(At((run, task)): At<(RunId, Name)>, visit: Visit, form: Form) -> Drawn {
+    let problem = match actions::press(&visit, &form).await {
         Err(Trouble(problem)) if !problem.errors.is_empty() => problem,
         done => return done,
     };

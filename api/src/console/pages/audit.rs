@@ -5,9 +5,9 @@ use quorate_model::RunId;
 use quorate_wire::page::Page;
 use quorate_wire::view::DeedView;
 
-use super::dress::{Drawn, draw};
-use super::mark;
-use super::visit::Visit;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
 
 /// The query parameter and label of each filter.
 const FILTERS: [(&str, &str); 3] =
@@ -22,7 +22,7 @@ struct AuditPage<'a> {
 }
 
 /// `GET /audit`.
-pub(super) async fn page(visit: Visit) -> Drawn {
+pub(crate) async fn page(visit: Visit) -> Drawn {
     let names = FILTERS.iter().map(|(name, _)| *name).chain(["page_token"]);
     let filters = names.map(|name| (name, visit.asked(name)));
     let query: Vec<_> = filters.filter(|(_, value)| !value.is_empty()).collect();
@@ -34,7 +34,7 @@ impl AuditPage<'_> {
     /// Shortens the run IDs in a subject to their distinctive last digits.
     fn short(subject: &str) -> String {
         let part = |part: &str| match part.parse::<RunId>() {
-            Ok(id) => mark::short(&id),
+            Ok(id) => widgets::short(&id),
             Err(_) => part.to_owned(),
         };
         subject.split('/').map(part).collect::<Vec<_>>().join("/")

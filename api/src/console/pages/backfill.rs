@@ -9,13 +9,13 @@ use quorate_wire::time::Time;
 use quorate_wire::view::{BackfillAccepted, BackfillView, InstantView, ScheduleView};
 use serde_json::{Value, json};
 
-use super::act::Act;
-use super::api::Trouble;
-use super::calendar::Calendar;
-use super::dress::{Drawn, draw};
-use super::form::{Form, back_to};
-use super::mark;
-use super::visit::Visit;
+use crate::console::actions::Act;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::form::{Form, back_to};
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::calendar::Calendar;
 
 /// The fields of the backfill form.
 const FIELDS: [&str; 4] = ["schedule", "from", "to", "parallel"];
@@ -55,7 +55,7 @@ struct Plan {
 }
 
 /// `GET /backfills`. Also previews a backfill if the query describes one.
-pub(super) async fn list(visit: Visit) -> Drawn {
+pub(crate) async fn list(visit: Visit) -> Drawn {
     let backfills = visit.get("/v1/backfills", &[("limit", "1000")]).await?;
     let schedules = visit.get("/v1/schedules", &[("limit", "1000")]).await?;
     let (mut plan, mut problem) = (None, None);
@@ -75,7 +75,7 @@ pub(super) async fn list(visit: Visit) -> Drawn {
 }
 
 /// `POST /backfills`: starts the previewed backfill.
-pub(super) async fn start(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn start(visit: Visit, form: Form) -> Drawn {
     let mut body = request_body(|name| form.one(name));
     body["by"] = Value::from(visit.by.as_str());
     let api = &visit.console.api;

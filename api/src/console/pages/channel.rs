@@ -4,10 +4,10 @@ use askama::Template;
 use quorate_wire::page::Page;
 use quorate_wire::view::ChannelView;
 
-use super::act::Act;
-use super::dress::{Drawn, draw};
-use super::mark;
-use super::visit::Visit;
+use crate::console::actions::Act;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
 
 #[derive(Template)]
 #[template(path = "channels.html")]
@@ -17,7 +17,7 @@ struct ChannelsPage<'a> {
 }
 
 /// `GET /channels`.
-pub(super) async fn page(visit: Visit) -> Drawn {
+pub(crate) async fn page(visit: Visit) -> Drawn {
     let channels = visit.get_page("/v1/channels", &[]).await?;
     draw(&ChannelsPage { visit: &visit, channels })
 }

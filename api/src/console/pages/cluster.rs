@@ -4,11 +4,11 @@ use askama::Template;
 use quorate_wire::page::Page;
 use quorate_wire::view::{ClusterView, MemberView};
 
-use super::chart::Chart;
-use super::dress::{Drawn, draw};
-use super::mark;
-use super::visit::Visit;
-use super::vital::{self, Vital};
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::chart::Chart;
+use crate::console::widgets::metrics::{self, Vital};
 
 /// A member counts as unreachable after this many milliseconds without a response. The leader
 /// sends several heartbeats per second.
@@ -25,8 +25,8 @@ struct ClusterPage<'a> {
 }
 
 /// `GET /cluster`.
-pub(super) async fn page(visit: Visit) -> Drawn {
-    let chart = vital::picture(&visit, Vital::Log).await?;
+pub(crate) async fn page(visit: Visit) -> Drawn {
+    let chart = metrics::picture(&visit, Vital::Log).await?;
     let members: Page<MemberView> = visit.console.api.get("/v1/cluster/members", &[]).await?;
     draw(&ClusterPage { visit: &visit, cluster: &visit.cluster, members: members.items, chart })
 }

@@ -12,9 +12,9 @@ use quorate_wire::error::Code;
 use serde::Deserialize;
 use utoipa_swagger_ui_vendored::SWAGGER_UI_VENDORED as ARCHIVE;
 
-use super::asset::KEPT;
-use super::dress::{Drawn, draw};
-use super::visit::Visit;
+use crate::console::asset::KEPT;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
 use crate::server::error::Failure;
 use crate::v1::OPENAPI;
 
@@ -70,13 +70,13 @@ struct Operation {
 }
 
 /// `GET /docs`.
-pub(super) async fn page(visit: Visit) -> Drawn {
+pub(crate) async fn page(visit: Visit) -> Drawn {
     let page = draw(&DocsPage { theme: visit.theme.unwrap_or_default(), routes: &ROUTES })?;
     Ok(([(header::CONTENT_SECURITY_POLICY, POLICY)], page).into_response())
 }
 
 /// `GET /docs/{name}`.
-pub(super) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Drawn {
+pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Drawn {
     let known = FILES.iter().find(|file| file.0 == name);
     let Some((media, packed)) = known.and_then(|file| Some((file.1, Packed::find(file.0)?))) else {
         return Err(Failure::new(Code::NoSuchRoute, format!("/docs/{name} not found")).into());

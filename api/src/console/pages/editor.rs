@@ -6,13 +6,13 @@ use quorate_model::{LogIndex, Name, VersionTag};
 use quorate_wire::error::{Code, Problem};
 use quorate_wire::view::{Put, Validity, WorkflowView};
 
-use super::api::Trouble;
-use super::dress::{Drawn, draw};
-use super::form::{Form, back_to};
-use super::mark;
-use super::picture::{self, Picture};
-use super::visit::Visit;
-use crate::server::response::At;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::form::{Form, back_to};
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::picture::{self, Picture};
+use crate::server::request::At;
 
 /// The value of the button that validates without saving.
 const CHECK: &str = "check";
@@ -74,12 +74,12 @@ impl Findings {
 }
 
 /// `GET /new`.
-pub(super) async fn blank(visit: Visit) -> Drawn {
+pub(crate) async fn blank(visit: Visit) -> Drawn {
     render_editor(&visit, None, VersionTag::default(), DRAFT, None).await
 }
 
 /// `GET /workflows/{name}/edit`.
-pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
     render_editor(&visit, Some(&name), tag(&workflow), &workflow.source, None).await
 }
@@ -96,13 +96,13 @@ async fn render_editor(
 }
 
 /// `POST /check`: renders the validation panel next to the editor.
-pub(super) async fn check(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn check(visit: Visit, form: Form) -> Drawn {
     let name = form.one("name").parse().ok();
     draw(&Findings::of(&visit, name.as_ref(), &text(&form)).await?)
 }
 
 /// `POST /new`.
-pub(super) async fn create(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn create(visit: Visit, form: Form) -> Drawn {
     let source = text(&form);
     if form.one("act") == CHECK {
         return render_editor(&visit, None, VersionTag::default(), &source, None).await;
@@ -119,7 +119,7 @@ pub(super) async fn create(visit: Visit, form: Form) -> Drawn {
 }
 
 /// `POST /workflows/{name}/edit`: saves a new version, unless someone else has saved one meanwhile.
-pub(super) async fn save(At(name): At<Name>, visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn save(At(name): At<Name>, visit: Visit, form: Form) -> Drawn {
     let (source, path) = (text(&form), format!("/v1/workflows/{name}"));
     let index = form.one("index").parse().ok().map(LogIndex);
     let mut began = VersionTag { version: form.one("version").parse().unwrap_or(0), index };

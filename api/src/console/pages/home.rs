@@ -9,12 +9,12 @@ use quorate_wire::view::{
     InstantView, QueuedView, RunView, ScheduleView, TaskView, WorkflowSummary,
 };
 
-use super::api::Trouble;
-use super::dress::{Drawn, draw};
-use super::mark;
 use super::run::Question;
 use super::runs::Bars;
-use super::visit::Visit;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
 
 /// How far back failures are shown, in milliseconds: a day.
 const RECENT_MS: u64 = 24 * 3_600_000;
@@ -97,7 +97,7 @@ impl HomePage<'_> {
 }
 
 /// `GET /`.
-pub(super) async fn page(visit: Visit) -> Drawn {
+pub(crate) async fn page(visit: Visit) -> Drawn {
     let ago = |ms: u64| Time(UnixMs(visit.now.0.0.saturating_sub(ms)));
     let begun = ago(RECENT_MS + LONG_MS).to_string();
     let states = [("state", "queued"), ("state", "running"), ("state", "paused")];
@@ -161,7 +161,7 @@ async fn explain(visit: &Visit, failed: Failed) -> Failed {
     let Some(first) = failed.run.failed_tasks.first() else { return failed };
     let path = format!("/v1/runs/{}/tasks/{first}", failed.run.id);
     let Ok(task) = visit.get::<TaskView>(&path, &[]).await else { return failed };
-    let ending = task.attempts.last().map(mark::ending).filter(|ending| !ending.is_empty());
+    let ending = task.attempts.last().map(widgets::ending).filter(|ending| !ending.is_empty());
     let truncate = |reason: String| match reason.char_indices().nth(REASON_CHARS_MAX) {
         Some((at, _)) => format!("{}…", &reason[..at]),
         None => reason,

@@ -13,16 +13,16 @@ use quorate_wire::error::Code;
 use quorate_wire::header::LOG_OFFSET;
 use quorate_wire::view::{LogLine, LogStream};
 
-use super::ansi::{self, Look};
-use super::api::Trouble;
-use super::dress::Drawn;
-use super::mark::Markup;
-use super::visit::Visit;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::render::Drawn;
+use crate::console::widgets::Markup;
+use crate::console::widgets::ansi::{self, Look};
 use crate::server::error::Failure;
-use crate::server::response::At;
+use crate::server::request::At;
 
 /// Maximum lines per page. A browser still lays out this many quickly.
-pub(super) const LINES_MAX: usize = 2_000;
+pub(crate) const LINES_MAX: usize = 2_000;
 
 /// How far back the previous page starts, in bytes: roughly one page of lines.
 const PAGE_BYTES: u64 = 150 * 1_024;
@@ -42,23 +42,23 @@ const NOTICE: &str = "quorate: output beyond ";
     ext = "html",
     source = r##"<li{% if page.is_empty() %} id="b{{ at }}"{% endif %}{% if is_stderr %} class="stderr"{% endif %}><a href="{{ self.place() }}">{{ time }}</a><span>{{ text }}</span></li>"##
 )]
-pub(super) struct Row {
+pub(crate) struct Row {
     /// The line's byte offset in the log, which also serves as its anchor.
-    pub(super) at: u64,
+    pub(crate) at: u64,
     /// The page that shows the line in context. Empty for the current page.
     page: String,
     time: String,
     is_stderr: bool,
-    pub(super) text: Markup,
+    pub(crate) text: Markup,
     /// The text without escape sequences.
-    pub(super) plain: String,
+    pub(crate) plain: String,
 }
 
 impl HtmlSafe for Row {}
 
 impl Row {
     /// Returns the link to this line.
-    pub(super) fn place(&self) -> String {
+    pub(crate) fn place(&self) -> String {
         format!("{}#b{}", self.page, self.at)
     }
 
@@ -136,18 +136,18 @@ impl Told {
 
 /// A part of a log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Part {
-    pub(super) rows: Vec<Row>,
+pub(crate) struct Part {
+    pub(crate) rows: Vec<Row>,
     /// The byte range.
-    pub(super) begin: u64,
-    pub(super) end: u64,
+    pub(crate) begin: u64,
+    pub(crate) end: u64,
     /// Whether the log continues after this part.
-    pub(super) has_more: bool,
+    pub(crate) has_more: bool,
 }
 
 impl Part {
     /// Reads the last lines, the lines starting at offset `from`, or the lines that contain `text`.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         visit: &Visit,
         log: &str,
         from: Option<u64>,
@@ -162,7 +162,7 @@ impl Part {
     }
 
     /// Reads the last lines of a log.
-    pub(super) async fn end(visit: &Visit, log: &str, lines: usize) -> Result<Self, Trouble> {
+    pub(crate) async fn end(visit: &Visit, log: &str, lines: usize) -> Result<Self, Trouble> {
         Self::take(visit, log, ("tail", &lines.to_string()), "").await
     }
 
@@ -202,13 +202,13 @@ impl Part {
     }
 
     /// Returns the offset of the previous page, or `None` at the start of the log.
-    pub(super) fn earlier(&self) -> Option<u64> {
+    pub(crate) fn earlier(&self) -> Option<u64> {
         (self.begin > 0).then(|| self.begin.saturating_sub(PAGE_BYTES))
     }
 
     /// Finds the line that most likely explains a failure: the last with an error word, else the
     /// last on stderr, else the last line.
-    pub(super) fn trouble(&self) -> Option<usize> {
+    pub(crate) fn trouble(&self) -> Option<usize> {
         let last = |is: &dyn Fn(&Row) -> bool| {
             self.rows.iter().rposition(|row| row.is_output() && is(row))
         };
@@ -218,12 +218,12 @@ impl Part {
     }
 
     /// Whether the error may be earlier in the log, because this part has no error word.
-    pub(super) fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.begin > 0 && !self.rows.iter().any(Row::has_error_word)
     }
 
     /// Links each line to its position in the attempt's log on the task page.
-    pub(super) fn link(&mut self, task: &str, attempt: u32) {
+    pub(crate) fn link(&mut self, task: &str, attempt: u32) {
         for row in &mut self.rows {
             let from = row.at.saturating_sub(LEAD_BYTES);
             row.page = format!("{task}?attempt={attempt}&from={from}");
@@ -240,7 +240,7 @@ fn contains(line: &str, wanted: &str) -> bool {
 
 /// `GET /runs/{run}/tasks/{task}/log?attempt=1&offset=0`: streams one HTML row per line until the
 /// attempt finishes. Empty lines are heartbeats.
-pub(super) async fn follow(At((run, task)): At<(RunId, Name)>, visit: Visit) -> Drawn {
+pub(crate) async fn follow(At((run, task)): At<(RunId, Name)>, visit: Visit) -> Drawn {
     let number: u32 = visit.asked("attempt").parse().unwrap_or(1);
     let offset: u64 = visit.asked("offset").parse().unwrap_or(0);
     let path = format!("/v1/runs/{run}/tasks/{task}/attempts/{number}/log");

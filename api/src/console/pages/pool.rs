@@ -8,15 +8,15 @@ use quorate_wire::page::Page;
 use quorate_wire::view::{PoolAccepted, PoolView, QueuedView, RunView};
 use serde_json::{Value, json};
 
-use super::act::Act;
-use super::chart::Chart;
-use super::dress::{Drawn, draw};
-use super::form::{Form, back_to};
-use super::mark;
-use super::visit::Visit;
-use super::vital::{self, Vital};
+use crate::console::actions::Act;
+use crate::console::context::Visit;
+use crate::console::form::{Form, back_to};
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::chart::Chart;
+use crate::console::widgets::metrics::{self, Vital};
 use crate::server::error::Failure;
-use crate::server::response::At;
+use crate::server::request::At;
 
 /// Maximum queued tasks, and queued runs, shown.
 const QUEUED: &str = "20";
@@ -34,11 +34,11 @@ struct PoolsPage<'a> {
 }
 
 /// `GET /pools`.
-pub(super) async fn list(visit: Visit) -> Drawn {
+pub(crate) async fn list(visit: Visit) -> Drawn {
     let pools = visit.get_page("/v1/pools", &[]).await?;
     let queued: Page<QueuedView> = visit.get("/v1/queue", &[("limit", QUEUED)]).await?;
     let runs = visit.get("/v1/runs", &[("state", "queued"), ("limit", QUEUED)]).await?;
-    let chart = vital::picture(&visit, Vital::Queue).await?;
+    let chart = metrics::picture(&visit, Vital::Queue).await?;
     draw(&PoolsPage { visit: &visit, pools, queued: queued.items, runs, chart })
 }
 
@@ -50,13 +50,13 @@ struct PoolPage<'a> {
 }
 
 /// `GET /pools/{name}`.
-pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let pool = visit.get(&format!("/v1/pools/{name}"), &[]).await?;
     draw(&PoolPage { visit: &visit, pool })
 }
 
 /// `POST /pools`: creates a pool or changes its number of slots.
-pub(super) async fn set(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn set(visit: Visit, form: Form) -> Drawn {
     let name: Result<Name, NameError> = form.one("name").parse();
     let name = name.map_err(|error| Failure::new(Code::Validation, error.to_string()))?;
     // An invalid number is passed on, so that the API reports the error.
@@ -68,7 +68,7 @@ pub(super) async fn set(visit: Visit, form: Form) -> Drawn {
 }
 
 /// `POST /pools/{name}/delete`.
-pub(super) async fn delete(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn delete(At(name): At<Name>, visit: Visit) -> Drawn {
     let path = format!("/v1/pools/{name}");
     visit.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
     Ok(back_to("/pools"))

@@ -7,17 +7,17 @@ use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
 use quorate_wire::view::{ArtifactView, RunState, RunView, TaskState, TaskView, TransitionView};
 
-use super::act::{Act, BACK, INPUT};
-use super::api::Trouble;
-use super::dress::{Drawn, draw};
-use super::field::{Field, blame, fields};
-use super::form::Form;
 use super::log::{Part, Row};
-use super::mark;
-use super::picture::{self, Picture};
-use super::timeline::Timeline;
-use super::visit::Visit;
-use crate::server::response::At;
+use crate::console::actions::{Act, BACK, INPUT};
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::form::Form;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::field::{Field, blame, fields};
+use crate::console::widgets::picture::{self, Picture};
+use crate::console::widgets::timeline::Timeline;
+use crate::server::request::At;
 
 /// Maximum tasks fetched for a run page.
 const TASKS_MAX: &str = "1000";
@@ -59,7 +59,7 @@ impl RunPage<'_> {
 /// A task that waits for a person.
 #[derive(Clone, Debug, Template)]
 #[template(path = "question.html")]
-pub(super) struct Question<'a> {
+pub(crate) struct Question<'a> {
     visit: &'a Visit,
     run: RunId,
     task: TaskView,
@@ -74,7 +74,7 @@ impl askama::filters::HtmlSafe for Question<'_> {}
 
 impl<'a> Question<'a> {
     /// Fetches all tasks of a run that wait for a person.
-    pub(super) async fn all(visit: &'a Visit, run: &RunView) -> Result<Vec<Self>, Trouble> {
+    pub(crate) async fn all(visit: &'a Visit, run: &RunView) -> Result<Vec<Self>, Trouble> {
         if run.tasks.asking + run.tasks.held == 0 {
             return Ok(Vec::new());
         }
@@ -85,7 +85,7 @@ impl<'a> Question<'a> {
     }
 
     /// Returns the prompt.
-    pub(super) fn words(&self) -> &str {
+    pub(crate) fn words(&self) -> &str {
         if self.task.held {
             return "The task's worker was lost, so its progress is unknown.";
         }
@@ -93,7 +93,7 @@ impl<'a> Question<'a> {
     }
 
     /// Builds a form for each task that awaits approval or is held.
-    pub(super) fn of(visit: &'a Visit, run: RunId, tasks: &[TaskView]) -> Vec<Self> {
+    pub(crate) fn of(visit: &'a Visit, run: RunId, tasks: &[TaskView]) -> Vec<Self> {
         let pending = tasks.iter().filter(|task| task.held || task.state == TaskState::Asking);
         let question = |task: &TaskView| {
             let (fields, back) = (fields(INPUT, &task.inputs), visit.path.clone());
@@ -104,7 +104,7 @@ impl<'a> Question<'a> {
     }
 
     /// Refills the form after a rejected submission, with the user's input and the errors.
-    pub(super) fn refused(mut self, form: &Form, problem: &Problem) -> Self {
+    pub(crate) fn refused(mut self, form: &Form, problem: &Problem) -> Self {
         let value = |name: &str| form.one(name).to_owned();
         self.fields.iter_mut().for_each(|field| field.value = value(&field.name));
         problem.errors.iter().for_each(|fault| blame(&mut self.fields, fault));
@@ -113,7 +113,7 @@ impl<'a> Question<'a> {
 }
 
 /// `GET /runs/{run}`. With `tasks=all`, lists all tasks of a run that is too large for this page.
-pub(super) async fn page(At(id): At<RunId>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At(id): At<RunId>, visit: Visit) -> Drawn {
     let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
     let path = format!("/v1/runs/{id}/tasks");
     if visit.asked("tasks") == "all" {
@@ -207,7 +207,7 @@ struct LogsPage<'a> {
 }
 
 /// `GET /runs/{run}/logs`: the log tail of each task, in start order.
-pub(super) async fn logs(At(id): At<RunId>, visit: Visit) -> Drawn {
+pub(crate) async fn logs(At(id): At<RunId>, visit: Visit) -> Drawn {
     let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
     let path = format!("/v1/runs/{id}/tasks");
     let tasks: Page<TaskView> = visit.get(&path, &[("limit", TASKS_MAX)]).await?;
@@ -246,7 +246,7 @@ struct EventsPage<'a> {
 }
 
 /// `GET /runs/{run}/events`.
-pub(super) async fn events(At(id): At<RunId>, visit: Visit) -> Drawn {
+pub(crate) async fn events(At(id): At<RunId>, visit: Visit) -> Drawn {
     let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
     let events = visit.get_page(&format!("/v1/runs/{id}/events"), &[("limit", "200")]).await?;
     draw(&EventsPage { visit: &visit, run: &run, events })
@@ -263,7 +263,7 @@ struct DataPage<'a> {
 }
 
 /// `GET /runs/{run}/data`: parameters, outputs, labels, artifacts.
-pub(super) async fn data(At(id): At<RunId>, visit: Visit) -> Drawn {
+pub(crate) async fn data(At(id): At<RunId>, visit: Visit) -> Drawn {
     let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
     let artifacts: Page<ArtifactView> = visit.get(&format!("/v1/runs/{id}/artifacts"), &[]).await?;
     let labels = run.labels.iter().map(|(name, value)| (name.to_string(), value.clone()));
@@ -278,7 +278,7 @@ pub(super) async fn data(At(id): At<RunId>, visit: Visit) -> Drawn {
 }
 
 /// Returns the fields of an object, formatted as strings.
-pub(super) fn pairs(value: Option<&serde_json::Value>) -> Vec<(String, String)> {
+pub(crate) fn pairs(value: Option<&serde_json::Value>) -> Vec<(String, String)> {
     let fields = value.and_then(serde_json::Value::as_object).into_iter().flatten();
-    fields.map(|(name, value)| (name.clone(), mark::value(value))).collect()
+    fields.map(|(name, value)| (name.clone(), widgets::value(value))).collect()
 }

@@ -6,10 +6,10 @@ use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
 use quorate_wire::view::{RunView, WorkflowSummary};
 
-use super::api::Trouble;
-use super::dress::{Drawn, draw};
-use super::mark;
-use super::visit::Visit;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
 
 /// The value and label of each state filter.
 const STATES: [(&str, &str); 7] = [
@@ -46,7 +46,7 @@ struct RunsPage<'a> {
 }
 
 /// `GET /runs`.
-pub(super) async fn page(visit: Visit) -> Drawn {
+pub(crate) async fn page(visit: Visit) -> Drawn {
     let filters = ["workflow", "label", "id", "page_token"];
     let given = filters.map(|name| (name, visit.asked(name)));
     let names = workflows(&visit).await?;
@@ -88,7 +88,7 @@ async fn workflows(visit: &Visit) -> Result<Vec<Name>, Trouble> {
 /// A bar chart of run durations, oldest first.
 #[derive(Clone, Debug, Template)]
 #[template(path = "bars.html")]
-pub(super) struct Bars {
+pub(crate) struct Bars {
     bars: Vec<Bar>,
     width: usize,
 }
@@ -110,7 +110,7 @@ impl Bars {
     const HEIGHT: u32 = 28;
 
     /// Builds the chart from runs that are sorted newest first.
-    pub(super) fn of(runs: Vec<RunView>) -> Self {
+    pub(crate) fn of(runs: Vec<RunView>) -> Self {
         // A logarithmic scale keeps both a second and an hour visible.
         let log = |run: &RunView| run.duration_ms.map_or(0, |ms| (ms + 2).ilog2());
         let most = runs.iter().map(log).max().unwrap_or(0).max(1);

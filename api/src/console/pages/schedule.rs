@@ -7,14 +7,14 @@ use quorate_wire::page::Page;
 use quorate_wire::time::Time;
 use quorate_wire::view::{InstantView, ScheduleView, TickView};
 
-use super::act::Act;
-use super::api::Trouble;
-use super::chart::{Chart, Column};
-use super::dress::{Drawn, draw};
-use super::mark;
-use super::visit::Visit;
-use super::vital::{self, Vital};
-use crate::server::response::At;
+use crate::console::actions::Act;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::chart::{Chart, Column};
+use crate::console::widgets::metrics::{self, Vital};
+use crate::server::request::At;
 
 /// Upcoming times shown: enough for a week of daily runs and a daylight saving change.
 const UPCOMING_COUNT: &str = "12";
@@ -41,9 +41,9 @@ struct SchedulesPage<'a> {
 }
 
 /// `GET /schedules`.
-pub(super) async fn list(visit: Visit) -> Drawn {
+pub(crate) async fn list(visit: Visit) -> Drawn {
     let schedules = visit.get_page("/v1/schedules", &[]).await?;
-    let chart = vital::picture(&visit, Vital::Schedules).await?;
+    let chart = metrics::picture(&visit, Vital::Schedules).await?;
     draw(&SchedulesPage { visit: &visit, schedules, chart })
 }
 
@@ -122,7 +122,7 @@ fn outage(visit: &Visit) -> (&'static str, u64) {
 }
 
 /// `GET /schedules/{schedule}`.
-pub(super) async fn page(At(id): At<ScheduleId>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At(id): At<ScheduleId>, visit: Visit) -> Drawn {
     let path = format!("/v1/schedules/{id}");
     let schedule: ScheduleView = visit.get(&path, &[]).await?;
     let coming: Page<InstantView> =
@@ -152,7 +152,7 @@ pub(super) async fn page(At(id): At<ScheduleId>, visit: Visit) -> Drawn {
 fn lateness(past: &[TickView]) -> Option<Chart> {
     let column = |tick: &TickView| {
         let most = tick.late_ms?;
-        let cells = vec![mark::exact(tick.at.at), mark::span(&most)];
+        let cells = vec![widgets::exact(tick.at.at), widgets::span(&most)];
         Some(Column { most, usual: most, state: "running", cells })
     };
     let columns: Vec<Column> = past.iter().rev().filter_map(column).collect();

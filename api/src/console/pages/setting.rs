@@ -9,12 +9,12 @@ use quorate_wire::time::Time;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::dress::{Drawn, draw};
-use super::form::{Form, back_to};
-use super::mark;
-use super::visit::Visit;
+use crate::console::context::Visit;
+use crate::console::form::{Form, back_to};
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
 use crate::server::error::Failure;
-use crate::server::response::At;
+use crate::server::request::At;
 
 /// The API path, title and description of each kind.
 const KINDS: [(&str, &str, &str); 4] = [
@@ -48,7 +48,7 @@ struct SettingsPage<'a> {
 }
 
 /// `GET /settings`.
-pub(super) async fn list(visit: Visit) -> Drawn {
+pub(crate) async fn list(visit: Visit) -> Drawn {
     let mut kinds = Vec::new();
     for (path, name, purpose) in KINDS {
         let found: Page<Setting> = visit.get(&format!("/v1/{path}"), &[("limit", "1000")]).await?;
@@ -58,7 +58,7 @@ pub(super) async fn list(visit: Visit) -> Drawn {
 }
 
 /// `POST /settings/{kind}`: sets a variable or a secret.
-pub(super) async fn set(At(kind): At<String>, visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn set(At(kind): At<String>, visit: Visit, form: Form) -> Drawn {
     let path = path(&kind, &form)?;
     let body = json!({ "value": form.one("value") });
     visit.console.api.send::<Value>(Method::PUT, &path, &[], &body).await?;
@@ -66,7 +66,7 @@ pub(super) async fn set(At(kind): At<String>, visit: Visit, form: Form) -> Drawn
 }
 
 /// `POST /settings/{kind}/delete`.
-pub(super) async fn delete(At(kind): At<String>, visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn delete(At(kind): At<String>, visit: Visit, form: Form) -> Drawn {
     let path = path(&kind, &form)?;
     visit.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
     Ok(back_to("/settings"))

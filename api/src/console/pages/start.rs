@@ -10,14 +10,14 @@ use quorate_wire::view::{RunView, Started, WorkflowView};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use super::api::Trouble;
-use super::dress::{Drawn, draw};
-use super::field::{Field, blame, fields};
-use super::form::{Form, back_to};
-use super::mark;
-use super::visit::Visit;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::form::{Form, back_to};
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::field::{Field, blame, fields};
 use crate::server::error::Failure;
-use crate::server::response::At;
+use crate::server::request::At;
 
 /// Prefix of the parameter fields, which keeps them from clashing with other fields.
 const PARAM: &str = "params.";
@@ -36,14 +36,14 @@ struct StartPage<'a> {
 }
 
 /// `GET /workflows/{name}/run`. With `from`, the form is prefilled from that run.
-pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let mut fields = fields(PARAM, &workflow.params);
     if let Ok(from) = visit.asked("from").parse::<RunId>() {
         let run: RunView = visit.get(&format!("/v1/runs/{from}"), &[]).await?;
         for field in &mut fields {
             let given = run.params.as_ref().and_then(|params| params.get(&field.label));
-            field.value = given.map(mark::value).unwrap_or_default();
+            field.value = given.map(widgets::value).unwrap_or_default();
         }
     }
     let (workflow, key) = (&workflow, Uuid::now_v7());
@@ -52,7 +52,7 @@ pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
 }
 
 /// `POST /workflows/{name}/run`.
-pub(super) async fn submit(At(name): At<Name>, visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn submit(At(name): At<Name>, visit: Visit, form: Form) -> Drawn {
     let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let mut fields = fields(PARAM, &workflow.params);
     let params = fill_in(&workflow, &mut fields, &form)?;

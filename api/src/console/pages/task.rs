@@ -5,14 +5,14 @@ use quorate_model::{Name, RunId};
 use quorate_wire::error::Problem;
 use quorate_wire::view::{AttemptState, AttemptView, RunView, TaskState, TaskView};
 
-use super::act::Act;
-use super::api::Trouble;
-use super::dress::{Drawn, draw};
 use super::log::Part;
-use super::mark;
 use super::run::{Question, pairs};
-use super::visit::Visit;
-use crate::server::response::At;
+use crate::console::actions::Act;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::server::request::At;
 
 #[derive(Template)]
 #[template(path = "task.html")]
@@ -42,7 +42,7 @@ impl TaskPage<'_> {
 
 /// `GET /runs/{run}/tasks/{task}?attempt=1`. Defaults to the last attempt. `find` filters the log
 /// lines, and `from` is the byte offset to start at.
-pub(super) async fn page(At((id, name)): At<(RunId, Name)>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At((id, name)): At<(RunId, Name)>, visit: Visit) -> Drawn {
     let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
     let task: TaskView = visit.get(&format!("/v1/runs/{id}/tasks/{name}"), &[]).await?;
     let wanted: Option<u32> = visit.asked("attempt").parse().ok();

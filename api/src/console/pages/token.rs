@@ -8,12 +8,12 @@ use quorate_wire::page::Page;
 use quorate_wire::view::{NewToken, TokenView};
 use serde_json::{Value, json};
 
-use super::api::Trouble;
-use super::dress::{Drawn, draw};
-use super::form::{Form, back_to};
-use super::mark;
-use super::visit::Visit;
-use crate::server::response::At;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::form::{Form, back_to};
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::server::request::At;
 
 #[derive(Template)]
 #[template(path = "tokens.html")]
@@ -41,12 +41,12 @@ async fn show(visit: &Visit, made: Result<Option<NewToken>, Trouble>) -> Drawn {
 }
 
 /// `GET /tokens`.
-pub(super) async fn list(visit: Visit) -> Drawn {
+pub(crate) async fn list(visit: Visit) -> Drawn {
     show(&visit, Ok(None)).await
 }
 
 /// `POST /tokens`: creates a token.
-pub(super) async fn create(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn create(visit: Visit, form: Form) -> Drawn {
     let patterns = form.one("workflows").split([',', ' ']).filter(|pattern| !pattern.is_empty());
     let patterns: Vec<&str> = patterns.collect();
     let expires = Some(form.one("expires_in")).filter(|span| !span.is_empty());
@@ -60,7 +60,7 @@ pub(super) async fn create(visit: Visit, form: Form) -> Drawn {
 }
 
 /// `POST /tokens/{name}/revoke`.
-pub(super) async fn revoke(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn revoke(At(name): At<Name>, visit: Visit) -> Drawn {
     let path = format!("/v1/tokens/{name}");
     visit.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
     Ok(back_to("/tokens"))

@@ -4,13 +4,13 @@ use askama::Template;
 use quorate_model::Name;
 use quorate_wire::view::{StretchView, TrendView, WorkflowView};
 
-use super::act::Act;
-use super::calendar::Calendar;
-use super::chart::{Chart, Column};
-use super::dress::{Drawn, draw};
-use super::mark;
-use super::visit::Visit;
-use crate::server::response::At;
+use crate::console::actions::Act;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::calendar::Calendar;
+use crate::console::widgets::chart::{Chart, Column};
+use crate::server::request::At;
 
 #[derive(Template)]
 #[template(path = "trend.html")]
@@ -24,7 +24,7 @@ struct TrendPage<'a> {
 }
 
 /// `GET /workflows/{name}/trend`.
-pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let path = format!("/v1/workflows/{name}");
     let workflow: WorkflowView = visit.get(&path, &[]).await?;
     let trend: TrendView = visit.get(&format!("{path}/trend"), &[]).await?;
@@ -44,13 +44,13 @@ pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
 }
 
 fn column(runs: &StretchView) -> Column {
-    let span = |ms: Option<u64>| ms.as_ref().map(mark::span).unwrap_or_default();
+    let span = |ms: Option<u64>| ms.as_ref().map(widgets::span).unwrap_or_default();
     Column {
         most: runs.p90_ms.unwrap_or(0),
         usual: runs.p50_ms.unwrap_or(0),
         state: if runs.failed > 0 { "failed" } else { "succeeded" },
         cells: vec![
-            mark::exact(runs.from),
+            widgets::exact(runs.from),
             runs.runs.to_string(),
             runs.failed.to_string(),
             span(runs.p50_ms),

@@ -6,11 +6,11 @@ use quorate_wire::diff::{Change, diff};
 use quorate_wire::page::Page;
 use quorate_wire::view::{VersionSummary, WorkflowView};
 
-use super::act::Act;
-use super::dress::{Drawn, draw};
-use super::mark;
-use super::visit::Visit;
-use crate::server::response::At;
+use crate::console::actions::Act;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::server::request::At;
 
 #[derive(Template)]
 #[template(path = "versions.html")]
@@ -26,7 +26,7 @@ struct VersionsPage<'a> {
 
 /// `GET /workflows/{name}/versions?version=3&before=1`. By default, compares the latest version
 /// with the previous one.
-pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let path = format!("/v1/workflows/{name}");
     let workflow: WorkflowView = visit.get(&path, &[]).await?;
     let versions = visit.get_page(&format!("{path}/versions"), &[]).await?;

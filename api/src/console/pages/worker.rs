@@ -5,13 +5,13 @@ use futures_util::future::try_join_all;
 use quorate_wire::page::Page;
 use quorate_wire::view::{RunView, WorkerState, WorkerView};
 
-use super::act::Act;
-use super::chart::Chart;
-use super::dress::{Drawn, draw};
-use super::mark;
-use super::visit::Visit;
-use super::vital::{self, Vital};
-use crate::server::response::At;
+use crate::console::actions::Act;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::chart::Chart;
+use crate::console::widgets::metrics::{self, Vital};
+use crate::server::request::At;
 
 #[derive(Template)]
 #[template(path = "workers.html")]
@@ -23,10 +23,10 @@ struct WorkersPage<'a> {
 }
 
 /// `GET /workers`.
-pub(super) async fn list(visit: Visit) -> Drawn {
+pub(crate) async fn list(visit: Visit) -> Drawn {
     let all: Page<WorkerView> = visit.get("/v1/workers", &[("limit", "1000")]).await?;
     let (live, gone) = all.items.into_iter().partition(|worker| worker.state == WorkerState::Live);
-    let chart = vital::picture(&visit, Vital::Leases).await?;
+    let chart = metrics::picture(&visit, Vital::Leases).await?;
     draw(&WorkersPage { visit: &visit, live, gone, chart })
 }
 
@@ -43,7 +43,7 @@ struct WorkerPage<'a> {
 }
 
 /// `GET /workers/{worker}`.
-pub(super) async fn page(At(id): At<u64>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At(id): At<u64>, visit: Visit) -> Drawn {
     let worker: WorkerView = visit.get(&format!("/v1/workers/{id}"), &[]).await?;
     let visit = &visit;
     let paths = worker.runs.iter().take(RUNS_MAX).map(|run| format!("/v1/runs/{run}"));

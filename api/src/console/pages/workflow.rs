@@ -6,15 +6,15 @@ use quorate_model::Name;
 use quorate_wire::page::Page;
 use quorate_wire::view::{InstantView, RunView, ScheduleView, WorkflowSummary, WorkflowView};
 
-use super::act::Act;
-use super::api::Trouble;
-use super::dress::{Drawn, draw};
-use super::grid::{Grid, RUNS_MAX};
-use super::mark;
-use super::picture::{self, Picture};
 use super::runs::Bars;
-use super::visit::Visit;
-use crate::server::response::At;
+use crate::console::actions::Act;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
+use crate::console::render::{Drawn, draw};
+use crate::console::widgets;
+use crate::console::widgets::grid::{Grid, RUNS_MAX};
+use crate::console::widgets::picture::{self, Picture};
+use crate::server::request::At;
 
 /// Workflows per page. Each costs a query for its runs.
 const LIMIT: &str = "25";
@@ -64,7 +64,7 @@ impl Listed {
 }
 
 /// `GET /workflows`. `q` filters by part of the name, and `label` by label.
-pub(super) async fn list(visit: Visit) -> Drawn {
+pub(crate) async fn list(visit: Visit) -> Drawn {
     let pairs = ["q", "label", "page_token"].map(|name| (name, visit.asked(name)));
     let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
     let query: Vec<_> = pairs.chain([("limit", LIMIT)]).collect();
@@ -93,7 +93,7 @@ struct WorkflowPage<'a> {
 const LISTED: usize = 8;
 
 /// `GET /workflows/{name}`.
-pub(super) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let limit = RUNS_MAX.to_string();
     let path = format!("/v1/workflows/{name}/runs");

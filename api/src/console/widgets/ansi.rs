@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 /// The current text style.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Look {
+pub(crate) struct Look {
     is_bold: bool,
     is_dim: bool,
     /// The ANSI color, 0 to 7. Bright colors map to their normal variants.
@@ -13,7 +13,7 @@ pub(super) struct Look {
 
 /// Renders a line as HTML, continuing the previous line's style. Text is escaped and colors become
 /// `<b class="c1">`. Other escape sequences and control characters are dropped.
-pub(super) fn html(line: &str, style: &mut Look) -> String {
+pub(crate) fn html(line: &str, style: &mut Look) -> String {
     let mut out = String::with_capacity(line.len() + 16);
     let mut open = false;
     let mut chars = last_write(line).chars().peekable();
@@ -50,7 +50,7 @@ pub(super) fn html(line: &str, style: &mut Look) -> String {
 }
 
 /// Returns a line's text without escape sequences, for searching.
-pub(super) fn plain(line: &str) -> String {
+pub(crate) fn plain(line: &str) -> String {
     let mut out = String::with_capacity(line.len());
     let mut chars = last_write(line).chars().peekable();
     while let Some(char) = chars.next() {

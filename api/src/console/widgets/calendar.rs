@@ -12,7 +12,7 @@ const MONTHS_MAX: usize = 24;
 /// Months with the number of runs on each day.
 #[derive(Clone, Debug, Template)]
 #[template(path = "calendar.html")]
-pub(super) struct Calendar {
+pub(crate) struct Calendar {
     months: Vec<Month>,
     /// The state that colors days without failures.
     good: &'static str,
@@ -49,7 +49,7 @@ impl Calendar {
 
     /// Builds a calendar from `(date or local time, runs, failed runs)`, in any order. `good` is
     /// the state shown for days without failures.
-    pub(super) fn of<'a>(
+    pub(crate) fn of<'a>(
         good: &'static str,
         runs: impl IntoIterator<Item = (&'a str, u32, u32)>,
     ) -> Self {

@@ -3,7 +3,7 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 
-use super::mark;
+use super;
 
 /// The height of the chart, in pixels.
 const HEIGHT: u64 = 72;
@@ -21,7 +21,7 @@ const SCALES: [u64; 25] = [
 /// A series of durations.
 #[derive(Clone, Debug, Template)]
 #[template(path = "chart.html")]
-pub(super) struct Chart {
+pub(crate) struct Chart {
     title: &'static str,
     /// Explains the colors.
     legend: &'static str,
@@ -36,18 +36,18 @@ impl HtmlSafe for Chart {}
 
 /// A chart column and its table row.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Column {
+pub(crate) struct Column {
     /// The total height, in milliseconds.
-    pub(super) most: u64,
+    pub(crate) most: u64,
     /// The height of the solid part, in milliseconds.
-    pub(super) usual: u64,
+    pub(crate) usual: u64,
     /// The state that determines the color.
-    pub(super) state: &'static str,
-    pub(super) cells: Vec<String>,
+    pub(crate) state: &'static str,
+    pub(crate) cells: Vec<String>,
 }
 
 impl Chart {
-    pub(super) fn new(
+    pub(crate) fn new(
         title: &'static str,
         legend: &'static str,
         heads: &'static [&'static str],

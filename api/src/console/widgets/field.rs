@@ -10,25 +10,25 @@ use quorate_wire::error::Fault;
 use quorate_wire::view::ParamView;
 use serde_json::Value;
 
-use super::mark;
+use super;
 
 /// The form field of a parameter.
 #[derive(Clone, Debug, Template)]
 #[template(path = "field.html")]
-pub(super) struct Field {
+pub(crate) struct Field {
     /// The field's name in the form.
-    pub(super) name: String,
-    pub(super) label: String,
+    pub(crate) name: String,
+    pub(crate) label: String,
     param: ParamView,
-    pub(super) value: String,
+    pub(crate) value: String,
     /// The validation error, if any.
-    pub(super) fault: Option<String>,
+    pub(crate) fault: Option<String>,
 }
 
 impl HtmlSafe for Field {}
 
 /// Builds a field for each parameter, prefilled with its default. Required parameters come first.
-pub(super) fn fields(prefix: &str, params: &BTreeMap<Name, ParamView>) -> Vec<Field> {
+pub(crate) fn fields(prefix: &str, params: &BTreeMap<Name, ParamView>) -> Vec<Field> {
     let field = |(name, param): (&Name, &ParamView)| Field {
         name: format!("{prefix}{name}"),
         label: name.to_string(),
@@ -37,7 +37,7 @@ pub(super) fn fields(prefix: &str, params: &BTreeMap<Name, ParamView>) -> Vec<Fi
             .default
             .as_ref()
             .filter(|value| !is_template(value))
-            .map(mark::value)
+            .map(widgets::value)
             .unwrap_or_default(),
         fault: None,
     };
@@ -47,7 +47,7 @@ pub(super) fn fields(prefix: &str, params: &BTreeMap<Name, ParamView>) -> Vec<Fi
 }
 
 /// Attaches a validation error from the API to the matching field.
-pub(super) fn blame(fields: &mut [Field], fault: &Fault) {
+pub(crate) fn blame(fields: &mut [Field], fault: &Fault) {
     let pointer = fault.pointer.as_deref().unwrap_or_default();
     let name = pointer.rsplit('/').next().unwrap_or_default();
     if let Some(field) = fields.iter_mut().find(|field| field.label == name) {
@@ -57,13 +57,13 @@ pub(super) fn blame(fields: &mut [Field], fault: &Fault) {
 
 /// A template is evaluated when the run starts, so it cannot be prefilled.
 fn is_template(value: &Value) -> bool {
-    quorate_expression::is_template(&mark::value(value))
+    quorate_expression::is_template(&widgets::value(value))
 }
 
 impl Field {
     /// Returns the default if it is a template.
     fn computed(&self) -> Option<String> {
-        self.param.default.as_ref().filter(|value| is_template(value)).map(mark::value)
+        self.param.default.as_ref().filter(|value| is_template(value)).map(widgets::value)
     }
 
     fn is_required(&self) -> bool {
@@ -71,7 +71,7 @@ impl Field {
     }
 
     /// Whether a cleared field means an empty string rather than the default.
-    pub(super) fn takes_empty(&self) -> bool {
+    pub(crate) fn takes_empty(&self) -> bool {
         self.param.kind == ParamKind::String && self.computed().is_none() && !self.is_required()
     }
 
@@ -103,8 +103,8 @@ impl Field {
         let rule = |name: &str, value: Option<String>| value.map(|value| format!("{name} {value}"));
         let length = |value: Option<u32>| value.map(|value| value.to_string());
         let rules = [
-            rule("at least", self.param.min.as_ref().map(mark::value)),
-            rule("at most", self.param.max.as_ref().map(mark::value)),
+            rule("at least", self.param.min.as_ref().map(widgets::value)),
+            rule("at most", self.param.max.as_ref().map(widgets::value)),
             rule("minimum length", length(self.param.min_length)),
             rule("maximum length", length(self.param.max_length)),
             rule("must match", self.param.pattern.clone()),
@@ -120,7 +120,7 @@ impl Field {
         if self.param.kind == ParamKind::Bool {
             vec!["true".to_owned(), "false".to_owned()]
         } else {
-            self.param.choices.iter().map(mark::value).collect()
+            self.param.choices.iter().map(widgets::value).collect()
         }
     }
 }

@@ -4,7 +4,7 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_wire::view::{RunView, TaskDefinitionView, TaskState, of_ten};
 
-use super::mark;
+use super;
 
 /// Maximum cells. A workflow with many tasks shows fewer runs.
 const CELLS_MAX: usize = 2_000;
@@ -13,12 +13,12 @@ const CELLS_MAX: usize = 2_000;
 const BAR_HEIGHT: u64 = 36;
 
 /// Maximum runs: about as many as fit next to the task names.
-pub(super) const RUNS_MAX: usize = 30;
+pub(crate) const RUNS_MAX: usize = 30;
 
 /// Task states, with a column per run and a row per task.
 #[derive(Clone, Debug, Template)]
 #[template(path = "grid.html")]
-pub(super) struct Grid {
+pub(crate) struct Grid {
     /// The runs, oldest first, each with a bar height proportional to its duration.
     runs: Vec<(RunView, u64)>,
     /// The p50 and p90 duration, in milliseconds.
@@ -35,7 +35,7 @@ impl Grid {
     }
 
     /// Builds the grid from runs that are sorted newest first and include task states.
-    pub(super) fn of(tasks: &[TaskDefinitionView], mut runs: Vec<RunView>) -> Self {
+    pub(crate) fn of(tasks: &[TaskDefinitionView], mut runs: Vec<RunView>) -> Self {
         runs.truncate((CELLS_MAX / tasks.len().max(1)).max(1));
         runs.reverse();
         let mut spans: Vec<u64> = runs.iter().filter_map(|run| run.duration_ms).collect();

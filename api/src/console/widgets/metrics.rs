@@ -3,14 +3,14 @@
 use quorate_wire::page::Page;
 use quorate_wire::view::VitalView;
 
-use super::api::Trouble;
+use super;
 use super::chart::{Chart, Column};
-use super::mark;
-use super::visit::Visit;
+use crate::console::api::Trouble;
+use crate::console::context::Visit;
 
 /// The metric to chart.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Vital {
+pub(crate) enum Vital {
     /// Log fsync latency and leader changes.
     Log,
     /// How long tasks waited for a worker.
@@ -22,7 +22,7 @@ pub(super) enum Vital {
 }
 
 /// Charts the last 12 hours. Returns `None` if there are no samples or nothing notable happened.
-pub(super) async fn picture(visit: &Visit, shown: Vital) -> Result<Option<Chart>, Trouble> {
+pub(crate) async fn picture(visit: &Visit, shown: Vital) -> Result<Option<Chart>, Trouble> {
     let vitals: Page<VitalView> = visit.get("/v1/cluster/vitals", &[]).await?;
     let mut vitals = vitals.items;
     // Skip the samples from startup, when having no quorum is normal.
@@ -77,7 +77,7 @@ fn column(sample: &VitalView, is_new_term: bool, shown: Vital) -> Column {
         (true, true) if matches!(shown, Vital::Log) => "asking",
         (true, _) => "running",
     };
-    let mut cells = vec![mark::exact(sample.at), mark::span(&value)];
+    let mut cells = vec![widgets::exact(sample.at), widgets::span(&value)];
     if let Vital::Log = shown {
         let leader =
             sample.leader.map_or_else(|| "none".to_owned(), |leader| format!("node {leader}"));

@@ -1,4 +1,14 @@
-//! Small widgets shared by all pages: state badges, times and durations.
+//! Reusable page elements. This module has the small ones (badges, times and sizes), and the
+//! submodules have charts, graphs and form fields.
+
+pub(crate) mod ansi;
+pub(crate) mod calendar;
+pub(crate) mod chart;
+pub(crate) mod field;
+pub(crate) mod grid;
+pub(crate) mod metrics;
+pub(crate) mod picture;
+pub(crate) mod timeline;
 
 use std::fmt;
 
@@ -12,11 +22,11 @@ use quorate_wire::view::{
 };
 use serde_json::Value;
 
-use super::ansi::{self, Look};
+use ansi::Look;
 
 /// Trusted HTML. The code that creates it must escape any user input.
 #[derive(Clone, Debug)]
-pub(super) struct Markup(pub(super) String);
+pub(crate) struct Markup(pub(crate) String);
 
 impl HtmlSafe for Markup {}
 
@@ -27,7 +37,7 @@ impl fmt::Display for Markup {
 }
 
 /// Renders a state badge with a color, icon and label. The arguments must never be user input.
-pub(super) fn state(name: &str, word: &str) -> Markup {
+pub(crate) fn state(name: &str, word: &str) -> Markup {
     Markup(format!(
         "<span class=\"state\" data-state=\"{name}\"><svg aria-hidden=\"true\">\
          <use href=\"#{name}\"/></svg>{word}</span>"
@@ -35,7 +45,7 @@ pub(super) fn state(name: &str, word: &str) -> Markup {
 }
 
 /// Renders a state icon. Its label is shown only on hover and to screen readers.
-pub(super) fn dot(name: &str) -> Markup {
+pub(crate) fn dot(name: &str) -> Markup {
     let word = name.replace('_', " ");
     Markup(format!(
         "<span class=\"state\" data-state=\"{name}\"><svg role=\"img\"><title>{word}</title>\
@@ -43,7 +53,7 @@ pub(super) fn dot(name: &str) -> Markup {
     ))
 }
 
-pub(super) fn run(run: &RunView) -> Markup {
+pub(crate) fn run(run: &RunView) -> Markup {
     match (run.stopping, run.ending) {
         (true, _) => state(run.state.text(), "stopping"),
         (false, Some(end)) => state(end.text(), &format!("{}, running hooks", words(end.text()))),
@@ -51,11 +61,11 @@ pub(super) fn run(run: &RunView) -> Markup {
     }
 }
 
-pub(super) fn run_state(found: &RunState) -> Markup {
+pub(crate) fn run_state(found: &RunState) -> Markup {
     state(found.text(), &words(found.text()))
 }
 
-pub(super) fn task(task: &TaskView) -> Markup {
+pub(crate) fn task(task: &TaskView) -> Markup {
     let name = task.state.text();
     if task.held {
         state("asking", "lost, held")
@@ -68,7 +78,7 @@ pub(super) fn task(task: &TaskView) -> Markup {
     }
 }
 
-pub(super) fn attempt(attempt: &AttemptView) -> Markup {
+pub(crate) fn attempt(attempt: &AttemptView) -> Markup {
     let name = attempt.state.text();
     // States without their own icon use the closest one.
     let like = match name {
@@ -79,7 +89,7 @@ pub(super) fn attempt(attempt: &AttemptView) -> Markup {
 }
 
 /// Describes how an attempt ended, such as `exit code 3` or `signal 9`.
-pub(super) fn ending(attempt: &AttemptView) -> String {
+pub(crate) fn ending(attempt: &AttemptView) -> String {
     if let Some(reason) = &attempt.reason {
         return reason.clone();
     }
@@ -91,7 +101,7 @@ pub(super) fn ending(attempt: &AttemptView) -> String {
 }
 
 /// Describes the catch-up that a paused schedule performs when it is resumed.
-pub(super) fn backlog(backlog: &Backlog) -> String {
+pub(crate) fn backlog(backlog: &Backlog) -> String {
     if *backlog == Backlog::default() {
         return "starts no catch-up runs".to_owned();
     }
@@ -106,7 +116,7 @@ pub(super) fn backlog(backlog: &Backlog) -> String {
 }
 
 /// Names the mechanism that keeps a task's processes from outliving it.
-pub(super) fn isolation(found: &Containment) -> &'static str {
+pub(crate) fn isolation(found: &Containment) -> &'static str {
     match found {
         Containment::Pidns => "PID namespace",
         Containment::Cgroup => "cgroup",
@@ -115,7 +125,7 @@ pub(super) fn isolation(found: &Containment) -> &'static str {
 }
 
 /// Renders a worker's state.
-pub(super) fn worker(worker: &WorkerView) -> Markup {
+pub(crate) fn worker(worker: &WorkerView) -> Markup {
     match (worker.state, worker.eligible) {
         (WorkerState::Gone, _) => state("cancelled", "gone"),
         (WorkerState::Live, false) => state("paused", "ineligible"),
@@ -124,7 +134,7 @@ pub(super) fn worker(worker: &WorkerView) -> Markup {
 }
 
 /// Renders a schedule's state: `active`, `paused` or `over`.
-pub(super) fn schedule(found: &str) -> Markup {
+pub(crate) fn schedule(found: &str) -> Markup {
     match found {
         "active" => state("succeeded", "active"),
         "paused" => state("paused", "paused"),
@@ -133,7 +143,7 @@ pub(super) fn schedule(found: &str) -> Markup {
 }
 
 /// Renders a backfill's state.
-pub(super) fn backfill(found: &str) -> Markup {
+pub(crate) fn backfill(found: &str) -> Markup {
     match found {
         "stopping" => state("cancelled", "stopping"),
         "waiting" => state("queued", "waiting"),
@@ -146,7 +156,7 @@ pub(super) fn backfill(found: &str) -> Markup {
 }
 
 /// Renders a scheduled time's outcome: `fired`, `skipped`, `missed`, or `coming` in a preview.
-pub(super) fn tick(found: &str) -> Markup {
+pub(crate) fn tick(found: &str) -> Markup {
     match found {
         "fired" => state("succeeded", "fired"),
         "coming" => state("queued", "would start"),
@@ -156,24 +166,24 @@ pub(super) fn tick(found: &str) -> Markup {
 }
 
 /// Describes an event, such as `attempt assigned #2`.
-pub(super) fn event(event: &TransitionView) -> String {
+pub(crate) fn event(event: &TransitionView) -> String {
     let name = serde_json::to_value(event.event).unwrap_or_default();
     let name = value(&name).replace('.', " ");
     event.attempt.map_or_else(|| name.clone(), |attempt| format!("{name} #{attempt}"))
 }
 
 /// Returns `taken` as a percentage of `of`, capped at 100.
-pub(super) fn part(taken: &u32, of: &u32) -> u32 {
+pub(crate) fn part(taken: &u32, of: &u32) -> u32 {
     (taken.saturating_mul(100) / (*of).max(1)).min(100)
 }
 
 /// Formats a worker's remaining lease, capped to hide the leader's extra safety margin.
-pub(super) fn lease_left(worker: &WorkerView) -> Option<String> {
+pub(crate) fn lease_left(worker: &WorkerView) -> Option<String> {
     worker.lease_left_ms.map(|left| brief(left.min(worker.lease_ms)))
 }
 
 /// Returns the percentages of successful, failed and running tasks, for a progress bar.
-pub(super) fn progress(run: &RunView) -> [u32; 3] {
+pub(crate) fn progress(run: &RunView) -> [u32; 3] {
     let counts = &run.tasks;
     let bad = counts.failed + counts.timed_out + counts.lost + counts.upstream_failed;
     parts([counts.ended().saturating_sub(bad), bad, counts.running], counts.total)
@@ -195,7 +205,7 @@ fn words(name: &str) -> String {
 }
 
 /// Renders a relative time, with the exact time on hover. A script keeps it up to date.
-pub(super) fn ago(at: &Time, now: &Time) -> Markup {
+pub(crate) fn ago(at: &Time, now: &Time) -> Markup {
     let text = match (now.since(*at).0, at.since(*now).0) {
         (DurationMs(0), DurationMs(0)) => "now".to_owned(),
         // Times within the next day are shown to the minute.
@@ -209,7 +219,7 @@ pub(super) fn ago(at: &Time, now: &Time) -> Markup {
 
 /// Renders a message from the API with readable timestamps. A timestamp after the word `at`
 /// becomes a relative time, and any other becomes an exact time.
-pub(super) fn said(text: &str, now: &Time) -> Markup {
+pub(crate) fn said(text: &str, now: &Time) -> Markup {
     let mut words: Vec<String> = Vec::new();
     for word in text.split(' ') {
         match word.parse::<Time>() {
@@ -225,36 +235,36 @@ pub(super) fn said(text: &str, now: &Time) -> Markup {
 }
 
 /// Renders the time elapsed since `since`. A script keeps it up to date.
-pub(super) fn lasting(since: &Time, now: &Time) -> Markup {
+pub(crate) fn lasting(since: &Time, now: &Time) -> Markup {
     let text = span(&now.since(*since).0.0);
     Markup(format!("<time class=\"lasting\" datetime=\"{since}\">{text}</time>"))
 }
 
 /// Groups a run's alerts, so that channels notified of the same event are listed together.
-pub(super) fn told(alerts: &[AlertView]) -> Vec<&[AlertView]> {
+pub(crate) fn told(alerts: &[AlertView]) -> Vec<&[AlertView]> {
     alerts.chunk_by(|one, next| (one.event, one.at) == (next.event, next.at)).collect()
 }
 
 /// Formats the time from `begin` to `at`.
-pub(super) fn after(at: &Time, begin: &Time) -> String {
+pub(crate) fn after(at: &Time, begin: &Time) -> String {
     brief(at.since(*begin).0.0)
 }
 
-pub(super) fn span(ms: &u64) -> String {
+pub(crate) fn span(ms: &u64) -> String {
     brief(*ms)
 }
 
 /// Formats the total CPU time.
-pub(super) fn cpu(usage: &UsageView) -> String {
+pub(crate) fn cpu(usage: &UsageView) -> String {
     brief((usage.user_us + usage.system_us) / 1_000)
 }
 
-pub(super) fn memory(usage: &UsageView) -> String {
+pub(crate) fn memory(usage: &UsageView) -> String {
     bytes(&usage.memory_kib_max.saturating_mul(1_024))
 }
 
 /// Formats a time as `2026-11-20 09:30:00 UTC`.
-pub(super) fn exact(at: Time) -> String {
+pub(crate) fn exact(at: Time) -> String {
     let text = at.to_string();
     let (day, time) = text.split_once('T').unwrap_or((&text, ""));
     format!("{day} {} UTC", time.split('.').next().unwrap_or_default())
@@ -262,7 +272,7 @@ pub(super) fn exact(at: Time) -> String {
 
 /// Renders a scheduled time in its schedule's time zone, such as `Fri 20 Nov 2026, 09:30`. The UTC
 /// offset follows, which makes daylight saving changes visible.
-pub(super) fn local(instant: &InstantView) -> Markup {
+pub(crate) fn local(instant: &InstantView) -> Markup {
     let (wall, offset) =
         instant.local.split_at_checked("2026-11-20T09:30:00".len()).unwrap_or_default();
     let formatted = wall.parse::<DateTime>().map(|wall| {
@@ -285,13 +295,13 @@ fn age(ms: u64) -> String {
 }
 
 /// Returns the last digits of an ID. They distinguish runs, whose IDs start with a timestamp.
-pub(super) fn short(id: &impl fmt::Display) -> String {
+pub(crate) fn short(id: &impl fmt::Display) -> String {
     let id = id.to_string();
     id.get(id.len().saturating_sub(8)..).unwrap_or_default().to_owned()
 }
 
 /// Formats a byte count in a suitable binary unit.
-pub(super) fn bytes(count: &u64) -> String {
+pub(crate) fn bytes(count: &u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut unit = 0;
     let mut tenths = count.saturating_mul(10);
@@ -306,7 +316,7 @@ pub(super) fn bytes(count: &u64) -> String {
 }
 
 /// Formats one side of a diff.
-pub(super) fn side(value: &Option<Value>) -> String {
+pub(crate) fn side(value: &Option<Value>) -> String {
     match value {
         None => String::new(),
         Some(Value::String(text)) => text.clone(),
@@ -315,7 +325,7 @@ pub(super) fn side(value: &Option<Value>) -> String {
 }
 
 /// Formats a value: strings without quotes, and everything else as JSON.
-pub(super) fn value(value: &Value) -> String {
+pub(crate) fn value(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

@@ -10,21 +10,21 @@ use quorate_wire::error::Code;
 use quorate_wire::graph::{Graph, Layout, layout};
 use quorate_wire::view::{TaskDefinitionView, TaskView};
 
-use super::api::Trouble;
+use crate::console::api::Trouble;
 use crate::server::error::Failure;
 
 /// Size of the layout cache. A page with many viewers is laid out only once.
 const LAYOUTS_MAX: usize = 64;
 
 /// Maximum tasks drawn. Beyond this, a list is more useful than a graph.
-pub(super) const NODES_MAX: usize = 400;
+pub(crate) const NODES_MAX: usize = 400;
 
 /// Width of the state icon. The layout ignores it, so it is taken from the gap between boxes.
 const ICON: f64 = 16.0;
 
 /// A cache of recent graph layouts.
 #[derive(Debug, Default)]
-pub(super) struct Pictures(Mutex<VecDeque<(Graph, Arc<Layout>)>>);
+pub(crate) struct Pictures(Mutex<VecDeque<(Graph, Arc<Layout>)>>);
 
 impl Pictures {
     async fn layout(&self, graph: &Graph) -> Result<Arc<Layout>, Trouble> {
@@ -46,7 +46,7 @@ impl Pictures {
 /// A graph that is ready to render.
 #[derive(Clone, Debug, Template)]
 #[template(path = "picture.html")]
-pub(super) struct Picture {
+pub(crate) struct Picture {
     width: f64,
     height: f64,
     edges: Vec<Edge>,
@@ -98,7 +98,7 @@ impl Node {
 }
 
 /// Builds the graph of a run with task states. Returns `None` for too few or too many tasks.
-pub(super) async fn of_run(
+pub(crate) async fn of_run(
     pictures: &Pictures,
     run: RunId,
     tasks: &[TaskView],
@@ -117,7 +117,7 @@ pub(super) async fn of_run(
 }
 
 /// Builds the graph of a workflow definition.
-pub(super) async fn of_workflow(
+pub(crate) async fn of_workflow(
     pictures: &Pictures,
     tasks: &[TaskDefinitionView],
 ) -> Result<Option<Picture>, Trouble> {

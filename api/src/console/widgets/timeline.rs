@@ -8,27 +8,27 @@ use quorate_wire::view::{AttemptState, AttemptView, RunState, RunView, TaskState
 
 /// The tasks of a run, in start order.
 #[derive(Clone, Debug)]
-pub(super) struct Timeline<'a> {
-    pub(super) rows: Vec<Row<'a>>,
+pub(crate) struct Timeline<'a> {
+    pub(crate) rows: Vec<Row<'a>>,
     /// The axis labels: start, middle and end.
-    pub(super) scale: [String; 3],
+    pub(crate) scale: [String; 3],
 }
 
 /// A task and its bars.
 #[derive(Clone, Debug)]
-pub(super) struct Row<'a> {
-    pub(super) task: &'a TaskView,
-    pub(super) bars: Vec<Bar>,
+pub(crate) struct Row<'a> {
+    pub(crate) task: &'a TaskView,
+    pub(crate) bars: Vec<Bar>,
     /// Whether the task is on the critical path.
-    pub(super) is_critical: bool,
+    pub(crate) is_critical: bool,
 }
 
 /// A time interval, in percent of the scale.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Bar {
-    pub(super) from: f64,
-    pub(super) length: f64,
-    pub(super) state: &'static str,
+pub(crate) struct Bar {
+    pub(crate) from: f64,
+    pub(crate) length: f64,
+    pub(crate) state: &'static str,
 }
 
 /// The task states to drop from a long list, least interesting first, and whether each is final.
@@ -45,7 +45,7 @@ const DROP_ORDER: [(TaskState, bool); 6] = [
 const LENGTH_MIN: f64 = 0.4;
 
 impl<'a> Timeline<'a> {
-    pub(super) fn of(run: &RunView, tasks: &'a [TaskView], now: Time) -> Self {
+    pub(crate) fn of(run: &RunView, tasks: &'a [TaskView], now: Time) -> Self {
         let begin = run.created_at;
         let now = run.ended_at.unwrap_or(now).max(begin);
         let end = if run.ended_at.is_some() { now } else { scale_end(begin, now) };
@@ -69,7 +69,7 @@ impl<'a> Timeline<'a> {
 impl Timeline<'_> {
     /// Drops rows to fit `rows_max`: first the oldest uneventful finished tasks, then the last
     /// pending ones.
-    pub(super) fn shorten(&mut self, rows_max: usize) {
+    pub(crate) fn shorten(&mut self, rows_max: usize) {
         for (state, is_past) in DROP_ORDER {
             let surplus = self.rows.len().saturating_sub(rows_max);
             let alike = self.rows.iter().filter(|row| row.task.state == state).count();
@@ -85,12 +85,12 @@ impl Timeline<'_> {
     }
 
     /// Sorts the rows in workflow order. Clears the critical path, which needs all tasks.
-    pub(super) fn list(&mut self) {
+    pub(crate) fn list(&mut self) {
         self.rows.sort_by_key(|row| row.task.position);
         self.rows.iter_mut().for_each(|row| row.is_critical = false);
     }
 
-    pub(super) fn has_critical(&self) -> bool {
+    pub(crate) fn has_critical(&self) -> bool {
         self.rows.iter().any(|row| row.is_critical)
     }
 }

@@ -5,15 +5,16 @@
 //! 3339. A duration is a string with a unit, with a second field in milliseconds.
 
 mod attempt;
+mod audit;
 mod backfill;
 mod change;
 mod channel;
 mod child;
 mod cluster;
-mod deed;
 mod entry;
 mod graph;
 mod intervention;
+mod metrics;
 mod pool;
 mod queued;
 mod run;
@@ -26,21 +27,21 @@ mod transition;
 mod trend;
 mod trigger;
 mod upgrade;
-mod vital;
 mod wait;
 mod worker;
 mod workflow;
 
 pub use attempt::{AttemptState, AttemptView, StopCause, UsageView};
+pub use audit::DeedView;
 pub use backfill::{BackfillAccepted, BackfillView, BackfilledView};
 pub use change::ChangeView;
 pub use channel::{AlertView, Channel, ChannelTested, ChannelView};
 pub use child::{ChildView, ParentView};
 pub use cluster::{ClusterView, JoinedView, MemberView, SecretKeyView, VersionView};
-pub use deed::DeedView;
 pub use entry::EntryView;
 pub use graph::{EdgeView, GraphView, NodeView};
 pub use intervention::{InterventionView, PauseView};
+pub use metrics::VitalView;
 pub use pool::{HolderView, PoolAccepted, PoolView};
 pub use queued::QueuedView;
 pub use run::{
@@ -60,7 +61,6 @@ pub use transition::{Transition, TransitionKey, TransitionView};
 pub use trend::{DayView, StretchView, TrendView, of_ten};
 pub use trigger::{EventView, TriggerView};
 pub use upgrade::{MemberVersionView, UpgradeView};
-pub use vital::VitalView;
 pub use wait::PollView;
 pub use worker::{DrainView, QuarantineView, WorkerAccepted, WorkerState, WorkerView};
 pub use workflow::{

@@ -1,0 +1,25 @@
+//! The page handlers, one module per page or resource.
+//!
+//! A handler reads from the API with the caller's token and renders a template from `api/ui`.
+
+pub(crate) mod approval;
+pub(crate) mod audit;
+pub(crate) mod backfill;
+pub(crate) mod channel;
+pub(crate) mod cluster;
+pub(crate) mod docs;
+pub(crate) mod editor;
+pub(crate) mod home;
+pub(crate) mod log;
+pub(crate) mod pool;
+pub(crate) mod run;
+pub(crate) mod runs;
+pub(crate) mod schedule;
+pub(crate) mod setting;
+pub(crate) mod start;
+pub(crate) mod task;
+pub(crate) mod token;
+pub(crate) mod trend;
+pub(crate) mod version;
+pub(crate) mod worker;
+pub(crate) mod workflow;
