@@ -14,8 +14,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
 
 pub use quorate_wire::cluster::{
-    Agreement, Attendance, Cluster, Logged, Member, MemberVersion, Storage, Vital,
+    Cluster, CommittedEntry, ConsistencyCheck, Member, MemberVersion, MetricsSample, Storage,
+    WorkerLiveness,
 };
+
+#[doc(hidden)]
+pub use crate::compat::backend::*;
 
 /// The operations that the API server needs. Methods may be called concurrently.
 #[async_trait]
@@ -98,11 +102,14 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Streams a backup of everything committed before the call, or of the state after entry `at`.
     /// An error ends the stream.
-    async fn backup(&self, at: Option<LogIndex>) -> Result<Pieces, PastError>;
+    async fn backup(&self, at: Option<LogIndex>) -> Result<ByteStream, LogReadError>;
 
     /// Lists up to `limit` applied log entries, starting at `from`, or else the latest.
-    async fn entries(&self, from: Option<LogIndex>, limit: usize)
-    -> Result<Vec<Logged>, PastError>;
+    async fn entries(
+        &self,
+        from: Option<LogIndex>,
+        limit: usize,
+    ) -> Result<Vec<CommittedEntry>, LogReadError>;
 
     /// Reads part of an attempt's log or artifact from a worker that has it.
     async fn read(&self, read: Read) -> Result<Chunk, ReadError>;
@@ -143,15 +150,15 @@ pub trait Backend: Send + Sync + 'static {
     fn metrics(&self) -> String;
 
     /// Returns this node's retained metrics samples, oldest first.
-    fn vitals(&self) -> Vec<Vital>;
+    fn vitals(&self) -> Vec<MetricsSample>;
 
     /// Returns the workers connected to this node. On the leader, these are all connected workers.
-    fn attendance(&self) -> BTreeMap<WorkerId, Attendance>;
+    fn attendance(&self) -> BTreeMap<WorkerId, WorkerLiveness>;
 }
 
 /// An error from reading past entries or state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PastError {
+pub enum LogReadError {
     /// The entry was compacted or does not exist yet. The message gives the available range.
     #[error("{0}")]
     NotKept(String),
@@ -164,7 +171,7 @@ pub enum PastError {
 }
 
 /// A file streamed in chunks.
-pub type Pieces = mpsc::Receiver<std::io::Result<Bytes>>;
+pub type ByteStream = mpsc::Receiver<std::io::Result<Bytes>>;
 
 /// A node lacks an encryption key for secrets. The message explains the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -313,7 +320,7 @@ pub enum ReadError {
 }
 
 /// Runs a closure on a backend's applied state.
-pub(crate) fn look_at<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T {
+pub(crate) fn read_state<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T {
     let (mut read, mut result) = (Some(read), None);
     backend.with_state(&mut |state| {
         if let Some(read) = read.take() {

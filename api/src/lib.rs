@@ -14,6 +14,7 @@
 
 pub mod backend;
 pub mod channel;
+mod compat;
 mod console;
 #[cfg(test)]
 mod fuzz;
@@ -33,7 +34,7 @@ pub use quorate_wire::header::{
 };
 pub use quorate_wire::request::{WAIT_DEFAULT, WAIT_MAX};
 pub use quorate_wire::{diff, encoding, error, graph, page, request, time, token, view};
-pub use server::auth_mode::Gate;
+pub use server::auth_mode::AuthMode;
 pub use server::context::{STREAMS_MAX, WAITS_MAX};
 pub use server::feed::EVENTS_KEPT_MAX;
 pub use server::inflight::PATIENCE;
@@ -42,17 +43,20 @@ pub use server::request::{BODY_BYTES_MAX, BODY_TIME_MAX};
 pub use server::response::HEADER_BYTES_MAX;
 pub use v1::{ROUTES, Route};
 
+#[doc(hidden)]
+pub use compat::root::*;
+
 use backend::Backend;
-use server::context::Edge;
+use server::context::AppState;
 use server::middleware::{compression, forward};
 use server::response;
 
 /// Builds the router for the API and the console. Must be called within a Tokio runtime, because it
 /// spawns a task that follows the backend's events until the backend is dropped.
-pub fn router(backend: Arc<dyn Backend>, gate: Gate) -> Router {
-    let edge = Arc::new(Edge::new(backend, gate));
-    let seal = middleware::from_fn_with_state(Arc::clone(&edge), response::seal);
-    let forward = middleware::from_fn_with_state(Arc::clone(&edge), forward::forward);
-    let api = v1::routes(&edge).layer(forward).layer(seal).with_state(Arc::clone(&edge));
-    console::before(api, edge).layer(compression::layer())
+pub fn router(backend: Arc<dyn Backend>, auth_mode: AuthMode) -> Router {
+    let app = Arc::new(AppState::new(backend, auth_mode));
+    let finalize = middleware::from_fn_with_state(Arc::clone(&app), response::finalize);
+    let forward = middleware::from_fn_with_state(Arc::clone(&app), forward::forward);
+    let api = v1::routes(&app).layer(forward).layer(finalize).with_state(Arc::clone(&app));
+    console::router(api, app).layer(compression::layer())
 }

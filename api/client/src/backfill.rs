@@ -2,13 +2,13 @@
 
 use quorate_model::BackfillId;
 use quorate_wire::page::Page;
-use quorate_wire::request::{BackfillWish, Words};
-use quorate_wire::view::{BackfillAccepted, BackfillView, InstantView};
+use quorate_wire::request::{Attribution, CreateBackfillRequest};
+use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView};
 use reqwest::Method;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::Ask;
+use crate::request::Request;
 
 impl Client {
     /// Starts a backfill.
@@ -16,8 +16,11 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn backfill(&self, options: &BackfillWish) -> Result<BackfillAccepted, Error> {
-        self.view(Ask::write(Method::POST, "/v1/backfills").json(options)).await
+    pub async fn backfill(
+        &self,
+        options: &CreateBackfillRequest,
+    ) -> Result<BackfillAccepted, Error> {
+        self.view(Request::write(Method::POST, "/v1/backfills").json(options)).await
     }
 
     /// Lists the scheduled times that a backfill would run, without starting it.
@@ -25,8 +28,11 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn plan_backfill(&self, options: &BackfillWish) -> Result<Page<InstantView>, Error> {
-        let request = Ask::write(Method::POST, "/v1/backfills").query("dry_run", &true);
+    pub async fn plan_backfill(
+        &self,
+        options: &CreateBackfillRequest,
+    ) -> Result<Page<ScheduledTimeView>, Error> {
+        let request = Request::write(Method::POST, "/v1/backfills").query("dry_run", &true);
         self.view(request.json(options)).await
     }
 
@@ -57,9 +63,9 @@ impl Client {
         &self,
         id: BackfillId,
         verb: &str,
-        attribution: &Words,
+        attribution: &Attribution,
     ) -> Result<BackfillAccepted, Error> {
-        let request = Ask::write(Method::POST, format!("/v1/backfills/{}/{verb}", id.0));
+        let request = Request::write(Method::POST, format!("/v1/backfills/{}/{verb}", id.0));
         self.view(request.json(attribution)).await
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::AlertKind;
+use quorate_wire::request::{Empty, PutChannelRequest};
 use quorate_wire::view::{ChannelTested, ChannelView, Put};
 use reqwest::Method;
-use serde_json::json;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::{Ask, segment};
+use crate::request::{Request, segment};
 
 impl Client {
     /// Lists all channels, sorted by name.
@@ -44,9 +44,14 @@ impl Client {
         when: Option<&BTreeSet<AlertKind>>,
         every: Option<&str>,
     ) -> Result<Put, Error> {
-        let body = json!({"kind": kind, "options": options, "when": when, "every": every});
+        let body = PutChannelRequest {
+            kind: kind.to_owned(),
+            options: options.clone(),
+            when: when.cloned(),
+            every: every.map(str::to_owned),
+        };
         let path = format!("/v1/channels/{}", segment(name));
-        self.view(Ask::write(Method::PUT, path).json(&body)).await
+        self.view(Request::write(Method::PUT, path).fields(&body, &Empty {})).await
     }
 
     /// Sends a test notification to a channel.
@@ -56,6 +61,6 @@ impl Client {
     /// See [`Error`]. A failed delivery is also an error.
     pub async fn test_channel(&self, name: &str) -> Result<ChannelTested, Error> {
         let path = format!("/v1/channels/{}/test", segment(name));
-        self.view(Ask::write(Method::POST, path)).await
+        self.view(Request::write(Method::POST, path)).await
     }
 }

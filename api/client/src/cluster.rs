@@ -6,15 +6,17 @@ use bytes::Bytes;
 use futures_util::Stream;
 use quorate_model::WorkerId;
 use quorate_wire::page::Page;
+use quorate_wire::request::{
+    Actor, AddMemberRequest, Attribution, Empty, TransferLeadershipRequest,
+};
 use quorate_wire::view::{
     ClusterView, EntryView, JoinedView, MemberView, VersionView, WorkerAccepted, WorkerView,
 };
 use reqwest::Method;
-use serde_json::json;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::Ask;
+use crate::request::Request;
 
 /// Extra time allowed for a membership change, because a joining node must catch up first.
 const MEMBERSHIP_PATIENCE: Duration = Duration::from_secs(20);
@@ -49,8 +51,8 @@ impl Client {
         by: &str,
         reason: &str,
     ) -> Result<WorkerAccepted, Error> {
-        let request = Ask::write(Method::POST, format!("/v1/workers/{}/drain", id.0));
-        self.view(request.json(&json!({ "by": by, "reason": reason }))).await
+        let request = Request::write(Method::POST, format!("/v1/workers/{}/drain", id.0));
+        self.view(request.json(&Attribution { by: by.to_owned(), reason: reason.to_owned() })).await
     }
 
     /// Makes a drained worker eligible for tasks again.
@@ -59,8 +61,8 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn make_eligible(&self, id: WorkerId, by: &str) -> Result<WorkerAccepted, Error> {
-        let request = Ask::write(Method::POST, format!("/v1/workers/{}/eligible", id.0));
-        self.view(request.json(&json!({ "by": by }))).await
+        let request = Request::write(Method::POST, format!("/v1/workers/{}/eligible", id.0));
+        self.view(request.json(&Actor { by: by.to_owned() })).await
     }
 
     /// Removes the record of a worker that is gone.
@@ -69,8 +71,8 @@ impl Client {
     ///
     /// See [`Error`]; `conflict` if the worker is not gone.
     pub async fn forget(&self, id: WorkerId) -> Result<(), Error> {
-        let request = Ask::write(Method::DELETE, format!("/v1/workers/{}", id.0));
-        self.line.bytes(request, self.deadline).await.map(drop)
+        let request = Request::write(Method::DELETE, format!("/v1/workers/{}", id.0));
+        self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 
     /// Gets the cluster status from the first node that responds. Does not wait for a leader.
@@ -79,7 +81,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn cluster(&self) -> Result<ClusterView, Error> {
-        self.view(Ask::get("/v1/cluster")).await
+        self.view(Request::get("/v1/cluster")).await
     }
 
     /// Gets the cluster status with the state hash. Hashing blocks the node briefly.
@@ -88,7 +90,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn cluster_hash(&self) -> Result<ClusterView, Error> {
-        self.view(Ask::get("/v1/cluster").query("hash", &true)).await
+        self.view(Request::get("/v1/cluster").query("hash", &true)).await
     }
 
     /// Lists the members, sorted by ID.
@@ -97,7 +99,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn members(&self) -> Result<Vec<MemberView>, Error> {
-        let page: Page<MemberView> = self.view(Ask::get("/v1/cluster/members")).await?;
+        let page: Page<MemberView> = self.view(Request::get("/v1/cluster/members")).await?;
         Ok(page.items)
     }
 
@@ -107,9 +109,13 @@ impl Client {
     ///
     /// See [`Error`]. After [`Error::Unknown`], check the member list before retrying.
     pub async fn add_member(&self, address: &str, voter: bool) -> Result<JoinedView, Error> {
-        let request =
-            Ask::write(Method::POST, "/v1/cluster/members").once().patience(MEMBERSHIP_PATIENCE);
-        self.view(request.json(&json!({ "address": address, "voter": voter }))).await
+        let request = Request::write(Method::POST, "/v1/cluster/members")
+            .once()
+            .long_poll(MEMBERSHIP_PATIENCE);
+        self.view(
+            request.json(&AddMemberRequest { address: address.to_owned(), voter: Some(voter) }),
+        )
+        .await
     }
 
     /// Promotes a learner to a voter once it has caught up.
@@ -118,9 +124,9 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn promote_member(&self, id: u64) -> Result<(), Error> {
-        let request = Ask::write(Method::POST, format!("/v1/cluster/members/{id}/promote"))
-            .patience(MEMBERSHIP_PATIENCE);
-        self.line.bytes(request.json(&json!({})), self.deadline).await.map(drop)
+        let request = Request::write(Method::POST, format!("/v1/cluster/members/{id}/promote"))
+            .long_poll(MEMBERSHIP_PATIENCE);
+        self.endpoints.bytes(request.json(&Empty {}), self.deadline).await.map(drop)
     }
 
     /// Removes a node permanently.
@@ -129,10 +135,10 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
-        let request = Ask::write(Method::DELETE, format!("/v1/cluster/members/{id}"))
+        let request = Request::write(Method::DELETE, format!("/v1/cluster/members/{id}"))
             .once()
-            .patience(MEMBERSHIP_PATIENCE);
-        self.line.bytes(request, self.deadline).await.map(drop)
+            .long_poll(MEMBERSHIP_PATIENCE);
+        self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 
     /// Transfers leadership to the voter `to`, or to any other voter if `None`.
@@ -141,9 +147,13 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), Error> {
-        let ask =
-            Ask::write(Method::POST, "/v1/cluster/leader").once().patience(MEMBERSHIP_PATIENCE);
-        self.line.bytes(ask.json(&json!({ "to": to })), self.deadline).await.map(drop)
+        let request = Request::write(Method::POST, "/v1/cluster/leader")
+            .once()
+            .long_poll(MEMBERSHIP_PATIENCE);
+        self.endpoints
+            .bytes(request.json(&TransferLeadershipRequest { to }), self.deadline)
+            .await
+            .map(drop)
     }
 
     /// Lists up to `limit` log entries, starting at `from`. Without `from`, lists the latest.
@@ -152,7 +162,8 @@ impl Client {
     ///
     /// `no-such-entry` if the node no longer has the entry; see [`Error`].
     pub async fn entries(&self, from: Option<u64>, limit: usize) -> Result<Page<EntryView>, Error> {
-        self.view(Ask::get("/v1/cluster/log").query_if("from", from).query("limit", &limit)).await
+        self.view(Request::get("/v1/cluster/log").query_if("from", from).query("limit", &limit))
+            .await
     }
 
     /// Streams a backup of the current state, or of the state after entry `at`. The stream ends
@@ -165,7 +176,9 @@ impl Client {
         &self,
         at: Option<u64>,
     ) -> Result<impl Stream<Item = Result<Bytes, Error>> + Send + use<>, Error> {
-        self.line.pieces(Ask::get("/v1/cluster/snapshot").query_if("at", at), self.deadline).await
+        self.endpoints
+            .chunks(Request::get("/v1/cluster/snapshot").query_if("at", at), self.deadline)
+            .await
     }
 
     /// Gets the version of the responding server.
@@ -174,7 +187,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn version(&self) -> Result<VersionView, Error> {
-        self.view(Ask::get("/v1/version")).await
+        self.view(Request::get("/v1/version")).await
     }
 
     /// Waits until a node is ready for requests.
@@ -183,7 +196,7 @@ impl Client {
     ///
     /// `not-ready` if no node is ready within the deadline; see [`Error`].
     pub async fn ready(&self) -> Result<(), Error> {
-        self.line.bytes(Ask::get("/readyz"), self.deadline).await.map(drop)
+        self.endpoints.bytes(Request::get("/readyz"), self.deadline).await.map(drop)
     }
 
     /// Gets the metrics of the first node that responds, in the OpenMetrics text format.
@@ -192,7 +205,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn metrics(&self) -> Result<String, Error> {
-        let bytes = self.line.bytes(Ask::get("/metrics"), self.deadline).await?;
+        let bytes = self.endpoints.bytes(Request::get("/metrics"), self.deadline).await?;
         let unexpected =
             |error: std::string::FromUtf8Error| Error::Unexpected { reason: error.to_string() };
         String::from_utf8(bytes.into()).map_err(unexpected)

@@ -1,14 +1,13 @@
 //! Operator actions on runs and workflows.
 
 use quorate_model::{Amendment, RunId};
-use quorate_wire::request::Words;
+use quorate_wire::request::{Attribution, CancelOptions, Empty};
 use quorate_wire::time::Span;
 use quorate_wire::view::{Accepted, WorkflowAccepted};
 use reqwest::Method;
-use serde_json::json;
 
 use crate::error::Error;
-use crate::request::Ask;
+use crate::request::Request;
 use crate::run::path;
 use crate::{Client, workflow};
 
@@ -22,13 +21,12 @@ impl Client {
     pub async fn cancel(
         &self,
         id: RunId,
-        attribution: &Words,
+        attribution: &Attribution,
         grace: Option<Span>,
     ) -> Result<Accepted, Error> {
-        let Words { by, reason } = attribution;
-        let grace = grace.map(|grace| grace.to_string());
-        let request = Ask::write(Method::POST, format!("{}/cancel", path(id)));
-        self.view(request.json(&json!({ "by": by, "reason": reason, "grace": grace }))).await
+        let options = CancelOptions { force: false, grace: grace.map(|grace| grace.to_string()) };
+        let request = Request::write(Method::POST, format!("{}/cancel", path(id)));
+        self.view(request.fields(attribution, &options)).await
     }
 
     /// Adds a note to a run, or changes its labels or priority.
@@ -37,7 +35,7 @@ impl Client {
     ///
     /// See [`Error`]; `run-ended` when changing the priority of a finished run.
     pub async fn amend(&self, id: RunId, amendment: &Amendment) -> Result<Accepted, Error> {
-        self.view(Ask::write(Method::PATCH, path(id)).json(amendment)).await
+        self.view(Request::write(Method::PATCH, path(id)).json(amendment)).await
     }
 
     /// Deletes a finished run.
@@ -46,7 +44,10 @@ impl Client {
     ///
     /// See [`Error`]; `run-goes-on` if the run is still active.
     pub async fn delete_run(&self, id: RunId) -> Result<(), Error> {
-        self.line.bytes(Ask::write(Method::DELETE, path(id)), self.deadline).await.map(drop)
+        self.endpoints
+            .bytes(Request::write(Method::DELETE, path(id)), self.deadline)
+            .await
+            .map(drop)
     }
 
     /// Pauses a run: no new tasks start, and running tasks continue.
@@ -54,7 +55,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`]; `run-ended` if the run has finished.
-    pub async fn pause(&self, id: RunId, attribution: &Words) -> Result<Accepted, Error> {
+    pub async fn pause(&self, id: RunId, attribution: &Attribution) -> Result<Accepted, Error> {
         self.run_action(id, "pause", attribution).await
     }
 
@@ -63,7 +64,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`]; `run-ended` if the run has finished.
-    pub async fn resume(&self, id: RunId, attribution: &Words) -> Result<Accepted, Error> {
+    pub async fn resume(&self, id: RunId, attribution: &Attribution) -> Result<Accepted, Error> {
         self.run_action(id, "resume", attribution).await
     }
 
@@ -75,9 +76,9 @@ impl Client {
     pub async fn pause_workflow(
         &self,
         name: &str,
-        attribution: &Words,
+        attribution: &Attribution,
     ) -> Result<WorkflowAccepted, Error> {
-        let request = Ask::write(Method::POST, format!("{}/pause", workflow::path(name)));
+        let request = Request::write(Method::POST, format!("{}/pause", workflow::path(name)));
         self.view(request.json(attribution)).await
     }
 
@@ -87,17 +88,17 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn resume_workflow(&self, name: &str) -> Result<WorkflowAccepted, Error> {
-        let request = Ask::write(Method::POST, format!("{}/resume", workflow::path(name)));
-        self.view(request.json(&json!({}))).await
+        let request = Request::write(Method::POST, format!("{}/resume", workflow::path(name)));
+        self.view(request.json(&Empty {})).await
     }
 
     async fn run_action(
         &self,
         id: RunId,
         verb: &str,
-        attribution: &Words,
+        attribution: &Attribution,
     ) -> Result<Accepted, Error> {
-        let request = Ask::write(Method::POST, format!("{}/{verb}", path(id)));
+        let request = Request::write(Method::POST, format!("{}/{verb}", path(id)));
         self.view(request.json(attribution)).await
     }
 }

@@ -2,10 +2,34 @@
 //!
 //! It tries each address in turn until one responds, and retries while the cluster elects a
 //! leader. Every write carries an idempotency key, so retries are safe.
+//!
+//! The client depends only on the wire types, not on the server. It caches no responses and reads
+//! no configuration: the caller supplies the addresses and the token.
+//!
+//! # Example
+//!
+//! Start a stored workflow and wait up to a minute for the run to finish:
+//!
+//! ```no_run
+//! use std::time::Duration;
+//!
+//! use quorate_client::{Client, Error, Start, WorkflowRef};
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Error> {
+//!     let client = Client::new(["127.0.0.1:7117"])?;
+//!     let workflow = WorkflowRef::Stored { name: "billing".to_owned(), version: None };
+//!     let started = client.start(&Start::of(workflow)).await?;
+//!     let run = client.wait(started.id, Duration::from_secs(60)).await?;
+//!     println!("run {} is {}", run.id, run.state);
+//!     Ok(())
+//! }
+//! ```
 
 mod backfill;
 mod channel;
 mod cluster;
+mod compat;
 mod control;
 mod error;
 mod pool;
@@ -28,15 +52,18 @@ use serde::de::DeserializeOwned;
 
 pub use error::Error;
 pub use retry::{Part, Retry};
-pub use run::{Answered, Decided, RunQuery, Start, What};
+pub use run::{ApprovalDecision, RunQuery, Start, TaskDecision, WorkflowRef};
 pub use stream::{LogQuery, Watch};
 pub use token::AuditQuery;
 
-pub use quorate_wire::request::{BackfillWish, Order, TokenWish, Words};
+pub use quorate_wire::request::{Attribution, CreateBackfillRequest, CreateTokenRequest, Order};
+
+#[doc(hidden)]
+pub use compat::*;
 
 use quorate_wire::page::{PAGE_LIMIT_MAX, Page};
 
-use request::{Ask, Line};
+use request::{Endpoints, Request};
 
 /// Default deadline of a call, including retries. It covers several elections in a row.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
@@ -44,7 +71,7 @@ pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 /// A client for a cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    line: Arc<Line>,
+    endpoints: Arc<Endpoints>,
     deadline: Duration,
     stale: bool,
 }
@@ -57,8 +84,8 @@ impl Client {
     /// If an address is invalid or the list is empty.
     pub fn new(addresses: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
         let addresses = addresses.into_iter().map(Into::into).collect();
-        let line = Line::new(addresses, None)?;
-        Ok(Self { line, deadline: DEADLINE_DEFAULT, stale: false })
+        let endpoints = Endpoints::new(addresses, None)?;
+        Ok(Self { endpoints, deadline: DEADLINE_DEFAULT, stale: false })
     }
 
     /// Authenticates every call with a token.
@@ -67,8 +94,8 @@ impl Client {
     ///
     /// If the token contains invalid characters.
     pub fn with_token(self, token: &str) -> Result<Self, Error> {
-        let line = Line::new(self.line.addresses.clone(), Some(token))?;
-        Ok(Self { line, ..self })
+        let endpoints = Endpoints::new(self.endpoints.addresses.clone(), Some(token))?;
+        Ok(Self { endpoints, ..self })
     }
 
     /// Sets the deadline of each call, including retries.
@@ -86,7 +113,7 @@ impl Client {
     /// Returns the server addresses.
     #[must_use]
     pub fn addresses(&self) -> &[String] {
-        &self.line.addresses
+        &self.endpoints.addresses
     }
 
     /// Sends a raw request to a target such as `/v1/runs?limit=2` and streams the response. A
@@ -101,7 +128,7 @@ impl Client {
         target: &str,
         body: Option<String>,
     ) -> Result<impl Stream<Item = Result<Bytes, Error>> + Send + use<>, Error> {
-        let request = Ask::raw(method, target);
+        let request = Request::raw(method, target);
         let request = match body {
             Some(text) if text.trim_start().starts_with(['{', '[']) => {
                 request.body("application/json", text)
@@ -109,20 +136,20 @@ impl Client {
             Some(text) => request.body("application/yaml", text),
             None => request,
         };
-        self.line.pieces(request, self.deadline).await
+        self.endpoints.chunks(request, self.deadline).await
     }
 
-    async fn view<T: DeserializeOwned>(&self, request: Ask) -> Result<T, Error> {
-        self.line.view(request, self.deadline).await
+    async fn view<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
+        self.endpoints.view(request, self.deadline).await
     }
 
     /// Creates a read request, which is stale if the client allows that.
-    fn read(&self, path: impl Into<String>) -> Ask {
-        Ask::get(path).query_if("stale", self.stale.then_some(true))
+    fn read(&self, path: impl Into<String>) -> Request {
+        Request::get(path).query_if("stale", self.stale.then_some(true))
     }
 
     /// Fetches all pages of a list.
-    async fn all<T: DeserializeOwned>(&self, request: Ask) -> Result<Vec<T>, Error> {
+    async fn all<T: DeserializeOwned>(&self, request: Request) -> Result<Vec<T>, Error> {
         let (mut items, mut token) = (Vec::new(), None);
         loop {
             let request =

@@ -1,13 +1,13 @@
 //! The queue and the pools.
 
 use quorate_wire::page::Page;
+use quorate_wire::request::PutPoolRequest;
 use quorate_wire::view::{PoolAccepted, PoolView, QueuedView};
 use reqwest::Method;
-use serde_json::json;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::{Ask, segment};
+use crate::request::{Request, segment};
 
 impl Client {
     /// Lists the first `limit` queued tasks, in dispatch order.
@@ -43,7 +43,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn set_pool(&self, name: &str, slots: u32) -> Result<PoolAccepted, Error> {
-        self.view(Ask::write(Method::PUT, path(name)).json(&json!({ "slots": slots }))).await
+        self.view(Request::write(Method::PUT, path(name)).json(&PutPoolRequest { slots })).await
     }
 
     /// Deletes an idle pool.
@@ -52,7 +52,10 @@ impl Client {
     ///
     /// See [`Error`]; `pool-in-use` if a task is running in the pool.
     pub async fn delete_pool(&self, name: &str) -> Result<(), Error> {
-        self.line.bytes(Ask::write(Method::DELETE, path(name)), self.deadline).await.map(drop)
+        self.endpoints
+            .bytes(Request::write(Method::DELETE, path(name)), self.deadline)
+            .await
+            .map(drop)
     }
 }
 

@@ -14,6 +14,7 @@ use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, Header
 use reqwest::{Method, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
@@ -37,7 +38,7 @@ const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The server addresses and the HTTP client. Shared by the clones of a client.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct Endpoints {
     http: reqwest::Client,
     pub(crate) addresses: Vec<String>,
     urls: Vec<Url>,
@@ -47,19 +48,19 @@ pub(crate) struct Line {
 
 /// A request.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct Request {
     method: Method,
     path: String,
     query: Vec<(Cow<'static, str>, String)>,
     headers: Vec<(HeaderName, String)>,
     body: Option<Bytes>,
     /// How long the server is asked to hold the request in a long poll.
-    patience: Duration,
+    long_poll: Duration,
     /// Whether it is safe to retry when the outcome of a try is unknown.
     is_repeatable: bool,
 }
 
-impl Ask {
+impl Request {
     fn new(method: Method, path: String) -> Self {
         Self {
             method,
@@ -67,7 +68,7 @@ impl Ask {
             query: Vec::new(),
             headers: Vec::new(),
             body: None,
-            patience: Duration::ZERO,
+            long_poll: Duration::ZERO,
             is_repeatable: true,
         }
     }
@@ -128,6 +129,12 @@ impl Ask {
         self.body("application/json", body)
     }
 
+    /// Sets a JSON body that combines the fields of two structs, sorted by name. The order must not
+    /// change, because the server binds an idempotency key to the bytes of the body.
+    pub(crate) fn fields(self, first: &impl Serialize, second: &impl Serialize) -> Self {
+        self.json(&merge([serde_json::to_value(first), serde_json::to_value(second)]))
+    }
+
     /// Sets a body of the given media type.
     pub(crate) fn body(self, media: &str, body: impl Into<Bytes>) -> Self {
         Self { body: Some(body.into()), ..self.header(CONTENT_TYPE, media) }
@@ -141,14 +148,14 @@ impl Ask {
     }
 
     /// Extends the timeouts by the time that the server is asked to wait.
-    pub(crate) fn patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub(crate) fn long_poll(self, long_poll: Duration) -> Self {
+        Self { long_poll, ..self }
     }
 }
 
 /// How much of a response a try reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Take {
+enum ReadMode {
     /// The whole body. A try that is interrupted in the body fails.
     Whole,
     /// Only the status and headers.
@@ -156,14 +163,14 @@ enum Take {
 }
 
 /// A successful response.
-enum Taken {
+enum Received {
     Whole(Bytes),
     Head(Response),
 }
 
 /// The outcome of one try.
-enum Try {
-    Done(Taken),
+enum TryOutcome {
+    Done(Received),
     /// The request did not reach the server.
     Unheard(String),
     /// The request may have reached the server.
@@ -174,18 +181,18 @@ enum Try {
     Odd(String),
 }
 
-impl fmt::Display for Try {
+impl fmt::Display for TryOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Done(Taken::Whole(bytes)) => write!(f, "{} bytes", bytes.len()),
-            Self::Done(Taken::Head(_)) => f.write_str("response started"),
+            Self::Done(Received::Whole(bytes)) => write!(f, "{} bytes", bytes.len()),
+            Self::Done(Received::Head(_)) => f.write_str("response started"),
             Self::Refused(problem) => write!(f, "{} {}", problem.status, problem.code),
             Self::Unheard(reason) | Self::Lost(reason) | Self::Odd(reason) => f.write_str(reason),
         }
     }
 }
 
-impl Line {
+impl Endpoints {
     /// Creates an HTTP client for these addresses that authenticates with `token`.
     pub(crate) fn new(addresses: Vec<String>, token: Option<&str>) -> Result<Arc<Self>, Error> {
         let urls: Result<Vec<Url>, Error> = addresses.iter().map(|address| url(address)).collect();
@@ -216,7 +223,7 @@ impl Line {
     /// Sends a request with retries and parses the response as JSON.
     pub(crate) async fn view<T: DeserializeOwned>(
         &self,
-        request: Ask,
+        request: Request,
         deadline: Duration,
     ) -> Result<T, Error> {
         let bytes = self.bytes(request, deadline).await?;
@@ -225,35 +232,44 @@ impl Line {
     }
 
     /// Sends a request with retries and returns the whole body.
-    pub(crate) async fn bytes(&self, request: Ask, deadline: Duration) -> Result<Bytes, Error> {
-        match self.retry(request, deadline, Take::Whole).await? {
-            Taken::Whole(bytes) => Ok(bytes),
-            Taken::Head(_) => unreachable!("the whole body was requested"),
+    pub(crate) async fn bytes(&self, request: Request, deadline: Duration) -> Result<Bytes, Error> {
+        match self.retry(request, deadline, ReadMode::Whole).await? {
+            Received::Whole(bytes) => Ok(bytes),
+            Received::Head(_) => unreachable!("the whole body was requested"),
         }
     }
 
     /// Sends a request with retries and returns the response with its body unread.
-    pub(crate) async fn open(&self, request: Ask, deadline: Duration) -> Result<Response, Error> {
-        match self.retry(request, deadline, Take::Head).await? {
-            Taken::Head(response) => Ok(response),
-            Taken::Whole(_) => unreachable!("only the head was requested"),
+    pub(crate) async fn open(
+        &self,
+        request: Request,
+        deadline: Duration,
+    ) -> Result<Response, Error> {
+        match self.retry(request, deadline, ReadMode::Head).await? {
+            Received::Head(response) => Ok(response),
+            Received::Whole(_) => unreachable!("only the head was requested"),
         }
     }
 
     /// Sends a request with retries and streams the body. An error in the body ends the stream
     /// and is not retried.
-    pub(crate) async fn pieces(
+    pub(crate) async fn chunks(
         &self,
-        request: Ask,
+        request: Request,
         deadline: Duration,
     ) -> Result<impl Stream<Item = Result<Bytes, Error>> + Send + use<>, Error> {
         let response = self.open(request, deadline).await?;
-        let broken = |error: reqwest::Error| Error::Unexpected { reason: innermost(&error) };
+        let broken = |error: reqwest::Error| Error::Unexpected { reason: root_cause(&error) };
         Ok(response.bytes_stream().map_err(broken))
     }
 
-    async fn retry(&self, request: Ask, deadline: Duration, take: Take) -> Result<Taken, Error> {
-        let deadline = Instant::now() + deadline + request.patience;
+    async fn retry(
+        &self,
+        request: Request,
+        deadline: Duration,
+        take: ReadMode,
+    ) -> Result<Received, Error> {
+        let deadline = Instant::now() + deadline + request.long_poll;
         let (mut backoff, mut tries, mut in_doubt) = (BACKOFF_MIN, 0, false);
         let mut at = self.preferred.load(Ordering::Relaxed);
         // The most severe error so far, and the longest time a server took to return an error.
@@ -261,7 +277,7 @@ impl Line {
         loop {
             let now = Instant::now();
             let time =
-                (TRY_TIMEOUT + request.patience).min(deadline.saturating_duration_since(now));
+                (TRY_TIMEOUT + request.long_poll).min(deadline.saturating_duration_since(now));
             tracing::trace!(
                 "sending {} {}{}",
                 request.method,
@@ -269,7 +285,8 @@ impl Line {
                 request.target()
             );
             let outcome = timeout(time, self.try_once(&request, at, take)).await;
-            let lost = |_| Try::Lost(format!("{} did not respond in time", self.addresses[at]));
+            let lost =
+                |_| TryOutcome::Lost(format!("{} did not respond in time", self.addresses[at]));
             let outcome = outcome.unwrap_or_else(lost);
             let node = &self.addresses[at];
             tracing::debug!(
@@ -279,12 +296,12 @@ impl Line {
                 now.elapsed()
             );
             let error = match outcome {
-                Try::Done(done) => {
+                TryOutcome::Done(done) => {
                     self.preferred.store(at, Ordering::Relaxed);
                     return Ok(done);
                 }
-                Try::Odd(reason) => return Err(Error::Unexpected { reason }),
-                Try::Refused(problem) => {
+                TryOutcome::Odd(reason) => return Err(Error::Unexpected { reason }),
+                TryOutcome::Refused(problem) => {
                     in_doubt |= problem.status == StatusCode::GATEWAY_TIMEOUT.as_u16();
                     if !problem.retryable || (in_doubt && !request.is_repeatable) {
                         return Err(Error::Problem(problem));
@@ -292,8 +309,8 @@ impl Line {
                     refusal = refusal.max(now.elapsed());
                     Error::Problem(problem)
                 }
-                Try::Unheard(reason) => self.connection_error(in_doubt, reason),
-                Try::Lost(reason) => {
+                TryOutcome::Unheard(reason) => self.connection_error(in_doubt, reason),
+                TryOutcome::Lost(reason) => {
                     in_doubt |= request.method != Method::GET;
                     if in_doubt && !request.is_repeatable {
                         return Err(Error::Unknown { reason });
@@ -325,7 +342,7 @@ impl Line {
         Error::Unreachable { addresses: self.addresses.join(", "), reason }
     }
 
-    async fn try_once(&self, ask: &Ask, at: usize, take: Take) -> Try {
+    async fn try_once(&self, ask: &Request, at: usize, take: ReadMode) -> TryOutcome {
         let mut url = self.urls[at].clone();
         url.set_path(&ask.path);
         let mut request = self.http.request(ask.method.clone(), url).query(&ask.query);
@@ -337,16 +354,16 @@ impl Line {
         }
         let response = match request.send().await {
             Ok(response) => response,
-            Err(error) if error.is_builder() => return Try::Odd(innermost(&error)),
-            Err(error) if error.is_connect() => return Try::Unheard(innermost(&error)),
-            Err(error) => return Try::Lost(innermost(&error)),
+            Err(error) if error.is_builder() => return TryOutcome::Odd(root_cause(&error)),
+            Err(error) if error.is_connect() => return TryOutcome::Unheard(root_cause(&error)),
+            Err(error) => return TryOutcome::Lost(root_cause(&error)),
         };
         match take {
             _ if !response.status().is_success() => read_error(response).await,
-            Take::Head => Try::Done(Taken::Head(response)),
-            Take::Whole => match read(response).await {
-                Ok(bytes) => Try::Done(Taken::Whole(bytes)),
-                Err(reason) => Try::Lost(reason),
+            ReadMode::Head => TryOutcome::Done(Received::Head(response)),
+            ReadMode::Whole => match read(response).await {
+                Ok(bytes) => TryOutcome::Done(Received::Whole(bytes)),
+                Err(reason) => TryOutcome::Lost(reason),
             },
         }
     }
@@ -371,7 +388,7 @@ fn more_severe(before: Option<Error>, now: Error) -> Error {
 
 async fn read(mut response: Response) -> Result<Bytes, String> {
     let mut read = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| innermost(&error))? {
+    while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
         if read.len() + chunk.len() > RESPONSE_BYTES_MAX {
             return Err(format!("the response exceeds {RESPONSE_BYTES_MAX} bytes"));
         }
@@ -380,19 +397,19 @@ async fn read(mut response: Response) -> Result<Bytes, String> {
     Ok(read.into())
 }
 
-async fn read_error(response: Response) -> Try {
+async fn read_error(response: Response) -> TryOutcome {
     let status = response.status();
     match read(response).await {
         Ok(body) => match serde_json::from_slice(&body) {
-            Ok(problem) => Try::Refused(Box::new(problem)),
-            Err(_) => Try::Odd(format!("HTTP status {status} without a Quorate error body")),
+            Ok(problem) => TryOutcome::Refused(Box::new(problem)),
+            Err(_) => TryOutcome::Odd(format!("HTTP status {status} without a Quorate error body")),
         },
-        Err(reason) => Try::Lost(reason),
+        Err(reason) => TryOutcome::Lost(reason),
     }
 }
 
 /// Returns the root cause of an HTTP error. The outer errors only repeat the address.
-pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;
@@ -412,6 +429,14 @@ fn url(address: &str) -> Result<Url, Error> {
         return Err(bad("an address must not have a path or query".to_owned()));
     }
     Ok(url)
+}
+
+fn merge(parts: [serde_json::Result<Value>; 2]) -> Map<String, Value> {
+    let fields = |part| match part {
+        Ok(Value::Object(fields)) => fields,
+        Ok(_) | Err(_) => unreachable!("request bodies are structs with string keys"),
+    };
+    parts.into_iter().flat_map(fields).collect()
 }
 
 /// Percent-encodes a path segment.
@@ -443,11 +468,11 @@ mod tests {
 
     #[test]
     fn raw_request_splits_query_and_adds_key_to_writes() {
-        let request = Ask::raw(Method::GET, "/v1/runs?label=a%3Db&limit=2");
+        let request = Request::raw(Method::GET, "/v1/runs?label=a%3Db&limit=2");
         assert_eq!(request.path, "/v1/runs");
         assert_eq!(request.query, [("label".into(), "a=b".into()), ("limit".into(), "2".into())]);
         assert!(request.headers.is_empty());
-        let write = Ask::raw(Method::POST, "/v1/runs");
+        let write = Request::raw(Method::POST, "/v1/runs");
         assert!(write.headers.iter().any(|(name, _)| *name == IDEMPOTENCY_KEY));
     }
 

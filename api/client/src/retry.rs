@@ -1,14 +1,14 @@
 //! Reruns of finished runs.
 
 use quorate_model::RunId;
-use quorate_wire::request::Words;
+use quorate_wire::request::{Attribution, RetryRunRequest, RetryScope};
 use quorate_wire::view::{Preview, Started};
 use reqwest::Method;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::Ask;
+use crate::request::Request;
 use crate::run::path;
 
 /// A request to rerun all or part of a run.
@@ -19,7 +19,7 @@ pub struct Retry {
     /// Parameter overrides. Strings are parsed as the parameter's type.
     pub params: Map<String, Value>,
     /// The requester and the reason.
-    pub words: Words,
+    pub words: Attribution,
     /// The idempotency key. Generated if `None`.
     pub key: Option<String>,
 }
@@ -58,17 +58,18 @@ impl Client {
     }
 }
 
-fn retry_request(id: RunId, retry: &Retry, dry_run: bool) -> Ask {
-    let Retry { part, params, words: Words { by, reason }, key } = retry;
-    let mut body = json!({ "params": params, "by": by, "reason": reason, "dry_run": dry_run });
-    let (field, value) = match part {
-        Part::Failed => ("scope", "failed"),
-        Part::All => ("scope", "all"),
-        Part::From(task) => ("from", task.as_str()),
-        Part::Only(task) => ("only", task.as_str()),
-    };
-    body[field] = json!(value);
-    let request = Ask::write(Method::POST, format!("{}/retry", path(id))).json(&body);
+fn retry_request(id: RunId, retry: &Retry, dry_run: bool) -> Request {
+    let Retry { part, params, words: attribution, key } = retry;
+    let mut body =
+        RetryRunRequest { params: params.clone(), dry_run, ..RetryRunRequest::default() };
+    match part {
+        Part::Failed => body.scope = Some(RetryScope::Failed),
+        Part::All => body.scope = Some(RetryScope::All),
+        Part::From(task) => body.from = Some(task.clone()),
+        Part::Only(task) => body.only = Some(task.clone()),
+    }
+    let request =
+        Request::write(Method::POST, format!("{}/retry", path(id))).fields(&body, attribution);
     match key {
         Some(key) => request.key(key.clone()),
         None => request,

@@ -7,19 +7,22 @@ use bytes::Bytes;
 use futures_util::Stream;
 use quorate_model::{RunId, Verdict};
 use quorate_wire::page::{PAGE_LIMIT_DEFAULT, Page};
-use quorate_wire::request::{WAIT_DEFAULT, Words};
+use quorate_wire::request::{
+    ApprovalInputs, ApprovalResponse, Attribution, InlineWorkflow, StartRunRequest,
+    TaskActionRequest, TaskOutputs, VersionSelector, WAIT_DEFAULT,
+};
 use quorate_wire::time::{Span, Time};
 use quorate_wire::view::{
     Accepted, ArtifactView, AttemptView, Preview, RunState, RunView, Started, TaskView,
     TransitionView,
 };
 use reqwest::Method;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::{Ask, segment};
+use crate::request::{Request, segment};
 use crate::workflow::path as path_of_workflow;
 
 /// Number of digits in a run ID, without dashes.
@@ -32,7 +35,7 @@ const AMBIGUOUS_MAX: usize = 10;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Start {
     /// The workflow to run.
-    pub what: What,
+    pub what: WorkflowRef,
     /// The run's parameters.
     pub params: Map<String, Value>,
     /// Variables for this run only.
@@ -42,7 +45,7 @@ pub struct Start {
     /// Tasks of higher-priority runs are dispatched first. Defaults to the workflow's priority.
     pub priority: Option<i32>,
     /// A note on the run and its author. May be empty.
-    pub note: Words,
+    pub note: Attribution,
     /// The logical date: a date, a date-time in the workflow's time zone, or a date-time with an
     /// offset. Defaults to the submission time.
     pub logical_time: Option<String>,
@@ -59,17 +62,17 @@ pub struct Start {
 impl Start {
     /// Creates a request with no parameters or options.
     #[must_use]
-    pub fn of(what: What) -> Self {
+    pub fn of(what: WorkflowRef) -> Self {
         let (params, vars, labels) = (Map::new(), Map::new(), BTreeMap::new());
         let (logical_time, from, until, run_id, key) = (None, None, None, None, None);
-        let (priority, note) = (None, Words::default());
+        let (priority, note) = (None, Attribution::default());
         Self { what, params, vars, labels, priority, note, logical_time, from, until, run_id, key }
     }
 }
 
 /// The workflow that a run executes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum WorkflowRef {
     /// A stored workflow.
     Stored {
         /// The workflow name.
@@ -88,7 +91,7 @@ pub enum What {
 
 /// An operator's action on a task.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Decided {
+pub struct TaskDecision {
     /// The action.
     pub verdict: Verdict,
     /// Acts only if the task is held or awaits approval, in case someone else acted first.
@@ -103,7 +106,7 @@ pub struct Decided {
 
 /// A response to an approval request.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answered {
+pub struct ApprovalDecision {
     /// The inputs to approve with. `None` rejects the request.
     pub inputs: Option<Map<String, Value>>,
     /// The responder's name.
@@ -253,7 +256,7 @@ impl Client {
     /// See [`Error`].
     pub async fn run_after(&self, id: RunId, index: u64, wait: Duration) -> Result<RunView, Error> {
         let request = self.read(path(id)).query("index", &index).query("wait", &Span::from(wait));
-        self.view(request.patience(wait)).await
+        self.view(request.long_poll(wait)).await
     }
 
     /// Waits up to `timeout` for a run to finish, then returns the run.
@@ -267,7 +270,7 @@ impl Client {
             let wait = deadline.saturating_duration_since(Instant::now()).min(WAIT_DEFAULT);
             let request =
                 self.read(format!("{}/wait", path(id))).query("timeout", &Span::from(wait));
-            let run: RunView = self.view(request.patience(wait)).await?;
+            let run: RunView = self.view(request.long_poll(wait)).await?;
             if run.state.is_final() || Instant::now() >= deadline {
                 return Ok(run);
             }
@@ -301,9 +304,9 @@ impl Client {
         &self,
         id: RunId,
         task: &str,
-        decision: &Decided,
+        decision: &TaskDecision,
     ) -> Result<Accepted, Error> {
-        let Decided { verdict, only_held, by, comment, outputs } = decision;
+        let TaskDecision { verdict, only_held, by, comment, outputs } = decision;
         let verb = match verdict {
             Verdict::Retry => "retry",
             Verdict::Succeeded => "mark-success",
@@ -311,12 +314,11 @@ impl Client {
             Verdict::Skipped => "skip",
             Verdict::Killed => "kill",
         };
-        let mut body = json!({ "by": by, "comment": comment, "only_held": only_held });
-        if let Some(outputs) = outputs {
-            body["outputs"] = Value::Object(outputs.clone());
-        }
+        let body =
+            TaskActionRequest { by: by.clone(), comment: comment.clone(), only_held: *only_held };
+        let outputs = TaskOutputs { outputs: outputs.clone() };
         let path = format!("{}/{verb}", path_of_task(id, task));
-        self.view(Ask::write(Method::POST, path).json(&body)).await
+        self.view(Request::write(Method::POST, path).fields(&body, &outputs)).await
     }
 
     /// Approves or rejects an approval request.
@@ -328,16 +330,17 @@ impl Client {
         &self,
         id: RunId,
         task: &str,
-        response: &Answered,
+        response: &ApprovalDecision,
     ) -> Result<Accepted, Error> {
-        let Answered { inputs, by, comment } = response;
-        let mut body = json!({ "by": by, "comment": comment });
-        let verb = if inputs.is_some() { "approve" } else { "reject" };
-        if let Some(inputs) = inputs {
-            body["inputs"] = Value::Object(inputs.clone());
-        }
-        let path = format!("{}/{verb}", path_of_task(id, task));
-        self.view(Ask::write(Method::POST, path).json(&body)).await
+        let ApprovalDecision { inputs, by, comment } = response.clone();
+        let body = ApprovalResponse { by, comment };
+        let post =
+            |verb: &str| Request::write(Method::POST, format!("{}/{verb}", path_of_task(id, task)));
+        let request = match inputs {
+            Some(inputs) => post("approve").fields(&body, &ApprovalInputs { inputs }),
+            None => post("reject").json(&body),
+        };
+        self.view(request).await
     }
 
     /// Gets an attempt of a task.
@@ -381,42 +384,40 @@ impl Client {
     ) -> Result<impl Stream<Item = Result<Bytes, Error>> + Send + use<>, Error> {
         let name: Vec<String> = name.split('/').map(segment).collect();
         let request = self.read(format!("{}/artifacts/{}", path(id), name.join("/")));
-        self.line.pieces(request.query_if("task", task), self.deadline).await
+        self.endpoints.chunks(request.query_if("task", task), self.deadline).await
     }
 }
 
-fn start_request(start: &Start, dry_run: bool) -> Ask {
+fn start_request(start: &Start, dry_run: bool) -> Request {
     #[rustfmt::skip]
     let Start {
         what, params, vars, labels, priority, note, logical_time, from, until, run_id, key,
-    } = start;
-    // The server treats null fields as absent.
-    let mut body = json!({
-        "params": params,
-        "vars": vars,
-        "labels": labels,
-        "priority": priority,
-        "note": note.reason,
-        "by": note.by,
-        "logical_time": logical_time,
-        "from": from,
-        "until": until,
-        "run_id": run_id,
-        "dry_run": dry_run,
-    });
-    let path = match what {
-        What::Stored { name, version } => {
-            body["version"] = json!(version);
-            format!("{}/runs", path_of_workflow(name))
+    } = start.clone();
+    let body = StartRunRequest {
+        params,
+        vars: vars.into_iter().collect(),
+        labels,
+        priority,
+        note: note.reason,
+        by: note.by,
+        logical_time,
+        run_id,
+        from,
+        until,
+        dry_run,
+    };
+    let request = match what {
+        WorkflowRef::Stored { name, version } => {
+            let path = format!("{}/runs", path_of_workflow(&name));
+            Request::write(Method::POST, path).fields(&body, &VersionSelector { version })
         }
-        What::Inline { source, name } => {
-            (body["workflow"], body["name"]) = (json!(source), json!(name));
-            "/v1/runs".to_owned()
+        WorkflowRef::Inline { source, name } => {
+            let workflow = InlineWorkflow { workflow: Value::String(source), name: Some(name) };
+            Request::write(Method::POST, "/v1/runs").fields(&body, &workflow)
         }
     };
-    let request = Ask::write(Method::POST, path).json(&body);
     match key {
-        Some(key) => request.key(key.clone()),
+        Some(key) => request.key(key),
         None => request,
     }
 }

@@ -2,15 +2,16 @@
 
 use quorate_model::ScheduleId;
 use quorate_wire::page::Page;
-use quorate_wire::request::Words;
+use quorate_wire::request::{Attribution, Empty};
 use quorate_wire::time::Time;
-use quorate_wire::view::{InstantView, ScheduleAccepted, ScheduleView, Started, TickView};
+use quorate_wire::view::{
+    ScheduleAccepted, ScheduleOutcomeView, ScheduleView, ScheduledTimeView, Started,
+};
 use reqwest::Method;
-use serde_json::json;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::{Ask, segment};
+use crate::request::{Request, segment};
 
 impl Client {
     /// Lists all schedules, or those of one workflow.
@@ -41,7 +42,7 @@ impl Client {
         id: &ScheduleId,
         from: Option<Time>,
         count: usize,
-    ) -> Result<Page<InstantView>, Error> {
+    ) -> Result<Page<ScheduledTimeView>, Error> {
         let request = self.read(format!("{}/next", path(id))).query("count", &count);
         self.view(request.query_if("from", from)).await
     }
@@ -51,7 +52,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn ticks(&self, id: &ScheduleId) -> Result<Page<TickView>, Error> {
+    pub async fn ticks(&self, id: &ScheduleId) -> Result<Page<ScheduleOutcomeView>, Error> {
         self.view(self.read(format!("{}/history", path(id)))).await
     }
 
@@ -60,7 +61,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`]; `no-such-instant` if the schedule does not fire at that time.
-    pub async fn tick(&self, id: &ScheduleId, instant: &str) -> Result<TickView, Error> {
+    pub async fn tick(&self, id: &ScheduleId, instant: &str) -> Result<ScheduleOutcomeView, Error> {
         self.view(self.read(format!("{}/instants/{}", path(id), segment(instant)))).await
     }
 
@@ -72,9 +73,9 @@ impl Client {
     pub async fn pause_schedule(
         &self,
         id: &ScheduleId,
-        attribution: &Words,
+        attribution: &Attribution,
     ) -> Result<ScheduleAccepted, Error> {
-        let request = Ask::write(Method::POST, format!("{}/pause", path(id)));
+        let request = Request::write(Method::POST, format!("{}/pause", path(id)));
         self.view(request.json(attribution)).await
     }
 
@@ -84,8 +85,8 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn resume_schedule(&self, id: &ScheduleId) -> Result<ScheduleAccepted, Error> {
-        let request = Ask::write(Method::POST, format!("{}/resume", path(id)));
-        self.view(request.json(&json!({}))).await
+        let request = Request::write(Method::POST, format!("{}/resume", path(id)));
+        self.view(request.json(&Empty {})).await
     }
 
     /// Triggers a run of a schedule, with the current time as its logical date.
@@ -94,8 +95,8 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn trigger_schedule(&self, id: &ScheduleId) -> Result<Started, Error> {
-        let request = Ask::write(Method::POST, format!("{}/trigger", path(id)));
-        self.view(request.json(&json!({}))).await
+        let request = Request::write(Method::POST, format!("{}/trigger", path(id)));
+        self.view(request.json(&Empty {})).await
     }
 }
 

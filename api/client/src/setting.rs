@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 
 use quorate_model::VersionTag;
+use quorate_wire::request::{Empty, SecretValue};
 use quorate_wire::view::{
     Calendar, Content, Environment, Put, Secret, SecretKeyView, SettingView, Variable,
 };
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::{Ask, segment};
+use crate::request::{Request, segment};
 use crate::workflow::expecting;
 
 impl Client {
@@ -44,7 +46,7 @@ impl Client {
         value: &Value,
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
-        self.put::<Variable>(name, &json!({ "value": value }), expected).await
+        self.put::<Variable>(name, &Variable { value: value.clone() }, expected).await
     }
 
     /// Creates or replaces an environment. `expected` works as for variables.
@@ -58,7 +60,7 @@ impl Client {
         env: &BTreeMap<String, String>,
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
-        self.put::<Environment>(name, &json!({ "env": env }), expected).await
+        self.put::<Environment>(name, &Environment { env: env.clone() }, expected).await
     }
 
     /// Creates or replaces a calendar.
@@ -67,7 +69,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn put_calendar(&self, name: &str, calendar: &Calendar) -> Result<Put, Error> {
-        self.put::<Calendar>(name, &json!(calendar), None).await
+        self.put::<Calendar>(name, calendar, None).await
     }
 
     /// Sets a secret. `expected` works as for variables.
@@ -81,7 +83,7 @@ impl Client {
         value: &str,
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
-        self.put::<Secret>(name, &json!({ "value": value }), expected).await
+        self.put::<Secret>(name, &SecretValue { value: value.to_owned() }, expected).await
     }
 
     /// Re-encrypts all secrets with the responding node's newest key.
@@ -90,16 +92,16 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn rotate_secret_key(&self) -> Result<SecretKeyView, Error> {
-        self.view(Ask::write(Method::POST, "/v1/cluster/secret-key")).await
+        self.view(Request::write(Method::POST, "/v1/cluster/secret-key")).await
     }
 
     async fn put<T: Content>(
         &self,
         name: &str,
-        body: &Value,
+        body: &(impl Serialize + Sync),
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
-        let request = Ask::write(Method::PUT, path::<T>(name)).json(body);
+        let request = Request::write(Method::PUT, path::<T>(name)).fields(body, &Empty {});
         self.view(expecting(request, expected)).await
     }
 
@@ -109,8 +111,8 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn delete_setting<T: Content>(&self, name: &str) -> Result<(), Error> {
-        let request = Ask::write(Method::DELETE, path::<T>(name));
-        self.line.bytes(request, self.deadline).await.map(drop)
+        let request = Request::write(Method::DELETE, path::<T>(name));
+        self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 }
 

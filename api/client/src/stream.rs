@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::{Ask, innermost};
+use crate::request::{Request, root_cause};
 use crate::run::path_of_task;
 
 /// Idle timeout of a stream. The server sends a keep-alive every 15 s.
@@ -71,7 +71,7 @@ impl Client {
     ) -> impl Stream<Item = Result<LogLine, Error>> + Send + Unpin + use<> {
         let path = format!("{}/attempts/{attempt}/log", path_of_task(run, task));
         let lines = Lines { path, query, next: None };
-        Over::new(self.clone(), lines).stream()
+        Reconnecting::new(self.clone(), lines).stream()
     }
 
     /// Streams changes. Resumes after a lost connection, which may repeat a change. A gap is
@@ -80,7 +80,7 @@ impl Client {
         &self,
         watch: Watch,
     ) -> impl Stream<Item = Result<ChangeView, Error>> + Send + Unpin + use<> {
-        Over::new(self.clone(), Changes { watch, seen: None }).stream()
+        Reconnecting::new(self.clone(), Changes { watch, seen: None }).stream()
     }
 }
 
@@ -89,7 +89,7 @@ trait Resume: Send + 'static {
     type Item: DeserializeOwned + Send;
 
     /// Builds the request for the items after the last one received.
-    fn request(&self, client: &Client) -> Ask;
+    fn request(&self, client: &Client) -> Request;
 
     /// Records the position at which a new connection starts.
     fn begin(&mut self, response: &Response);
@@ -110,7 +110,7 @@ struct Lines {
 impl Resume for Lines {
     type Item = LogLine;
 
-    fn request(&self, client: &Client) -> Ask {
+    fn request(&self, client: &Client) -> Request {
         let LogQuery { follow, tail, since, offset, stream } = &self.query;
         let stream = stream.map(|stream| match stream {
             LogStream::Stdout => "stdout",
@@ -150,14 +150,14 @@ struct Changes {
 impl Resume for Changes {
     type Item = ChangeView;
 
-    fn request(&self, _: &Client) -> Ask {
+    fn request(&self, _: &Client) -> Request {
         let Watch { runs, workflows, cluster, index } = &self.watch;
         let runs = runs.iter().map(|run| format!("run:{run}"));
         let workflows = workflows.iter().map(|name| format!("workflow:{name}"));
         let cluster = cluster.then(|| "cluster".to_owned());
         let topics: Vec<String> = runs.chain(workflows).chain(cluster).collect();
         let topics = (!topics.is_empty()).then(|| topics.join(","));
-        let request = Ask::get("/v1/events").query_if("topics", topics);
+        let request = Request::get("/v1/events").query_if("topics", topics);
         match self.seen {
             Some(seen) => {
                 request.header(HeaderName::from_static("last-event-id"), seen.to_string())
@@ -187,7 +187,7 @@ fn number(response: &Response, name: &HeaderName) -> Option<u64> {
 }
 
 /// Reads an NDJSON stream across reconnects.
-struct Over<R: Resume> {
+struct Reconnecting<R: Resume> {
     client: Client,
     resume: R,
     body: Option<BoxStream<'static, reqwest::Result<Bytes>>>,
@@ -198,7 +198,7 @@ struct Over<R: Resume> {
     empty: u32,
 }
 
-impl<R: Resume> Over<R> {
+impl<R: Resume> Reconnecting<R> {
     fn new(client: Client, resume: R) -> Self {
         Self { client, resume, body: None, open: Vec::new(), items: VecDeque::new(), empty: 0 }
     }
@@ -230,7 +230,7 @@ impl<R: Resume> Over<R> {
                 Ok(Some(Ok(bytes))) => self.push(&bytes)?,
                 Ok(None) if self.resume.ends() => return Ok(None),
                 Ok(None) => self.disconnected("the server closed the connection").await?,
-                Ok(Some(Err(error))) => self.disconnected(&innermost(&error)).await?,
+                Ok(Some(Err(error))) => self.disconnected(&root_cause(&error)).await?,
                 Err(_) => self.disconnected("timed out waiting for data").await?,
             }
         }

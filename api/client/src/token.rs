@@ -1,14 +1,14 @@
 //! API tokens and the audit trail.
 
 use quorate_wire::page::Page;
-use quorate_wire::request::TokenWish;
+use quorate_wire::request::CreateTokenRequest;
 use quorate_wire::time::Time;
-use quorate_wire::view::{CallerView, DeedView, NewToken, TokenView};
+use quorate_wire::view::{AuditRecordView, CallerView, NewToken, TokenView};
 use reqwest::Method;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::{Ask, segment};
+use crate::request::{Request, segment};
 
 /// Filters for listing audit records. An empty filter matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,8 +42,8 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn create_token(&self, options: &TokenWish) -> Result<NewToken, Error> {
-        self.view(Ask::write(Method::POST, "/v1/tokens").json(options)).await
+    pub async fn create_token(&self, options: &CreateTokenRequest) -> Result<NewToken, Error> {
+        self.view(Request::write(Method::POST, "/v1/tokens").json(options)).await
     }
 
     /// Revokes a token.
@@ -52,8 +52,8 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn revoke_token(&self, name: &str) -> Result<(), Error> {
-        let request = Ask::write(Method::DELETE, format!("/v1/tokens/{}", segment(name)));
-        self.line.bytes(request, self.deadline).await.map(drop)
+        let request = Request::write(Method::DELETE, format!("/v1/tokens/{}", segment(name)));
+        self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 
     /// Gets this client's identity and permissions.
@@ -62,7 +62,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn me(&self) -> Result<CallerView, Error> {
-        self.view(Ask::get("/v1/auth/me")).await
+        self.view(Request::get("/v1/auth/me")).await
     }
 
     /// Lists audit records, newest first.
@@ -70,7 +70,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn audit(&self, query: &AuditQuery) -> Result<Page<DeedView>, Error> {
+    pub async fn audit(&self, query: &AuditQuery) -> Result<Page<AuditRecordView>, Error> {
         let AuditQuery { who, verbs, subjects, workflows, after, limit } = query;
         let mut request = self.read("/v1/audit").query("limit", limit).query_if("after", *after);
         let filters =

@@ -2,13 +2,13 @@
 
 use quorate_model::format::UPGRADE_HOLD;
 use quorate_wire::error::Code;
+use quorate_wire::request::Empty;
 use quorate_wire::view::{MemberVersionView, MemberView, UpgradeView, Variable};
 use reqwest::Method;
-use serde_json::json;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::Ask;
+use crate::request::Request;
 
 impl Client {
     /// Gets the cluster version and the release of each member.
@@ -19,7 +19,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn upgrade_status(&self) -> Result<UpgradeView, Error> {
-        match self.view(Ask::get("/v1/cluster/upgrade")).await {
+        match self.view(Request::get("/v1/cluster/upgrade")).await {
             Err(error) if has_code(&error, Code::NoSuchRoute) => self.first_release_status().await,
             status => status,
         }
@@ -31,7 +31,9 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn hold_upgrade(&self) -> Result<UpgradeView, Error> {
-        match self.view(Ask::write(Method::POST, "/v1/cluster/upgrade/hold").json(&json!({}))).await
+        match self
+            .view(Request::write(Method::POST, "/v1/cluster/upgrade/hold").json(&Empty {}))
+            .await
         {
             Err(error) if has_code(&error, Code::NoSuchRoute) => {
                 self.put_variable(UPGRADE_HOLD, &true.into(), None).await?;
@@ -48,7 +50,8 @@ impl Client {
     /// See [`Error`]: `upgrade-required` if a member is older or does not respond, and
     /// `no-such-route` if the responding server itself runs release 0.1.0.
     pub async fn finalize_upgrade(&self) -> Result<UpgradeView, Error> {
-        self.view(Ask::write(Method::POST, "/v1/cluster/upgrade/finalize").json(&json!({}))).await
+        self.view(Request::write(Method::POST, "/v1/cluster/upgrade/finalize").json(&Empty {}))
+            .await
     }
 
     async fn first_release_status(&self) -> Result<UpgradeView, Error> {

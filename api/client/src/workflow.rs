@@ -2,14 +2,14 @@
 
 use quorate_model::VersionTag;
 use quorate_wire::page::Page;
-use quorate_wire::view::{Put, Validity, VersionSummary, WorkflowSummary, WorkflowView};
+use quorate_wire::request::Empty;
+use quorate_wire::view::{Put, ValidationResult, VersionSummary, WorkflowSummary, WorkflowView};
 use reqwest::Method;
 use reqwest::header::{IF_MATCH, IF_NONE_MATCH};
-use serde_json::json;
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::{Ask, segment};
+use crate::request::{Request, segment};
 
 const YAML: &str = "application/yaml";
 
@@ -49,7 +49,7 @@ impl Client {
         source: &str,
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
-        let request = Ask::write(Method::PUT, path(name)).body(YAML, source.to_owned());
+        let request = Request::write(Method::PUT, path(name)).body(YAML, source.to_owned());
         self.view(expecting(request, expected)).await
     }
 
@@ -60,7 +60,7 @@ impl Client {
     /// See [`Error`].
     pub async fn restore_workflow(&self, name: &str, version: u32) -> Result<Put, Error> {
         let path = format!("{}/versions/{version}/restore", path(name));
-        self.view(Ask::write(Method::POST, path).json(&json!({}))).await
+        self.view(Request::write(Method::POST, path).json(&Empty {})).await
     }
 
     /// Deletes a workflow and all its versions. Its runs continue and are kept.
@@ -73,8 +73,8 @@ impl Client {
         name: &str,
         expected: Option<VersionTag>,
     ) -> Result<(), Error> {
-        let request = expecting(Ask::write(Method::DELETE, path(name)), expected);
-        self.line.bytes(request, self.deadline).await.map(drop)
+        let request = expecting(Request::write(Method::DELETE, path(name)), expected);
+        self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 
     /// Lists a page of a workflow's versions, newest first.
@@ -106,9 +106,9 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn validate(&self, source: &str) -> Result<Validity, Error> {
+    pub async fn validate(&self, source: &str) -> Result<ValidationResult, Error> {
         let request =
-            Ask::write(Method::POST, "/v1/workflows/validate").body(YAML, source.to_owned());
+            Request::write(Method::POST, "/v1/workflows/validate").body(YAML, source.to_owned());
         self.view(request).await
     }
 }
@@ -117,7 +117,7 @@ pub(crate) fn path(name: &str) -> String {
     format!("/v1/workflows/{}", segment(name))
 }
 
-pub(crate) fn expecting(request: Ask, expected: Option<VersionTag>) -> Ask {
+pub(crate) fn expecting(request: Request, expected: Option<VersionTag>) -> Request {
     match expected {
         None => request,
         Some(VersionTag { version: 0, .. }) => request.header(IF_NONE_MATCH, "*"),

@@ -91,7 +91,7 @@ fn message<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Str
 }
 
 /// Reports misspelled type names, which would otherwise silently become string defaults.
-fn refuse_slips<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) {
+fn reject_misspelled_types<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) {
     let Value::Map(entries) = &item.node.value else { return };
     for (key, node) in entries.iter() {
         let Value::Scalar(scalar) = &node.value else { continue };
@@ -110,7 +110,7 @@ fn refuse_slips<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) {
 /// Reads inputs like workflow parameters. A bare type name declares a required input.
 fn inputs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<Name, Param> {
     let mut inputs = params::read(reader, item, &Zone::default());
-    refuse_slips(reader, item);
+    reject_misspelled_types(reader, item);
     for (name, input) in &mut inputs {
         let Some(default) = &input.default else { continue };
         if is_template(default.as_str()) {

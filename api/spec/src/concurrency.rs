@@ -70,12 +70,13 @@ fn on_conflict<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> OnConflict {
     ];
     let Some(text) = reader.text(item) else { return OnConflict::default() };
     let other = SPELLINGS.iter().find(|(other, _)| other.eq_ignore_ascii_case(text));
-    let found = other.and_then(|(_, ours)| CHOICES.iter().find(|(known, _)| known == ours));
-    let Some(&(ours, choice)) = found else {
+    let found =
+        other.and_then(|(_, canonical)| CHOICES.iter().find(|(known, _)| known == canonical));
+    let Some(&(canonical, choice)) = found else {
         return reader.one_of(item, &CHOICES, "value for `on_conflict`");
     };
-    if ours != text {
-        let message = format!("`{text}` is treated as `{ours}`");
+    if canonical != text {
+        let message = format!("`{text}` is treated as `{canonical}`");
         let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }

@@ -10,7 +10,7 @@ const WORDS: [&str; 10] =
     ["true", "false", "none", "null", "True", "False", "None", "not", "item", "index"];
 
 /// What to write in place of the signs of other languages.
-pub(crate) fn signs(expression: &str) -> Vec<String> {
+pub(crate) fn operator_hints(expression: &str) -> Vec<String> {
     let words = words::words(expression);
     let is_twice = |sign| words.windows(2).any(|pair| pair == [Word::Sign(sign), Word::Sign(sign)]);
     let mut ways = Vec::new();
@@ -24,7 +24,7 @@ pub(crate) fn signs(expression: &str) -> Vec<String> {
 }
 
 /// What to write in place of a condition that cannot be read.
-pub(crate) fn ways_out(condition: &str) -> Vec<String> {
+pub(crate) fn hints(condition: &str) -> Vec<String> {
     let whole = condition.trim().strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
     let inner = whole.filter(|inner| !inner.contains("{{")).unwrap_or(condition);
     let words = words::words(inner);
@@ -51,7 +51,7 @@ pub(crate) fn ways_out(condition: &str) -> Vec<String> {
         ways.push("use `==` to compare".to_owned());
     }
     ways.extend(unquoted(inner).next().map(quote));
-    ways.extend(signs(inner));
+    ways.extend(operator_hints(inner));
     ways
 }
 
@@ -107,7 +107,7 @@ mod tests {
             ("${{ params.a && 1 }}", "use `and`, `or` and `not`"),
             ("params.a | map(attribute='b'", ""),
         ] {
-            assert_eq!(ways_out(condition).join("; "), expected, "{condition}");
+            assert_eq!(hints(condition).join("; "), expected, "{condition}");
         }
     }
 

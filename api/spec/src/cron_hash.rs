@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const RANGES: [(u64, u64); 5] = [(0, 59), (0, 23), (1, 28), (1, 12), (0, 6)];
 
 /// Replaces `H`, `H/15` and `H(0-7)` with numbers.
-pub(crate) fn settle(pattern: &str, name: &str) -> String {
+pub(crate) fn expand(pattern: &str, name: &str) -> String {
     let fields: Vec<&str> = pattern.split_whitespace().collect();
     if !fields.iter().any(|field| field.starts_with('H')) {
         return pattern.trim().to_owned();
@@ -48,20 +48,20 @@ mod tests {
 
     #[test]
     fn hash_is_stable_and_varies_by_name() {
-        assert_eq!(settle("H H * * *", "etl"), settle("H H * * *", "etl"));
+        assert_eq!(expand("H H * * *", "etl"), expand("H H * * *", "etl"));
         let minutes: std::collections::BTreeSet<String> =
-            (0..100).map(|n| settle("H * * * *", &format!("w{n}"))).collect();
+            (0..100).map(|n| expand("H * * * *", &format!("w{n}"))).collect();
         assert!(minutes.len() > 40, "{minutes:?}");
     }
 
     #[test]
     fn leaves_the_rest_of_a_pattern_alone() {
-        assert_eq!(settle("0 2 * MARCH THU", "a"), "0 2 * MARCH THU");
-        assert_eq!(settle("H(3-3) 2 * * THU", "a"), "3 2 * * THU");
-        assert!(settle("H/15 * * * *", "a").ends_with("-59/15 * * * *"));
-        assert_eq!(settle("H(7-3) 0 * * *", "a"), "H(7-3) 0 * * *");
+        assert_eq!(expand("0 2 * MARCH THU", "a"), "0 2 * MARCH THU");
+        assert_eq!(expand("H(3-3) 2 * * THU", "a"), "3 2 * * THU");
+        assert!(expand("H/15 * * * *", "a").ends_with("-59/15 * * * *"));
+        assert_eq!(expand("H(7-3) 0 * * *", "a"), "H(7-3) 0 * * *");
         assert_eq!(
-            settle("H/0 H(0-18446744073709551615x) * * *", "a"),
+            expand("H/0 H(0-18446744073709551615x) * * *", "a"),
             "H/0 H(0-18446744073709551615x) * * *"
         );
     }

@@ -158,12 +158,12 @@ pub(crate) fn marks(text: &str) -> Marks {
     let mut marks = Marks::default();
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         match event {
-            Event::Comment(said, _) => {
+            Event::Comment(declared, _) => {
                 let line = span.start.line().saturating_sub(1);
                 if lines.get(line).is_some_and(|line| line.trim_start().starts_with('#')) {
                     marks.comment_lines.insert(line);
                 }
-                marks.comments.push(said.trim().to_owned());
+                marks.comments.push(declared.trim().to_owned());
             }
             Event::Scalar(_, _, anchor, _)
             | Event::SequenceStart(_, anchor, _)

@@ -79,8 +79,8 @@ pub fn run_of_event(
         zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
     };
     let vars = Variables::new(Arc::clone(vars), definition, &BTreeMap::new());
-    let told = given_to_run(workflow, definition, &given, &facts, vars)?;
-    let Given { params, concurrency_key } = told;
+    let values = given_to_run(workflow, definition, &given, &facts, vars)?;
+    let Given { params, concurrency_key } = values;
     let source = WorkflowSource::Stored { name: workflow.clone(), version: *version };
     let (labels, new) = (definition.labels.clone(), StartRun::new(run, source));
     Ok(StartRun { params, concurrency_key, labels, trigger, logical_time, ..new })

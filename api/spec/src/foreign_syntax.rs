@@ -158,7 +158,7 @@ fn braces(text: &str) -> Vec<(&str, String)> {
         let is_known = AIRFLOW_WORDS.contains(&root)
             || ["item", "index"].contains(&root) && is_alone
             || ROOTS.contains(&root) && is_field;
-        let ours = match root {
+        let canonical = match root {
             "inputs" | "workflow" if rest.starts_with(".parameters.") => {
                 format!("params.{}", &rest[".parameters.".len()..])
             }
@@ -168,7 +168,7 @@ fn braces(text: &str) -> Vec<(&str, String)> {
             _ if is_known => inner.to_owned(),
             _ => return None,
         };
-        Some((whole, format!("use `${{{{ {ours} }}}}`")))
+        Some((whole, format!("use `${{{{ {canonical} }}}}`")))
     });
     known.collect()
 }
@@ -197,13 +197,13 @@ fn date(inner: &str) -> Option<String> {
 fn variable(inner: &str) -> Option<String> {
     inner.strip_prefix("system.")?;
     let known = SYSTEM.iter().find(|(name, _)| *name == inner);
-    Some(known.map_or_else(|| TABLE.to_owned(), |(_, ours)| format!("use `{ours}`")))
+    Some(known.map_or_else(|| TABLE.to_owned(), |(_, canonical)| format!("use `{canonical}`")))
 }
 
 /// `${setValue(rows=7)}`.
 fn output(inner: &str) -> Option<String> {
-    let said = inner.strip_prefix("setValue(")?.trim_end_matches(')');
-    Some(format!("use `echo \"{said}\" >> \"$QUORATE_OUTPUT\"`"))
+    let declared = inner.strip_prefix("setValue(")?.trim_end_matches(')');
+    Some(format!("use `echo \"{declared}\" >> \"$QUORATE_OUTPUT\"`"))
 }
 
 #[cfg(test)]
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(date("yyyy-MM-dd").as_deref(), Some(plain));
         assert_eq!(date("add_months(yyyyMMdd,-1)").as_deref(), Some(TABLE));
         assert_eq!(variable("HOME"), None);
-        let said = "use `echo \"rows=7\" >> \"$QUORATE_OUTPUT\"`";
-        assert_eq!(output("setValue(rows=7)").as_deref(), Some(said));
+        let declared = "use `echo \"rows=7\" >> \"$QUORATE_OUTPUT\"`";
+        assert_eq!(output("setValue(rows=7)").as_deref(), Some(declared));
     }
 }

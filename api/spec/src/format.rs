@@ -29,7 +29,7 @@ const INDENT: usize = 2;
 /// Returns diagnostics if the workflow is invalid or its layout cannot be formatted safely.
 pub fn format(text: &str, default_name: Option<&str>) -> Result<String, Vec<Diagnostic>> {
     let before = parse(text, default_name)?;
-    let in_form = |text: &str| laid_out(&respell::ours(text, default_name), default_name);
+    let in_form = |text: &str| relayout(&respell::ours(text, default_name), default_name);
     let is_kept = |formatted: &String| {
         let Ok(mut after) = parse(formatted, default_name) else { return false };
         after.definition.source.clone_from(&before.definition.source);
@@ -53,7 +53,7 @@ fn comments(text: &str) -> Vec<String> {
 }
 
 /// Reorders and reindents the lines. Returns `None` for an unsupported layout.
-fn laid_out(text: &str, default_name: Option<&str>) -> Option<String> {
+fn relayout(text: &str, default_name: Option<&str>) -> Option<String> {
     let root = document::read(text).ok()?;
     let mut reader = Reader::new(text);
     workflow::read(&mut reader, &root, text, default_name);
@@ -119,18 +119,18 @@ impl<'t> Format<'t> {
         if dash.is_none() && order.first() != Some(&0) {
             // Comments above the first key describe the whole mapping and stay on top.
             let head = std::mem::replace(&mut parts[0].leading, 0..0);
-            self.remarks(head, indent, true);
+            self.write_comments(head, indent, true);
         }
         for (position, at) in order.into_iter().enumerate() {
             let ((key, value), part) = (&entries[at], &parts[at]);
             let is_first = position == 0;
             match dash.filter(|_| is_first) {
                 Some(dash) => {
-                    self.remarks(part.leading.clone(), indent - INDENT, is_first);
+                    self.write_comments(part.leading.clone(), indent - INDENT, is_first);
                     self.out.push_str(&format!("{:1$}- {dash}", "", indent - INDENT));
                 }
                 None => {
-                    self.remarks(part.leading.clone(), indent, is_first && indent > 0);
+                    self.write_comments(part.leading.clone(), indent, is_first && indent > 0);
                     self.out.push_str(&" ".repeat(indent));
                 }
             }
@@ -141,7 +141,7 @@ impl<'t> Format<'t> {
             self.out.push(':');
             self.value(rest, value, part.body.clone(), column, indent)?;
         }
-        self.remarks(closing, indent, false);
+        self.write_comments(closing, indent, false);
         Some(())
     }
 
@@ -164,7 +164,7 @@ impl<'t> Format<'t> {
         for (at, (item, part)) in items.iter().zip(parts).enumerate() {
             let line = self.lines[part.body.start];
             let (leading, body) = (part.leading, part.body);
-            self.remarks(leading, indent, at == 0);
+            self.write_comments(leading, indent, at == 0);
             match (self.compact(item, &body, column), &item.value) {
                 (Some((keys, dash)), Value::Map(entries)) => {
                     self.mapping(item, entries, keys, indent + INDENT, Some(dash))?;
@@ -175,7 +175,7 @@ impl<'t> Format<'t> {
                 }
             }
         }
-        self.remarks(closing, indent, false);
+        self.write_comments(closing, indent, false);
         Some(())
     }
 
@@ -234,7 +234,7 @@ impl<'t> Format<'t> {
                 for line in below.start..end {
                     self.shifted(line, shift);
                 }
-                self.remarks(end..below.end, indent, false);
+                self.write_comments(end..below.end, indent, false);
                 Some(())
             }
         }
@@ -263,7 +263,7 @@ impl<'t> Format<'t> {
                 Some(_) | None => self.shifted(line, shift),
             }
         }
-        self.remarks(end..lines.end, indent, false);
+        self.write_comments(end..lines.end, indent, false);
     }
 
     /// Writes a line with its indentation shifted.
@@ -279,7 +279,7 @@ impl<'t> Format<'t> {
     }
 
     /// Writes comments and blank lines. Collapses runs of blank lines and drops leading ones.
-    fn remarks(&mut self, lines: Range<usize>, indent: usize, is_beginning: bool) {
+    fn write_comments(&mut self, lines: Range<usize>, indent: usize, is_beginning: bool) {
         let mut is_begun = !is_beginning;
         for line in lines {
             let text = self.lines[line].trim();

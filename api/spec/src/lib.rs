@@ -1,9 +1,32 @@
 //! The workflow file compiler. Turns YAML or JSON into a [`Definition`], or into diagnostics with
 //! positions and suggested fixes.
 //!
-//! This module defines the file syntax of this release. Keys reserved for later releases are
-//! rejected by name, never ignored. The model defines what a definition means, and the worker runs
-//! the scripts.
+//! This crate defines the file syntax of this release. Keys reserved for later releases are
+//! rejected by name, never ignored. Every definition that [`parse`] returns has passed the model's
+//! validation. The crate reads no files and does not know the cluster, so the server checks that
+//! referenced pools, channels and calendars exist. The model defines what a definition means, and
+//! the worker runs the scripts.
+//!
+//! # Example
+//!
+//! ```
+//! let file = "
+//! tasks:
+//!   - id: extract
+//!     run: ./extract.sh
+//!   - id: load
+//!     needs: [extract]
+//!     run: ./load.sh
+//! ";
+//! let parsed = quorate_spec::parse(file, Some("etl")).expect("the file is valid");
+//! assert_eq!(parsed.name.as_str(), "etl");
+//! assert_eq!(parsed.definition.tasks.len(), 2);
+//!
+//! // An invalid file yields diagnostics, which can be rendered with source excerpts.
+//! let typo = file.replace("[extract]", "[extrakt]");
+//! let errors = quorate_spec::parse(&typo, Some("etl")).expect_err("no task has this id");
+//! assert!(quorate_spec::render_text(&errors, "etl.yaml", &typo).contains("extrakt"));
+//! ```
 
 mod alerts;
 mod ancestors;

@@ -41,8 +41,8 @@ pub(crate) fn in_sequence(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition]
     let mut found = Vec::new();
     for (at, draft) in drafts.iter().enumerate() {
         let switch = chosen.get(&*draft.id).copied();
-        let said = draft.needs.iter().filter_map(|need| places.get(&*need.id).copied());
-        before[at].extend(said.chain(switch));
+        let declared = draft.needs.iter().filter_map(|need| places.get(&*need.id).copied());
+        before[at].extend(declared.chain(switch));
         if at == 0 || draft.says_needs || switch.is_some() {
             continue;
         }
@@ -52,7 +52,7 @@ pub(crate) fn in_sequence(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition]
             tasks[at].trigger_rule = TriggerRule::NoneFailedMinOneSuccess;
         }
         before[at] = match switch {
-            Some(switch) => ends_behind(switch, at, &before, tasks),
+            Some(switch) => branch_ends_before(switch, at, &before, tasks),
             None => vec![at - 1],
         };
         found.push(at);
@@ -83,7 +83,7 @@ fn finished_switch(
 
 /// The switch and the last task of each of its branches before task `at`. A task that is followed
 /// only by a failure handler still counts as last.
-fn ends_behind(
+fn branch_ends_before(
     switch: usize,
     at: usize,
     before: &[Vec<usize>],

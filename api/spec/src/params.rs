@@ -73,8 +73,11 @@ const ENUM: &str = "enum";
 
 /// Looks up a type by name or alias.
 pub(crate) fn kind_named(name: &str) -> Option<ParamKind> {
-    let ours = OTHER_KINDS.iter().find(|(other, _)| *other == name).map_or(name, |(_, ours)| ours);
-    KINDS.iter().find(|(known, _)| *known == ours).map(|&(_, kind)| kind)
+    let canonical = OTHER_KINDS
+        .iter()
+        .find(|(other, _)| *other == name)
+        .map_or(name, |(_, canonical)| canonical);
+    KINDS.iter().find(|(known, _)| *known == canonical).map(|&(_, kind)| kind)
 }
 
 /// The type name that `word` is probably a typo of.
@@ -105,12 +108,12 @@ pub(crate) fn read<'n>(
         };
         params.extend(name.zip(param));
     }
-    check_circles(reader, item, &params);
+    check_cycles(reader, item, &params);
     params
 }
 
 /// Reports defaults that refer to each other in a cycle.
-fn check_circles(reader: &mut Reader<'_>, item: Item<'_, '_>, params: &BTreeMap<Name, Param>) {
+fn check_cycles(reader: &mut Reader<'_>, item: Item<'_, '_>, params: &BTreeMap<Name, Param>) {
     let mut open: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (name, param) in params {
         let default = param.default.as_ref().map(Json::value);
@@ -205,8 +208,9 @@ fn kind<'n>(
     fields: &Fields<'n, '_>,
 ) -> Option<ParamKind> {
     let text = reader.fixed(item)?;
-    let ours = OTHER_KINDS.iter().find(|(other, _)| *other == text).map(|(_, ours)| *ours);
-    let word = ours.unwrap_or(text);
+    let canonical =
+        OTHER_KINDS.iter().find(|(other, _)| *other == text).map(|(_, canonical)| *canonical);
+    let word = canonical.unwrap_or(text);
     if word == ENUM {
         if fields.get("enum").is_some() {
             return Some(ParamKind::String);
@@ -217,8 +221,8 @@ fn kind<'n>(
         return None;
     }
     if let Some((_, kind)) = KINDS.iter().find(|(name, _)| *name == word) {
-        if let Some(ours) = ours {
-            let message = format!("`{text}` is treated as `{ours}`");
+        if let Some(canonical) = canonical {
+            let message = format!("`{text}` is treated as `{canonical}`");
             let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
             reader.report.add(found.at(item.node.place.span, item.path.to_string()));
         }

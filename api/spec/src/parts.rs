@@ -17,12 +17,12 @@ pub(crate) struct Parts<'t> {
     pub(crate) filters: Vec<&'t str>,
     /// The formats it passes to the `date` filter.
     pub(crate) formats: Vec<&'t str>,
-    pub(crate) faults: Vec<Fault<'t>>,
+    pub(crate) faults: Vec<SyntaxError<'t>>,
 }
 
 /// A syntax error.
 #[derive(Debug)]
-pub(crate) struct Fault<'t> {
+pub(crate) struct SyntaxError<'t> {
     /// The `${{ }}` block with the error, or `None` if it applies to the whole text.
     pub(crate) block: Option<&'t str>,
     pub(crate) error: SyntaxError,
@@ -60,13 +60,13 @@ impl<'t> Parts<'t> {
                 }
                 Err(error) => {
                     let help = condition::signs(inner);
-                    parts.faults.push(Fault { block: Some(block), error, help });
+                    parts.faults.push(SyntaxError { block: Some(block), error, help });
                 }
             }
         }
         if parts.faults.is_empty() {
             let help = if is_condition {
-                condition::ways_out(text)
+                condition::hints(text)
             } else {
                 blocks
                     .iter()
@@ -74,7 +74,7 @@ impl<'t> Parts<'t> {
                     .find(|help| !help.is_empty())
                     .unwrap_or_default()
             };
-            parts.faults.push(Fault { block: None, error, help });
+            parts.faults.push(SyntaxError { block: None, error, help });
         }
         parts
     }

@@ -52,7 +52,7 @@ const MODES: [(&str, CatchUpMode); 3] =
 
 /// Workflow-level settings that schedules depend on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Around<'a> {
+pub(crate) struct WorkflowSettings<'a> {
     /// The workflow's name, which determines `H` in a cron expression.
     pub(crate) workflow: &'a str,
     /// The default time zone of the schedules.
@@ -90,7 +90,7 @@ pub(crate) fn catch_up<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Catch
 pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
-    around: Around<'_>,
+    around: WorkflowSettings<'_>,
 ) -> Vec<ScheduleDefinition> {
     let mut schedules: Vec<ScheduleDefinition> = Vec::new();
     let Value::List(nodes) = &item.node.value else {
@@ -120,10 +120,10 @@ fn one<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,
-    around: Around<'_>,
+    around: WorkflowSettings<'_>,
 ) -> Option<ScheduleDefinition> {
     let number = if index == 0 { MAIN.to_owned() } else { (index + 1).to_string() };
-    let mut said = ScheduleDefinition {
+    let mut declared = ScheduleDefinition {
         name: number.parse().ok()?,
         timing: Timing::At { instants: Vec::new() },
         timezone: around.timezone.map(str::to_owned),
@@ -136,41 +136,43 @@ fn one<'n>(
         calendar: None,
     };
     if let Value::Scalar(_) = item.node.value {
-        said.timing = pattern(reader, item, Dialect::Posix, around)?;
-        said.clock_change = clock_change(&said.timing);
-        check_params(reader, item.node, &item.path, &said, around);
-        return comes(reader, item, said);
+        declared.timing = pattern(reader, item, Dialect::Posix, around)?;
+        declared.clock_change = clock_change(&declared.timing);
+        check_params(reader, item.node, &item.path, &declared, around);
+        return check_fires(reader, item, declared);
     }
     let fields = reader.fields(item.node, &item.path, &SCHEDULE)?;
     if let Some(item) = fields.get("name") {
         let text = reader.fixed(item)?;
-        said.name = reader.name(name::any(text), item.node.place, &item.path)?;
+        declared.name = reader.name(name::any(text), item.node.place, &item.path)?;
     }
     if let Some(item) = fields.get("timezone") {
-        said.timezone = workflow::timezone(reader, item).map(str::to_owned);
+        declared.timezone = workflow::timezone(reader, item).map(str::to_owned);
     }
-    let zone = said.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-    said.start = fields.get("start").and_then(|item| instant(reader, item, &zone, Zone::unix_ms));
-    said.end = fields.get("end").and_then(|item| instant(reader, item, &zone, Zone::end_unix_ms));
-    said.timing = timing(reader, item, &fields, &zone, around)?;
-    said.clock_change = clock_change(&said.timing);
+    let zone = declared.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+    declared.start =
+        fields.get("start").and_then(|item| instant(reader, item, &zone, Zone::unix_ms));
+    declared.end =
+        fields.get("end").and_then(|item| instant(reader, item, &zone, Zone::end_unix_ms));
+    declared.timing = timing(reader, item, &fields, &zone, around)?;
+    declared.clock_change = clock_change(&declared.timing);
     if let Some(item) = fields.get("dst") {
         reader.one_or_more(item, "a policy or a list of policies", |reader, item| {
-            set_clock_change(reader, item, &mut said.clock_change);
+            set_clock_change(reader, item, &mut declared.clock_change);
         });
     }
     if let Some(jitter) = fields.get("jitter").and_then(|item| reader.duration(item)) {
-        said.jitter = jitter;
+        declared.jitter = jitter;
     }
     if let Some(item) = fields.get("calendar") {
         let text = reader.fixed(item)?;
-        said.calendar = reader.name(name::any(text), item.node.place, &item.path);
+        declared.calendar = reader.name(name::any(text), item.node.place, &item.path);
     }
     if let Some(item) = fields.get("params") {
-        said.params = params(reader, item, around)?;
+        declared.params = params(reader, item, around)?;
     }
-    check_params(reader, item.node, &item.path, &said, around);
-    comes(reader, item, said)
+    check_params(reader, item.node, &item.path, &declared, around);
+    check_fires(reader, item, declared)
 }
 
 /// Reads whichever of `cron`, `every` and `at` is set.
@@ -179,12 +181,12 @@ fn timing<'n>(
     item: Item<'n, '_>,
     fields: &Fields<'n, '_>,
     zone: &Zone,
-    around: Around<'_>,
+    around: WorkflowSettings<'_>,
 ) -> Option<Timing> {
     const DIALECTS: [(&str, Dialect); 2] = [("posix", Dialect::Posix), ("quartz", Dialect::Quartz)];
     let dialect = fields.get("dialect").map(|item| reader.one_of(item, &DIALECTS, "dialect"));
-    let said = [fields.get("cron"), fields.get("every"), fields.get("at")];
-    match said {
+    let declared = [fields.get("cron"), fields.get("every"), fields.get("at")];
+    match declared {
         [Some(item), None, None] => pattern(reader, item, dialect.unwrap_or_default(), around),
         [None, Some(item), None] => every(reader, item),
         [None, None, Some(item)] => {
@@ -205,7 +207,7 @@ fn timing<'n>(
         }
         _ if fields.is_refused => None,
         _ => {
-            let has_several = said.iter().flatten().count() > 1;
+            let has_several = declared.iter().flatten().count() > 1;
             let (code, message, help) = if has_several {
                 let message = "`cron`, `every` and `at` cannot be used together";
                 (
@@ -229,7 +231,7 @@ fn pattern<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     dialect: Dialect,
-    around: Around<'_>,
+    around: WorkflowSettings<'_>,
 ) -> Option<Timing> {
     let text = reader.short(item)?;
     if let Some(period) = text.trim().strip_prefix("@every ") {
@@ -241,14 +243,14 @@ fn pattern<'n>(
     }
     // A standard cron alias.
     let text = if text.trim() == "@midnight" { "@daily" } else { text };
-    let pattern = cron_hash::settle(text, around.workflow);
+    let pattern = cron_hash::expand(text, around.workflow);
     if let Err(error) = Cron::read(&pattern, dialect) {
         let (message, help) = match text.trim() {
             "@reboot" => (
                 "`@reboot` is not supported, because it is not a time".to_owned(),
                 "use a time such as @daily, or start runs on events with `triggers`".to_owned(),
             ),
-            text => (error.to_string(), way_out(text)),
+            text => (error.to_string(), cron_hint(text)),
         };
         let place = item.node.place;
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
@@ -258,7 +260,7 @@ fn pattern<'n>(
 }
 
 /// The hint for an invalid cron expression.
-fn way_out(text: &str) -> String {
+fn cron_hint(text: &str) -> String {
     if let Some(period) = text.strip_prefix("every ") {
         return format!("use @every {}", period.trim());
     }
@@ -330,7 +332,11 @@ fn instant<'n>(
 }
 
 /// Reads the parameters for scheduled runs and checks them against the declared types.
-fn params<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, around: Around<'_>) -> Option<Json> {
+fn params<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    around: WorkflowSettings<'_>,
+) -> Option<Json> {
     let mut given = Map::new();
     for (key, node) in reader.entries(item, "a mapping of parameters to values")? {
         let path = Path::Key(&item.path, &key.text);
@@ -373,10 +379,10 @@ fn check_params(
     reader: &mut Reader<'_>,
     node: &Node<'_>,
     path: &Path<'_>,
-    said: &ScheduleDefinition,
-    around: Around<'_>,
+    declared: &ScheduleDefinition,
+    around: WorkflowSettings<'_>,
 ) {
-    let given = said.params.value();
+    let given = declared.params.value();
     let lacks = |(name, param): &(&Name, &Param)| {
         param.default.is_none() && given.get(name.as_str()).is_none()
     };
@@ -388,14 +394,14 @@ fn check_params(
 }
 
 /// Rejects a schedule that never fires, and warns about one that will not fire again.
-fn comes(
+fn check_fires(
     reader: &mut Reader<'_>,
     item: Item<'_, '_>,
-    said: ScheduleDefinition,
+    declared: ScheduleDefinition,
 ) -> Option<ScheduleDefinition> {
-    let is_over = |at| Ticks::of(&said, None).is_ok_and(|ticks| ticks.next(at).is_none());
+    let is_over = |at| Ticks::of(&declared, None).is_ok_and(|ticks| ticks.next(at).is_none());
     if is_over(UnixMs(0)) {
-        let bounds = if said.start.is_some() || said.end.is_some() {
+        let bounds = if declared.start.is_some() || declared.end.is_some() {
             " between its start and its end"
         } else {
             ""
@@ -413,5 +419,5 @@ fn comes(
         let found = found.with_help("set a later `at` or `end`, or remove the schedule");
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
-    Some(said)
+    Some(declared)
 }

@@ -50,16 +50,16 @@ impl Schema {
     /// The canonical name of a key. If there is no exact match, `retryPolicy` and `retry-policy`
     /// are treated as `retry_policy`.
     pub(crate) fn word(&self, text: &str) -> Option<&'static str> {
-        let ours = self.keys.iter().chain(self.later).map(|key| (*key, *key));
-        let of_all = SPELLINGS.iter().filter(|(_, ours)| self.keys.contains(ours));
-        let words = ours.chain(self.spellings.iter().chain(of_all).copied());
+        let canonical = self.keys.iter().chain(self.later).map(|key| (*key, *key));
+        let of_all = SPELLINGS.iter().filter(|(_, canonical)| self.keys.contains(canonical));
+        let words = canonical.chain(self.spellings.iter().chain(of_all).copied());
         let is_hint = || self.hints.iter().any(|(other, _)| *other == text);
         let exact = words.clone().find(|(other, _)| *other == text);
         let found = exact.or_else(|| {
             let text = folded(text);
             words.clone().find(|(other, _)| folded(other) == text).filter(|_| !is_hint())
         });
-        found.map(|(_, ours)| ours)
+        found.map(|(_, canonical)| canonical)
     }
 }
 
@@ -206,13 +206,13 @@ impl<'n> Reader<'n> {
             self.report.error(Code::NotSupportedYet, key.place, &path, message);
             return None;
         }
-        if let Some(&ours) = schema.keys.iter().find(|known| **known == word) {
-            if ours != text {
-                let message = format!("`{text}` is treated as `{ours}`");
+        if let Some(&canonical) = schema.keys.iter().find(|known| **known == word) {
+            if canonical != text {
+                let message = format!("`{text}` is treated as `{canonical}`");
                 let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
                 self.report.add(found.at(key.place.span, path.to_string()));
             }
-            return Some(ours);
+            return Some(canonical);
         }
         self.unknown(key, &path, schema);
         None

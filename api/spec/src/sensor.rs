@@ -19,7 +19,7 @@ const POLL_DEFAULT: DurationMs = DurationMs(60_000);
 const HAS_ROWS: &str = "response.count > 0";
 
 /// The timeout of one poll. A poll that times out is repeated.
-const LOOK_MAX: DurationMs = DurationMs(60_000);
+const POLL_TIME_MAX: DurationMs = DurationMs(60_000);
 
 /// Maximum number of checks in one poll. They all run concurrently.
 pub(crate) const LOOKS_MAX: usize = 20;
@@ -33,13 +33,13 @@ pub(crate) const ARRIVAL: Schema = Schema {
 };
 
 /// Applies the settings of a sensor task: each poll is short and safe to repeat.
-pub(crate) fn of_looks(task: TaskDefinition) -> TaskDefinition {
+pub(crate) fn as_sensor(task: TaskDefinition) -> TaskDefinition {
     let (retry, on_lost, on_master_loss) = (Retry::default(), OnLost::Retry, OnMasterLoss::Stop);
     TaskDefinition {
         retry,
         on_lost,
         on_master_loss,
-        timeout: Some(LOOK_MAX),
+        timeout: Some(POLL_TIME_MAX),
         deadline: None,
         ..task
     }
@@ -93,11 +93,11 @@ fn one<'n>(
 ) -> Tree {
     match Kind::find(kind) {
         Some(kind) => {
-            let mut told = kind.read(reader, item, outputs, index);
-            if kind.key == "sql" && told["response"]["condition"].is_null() {
-                told["response"]["condition"] = json!(HAS_ROWS);
+            let mut values = kind.read(reader, item, outputs, index);
+            if kind.key == "sql" && values["response"]["condition"].is_null() {
+                values["response"]["condition"] = json!(HAS_ROWS);
             }
-            told
+            values
         }
         None => {
             if let Some(item) = outputs {

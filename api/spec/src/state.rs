@@ -49,21 +49,21 @@ pub(crate) fn is_asked(expression: &str) -> bool {
 
 /// Whether a condition may be true because a task failed. False for `tasks.a.state == "succeeded"`.
 pub(crate) fn expects_failure(expression: &str) -> bool {
-    asked(expression).iter().any(|Asked { states, is_other }| {
+    asked(expression).iter().any(|StateUse { states, is_other }| {
         let names = |some: &[&str]| states.iter().any(|state| some.contains(state));
         states.is_empty() || names(if *is_other { &["succeeded"][..] } else { &FAILURES })
     })
 }
 
 /// One use of a task's state in a condition.
-struct Asked<'t> {
+struct StateUse<'t> {
     /// The states it is compared with. Empty if it is used in another way.
     states: Vec<&'t str>,
     /// Whether the comparison is negated.
     is_other: bool,
 }
 
-fn asked(expression: &str) -> Vec<Asked<'_>> {
+fn asked(expression: &str) -> Vec<StateUse<'_>> {
     if !expression.contains("state") {
         return Vec::new();
     }
@@ -87,25 +87,25 @@ fn asked(expression: &str) -> Vec<Asked<'_>> {
             }
             _ => (Vec::new(), false, before),
         };
-        found.push(Asked { states, is_other: is_other != is_turned(before) });
+        found.push(StateUse { states, is_other: is_other != is_negated(before) });
     }
     found
 }
 
 /// Whether the expression after these tokens is negated: it follows `not`, or is inside parentheses
 /// that follow `not`.
-fn is_turned(before: &[Word<'_>]) -> bool {
+fn is_negated(before: &[Word<'_>]) -> bool {
     let is_not = |word: Option<&Word<'_>>| word == Some(&Word::Name("not"));
-    let (mut is_turned, mut closed) = (is_not(before.last()), 0);
+    let (mut is_negated, mut closed) = (is_not(before.last()), 0);
     for (at, word) in before.iter().enumerate().rev() {
         match word {
             Word::Sign(')') => closed += 1,
             Word::Sign('(') if closed > 0 => closed -= 1,
-            Word::Sign('(') => is_turned ^= at > 0 && is_not(before.get(at - 1)),
+            Word::Sign('(') => is_negated ^= at > 0 && is_not(before.get(at - 1)),
             Word::Name(_) | Word::Text(_) | Word::Comparison(_) | Word::Sign(_) => {}
         }
     }
-    is_turned
+    is_negated
 }
 
 /// The number of tokens in a leading `tasks.ID.state` reference, if there is one.
@@ -126,7 +126,8 @@ fn texts<'w, 't>(words: &'w [Word<'t>]) -> impl Iterator<Item = &'t str> + use<'
 
 fn meant(text: &str) -> String {
     let lower = text.to_lowercase();
-    let other = SPELLINGS.iter().find(|(other, _)| *other == lower).map(|(_, ours)| *ours);
+    let other =
+        SPELLINGS.iter().find(|(other, _)| *other == lower).map(|(_, canonical)| *canonical);
     match other.or_else(|| name::nearest(text, STATES)) {
         Some(near) => format!("did you mean {near:?}?"),
         None => format!("valid states: {}", STATES.join(", ")),

@@ -27,7 +27,7 @@ const ARTIFACT_BYTES_MAX: usize = 512;
 const ACTIONS: [&str; 6] = ["run", "noop", "switch", "approval", "workflow", "wait"];
 
 /// Keys for tasks that run on a worker. On a sub-workflow task they apply to the child's tasks.
-const PLACE_KEYS: [&str; 3] = ["env", "runs_on", "group"];
+const WORKER_KEYS: [&str; 3] = ["env", "runs_on", "group"];
 
 /// Keys that only apply to tasks that run on a worker.
 const WORK_KEYS: [&str; 12] = [
@@ -46,7 +46,7 @@ const WORK_KEYS: [&str; 12] = [
 ];
 
 /// Keys for tasks that can be retried: worker tasks and sub-workflows.
-const TRY_KEYS: [&str; 3] = ["retry", "timeout", "deadline"];
+const ATTEMPT_KEYS: [&str; 3] = ["retry", "timeout", "deadline"];
 
 pub(crate) const TASK: Schema = Schema {
     what: "a task",
@@ -205,13 +205,13 @@ pub(crate) fn read<'n>(
     let title = title.filter(|title| *title != text).unwrap_or("");
     let (task, targets) = body(reader, &fields, path, index, defaults);
     let when = fields.get("when").map(|item| branch::condition(reader, item, index));
-    let said = fields.get("trigger_rule").map(|item| trigger_rule(reader, item));
-    let said = said.or(defaults.trigger_rule);
-    let says_rule = said.is_some();
+    let declared = fields.get("trigger_rule").map(|item| trigger_rule(reader, item));
+    let declared = declared.or(defaults.trigger_rule);
+    let says_rule = declared.is_some();
     let task = TaskDefinition {
         id,
         title: title.to_owned(),
-        trigger_rule: said
+        trigger_rule: declared
             .unwrap_or_else(|| branch::trigger_rule(when.as_deref(), &task.action, &targets)),
         when,
         delay: fields.get("delay").and_then(|item| reader.duration(item)).unwrap_or_default(),
@@ -328,11 +328,16 @@ pub(crate) fn body<'n>(
         refuse_keys(reader, fields, task.action.kind(), &WORK_KEYS);
     }
     if matches!(task.action, Action::Wait(_)) && !works {
-        refuse_keys(reader, fields, task.action.kind(), &PLACE_KEYS);
+        refuse_keys(reader, fields, task.action.kind(), &WORKER_KEYS);
         return (task, targets);
     }
     if !works && !matches!(task.action, Action::Workflow(_)) {
-        refuse_keys(reader, fields, task.action.kind(), &[&PLACE_KEYS[..], &TRY_KEYS].concat());
+        refuse_keys(
+            reader,
+            fields,
+            task.action.kind(),
+            &[&WORKER_KEYS[..], &ATTEMPT_KEYS].concat(),
+        );
         return (task, targets);
     }
     let task = TaskDefinition {
@@ -380,7 +385,7 @@ pub(crate) fn body<'n>(
         artifacts: fields.get("artifacts").map(|item| artifacts(reader, item)).unwrap_or_default(),
         ..task
     };
-    (if task.poll.is_some() { sensor::of_looks(task) } else { task }, targets)
+    (if task.poll.is_some() { sensor::as_sensor(task) } else { task }, targets)
 }
 
 /// Reads any action except `wait`.
@@ -392,8 +397,8 @@ fn action<'n>(
     defaults: &Defaults,
     targets: &mut Targets<'n>,
 ) -> Action {
-    let said = key.and_then(|key| fields.get(key));
-    match (key, said) {
+    let declared = key.and_then(|key| fields.get(key));
+    match (key, declared) {
         (Some("switch"), Some(item)) => {
             let (switch, found) = branch::switch(reader, item, index);
             *targets = found;

@@ -12,7 +12,7 @@ use crate::ancestors::Ancestors;
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::{Node, Style, Value};
 use crate::needs::Positions;
-use crate::parts::{Fault, Parts};
+use crate::parts::{Parts, SyntaxError};
 use crate::reference::{Reference, references_in, references_of_condition};
 use crate::section::{Item, Reader};
 use crate::{condition, foreign_syntax, injection, name, nested, secret, state};
@@ -135,7 +135,7 @@ pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
     }
 }
 
-fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &Fault<'_>) {
+fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &SyntaxError<'_>) {
     let what = if template.is_condition() { "condition" } else { "template" };
     let message = format!("invalid {what}: {}", fault.error.reason);
     let place = template.node.place;

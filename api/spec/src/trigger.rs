@@ -90,8 +90,8 @@ fn source<'n>(
     item: Item<'n, '_>,
     fields: &Fields<'n, '_>,
 ) -> Option<EventSource> {
-    let said = [fields.get("webhook"), fields.get("workflow"), fields.get("file")];
-    let source = match said {
+    let declared = [fields.get("webhook"), fields.get("workflow"), fields.get("file")];
+    let source = match declared {
         [Some(item), None, None] => {
             let text = reader.fixed(item)?;
             let secret = name::variable(text).and_then(|()| name::any(text));
@@ -181,10 +181,10 @@ fn check_templates(reader: &mut Reader<'_>, item: Item<'_, '_>, value: &Tree) {
             return;
         }
     };
-    let strange = names.iter().find(|name| name.split('.').next() != Some(EVENT));
-    if let Some(strange) = strange {
+    let unknown = names.iter().find(|name| name.split('.').next() != Some(EVENT));
+    if let Some(unknown) = unknown {
         let message =
-            format!("`{strange}` is not available here, because the run has not started yet");
+            format!("`{unknown}` is not available here, because the run has not started yet");
         let help = "only `event` is available; for other values, use a template as the \
              parameter's default";
         let place = item.node.place;

@@ -326,8 +326,8 @@ fn window<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
     if Window::read(text).is_some() {
         return Some(text);
     }
-    let ours = in_our_words(text);
-    let known = Window::read(&ours).map(|_| ours.as_str());
+    let canonical = to_snake_case(text);
+    let known = Window::read(&canonical).map(|_| canonical.as_str());
     let help = match known.or_else(|| name::nearest(text, WINDOWS)) {
         Some(near) => format!("did you mean `{near}`?"),
         None => format!("valid values: {}", WINDOWS.join(", ")),
@@ -338,7 +338,7 @@ fn window<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
 }
 
 /// `last3Hours`, as DolphinScheduler has it, is `last_3_hours`.
-fn in_our_words(text: &str) -> String {
+fn to_snake_case(text: &str) -> String {
     let mut words = String::new();
     let mut before = '_';
     for next in text.chars() {

@@ -13,7 +13,7 @@ use quorate_model::workflow::{
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::{Key, Node, Value};
 use crate::report::Path;
-use crate::schedule::{self, Around};
+use crate::schedule::{self, WorkflowSettings};
 use crate::section::{Fields, Item, Reader, Schema};
 use crate::task::{self, Defaults, Draft};
 use crate::template::{self, Role, Scope};
@@ -234,8 +234,8 @@ fn schedules<'n>(
         }
         return Vec::new();
     };
-    let catch_up = catch_up.map(|(_, said)| said).unwrap_or_default();
-    schedule::read(reader, item, Around { workflow, timezone, params, catch_up })
+    let catch_up = catch_up.map(|(_, declared)| declared).unwrap_or_default();
+    schedule::read(reader, item, WorkflowSettings { workflow, timezone, params, catch_up })
 }
 
 /// Reads an IANA time zone name.

@@ -14,7 +14,10 @@ use quorate_expression::{Context, Piece, is_template, pieces, references, secret
 use quorate_model::{NOTICES_MAX, Notice};
 use serde_json::Value;
 
-pub use payload::Letter;
+pub use payload::AlertPayload;
+
+#[doc(hidden)]
+pub use crate::compat::channel::*;
 
 use crate::suggest::nearest;
 
@@ -28,9 +31,9 @@ pub struct Kind {
     /// Optional options.
     pub takes: &'static [&'static str],
     /// The delivery method.
-    pub way: Way,
+    pub way: Transport,
     /// The signature scheme, used if the `secret` option is set.
-    pub seal: Option<Seal>,
+    pub seal: Option<SignatureScheme>,
     /// Whether each message covers one problem, which the receiver tracks until it is resolved.
     pub is_by_group: bool,
     /// Maximum alerts per message. Further alerts are only counted.
@@ -39,7 +42,7 @@ pub struct Kind {
 
 /// A webhook signature scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seal {
+pub enum SignatureScheme {
     /// DingTalk bots expect the signature in the URL.
     DingTalk,
     /// Feishu bots expect the signature in the body.
@@ -48,9 +51,9 @@ pub enum Seal {
 
 /// The delivery method of a channel.
 #[derive(Clone, Copy, Debug)]
-pub enum Way {
+pub enum Transport {
     /// An HTTP `POST` request.
-    Http(Form),
+    Http(RequestTemplate),
     /// An email.
     Mail,
     /// A program that runs on the leader and reads the payload from stdin.
@@ -60,9 +63,9 @@ pub enum Way {
 }
 
 /// The templates of a request. Both can use `channel` (the options). The body can also use
-/// `message` (the [`Letter`]).
+/// `message` (the [`AlertPayload`]).
 #[derive(Clone, Copy, Debug)]
-pub struct Form {
+pub struct RequestTemplate {
     url: &'static str,
     body: &'static str,
     /// An extra success condition, for receivers that return 200 even for errors.
@@ -100,12 +103,12 @@ pub const KINDS: &[Kind] = &[
     http("slack", URL, &[], "${{ channel.url }}",
         r#"{"text": ${{ message.text | replace("&", "&amp;") | replace("<", "&lt;") | replace(">", "&gt;") | json }}}"#, None),
     http("dingtalk", URL, SECRET, "${{ channel.url }}${{ channel.signature | default('') }}",
-        TEXT, Some("response.json.errcode == 0")).signed(Seal::DingTalk),
+        TEXT, Some("response.json.errcode == 0")).signed(SignatureScheme::DingTalk),
     http("wecom", URL, &[], "${{ channel.url }}",
         SHORT_TEXT, Some("response.json.errcode == 0")),
     http("feishu", URL, SECRET, "${{ channel.url }}",
         r#"{${{ channel.signature | default('') }}"msg_type": "text", "content": {"text": ${{ ("quorate: " ~ message.text) | json }}}}"#,
-        Some("response.json.code | default(response.json.StatusCode) == 0")).signed(Seal::Feishu),
+        Some("response.json.code | default(response.json.StatusCode) == 0")).signed(SignatureScheme::Feishu),
     http("telegram", &["token", "chat"], URL,
         "${{ channel.url | default('https://api.telegram.org') }}/bot${{ channel.token }}/sendMessage",
         r#"{"chat_id": ${{ channel.chat | json }}, "text": ${{ message.text[:4000] | json }}}"#,
@@ -115,9 +118,9 @@ pub const KINDS: &[Kind] = &[
         r#"{"routing_key": ${{ channel.key | json }}, "event_action": ${{ ("resolve" if message.is_over else "trigger") | json }}, "dedup_key": ${{ message.group | json }}, "payload": {"summary": ${{ message.title[:1000] | json }}, "source": "quorate", "severity": ${{ message.severity | json }}, "custom_details": ${{ message | json }}}}"#, None).by_group().with_batch_limit(100),
     http("alertmanager", URL, &[], "${{ channel.url }}/api/v2/alerts",
         "${{ message.labelled | json }}", None).with_batch_limit(NOTICES_MAX),
-    Kind { name: "email", needs: &["server", "from", "to"], takes: &["user", "password", "tls"], way: Way::Mail, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
-    Kind { name: "script", needs: &["program"], takes: &[], way: Way::Script, seal: None, is_by_group: false, notices_max: NOTICES_MAX },
-    Kind { name: "log", needs: &[], takes: &[], way: Way::Log, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
+    Kind { name: "email", needs: &["server", "from", "to"], takes: &["user", "password", "tls"], way: Transport::Mail, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
+    Kind { name: "script", needs: &["program"], takes: &[], way: Transport::Script, seal: None, is_by_group: false, notices_max: NOTICES_MAX },
+    Kind { name: "log", needs: &[], takes: &[], way: Transport::Log, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
 ];
 
 const fn http(
@@ -128,7 +131,7 @@ const fn http(
     body: &'static str,
     taken: Option<&'static str>,
 ) -> Kind {
-    let way = Way::Http(Form { url, body, taken });
+    let way = Transport::Http(RequestTemplate { url, body, taken });
     Kind { name, needs, takes, way, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX }
 }
 
@@ -143,7 +146,7 @@ const BODY: &str = "body";
 
 /// A rendered notification request. It may contain secrets, so `Debug` hides its fields.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Telling {
+pub struct OutboundRequest {
     /// The target URL.
     pub url: String,
     /// The headers, sorted by name.
@@ -154,14 +157,14 @@ pub struct Telling {
     pub taken: Option<&'static str>,
 }
 
-impl fmt::Debug for Telling {
+impl fmt::Debug for OutboundRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Telling")
     }
 }
 
 impl Kind {
-    const fn signed(self, seal: Seal) -> Self {
+    const fn signed(self, seal: SignatureScheme) -> Self {
         Self { seal: Some(seal), ..self }
     }
 
@@ -193,7 +196,7 @@ impl Kind {
     ///
     /// A human-readable description of the invalid option.
     pub fn check(&self, options: &BTreeMap<String, String>) -> Result<(), String> {
-        let is_http = matches!(self.way, Way::Http(_));
+        let is_http = matches!(self.way, Transport::Http(_));
         if let Some(missing) = self.needs.iter().find(|name| !options.contains_key(**name)) {
             return Err(format!(
                 "a channel of kind {} requires the option {missing}=...",
@@ -224,7 +227,7 @@ impl Kind {
         check_url(options)
     }
 
-    /// Builds the payloads for `count` alerts, of which `notices` are listed; see [`Letter::new`].
+    /// Builds the payloads for `count` alerts, of which `notices` are listed; see [`AlertPayload::new`].
     /// If there are several payloads, they must be sent in order.
     #[must_use]
     pub fn letters(
@@ -234,12 +237,12 @@ impl Kind {
         console: &str,
         notices: &[Notice],
         count: u64,
-    ) -> Vec<Letter> {
+    ) -> Vec<AlertPayload> {
         if self.is_by_group {
-            return Letter::by_group(key, cluster, console, notices, count);
+            return AlertPayload::by_group(key, cluster, console, notices, count);
         }
         if notices.len() <= LETTER_ALERTS_MAX.into() {
-            return vec![Letter::new(key, cluster, console, notices, count)];
+            return vec![AlertPayload::new(key, cluster, console, notices, count)];
         }
         let more = count.saturating_sub(notices.len() as u64);
         let pieces = notices.chunks(LETTER_ALERTS_MAX.into()).enumerate();
@@ -247,7 +250,7 @@ impl Kind {
         let letter = |(at, piece): (usize, &[Notice])| {
             let key = if at == 0 { key.to_owned() } else { format!("{key}-{at}") };
             let more = if at == last { more } else { 0 };
-            Letter::new(&key, cluster, console, piece, piece.len() as u64 + more)
+            AlertPayload::new(&key, cluster, console, piece, piece.len() as u64 + more)
         };
         pieces.map(letter).collect()
     }
@@ -262,9 +265,9 @@ impl Kind {
     pub fn telling(
         &self,
         options: &BTreeMap<String, String>,
-        letter: &Letter,
-    ) -> Option<Result<Telling, String>> {
-        let Way::Http(Form { body, taken, .. }) = self.way else { return None };
+        letter: &AlertPayload,
+    ) -> Option<Result<OutboundRequest, String>> {
+        let Transport::Http(RequestTemplate { body, taken, .. }) = self.way else { return None };
         let mut context = Context::default();
         context.set("message", letter.value());
         context.set("channel", &Value::from_iter(options.clone()));
@@ -275,7 +278,7 @@ impl Kind {
         let body = options.get(BODY).map_or(body, String::as_str);
         let request = self.url(options)?;
         Some(request.and_then(|url| {
-            Ok(Telling { url, headers, body: render(BODY, body, &context)?, taken })
+            Ok(OutboundRequest { url, headers, body: render(BODY, body, &context)?, taken })
         }))
     }
 
@@ -287,7 +290,7 @@ impl Kind {
     /// If the template fails to evaluate.
     #[must_use]
     pub fn url(&self, options: &BTreeMap<String, String>) -> Option<Result<String, String>> {
-        let Way::Http(Form { url, .. }) = self.way else { return None };
+        let Transport::Http(RequestTemplate { url, .. }) = self.way else { return None };
         let mut context = Context::default();
         context.set("channel", &Value::from_iter(options.clone()));
         Some(render("url", url, &context))
@@ -318,7 +321,7 @@ fn check_body(text: &str) -> Result<(), String> {
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
         return Err(format!("{BODY} refers to {name}, but only message and channel are available"));
     }
-    let letter = Letter::new("", "", "", &[], 0);
+    let letter = AlertPayload::new("", "", "", &[], 0);
     let fields: Vec<&str> =
         letter.value().as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
     let of_message = names.iter().filter_map(|name| name.strip_prefix("message."));

@@ -16,9 +16,9 @@ use serde_json::{Map, Value, json};
 /// including its resolution, whichever node sends them. `is_over` is true if every problem in the
 /// payload is resolved. `labelled` has the alerts in the Prometheus format.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Letter(Value);
+pub struct AlertPayload(Value);
 
-impl Letter {
+impl AlertPayload {
     /// Builds the payload for `count` alerts, of which `notices` are listed. Links point to
     /// `console`.
     #[must_use]

@@ -8,9 +8,9 @@ use axum::http::Method;
 use quorate_model::{Name, RunId};
 use serde_json::{Map, Value, json};
 
-use super::context::{Visit, remember};
+use super::context::{PageContext, remember};
 use super::form::{Form, back_to};
-use super::render::Drawn;
+use super::render::PageResult;
 
 /// Prefix of the form fields that hold an approval's inputs.
 pub(crate) const INPUT: &str = "inputs.";
@@ -25,8 +25,8 @@ pub(crate) const BACK: &str = "back";
 /// A button that asks for a name and a reason before it acts.
 #[derive(Clone, Debug, Template)]
 #[template(path = "act.html")]
-pub(crate) struct Act<'a> {
-    visit: &'a Visit,
+pub(crate) struct Action<'a> {
+    context: &'a PageContext,
     label: &'static str,
     /// The object, shown on the confirm button where "Cancel" could be read as closing the form.
     what: &'static str,
@@ -42,12 +42,12 @@ pub(crate) struct Act<'a> {
     only: Option<(&'static str, String)>,
 }
 
-impl HtmlSafe for Act<'_> {}
+impl HtmlSafe for Action<'_> {}
 
-impl<'a> Act<'a> {
+impl<'a> Action<'a> {
     /// Creates a button for one of `runs`, `workflows` or `workers`. The label is also the verb.
     pub(crate) fn new(
-        visit: &'a Visit,
+        context: &'a PageContext,
         kind: &str,
         id: &impl Display,
         label: &'static str,
@@ -55,19 +55,19 @@ impl<'a> Act<'a> {
     ) -> Self {
         let path = format!("/{kind}/{id}/{}", label.to_lowercase());
         let (what, is_grave, key, said, only) = ("", false, "", "reason", None);
-        Self { visit, label, what, path, explanation, is_grave, key, said, only }
+        Self { context, label, what, path, explanation, is_grave, key, said, only }
     }
 
     /// Creates a button for a task. The label is also the verb.
     pub(crate) fn task(
-        visit: &'a Visit,
+        context: &'a PageContext,
         run: &RunId,
         task: &Name,
         label: &'static str,
         explanation: &'static str,
     ) -> Self {
         let path = format!("/runs/{run}/tasks/{task}/{}", label.to_lowercase().replace(' ', "-"));
-        Self { path, said: "comment", ..Self::new(visit, "runs", run, label, explanation) }
+        Self { path, said: "comment", ..Self::new(context, "runs", run, label, explanation) }
     }
 
     /// Adds an extra field to the request.
@@ -80,25 +80,25 @@ impl<'a> Act<'a> {
     }
 
     /// Names the object on the confirm button.
-    pub(crate) fn the(self, what: &'static str) -> Self {
+    pub(crate) fn confirm_as(self, what: &'static str) -> Self {
         Self { what, ..self }
     }
 
-    pub(crate) fn grave(self, key: &'static str) -> Self {
+    pub(crate) fn destructive(self, key: &'static str) -> Self {
         Self { is_grave: true, key, ..self }
     }
 }
 
 /// `POST` for any API action on a run, task, workflow, worker or the cluster.
-pub(crate) async fn send(visit: Visit, form: Form) -> Drawn {
-    press(&visit, &form).await
+pub(crate) async fn send(context: PageContext, form: Form) -> PageResult {
+    forward_form(&context, &form).await
 }
 
 /// Forwards a form to the API route with the same path, then redirects.
-pub(crate) async fn press(visit: &Visit, form: &Form) -> Drawn {
-    let path = format!("/v1{}", visit.path);
+pub(crate) async fn forward_form(context: &PageContext, form: &Form) -> PageResult {
+    let path = format!("/v1{}", context.path);
     let body = Value::Object(fields(form));
-    let reply: Value = visit.console.api.send(Method::POST, &path, &[], &body).await?;
+    let reply: Value = context.console.api.send(Method::POST, &path, &[], &body).await?;
     // If the action started a run, redirect to that run.
     let started = reply.get("workflow").and_then(|_| reply["id"].as_str());
     let started = started.map(|run| format!("/runs/{run}"));

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::ServiceExt;
 
-use crate::server::error::Failure;
+use crate::server::error::ApiError;
 use crate::server::middleware::auth;
 use crate::server::middleware::csrf::cookie;
 
@@ -29,7 +29,7 @@ pub(crate) struct Api {
 
 /// An error from the API or the console, shown instead of the page.
 #[derive(Clone, Debug)]
-pub(crate) struct Trouble(pub(crate) Box<Problem>);
+pub(crate) struct PageError(pub(crate) Box<Problem>);
 
 impl Api {
     pub(crate) fn new(router: Router) -> Self {
@@ -55,7 +55,7 @@ impl Api {
         &self,
         path: &str,
         query: &[(&str, &str)],
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, PageError> {
         parse(self.open(path, query).await?).await
     }
 
@@ -64,7 +64,7 @@ impl Api {
         &self,
         path: &str,
         query: &[(&str, &str)],
-    ) -> Result<Response, Trouble> {
+    ) -> Result<Response, PageError> {
         let uri = with_query(path, query);
         self.call(Method::GET, &uri, &[], Body::empty()).await
     }
@@ -76,7 +76,7 @@ impl Api {
         path: &str,
         headers: &[(HeaderName, &str)],
         body: &Value,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, PageError> {
         let mut all = vec![(header::CONTENT_TYPE, "application/json")];
         all.extend_from_slice(headers);
         parse(self.call(method, path, &all, Body::from(body.to_string())).await?).await
@@ -89,7 +89,7 @@ impl Api {
         path: &str,
         headers: &[(HeaderName, &str)],
         text: &str,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, PageError> {
         parse(self.call(method, path, headers, Body::from(text.to_owned())).await?).await
     }
 
@@ -99,7 +99,7 @@ impl Api {
         uri: &str,
         headers: &[(HeaderName, &str)],
         body: Body,
-    ) -> Result<Response, Trouble> {
+    ) -> Result<Response, PageError> {
         let mut request = Request::builder().method(method).uri(uri);
         for (name, value) in headers {
             request = request.header(name, *value);
@@ -112,7 +112,7 @@ impl Api {
         }
         let request = request.body(body).map_err(|error| {
             // A console path that makes an invalid API path is the user's error.
-            Failure::new(Code::BadPath, format!("invalid path {uri}: {error}"))
+            ApiError::new(Code::BadPath, format!("invalid path {uri}: {error}"))
         })?;
         let result = self.router.clone().oneshot(request).await;
         let response = result.unwrap_or_else(|never| match never {});
@@ -120,7 +120,7 @@ impl Api {
             return Ok(response);
         }
         let problem: Problem = parse(response).await?;
-        Err(Trouble(Box::new(problem)))
+        Err(PageError(Box::new(problem)))
     }
 }
 
@@ -129,9 +129,9 @@ fn with_query(path: &str, query: &[(&str, &str)]) -> String {
     format!("{path}?{text}")
 }
 
-async fn parse<T: DeserializeOwned>(response: Response) -> Result<T, Trouble> {
+async fn parse<T: DeserializeOwned>(response: Response) -> Result<T, PageError> {
     let broken =
-        |error: String| Failure::new(Code::Internal, format!("invalid API response: {error}"));
+        |error: String| ApiError::new(Code::Internal, format!("invalid API response: {error}"));
     let body = to_bytes(response.into_body(), usize::MAX).await;
     let body = body.map_err(|error| broken(error.to_string()))?;
     // An empty body is parsed as `null`.
@@ -139,13 +139,13 @@ async fn parse<T: DeserializeOwned>(response: Response) -> Result<T, Trouble> {
     Ok(serde_json::from_slice(body).map_err(|error| broken(error.to_string()))?)
 }
 
-impl From<Failure> for Trouble {
-    fn from(failure: Failure) -> Self {
+impl From<ApiError> for PageError {
+    fn from(failure: ApiError) -> Self {
         Self(Box::new(failure.problem()))
     }
 }
 
-impl IntoResponse for Trouble {
+impl IntoResponse for PageError {
     /// Only attaches the error. The outermost layer knows the user and renders the error page.
     fn into_response(self) -> Response {
         let mut response = Response::default();

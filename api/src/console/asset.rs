@@ -8,8 +8,8 @@ use axum::response::{IntoResponse, Response};
 use quorate_wire::error::Code;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::render::Drawn;
-use crate::server::error::Failure;
+use super::render::PageResult;
+use crate::server::error::ApiError;
 
 const JS: &str = "text/javascript; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
@@ -39,10 +39,10 @@ static TAG: LazyLock<String> = LazyLock::new(|| {
 
 /// `GET /assets/{name}`. Browsers revalidate on every use, so an upgrade takes effect immediately.
 /// An unchanged asset costs only a 304 response.
-pub(crate) async fn get(Path(name): Path<String>, headers: HeaderMap) -> Drawn {
+pub(crate) async fn get(Path(name): Path<String>, headers: HeaderMap) -> PageResult {
     let found = ASSETS.iter().find(|asset| asset.0 == name);
     let Some(&(_, media, text)) = found else {
-        return Err(Failure::new(Code::NoSuchRoute, format!("/assets/{name} not found")).into());
+        return Err(ApiError::new(Code::NoSuchRoute, format!("/assets/{name} not found")).into());
     };
     let response_headers = [(header::ETAG, TAG.as_str()), (header::CONTENT_TYPE, media), KEPT];
     let is_known = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| *tag == **TAG);

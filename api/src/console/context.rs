@@ -11,13 +11,13 @@ use quorate_wire::view::{CallerView, ClusterView, MemberView};
 use serde::de::DeserializeOwned;
 
 use super::Console;
-use super::api::Trouble;
+use super::api::PageError;
 use super::form::{Form, back_to};
 use crate::server::middleware::csrf::cookie;
 
 /// A navigation entry.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct NavItem {
     pub(crate) path: &'static str,
     pub(crate) name: &'static str,
     /// A symbol of `symbols.html`.
@@ -28,8 +28,8 @@ pub(crate) struct Place {
     pub(crate) role: Role,
 }
 
-const fn place(path: &'static str, name: &'static str, icon: &'static str, key: char) -> Place {
-    Place { path, name, icon, key, role: Role::Viewer }
+const fn place(path: &'static str, name: &'static str, icon: &'static str, key: char) -> NavItem {
+    NavItem { path, name, icon, key, role: Role::Viewer }
 }
 
 const fn admin_place(
@@ -37,12 +37,12 @@ const fn admin_place(
     name: &'static str,
     icon: &'static str,
     key: char,
-) -> Place {
-    Place { path, name, icon, key, role: Role::Admin }
+) -> NavItem {
+    NavItem { path, name, icon, key, role: Role::Admin }
 }
 
 /// The navigation, in two groups: daily work and infrastructure.
-const PLACES: [&[Place]; 2] = [
+const PLACES: [&[NavItem]; 2] = [
     &[
         place("/", "Home", "home", 'h'),
         place("/runs", "Runs", "runs", 'r'),
@@ -68,7 +68,7 @@ const COOKIE_MAX_AGE: u32 = 365 * 24 * 3_600;
 
 /// The context of a page request.
 #[derive(Clone, Debug)]
-pub(crate) struct Visit {
+pub(crate) struct PageContext {
     /// The console, with an API client that acts as this user.
     pub(crate) console: Console,
     /// The user's identity and permissions.
@@ -85,16 +85,16 @@ pub(crate) struct Visit {
     pairs: Vec<(String, String)>,
 }
 
-impl FromRequestParts<Console> for Visit {
-    type Rejection = Trouble;
+impl FromRequestParts<Console> for PageContext {
+    type Rejection = PageError;
 
-    async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, Trouble> {
+    async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, PageError> {
         Self::of(console, parts).await
     }
 }
 
-impl Visit {
-    pub(crate) async fn of(console: &Console, parts: &Parts) -> Result<Self, Trouble> {
+impl PageContext {
+    pub(crate) async fn of(console: &Console, parts: &Parts) -> Result<Self, PageError> {
         let Parts { headers, uri, .. } = parts;
         let theme = cookie(headers, "theme");
         let query = uri.query().unwrap_or_default();
@@ -118,7 +118,7 @@ impl Visit {
         &self,
         path: &str,
         query: &[(&str, &str)],
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, PageError> {
         let mut all = vec![("stale", "true")];
         all.extend_from_slice(query);
         self.console.api.get(path, &all).await
@@ -129,15 +129,15 @@ impl Visit {
         &self,
         path: &str,
         query: &[(&str, &str)],
-    ) -> Result<Page<T>, Trouble> {
-        let token = self.asked("page_token");
+    ) -> Result<Page<T>, PageError> {
+        let token = self.param("page_token");
         let next = (!token.is_empty()).then_some(("page_token", token));
         let query: Vec<_> = next.into_iter().chain(query.iter().copied()).collect();
         self.get(path, &query).await
     }
 
     /// Returns a query parameter, or an empty string if it is missing.
-    pub(crate) fn asked(&self, name: &str) -> &str {
+    pub(crate) fn param(&self, name: &str) -> &str {
         let pair = self.pairs.iter().find(|pair| pair.0 == name);
         pair.map_or("", |pair| pair.1.as_str())
     }
@@ -156,11 +156,11 @@ impl Visit {
         }
     }
 
-    pub(crate) fn places() -> &'static [&'static [Place]] {
+    pub(crate) fn places() -> &'static [&'static [NavItem]] {
         &PLACES
     }
 
-    pub(crate) fn is_at(&self, place: &Place) -> bool {
+    pub(crate) fn is_at(&self, place: &NavItem) -> bool {
         let below = self.path.strip_prefix(place.path);
         below.is_some_and(|rest| rest.is_empty() || (place.path != "/" && rest.starts_with('/')))
     }
@@ -191,14 +191,14 @@ impl Visit {
     }
 
     /// Returns when this node last heard from a leader with a quorum.
-    pub(crate) fn heard_at(&self) -> Option<Time> {
+    pub(crate) fn last_contact_at(&self) -> Option<Time> {
         let silence_ms = self.cluster.last_contact_ms?;
         Some(Time(UnixMs(self.now.0.0.saturating_sub(silence_ms))))
     }
 }
 
 /// Sets a cookie. An empty value deletes it.
-pub(crate) fn remember(response: &mut Response, name: &str, value: &str) {
+pub(crate) fn set_cookie(response: &mut Response, name: &str, value: &str) {
     let pair = form_urlencoded::Serializer::new(String::new()).append_pair(name, value).finish();
     let seconds = if value.is_empty() { 0 } else { COOKIE_MAX_AGE };
     let cookie = format!("{pair}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax");
@@ -210,7 +210,7 @@ pub(crate) fn remember(response: &mut Response, name: &str, value: &str) {
 /// `POST /theme`.
 pub(crate) async fn set_theme(form: Form) -> Response {
     let mut response = back_to(form.one("back"));
-    remember(&mut response, "theme", form.one("theme"));
+    set_cookie(&mut response, "theme", form.one("theme"));
     response
 }
 
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn every_place_has_a_symbol() {
         let symbols = include_str!("../../ui/symbols.html");
-        for Place { name, icon, .. } in PLACES.into_iter().flatten() {
+        for NavItem { name, icon, .. } in PLACES.into_iter().flatten() {
             assert!(symbols.contains(&format!("<symbol id=\"{icon}\"")), "{name} lacks {icon}");
         }
     }

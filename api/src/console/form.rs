@@ -5,18 +5,18 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
 use super::Console;
-use super::api::Trouble;
-use crate::server::request::body_in_time;
+use super::api::PageError;
+use crate::server::request::read_body_with_timeout;
 
 /// The fields of a submitted form, in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Form(pub(crate) Vec<(String, String)>);
 
 impl FromRequest<Console> for Form {
-    type Rejection = Trouble;
+    type Rejection = PageError;
 
-    async fn from_request(request: Request, _: &Console) -> Result<Self, Trouble> {
-        let body = body_in_time(request.into_body()).await?;
+    async fn from_request(request: Request, _: &Console) -> Result<Self, PageError> {
+        let body = read_body_with_timeout(request.into_body()).await?;
         Ok(Self(form_urlencoded::parse(&body).into_owned().collect()))
     }
 }

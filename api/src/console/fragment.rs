@@ -23,11 +23,11 @@ const KINDS: [(&str, &str); 3] =
 
 /// The renderings that browsers have, each with the hashes of its fragments.
 #[derive(Debug, Default)]
-pub(crate) struct Drawings(Mutex<VecDeque<(u64, HashSet<u64>)>>);
+pub(crate) struct FragmentCache(Mutex<VecDeque<(u64, HashSet<u64>)>>);
 
-impl Drawings {
+impl FragmentCache {
     /// Removes the fragments that the browser already has from the rendering `known`.
-    pub(crate) async fn leave_out(&self, known: &HeaderValue, response: Response) -> Response {
+    pub(crate) async fn omit_unchanged(&self, known: &HeaderValue, response: Response) -> Response {
         // A streamed response is not a page.
         if response.body().size_hint().exact().is_none() {
             return response;
@@ -99,26 +99,26 @@ mod tests {
 
     #[test]
     fn known_fragments_become_placeholders() {
-        let drawings = Drawings::default();
-        let (first, output) = drawings.render_update(None, PAGE);
+        let fragments = FragmentCache::default();
+        let (first, output) = fragments.render_update(None, PAGE);
         assert_eq!(output, PAGE, "the first response is the full page");
         let changed = PAGE.replace("waits", "runs");
-        let (second, output) = drawings.render_update(Some(first), &changed);
+        let (second, output) = fragments.render_update(Some(first), &changed);
         let expected = "<h1>Tasks</h1><tr id=\"row-a\" data-same></tr>\n\
                         <tr id=\"row-b\"><td>runs</td></tr><tr><td>1 &lt; 2</td></tr>";
         assert_eq!(output, expected);
         assert_ne!(first, second);
-        let (_, output) = drawings.render_update(Some(first), &changed);
+        let (_, output) = fragments.render_update(Some(first), &changed);
         assert_eq!(output, changed, "a retry after a lost response gets the full page");
     }
 
     #[test]
     fn oldest_rendering_is_evicted() {
-        let drawings = Drawings::default();
-        let (oldest, _) = drawings.render_update(None, PAGE);
+        let fragments = FragmentCache::default();
+        let (oldest, _) = fragments.render_update(None, PAGE);
         for at in 0..DRAWINGS_MAX {
-            drawings.render_update(None, &format!("{PAGE}{at}"));
+            fragments.render_update(None, &format!("{PAGE}{at}"));
         }
-        assert_eq!(drawings.render_update(Some(oldest), PAGE).1, PAGE);
+        assert_eq!(fragments.render_update(Some(oldest), PAGE).1, PAGE);
     }
 }

@@ -18,10 +18,10 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Console;
-use super::context::Visit;
-use super::render::Drawn;
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use super::context::PageContext;
+use super::render::PageResult;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 
 /// Heartbeat interval. A page treats three times this much silence as a lost connection.
@@ -36,14 +36,14 @@ const NOTIFY_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// `GET /bell?topic=run:ID`. The other topics are `runs`, `workflows`, `schedules`, `workers`,
 /// `settings`, `quorum`, `cluster` and `all`. Streams the line `changed` for each change, and an
 /// empty line as a heartbeat.
-pub(crate) async fn ring(State(console): State<Console>, visit: Visit) -> Drawn {
-    let topic = match visit.asked("topic").split_once(':') {
+pub(crate) async fn subscribe(State(console): State<Console>, context: PageContext) -> PageResult {
+    let topic = match context.param("topic").split_once(':') {
         Some(("run", id)) => {
             let id =
-                id.parse().map_err(|_| Failure::new(Code::BadQuery, "topic: invalid run id"))?;
+                id.parse().map_err(|_| ApiError::new(Code::BadQuery, "topic: invalid run id"))?;
             Topic::Run(id)
         }
-        _ => match visit.asked("topic") {
+        _ => match context.param("topic") {
             "runs" => Topic::Runs,
             "workflows" => Topic::Workflows,
             "schedules" => Topic::Schedules,
@@ -53,24 +53,24 @@ pub(crate) async fn ring(State(console): State<Console>, visit: Visit) -> Drawn 
             _ => Topic::All,
         },
     };
-    let edge = console.edge;
-    let bell = Bell {
-        changes: edge.feed.watch(topic),
+    let app = console.app;
+    let bell = Subscription {
+        changes: app.feed.watch(topic),
         topic,
         // No event reports an unresponsive member, so the cluster page reloads on every heartbeat.
-        sign: if visit.asked("topic") == "cluster" { "changed\n" } else { "\n" },
-        cluster: cluster(&edge),
+        sign: if context.param("topic") == "cluster" { "changed\n" } else { "\n" },
+        cluster: cluster(&app),
         sign_at: Instant::now(),
         rests_until: Instant::now(),
-        _permit: edge.open_stream()?,
-        edge,
+        _permit: app.open_stream()?,
+        app,
     };
-    let body = Body::from_stream(stream::unfold(bell, Bell::next));
+    let body = Body::from_stream(stream::unfold(bell, Subscription::next));
     Ok(([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response())
 }
 
-struct Bell {
-    edge: Arc<Edge>,
+struct Subscription {
+    app: Arc<AppState>,
     topic: Topic,
     /// The heartbeat line.
     sign: &'static str,
@@ -83,7 +83,7 @@ struct Bell {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Bell {
+impl Subscription {
     async fn next(mut self) -> Option<(io::Result<Bytes>, Self)> {
         loop {
             if Instant::now() >= self.sign_at {
@@ -94,12 +94,12 @@ impl Bell {
             let has_changed = match timeout_at(until, self.changes.changed()).await {
                 Ok(Ok(())) => true,
                 Ok(Err(_)) => {
-                    self.changes = self.edge.feed.watch(self.topic);
+                    self.changes = self.app.feed.watch(self.topic);
                     false
                 }
                 Err(_) => false,
             };
-            let cluster = cluster(&self.edge);
+            let cluster = cluster(&self.app);
             if has_changed || cluster != self.cluster {
                 self.cluster = cluster;
                 sleep_until(self.rests_until).await;
@@ -112,8 +112,8 @@ impl Bell {
 }
 
 /// Returns the leader, whether there is a quorum, and the number of voters.
-fn cluster(edge: &Edge) -> (Option<u64>, bool, usize) {
-    let cluster = edge.backend.cluster();
+fn cluster(app: &AppState) -> (Option<u64>, bool, usize) {
+    let cluster = app.backend.cluster();
     let voters = cluster.members.iter().filter(|member| member.voter).count();
     (cluster.leader, cluster.quorate, voters)
 }

@@ -12,53 +12,53 @@ use quorate_wire::error::Problem;
 use quorate_wire::view::CallerView;
 
 use super::Console;
-use super::api::Trouble;
-use super::context::remember;
+use super::api::PageError;
+use super::context::set_cookie;
 use super::form::{Form, back_to};
-use super::render::{Drawn, draw};
+use super::render::{PageResult, render};
 use crate::server::middleware::auth::COOKIE;
 use crate::server::middleware::csrf::cookie;
 
 #[derive(Template)]
 #[template(path = "login.html")]
-struct DoorPage<'a> {
+struct LoginPage<'a> {
     /// The page to return to after sign-in.
     back: &'a str,
     /// Why the user's token was rejected. Empty if there was no token.
     fault: &'a str,
 }
 
-impl DoorPage<'_> {
-    fn draw(&self) -> Drawn {
-        Ok((StatusCode::UNAUTHORIZED, draw(self)?).into_response())
+impl LoginPage<'_> {
+    fn respond(&self) -> PageResult {
+        Ok((StatusCode::UNAUTHORIZED, render(self)?).into_response())
     }
 }
 
 /// Renders the sign-in form in place of the requested page.
-pub(crate) fn ask(parts: &Parts, why: &Problem) -> Drawn {
+pub(crate) fn prompt(parts: &Parts, why: &Problem) -> PageResult {
     let has_token = cookie(&parts.headers, COOKIE).is_some();
     let back = if parts.method.is_safe() { parts.uri.path_and_query() } else { None };
     let back = back.map_or("/", |path| path.as_str());
-    DoorPage { back, fault: if has_token { &why.detail } else { "" } }.draw()
+    LoginPage { back, fault: if has_token { &why.detail } else { "" } }.respond()
 }
 
 /// `POST /sign-in`.
-pub(crate) async fn sign_in(State(console): State<Console>, form: Form) -> Drawn {
+pub(crate) async fn sign_in(State(console): State<Console>, form: Form) -> PageResult {
     let (token, back) = (form.one("token").trim(), form.one("back"));
     let api = console.api.with_token(Some(token));
     match api.get::<CallerView>("/v1/auth/me", &[]).await {
         Ok(_) => {
             let mut response = back_to(back);
-            remember(&mut response, COOKIE, token);
+            set_cookie(&mut response, COOKIE, token);
             Ok(response)
         }
-        Err(Trouble(why)) => DoorPage { back, fault: &why.detail }.draw(),
+        Err(PageError(why)) => LoginPage { back, fault: &why.detail }.respond(),
     }
 }
 
 /// `POST /sign-out`.
 pub(crate) async fn sign_out() -> Response {
     let mut response = back_to("/");
-    remember(&mut response, COOKIE, "");
+    set_cookie(&mut response, COOKIE, "");
     response
 }

@@ -10,13 +10,13 @@ use axum::response::{IntoResponse, Redirect, Response};
 use quorate_wire::cluster::Member;
 use quorate_wire::error::{Code, Problem};
 
-use super::api::Trouble;
-use super::context::Visit;
+use super::api::PageError;
+use super::context::PageContext;
 use super::fragment::DRAWN;
-use super::render::{Drawn, draw};
+use super::render::{PageResult, render};
 use super::{Console, login, widgets};
-use crate::server::error::Failure;
-use crate::server::middleware::csrf::refuse_strangers;
+use crate::server::error::ApiError;
+use crate::server::middleware::csrf::check_origin;
 
 /// The content security policy: only same-origin resources, and no inline scripts or styles.
 const POLICY: &str = "default-src 'self'; object-src 'none'; base-uri 'none'; \
@@ -55,23 +55,23 @@ fn policy(members: &[Member]) -> HeaderValue {
 #[derive(Template)]
 #[template(path = "problem.html")]
 struct ProblemPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     problem: &'a Problem,
 }
 
-pub(crate) async fn dress(
+pub(crate) async fn finalize(
     State(console): State<Console>,
     request: Request,
     next: Next,
 ) -> Response {
-    let checked = refuse_strangers(console.edge.gate, &request);
+    let checked = check_origin(console.app.auth_mode, &request);
     let (parts, body) = request.into_parts();
     let request = Request::from_parts(parts.clone(), body);
     let mut response = match checked {
         Ok(()) => next.run(request).await,
-        Err(failure) => Trouble::from(failure).into_response(),
+        Err(failure) => PageError::from(failure).into_response(),
     };
-    let failure = response.extensions_mut().remove::<Failure>().map(Trouble::from);
+    let failure = response.extensions_mut().remove::<ApiError>().map(PageError::from);
     if let Some(trouble) = failure.or_else(|| response.extensions_mut().remove()) {
         response = error_page(&console, &parts, &trouble).await;
     }
@@ -79,7 +79,7 @@ pub(crate) async fn dress(
 }
 
 /// Middleware in front of the API that gives browsers an HTML page for an unknown path.
-pub(crate) async fn stray(
+pub(crate) async fn not_found_page(
     State(console): State<Console>,
     request: Request,
     next: Next,
@@ -95,16 +95,16 @@ pub(crate) async fn stray(
     if response.status() != StatusCode::NOT_FOUND {
         return response;
     }
-    let failure = Failure::new(Code::NoSuchRoute, format!("page {path} not found"));
+    let failure = ApiError::new(Code::NoSuchRoute, format!("page {path} not found"));
     let page = error_page(&console, &parts, &failure.into()).await;
     finish(&console, &parts, page).await
 }
 
 /// Redirects a `GET` of a form's action URL to the page that has the form.
-pub(crate) async fn step_back(method: Method, uri: Uri) -> Drawn {
+pub(crate) async fn redirect_to_form(method: Method, uri: Uri) -> PageResult {
     if method != Method::GET {
         let detail = format!("method {method} is not allowed here");
-        return Err(Failure::new(Code::MethodNotAllowed, detail).into());
+        return Err(ApiError::new(Code::MethodNotAllowed, detail).into());
     }
     let (parent, _) = uri.path().rsplit_once('/').unwrap_or_default();
     // An item without its own page redirects to its list.
@@ -114,26 +114,26 @@ pub(crate) async fn step_back(method: Method, uri: Uri) -> Drawn {
 }
 
 /// Renders the error page, or the sign-in form if the user is not authenticated.
-async fn error_page(console: &Console, parts: &Parts, Trouble(problem): &Trouble) -> Response {
-    match Visit::of(console, parts).await {
-        Ok(visit) => draw_problem(&visit, problem),
+async fn error_page(console: &Console, parts: &Parts, PageError(problem): &PageError) -> Response {
+    match PageContext::of(console, parts).await {
+        Ok(context) => render_problem(&context, problem),
         // Without a leader, a token that this node does not know cannot be verified.
-        Err(Trouble(why))
+        Err(PageError(why))
             if [Code::Unauthorized, Code::NoLeader].iter().any(|code| why.code == code.text()) =>
         {
-            login::ask(parts, &why).into_response()
+            login::prompt(parts, &why).into_response()
         }
-        Err(Trouble(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error.detail).into_response(),
+        Err(PageError(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error.detail).into_response(),
     }
 }
 
 /// Omits the fragments that the browser already has, and adds the security headers.
 async fn finish(console: &Console, parts: &Parts, mut response: Response) -> Response {
     if is_page(&response) {
-        let policy = || policy(&console.edge.backend.cluster().members);
+        let policy = || policy(&console.app.backend.cluster().members);
         response.headers_mut().entry(header::CONTENT_SECURITY_POLICY).or_insert_with(policy);
         if let Some(known) = parts.headers.get(DRAWN) {
-            response = console.drawings.leave_out(known, response).await;
+            response = console.fragments.omit_unchanged(known, response).await;
         }
     }
     for (name, value) in HEADERS {
@@ -142,10 +142,10 @@ async fn finish(console: &Console, parts: &Parts, mut response: Response) -> Res
     response
 }
 
-fn draw_problem(visit: &Visit, problem: &Problem) -> Response {
+fn render_problem(context: &PageContext, problem: &Problem) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    match draw(&ProblemPage { visit, problem }) {
+    match render(&ProblemPage { context, problem }) {
         Ok(page) => (status, page).into_response(),
-        Err(Trouble(error)) => (status, error.detail).into_response(),
+        Err(PageError(error)) => (status, error.detail).into_response(),
     }
 }

@@ -5,8 +5,8 @@
 //! them. There is therefore only one read path and one write path.
 //!
 //! ```text
-//! browser ─► dress ─► page ─► Api ─► the routes of /v1
-//!             │                  │ calls the API as the signed-in user
+//! browser ─► middleware ─► page ─► Api ─► the routes of /v1
+//!             │                       │ calls the API as the signed-in user
 //!             │ rejects cross-site requests, renders error pages
 //! ```
 
@@ -29,33 +29,33 @@ use axum::Router;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 
-use crate::server::context::Edge;
+use crate::server::context::AppState;
 use crate::server::middleware::compression;
 use api::Api;
-use fragment::Drawings;
+use fragment::FragmentCache;
 use pages::{
     approval, audit, backfill, channel, cluster, docs, editor, home, log, pool, run, runs,
     schedule, setting, start, task, token, trend, version, worker, workflow,
 };
-use widgets::picture::Pictures;
+use widgets::picture::LayoutCache;
 
 /// State shared by all page handlers.
 #[derive(Clone, Debug)]
 pub(crate) struct Console {
     api: Api,
     /// Bypasses the API. It is for live reload, which reveals only that something changed.
-    edge: Arc<Edge>,
-    pictures: Arc<Pictures>,
-    drawings: Arc<Drawings>,
+    app: Arc<AppState>,
+    pictures: Arc<LayoutCache>,
+    fragments: Arc<FragmentCache>,
 }
 
 /// Builds the console's router. Requests that match no page go to the API.
 #[rustfmt::skip]
-pub(crate) fn before(api: Router, edge: Arc<Edge>) -> Router {
-    let (pictures, drawings) = (Arc::default(), Arc::default());
-    let console = Console { api: Api::new(api.clone()), edge, pictures, drawings };
-    let dress = from_fn_with_state(console.clone(), middleware::dress);
-    let stray = from_fn_with_state(console.clone(), middleware::stray);
+pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
+    let (pictures, fragments) = (Arc::default(), Arc::default());
+    let console = Console { api: Api::new(api.clone()), app, pictures, fragments };
+    let finalize = from_fn_with_state(console.clone(), middleware::finalize);
+    let not_found_page = from_fn_with_state(console.clone(), middleware::not_found_page);
     Router::new()
         .route("/", get(home::page))
         .route("/runs", get(runs::page))
@@ -104,10 +104,10 @@ pub(crate) fn before(api: Router, edge: Arc<Edge>) -> Router {
         .route("/sign-in", post(login::sign_in))
         .route("/sign-out", post(login::sign_out))
         .route("/theme", post(context::set_theme))
-        .route("/bell", get(live_reload::ring))
-        .route("/assets/{name}", get(asset::get).layer(compression::tight_layer()))
-        .method_not_allowed_fallback(middleware::step_back)
-        .layer(dress)
+        .route("/bell", get(live_reload::subscribe))
+        .route("/assets/{name}", get(asset::get).layer(compression::asset_layer()))
+        .method_not_allowed_fallback(middleware::redirect_to_form)
+        .layer(finalize)
         .with_state(console)
-        .fallback_service(Router::new().fallback_service(api).layer(stray))
+        .fallback_service(Router::new().fallback_service(api).layer(not_found_page))
 }

@@ -4,15 +4,15 @@ use askama::Template;
 use axum::response::{Html, IntoResponse, Response};
 use quorate_wire::error::Code;
 
-use super::api::Trouble;
-use crate::server::error::Failure;
+use super::api::PageError;
+use crate::server::error::ApiError;
 
 /// The result of a page handler.
-pub(crate) type Drawn = Result<Response, Trouble>;
+pub(crate) type PageResult = Result<Response, PageError>;
 
 /// Renders a template as an HTML response.
-pub(crate) fn draw(page: &impl Template) -> Drawn {
+pub(crate) fn render(page: &impl Template) -> PageResult {
     let html = page.render();
-    let broken = |error| Failure::new(Code::Internal, format!("cannot render page: {error}"));
+    let broken = |error| ApiError::new(Code::Internal, format!("cannot render page: {error}"));
     Ok(Html(html.map_err(broken)?).into_response())
 }

@@ -4,17 +4,17 @@
 
 use std::fmt::{self, Display};
 
-use quorate_wire::error::{Code, Fault};
+use quorate_wire::error::{Code, ValidationIssue};
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde::forward_to_deserialize_any;
 use serde_json::{Map, Value};
 
-use super::error::Failure;
+use super::error::ApiError;
 use crate::suggest::nearest;
 
 /// Deserializes two types that share a body. A null field is treated as absent.
-pub(crate) fn read<A, B>(mut fields: Map<String, Value>) -> Result<(A, B), Failure>
+pub(crate) fn read<A, B>(mut fields: Map<String, Value>) -> Result<(A, B), ApiError>
 where
     A: DeserializeOwned,
     B: DeserializeOwned,
@@ -26,26 +26,26 @@ where
     Ok((part(a)?, part(b)?))
 }
 
-fn refuse_unknown(fields: &Map<String, Value>, known: &[&str]) -> Result<(), Failure> {
+fn refuse_unknown(fields: &Map<String, Value>, known: &[&str]) -> Result<(), ApiError> {
     let unknown = fields.keys().filter(|name| !known.contains(&name.as_str()));
     let fault = |name: &String| {
         let message = format!("unknown field {name:?}{}", nearest(name, known));
-        Fault::at(pointer(name), message)
+        ValidationIssue::at(pointer(name), message)
     };
-    let faults: Vec<Fault> = unknown.map(fault).collect();
+    let faults: Vec<ValidationIssue> = unknown.map(fault).collect();
     match faults.first() {
         None => Ok(()),
         Some(first) => {
             let detail = first.message.clone();
-            Err(Failure::new(Code::UnknownField, detail).with_errors(faults))
+            Err(ApiError::new(Code::UnknownField, detail).with_errors(faults))
         }
     }
 }
 
 /// Builds the error for an invalid field.
-pub(crate) fn invalid(name: &str, why: impl Display) -> Failure {
-    let fault = Fault::at(pointer(name), why.to_string());
-    Failure::new(Code::Validation, format!("field {name}: {why}")).with_errors(vec![fault])
+pub(crate) fn invalid(name: &str, why: impl Display) -> ApiError {
+    let fault = ValidationIssue::at(pointer(name), why.to_string());
+    ApiError::new(Code::Validation, format!("field {name}: {why}")).with_errors(vec![fault])
 }
 
 /// Returns the JSON pointer to a field of the body.
@@ -53,7 +53,7 @@ fn pointer(name: &str) -> String {
     format!("/{}", name.replace('~', "~0").replace('/', "~1"))
 }
 
-fn part<T: DeserializeOwned>(fields: Map<String, Value>) -> Result<T, Failure> {
+fn part<T: DeserializeOwned>(fields: Map<String, Value>) -> Result<T, ApiError> {
     let entries = Entries { rest: fields.into_iter(), value: None };
     T::deserialize(MapAccessDeserializer::new(entries)).map_err(|Refused(failure)| failure)
 }
@@ -84,7 +84,7 @@ impl<'de> MapAccess<'de> for Entries {
 
 /// Wraps a failure as a serde error.
 #[derive(Debug)]
-struct Refused(Failure);
+struct Refused(ApiError);
 
 impl Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -96,7 +96,7 @@ impl std::error::Error for Refused {}
 
 impl de::Error for Refused {
     fn custom<T: Display>(why: T) -> Self {
-        Self(Failure::new(Code::Validation, why.to_string()))
+        Self(ApiError::new(Code::Validation, why.to_string()))
     }
 
     fn missing_field(name: &'static str) -> Self {

@@ -6,13 +6,13 @@ use quorate_model::{Answer, Command, LogIndex, Reply, Request};
 use quorate_wire::error::Code;
 use quorate_wire::header::INDEX;
 
-use super::error::{Failure, mark_replayed};
-use super::request::Write;
+use super::error::{ApiError, mark_replayed};
+use super::request::WriteRequest;
 use crate::backend::Committed;
 
 /// A command that was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Done {
+pub(crate) struct Applied {
     /// Log index of the command. `None` if the result came from the idempotency cache.
     pub(crate) index: Option<LogIndex>,
     pub(crate) reply: Reply,
@@ -20,12 +20,12 @@ pub(crate) struct Done {
     pub(crate) replayed: bool,
 }
 
-impl Done {
-    pub(crate) fn new(index: Option<LogIndex>, answer: Answer) -> Result<Self, Failure> {
+impl Applied {
+    pub(crate) fn new(index: Option<LogIndex>, answer: Answer) -> Result<Self, ApiError> {
         let Answer { reply, replayed } = answer;
         match reply {
             Ok(reply) => Ok(Self { index, reply, replayed }),
-            Err(rejection) => Err(Failure { replayed, ..rejection.into() }),
+            Err(rejection) => Err(ApiError { replayed, ..rejection.into() }),
         }
     }
 
@@ -43,29 +43,32 @@ impl Done {
 
     /// Returns the error for a reply that does not match the command. This should be unreachable,
     /// because an idempotency key covers the method, path and body.
-    pub(crate) fn unexpected(&self) -> Failure {
-        Failure::new(Code::Internal, format!("unexpected reply {:?}", self.reply))
+    pub(crate) fn unexpected(&self) -> ApiError {
+        ApiError::new(Code::Internal, format!("unexpected reply {:?}", self.reply))
     }
 }
 
-impl Write {
+impl WriteRequest {
     /// Commits a command. If `command` is a validation error but the same request was accepted
     /// earlier, returns the original result instead of the error.
-    pub(crate) async fn commit(&self, command: Result<Command, Failure>) -> Result<Done, Failure> {
-        let (backend, caller) = (&self.call.edge.backend, &self.call.caller);
+    pub(crate) async fn commit(
+        &self,
+        command: Result<Command, ApiError>,
+    ) -> Result<Applied, ApiError> {
+        let (backend, caller) = (&self.context.app.backend, &self.context.caller);
         match command {
             Ok(command) => {
-                caller.may(&self.call.edge, &command).await?;
+                caller.check_scope(&self.context.app, &command).await?;
                 let asker = Some(caller.asker.clone());
                 let request = Request { key: self.key.clone(), asker, command };
                 let Committed { index, answer } = backend.propose(request).await?;
-                Done::new(Some(index), answer)
+                Applied::new(Some(index), answer)
             }
             Err(failure) => {
                 let Some(key) = &self.key else { return Err(failure) };
                 backend.catch_up().await?;
-                match self.call.edge.look(|state| state.answered(key)) {
-                    Some(answer) => Done::new(None, answer),
+                match self.context.app.with_state(|state| state.answered(key)) {
+                    Some(answer) => Applied::new(None, answer),
                     None => Err(failure),
                 }
             }

@@ -7,11 +7,11 @@ use quorate_model::{LogIndex, Retired, RunId, State};
 use quorate_wire::error::Code;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::auth_mode::Gate;
-use super::error::Failure;
+use super::auth_mode::AuthMode;
+use super::error::ApiError;
 use super::feed::Feed;
-use super::inflight::UnderWay;
-use crate::backend::{Backend, look_at};
+use super::inflight::Inflight;
+use crate::backend::{Backend, read_state};
 
 /// Maximum open log and event streams per node. Each costs a connection and a few buffers.
 pub const STREAMS_MAX: usize = 1_000;
@@ -24,59 +24,68 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// The backend and the API server's own state.
 #[derive(Debug)]
-pub(crate) struct Edge {
-    pub(crate) backend: Shared,
+pub(crate) struct AppState {
+    pub(crate) backend: SharedBackend,
     pub(crate) feed: Feed,
     /// The authentication mode.
-    pub(crate) gate: Gate,
+    pub(crate) auth_mode: AuthMode,
     /// Allows one proposal at a time to record a token's last use.
-    pub(crate) noting: Arc<Semaphore>,
+    pub(crate) token_use: Arc<Semaphore>,
     /// Writes in progress, by idempotency key.
-    pub(crate) under_way: Arc<UnderWay>,
+    pub(crate) inflight: Arc<Inflight>,
     /// HTTP client for requests to other nodes.
     pub(crate) http: reqwest::Client,
     streams: Arc<Semaphore>,
     waits: Arc<Semaphore>,
 }
 
-/// Wraps the backend so that `Edge` can derive `Debug`.
+/// Wraps the backend so that `AppState` can derive `Debug`.
 #[derive(Clone)]
-pub(crate) struct Shared(Arc<dyn Backend>);
+pub(crate) struct SharedBackend(Arc<dyn Backend>);
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for SharedBackend {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Backend")
     }
 }
 
-impl std::ops::Deref for Shared {
+impl std::ops::Deref for SharedBackend {
     type Target = dyn Backend;
     fn deref(&self) -> &Self::Target {
         &*self.0
     }
 }
 
-impl Edge {
+impl AppState {
     /// Subscribes to the backend's events. Must be called within a Tokio runtime.
-    pub(crate) fn new(backend: Arc<dyn Backend>, gate: Gate) -> Self {
+    pub(crate) fn new(backend: Arc<dyn Backend>, auth_mode: AuthMode) -> Self {
         let feed = Feed::follow(&backend);
         let (streams, waits) = (Semaphore::new(STREAMS_MAX), Semaphore::new(WAITS_MAX));
         let (streams, waits) = (Arc::new(streams), Arc::new(waits));
         let http = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_MAX).build();
         let http = http.expect("building a client without TLS cannot fail");
-        let noting = Arc::new(Semaphore::new(1));
-        let under_way = Arc::default();
-        Self { backend: Shared(backend), feed, gate, noting, under_way, http, streams, waits }
+        let token_use = Arc::new(Semaphore::new(1));
+        let inflight = Arc::default();
+        Self {
+            backend: SharedBackend(backend),
+            feed,
+            auth_mode,
+            token_use,
+            inflight,
+            http,
+            streams,
+            waits,
+        }
     }
 
     /// Runs a closure on the locally applied state. This blocks apply, so keep the closure short.
-    pub(crate) fn look<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        look_at(&*self.backend, read)
+    pub(crate) fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read_state(&*self.backend, read)
     }
 
     /// Returns a live or finished run with its workflow definition.
-    pub(crate) fn run(&self, id: RunId) -> Result<Option<Retired>, Failure> {
-        match self.look(|state| live_run(state, id)) {
+    pub(crate) fn run(&self, id: RunId) -> Result<Option<Retired>, ApiError> {
+        match self.with_state(|state| live_run(state, id)) {
             Some(found) => Ok(Some(found)),
             None => Ok(self.backend.finished_run(id)?),
         }
@@ -84,16 +93,16 @@ impl Edge {
 
     /// Returns the index of the last entry applied on this node.
     pub(crate) fn applied(&self) -> LogIndex {
-        self.look(State::applied)
+        self.with_state(State::applied)
     }
 
     /// Acquires a permit to hold while a stream is open.
-    pub(crate) fn open_stream(&self) -> Result<OwnedSemaphorePermit, Failure> {
+    pub(crate) fn open_stream(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         permit(&self.streams, STREAMS_MAX)
     }
 
     /// Acquires a permit to hold while a request waits for a change.
-    pub(crate) fn open_wait(&self) -> Result<OwnedSemaphorePermit, Failure> {
+    pub(crate) fn open_wait(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         permit(&self.waits, WAITS_MAX)
     }
 }
@@ -105,12 +114,12 @@ pub(crate) fn live_run(state: &State, id: RunId) -> Option<Retired> {
     Some(Retired { id, run: Arc::clone(run), definition })
 }
 
-fn permit(semaphore: &Arc<Semaphore>, max: usize) -> Result<OwnedSemaphorePermit, Failure> {
+fn permit(semaphore: &Arc<Semaphore>, max: usize) -> Result<OwnedSemaphorePermit, ApiError> {
     Arc::clone(semaphore).try_acquire_owned().map_err(|_| {
         let detail = format!(
             "this node has reached its limit of {max} open streams or waiting requests; close one \
              or use another node"
         );
-        Failure::new(Code::TooManyStreams, detail)
+        ApiError::new(Code::TooManyStreams, detail)
     })
 }

@@ -1,15 +1,15 @@
 //! The error type of handlers, and its conversion to a response.
 //!
-//! A handler returns a `Failure`. The outermost layer adds the request's path and ID and renders it
+//! A handler returns a `ApiError`. The outermost layer adds the request's path and ID and renders it
 //! as a [`Problem`] (RFC 9457).
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use quorate_model::{Name, Rejection, RunId};
-use quorate_wire::error::{Code, Fault, Problem};
+use quorate_wire::error::{Code, Problem, ValidationIssue};
 use quorate_wire::header::REPLAYED;
 
-use crate::backend::{KeyError, PastError, ProposeError, ReadError, StoreError};
+use crate::backend::{KeyError, LogReadError, ProposeError, ReadError, StoreError};
 
 /// Value of `Retry-After`, in seconds: about the duration of an election.
 const RETRY_AFTER_SECONDS: &str = "1";
@@ -19,16 +19,16 @@ const RETRY_AFTER_FULL_SECONDS: &str = "10";
 
 /// The error type of handlers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub(crate) struct ApiError {
     pub(crate) code: Code,
     pub(crate) detail: String,
     pub(crate) run: Option<RunId>,
-    pub(crate) errors: Vec<Fault>,
+    pub(crate) errors: Vec<ValidationIssue>,
     /// Whether this is the replayed response to an earlier request with the same idempotency key.
     pub(crate) replayed: bool,
 }
 
-impl Failure {
+impl ApiError {
     pub(crate) fn new(code: Code, detail: impl Into<String>) -> Self {
         Self { code, detail: detail.into(), run: None, errors: Vec::new(), replayed: false }
     }
@@ -37,7 +37,7 @@ impl Failure {
         Self { run: Some(run), ..self }
     }
 
-    pub(crate) fn with_errors(self, errors: Vec<Fault>) -> Self {
+    pub(crate) fn with_errors(self, errors: Vec<ValidationIssue>) -> Self {
         Self { errors, ..self }
     }
 
@@ -64,8 +64,8 @@ impl Failure {
 }
 
 /// Returns the error for a workflow that does not exist.
-pub(crate) fn no_such_workflow(name: &Name) -> Failure {
-    Failure::new(Code::NoSuchWorkflow, format!("workflow {name} not found"))
+pub(crate) fn no_such_workflow(name: &Name) -> ApiError {
+    ApiError::new(Code::NoSuchWorkflow, format!("workflow {name} not found"))
 }
 
 /// Marks a response as replayed from an earlier request with the same idempotency key.
@@ -74,7 +74,7 @@ pub(crate) fn mark_replayed(headers: &mut HeaderMap) {
 }
 
 /// Leaves the body empty. The outermost layer takes the failure from the extensions and renders it.
-impl IntoResponse for Failure {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let mut response = self.code.status().into_response();
         if self.code.is_retryable() {
@@ -95,7 +95,7 @@ impl IntoResponse for Failure {
     }
 }
 
-impl From<Rejection> for Failure {
+impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
         let detail = rejection.to_string();
         let (code, run) = match rejection {
@@ -170,7 +170,7 @@ impl From<Rejection> for Failure {
     }
 }
 
-impl From<ProposeError> for Failure {
+impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         let detail = error.to_string();
         let code = match error {
@@ -187,29 +187,29 @@ impl From<ProposeError> for Failure {
     }
 }
 
-impl From<StoreError> for Failure {
+impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
         Self::new(Code::HistoryUnreadable, error.to_string())
     }
 }
 
-impl From<PastError> for Failure {
-    fn from(error: PastError) -> Self {
+impl From<LogReadError> for ApiError {
+    fn from(error: LogReadError) -> Self {
         match error {
-            PastError::NotKept(detail) => Self::new(Code::NoSuchEntry, detail),
-            PastError::Propose(error) => error.into(),
-            PastError::Store(error) => error.into(),
+            LogReadError::NotKept(detail) => Self::new(Code::NoSuchEntry, detail),
+            LogReadError::Propose(error) => error.into(),
+            LogReadError::Store(error) => error.into(),
         }
     }
 }
 
-impl From<KeyError> for Failure {
+impl From<KeyError> for ApiError {
     fn from(error: KeyError) -> Self {
         Self::new(Code::NoKey, error.to_string())
     }
 }
 
-impl From<ReadError> for Failure {
+impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::NotFound(detail) => Self::new(Code::NoSuchFile, detail),

@@ -9,31 +9,31 @@ use quorate_model::command::{BeginDeed, EndDeed};
 use quorate_model::{Answer, Command, Gist, IdempotencyKey, Rejection, Reply, Request};
 use quorate_wire::error::Code;
 
-use super::commit::Done;
-use super::context::Edge;
-use super::error::Failure;
-use super::inflight::under_way;
-use super::request::Write;
+use super::commit::Applied;
+use super::context::AppState;
+use super::error::ApiError;
+use super::inflight::in_progress;
+use super::request::WriteRequest;
 
-/// The result of an operation. A `Rejection` is stored like a success. After a `Failure`, a
+/// The result of an operation. A `Rejection` is stored like a success. After a `ApiError`, a
 /// repeated request runs the operation again.
-pub(crate) type Outcome = Result<Result<Reply, Rejection>, Failure>;
+pub(crate) type Outcome = Result<Result<Reply, Rejection>, ApiError>;
 
-impl Write {
+impl WriteRequest {
     /// Runs an operation once per idempotency key. The validation result `fits` is ignored if the
     /// same request was accepted earlier.
     pub(crate) async fn once(
         &self,
         gist: Gist,
-        fits: Result<(), Failure>,
+        fits: Result<(), ApiError>,
         deed: impl Future<Output = Outcome> + Send + 'static,
-    ) -> Result<Done, Failure> {
+    ) -> Result<Applied, ApiError> {
         let claim = getrandom::u64().expect("the system random number generator works");
         let begun =
             self.commit(fits.map(|()| Command::BeginDeed(BeginDeed { gist, claim }))).await?;
         let Reply::DeedBegun { claim: first, .. } = begun.reply else { return Ok(begun) };
         if first != claim {
-            return Err(under_way());
+            return Err(in_progress());
         }
         // Spawned so that it finishes if the client disconnects. The client's retry needs the
         // result.
@@ -41,25 +41,25 @@ impl Write {
         let outcome = tokio::spawn(async move {
             let outcome = deed.await;
             if let Some(IdempotencyKey { key, .. }) = write.key {
-                record(&write.call.edge, key, claim, &outcome).await;
+                record(&write.context.app, key, claim, &outcome).await;
             }
             outcome
         });
-        let broken = |_| Failure::new(Code::Internal, "the operation was interrupted");
+        let broken = |_| ApiError::new(Code::Internal, "the operation was interrupted");
         let reply = outcome.await.map_err(broken)??;
-        Done::new(begun.index, Answer { reply, replayed: false })
+        Applied::new(begun.index, Answer { reply, replayed: false })
     }
 }
 
 /// Records an operation's result in the log. If that fails, a later retry runs the operation again.
-async fn record(edge: &Arc<Edge>, key: String, claim: u64, outcome: &Outcome) {
+async fn record(app: &Arc<AppState>, key: String, claim: u64, outcome: &Outcome) {
     let answer = outcome.as_ref().ok().cloned();
     let end = Command::EndDeed(EndDeed { key, claim, answer });
     // A separate idempotency key lets the node retry the proposal, for example after a leader
     // change.
     let own = IdempotencyKey { key: format!("deed/{claim:016x}"), request_hash: 0 };
     let request = Request { key: Some(own), asker: None, command: end };
-    if let Err(error) = edge.backend.propose(request).await {
+    if let Err(error) = app.backend.propose(request).await {
         tracing::warn!(%error, "cannot record the result of a request");
     }
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use quorate_model::{Event, LogIndex, RunId, State};
 use tokio::sync::{broadcast, watch};
 
-use crate::backend::{Backend, look_at};
+use crate::backend::{Backend, read_state};
 
 /// Events kept for clients that reconnect. At 5,000 events per second, this covers a 3 s outage.
 pub const EVENTS_KEPT_MAX: usize = 16_384;
@@ -79,7 +79,7 @@ impl Feed {
         // Subscribe before reading the index. An entry applied in between is seen twice, which is
         // harmless.
         let events = backend.events();
-        let applied = look_at(&**backend, State::applied);
+        let applied = read_state(&**backend, State::applied);
         let feed = Self::new(applied);
         tokio::spawn(feed.clone().run(events, Arc::downgrade(backend)));
         feed
@@ -112,7 +112,7 @@ impl Feed {
                 Err(broadcast::error::RecvError::Lagged(missed)) => {
                     let Some(backend) = backend.upgrade() else { return };
                     tracing::warn!(missed, "the change feed fell behind and dropped events");
-                    let applied = look_at(&*backend, State::applied);
+                    let applied = read_state(&*backend, State::applied);
                     self.ring().restart(applied);
                 }
                 Err(broadcast::error::RecvError::Closed) => return,

@@ -11,7 +11,7 @@ use quorate_wire::error::Code;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::error::Failure;
+use super::error::ApiError;
 
 /// How long a retry waits for the first request. Most take milliseconds, and this covers an
 /// election.
@@ -19,30 +19,30 @@ pub const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The idempotency keys of the writes in progress.
 #[derive(Debug, Default)]
-pub(crate) struct UnderWay {
+pub(crate) struct Inflight {
     keys: Mutex<BTreeSet<String>>,
     ended: Notify,
 }
 
 /// Guard held while a write is in progress.
 #[derive(Debug)]
-pub(crate) struct Turn {
-    of: Arc<UnderWay>,
+pub(crate) struct InflightGuard {
+    of: Arc<Inflight>,
     key: String,
 }
 
-impl UnderWay {
+impl Inflight {
     /// Waits until no other write with this key is in progress, then claims the key.
-    pub(crate) async fn begin(self: &Arc<Self>, key: &str) -> Result<Turn, Failure> {
+    pub(crate) async fn begin(self: &Arc<Self>, key: &str) -> Result<InflightGuard, ApiError> {
         let until = Instant::now() + PATIENCE;
         loop {
             // Register before checking, so that no notification is missed.
             let ended = self.ended.notified();
             if self.keys().insert(key.to_owned()) {
-                return Ok(Turn { of: Arc::clone(self), key: key.to_owned() });
+                return Ok(InflightGuard { of: Arc::clone(self), key: key.to_owned() });
             }
             if timeout_at(until, ended).await.is_err() {
-                return Err(under_way());
+                return Err(in_progress());
             }
         }
     }
@@ -53,12 +53,12 @@ impl UnderWay {
 }
 
 /// Returns the error for a retry whose first request has not finished.
-pub(crate) fn under_way() -> Failure {
+pub(crate) fn in_progress() -> ApiError {
     let detail = "an earlier request with this idempotency key is still in progress; retry shortly";
-    Failure::new(Code::UnderWay, detail)
+    ApiError::new(Code::UnderWay, detail)
 }
 
-impl Drop for Turn {
+impl Drop for InflightGuard {
     fn drop(&mut self) {
         self.of.keys().remove(&self.key);
         self.of.ended.notify_waiters();

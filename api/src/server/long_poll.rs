@@ -6,19 +6,19 @@ use quorate_model::LogIndex;
 use quorate_wire::request::{WAIT_DEFAULT, WAIT_MAX};
 use tokio::time::{Instant, timeout_at};
 
-use super::context::Edge;
-use super::error::Failure;
+use super::context::AppState;
+use super::error::ApiError;
 use super::feed::Topic;
-use super::request::{Call, Query};
+use super::request::{Query, RequestContext};
 
 /// Parameters that every read takes.
-pub(crate) const READ: [&str; 3] = ["stale", "index", "wait"];
+pub(crate) const READ_PARAMETERS: [&str; 3] = ["stale", "index", "wait"];
 
-impl Call {
+impl RequestContext {
     /// Catches up with the leader, unless the query allows a stale read.
-    pub(crate) async fn refresh(&self, query: Query<'_>) -> Result<(), Failure> {
+    pub(crate) async fn refresh(&self, query: Query<'_>) -> Result<(), ApiError> {
         if !query.flag("stale")? {
-            self.edge.backend.catch_up().await?;
+            self.app.backend.catch_up().await?;
         }
         Ok(())
     }
@@ -28,11 +28,9 @@ impl Call {
         &self,
         query: Query<'_>,
         topic: Topic,
-    ) -> Result<LogIndex, Failure> {
-        let edge = &self.edge;
-        self.read(query, topic, || Ok((edge.feed.changed(topic), ())))
-            .await
-            .map(|(index, ())| index)
+    ) -> Result<LogIndex, ApiError> {
+        let app = &self.app;
+        self.read(query, topic, || Ok((app.feed.changed(topic), ()))).await.map(|(index, ())| index)
     }
 
     /// Catches up and reads a resource. With `?index=N`, blocks until the resource has changed
@@ -42,15 +40,15 @@ impl Call {
         &self,
         query: Query<'_>,
         topic: Topic,
-        read: impl Fn() -> Result<(LogIndex, T), Failure>,
-    ) -> Result<(LogIndex, T), Failure> {
+        read: impl Fn() -> Result<(LogIndex, T), ApiError>,
+    ) -> Result<(LogIndex, T), ApiError> {
         let after: Option<u64> = query.parsed("index")?;
         let wait = with_jitter(query.span("wait", WAIT_DEFAULT, WAIT_MAX)?);
         self.refresh(query).await?;
         match after {
             None => read(),
             Some(after) => {
-                until(&self.edge, topic, wait, read, |&(LogIndex(index), _)| index > after).await
+                until(&self.app, topic, wait, read, |&(LogIndex(index), _)| index > after).await
             }
         }
     }
@@ -68,15 +66,15 @@ fn with_jitter(wait: Duration) -> Duration {
 
 /// Calls `read` after every change until `is_wanted` holds or the wait time is over.
 pub(crate) async fn until<T>(
-    edge: &Edge,
+    app: &AppState,
     topic: Topic,
     wait: Duration,
-    read: impl Fn() -> Result<T, Failure>,
+    read: impl Fn() -> Result<T, ApiError>,
     is_wanted: impl Fn(&T) -> bool,
-) -> Result<T, Failure> {
+) -> Result<T, ApiError> {
     let deadline = Instant::now() + wait;
     // Subscribe before the first read, so that no change is missed.
-    let mut changes = edge.feed.watch(topic);
+    let mut changes = app.feed.watch(topic);
     let mut permit = None;
     loop {
         let value = read()?;
@@ -84,10 +82,10 @@ pub(crate) async fn until<T>(
             return Ok(value);
         }
         if permit.is_none() {
-            permit = Some(edge.open_wait()?);
+            permit = Some(app.open_wait()?);
         }
         if let Ok(Err(_)) = timeout_at(deadline, changes.changed()).await {
-            changes = edge.feed.watch(topic);
+            changes = app.feed.watch(topic);
         }
     }
 }

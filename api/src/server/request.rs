@@ -13,19 +13,19 @@ use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use quorate_model::{IdempotencyKey, KEY_BYTES_MAX};
-use quorate_wire::error::{Code, Fault};
+use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::header::IDEMPOTENCY_KEY;
 use quorate_wire::page::{self, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
-use quorate_wire::request::Nothing;
+use quorate_wire::request::Empty;
 use quorate_wire::time::{Span, Time};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::body;
-use super::context::Edge;
-use super::error::Failure;
-use super::inflight::Turn;
+use super::context::AppState;
+use super::error::ApiError;
+use super::inflight::InflightGuard;
 use super::middleware::auth::Caller;
 use crate::suggest::nearest;
 
@@ -39,26 +39,26 @@ const BODY_BYTES_DRAINED: usize = 4 * BODY_BYTES_MAX;
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(34);
 
 /// Parameters that control paging and freshness. They are not filters.
-const READING: [&str; 6] = ["limit", "page_token", "count", "stale", "index", "wait"];
+const NON_FILTERS: [&str; 6] = ["limit", "page_token", "count", "stale", "index", "wait"];
 
 /// Extractor for path parameters.
 #[derive(Clone, Debug)]
-pub(crate) struct At<T>(pub(crate) T);
+pub(crate) struct Path<T>(pub(crate) T);
 
-impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for At<T> {
-    type Rejection = Failure;
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let path = extract::Path::from_request_parts(parts, state).await;
         path.map(|extract::Path(names)| Self(names))
-            .map_err(|error| Failure::new(Code::BadPath, error.body_text()))
+            .map_err(|error| ApiError::new(Code::BadPath, error.body_text()))
     }
 }
 
 /// A request without its body.
 #[derive(Clone, Debug)]
-pub(crate) struct Call {
-    pub(crate) edge: Arc<Edge>,
+pub(crate) struct RequestContext {
+    pub(crate) app: Arc<AppState>,
     pub(crate) headers: HeaderMap,
     pub(crate) caller: Caller,
     method: Method,
@@ -66,33 +66,33 @@ pub(crate) struct Call {
     pairs: Vec<(String, String)>,
 }
 
-impl FromRequestParts<Arc<Edge>> for Call {
-    type Rejection = Failure;
+impl FromRequestParts<Arc<AppState>> for RequestContext {
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, edge: &Arc<Edge>) -> Result<Self, Failure> {
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<AppState>) -> Result<Self, ApiError> {
         let Pairs(pairs) = Pairs::try_from_uri(&parts.uri)
-            .map_err(|error| Failure::new(Code::BadQuery, error.body_text()))?;
+            .map_err(|error| ApiError::new(Code::BadQuery, error.body_text()))?;
         let (method, uri) = (parts.method.clone(), parts.uri.clone());
         let caller = parts.extensions.get().cloned().unwrap_or_default();
-        let (edge, headers) = (Arc::clone(edge), parts.headers.clone());
-        Ok(Self { edge, headers, caller, method, uri, pairs })
+        let (app, headers) = (Arc::clone(app), parts.headers.clone());
+        Ok(Self { app, headers, caller, method, uri, pairs })
     }
 }
 
-impl Call {
+impl RequestContext {
     /// Returns the query, or an error if it has a parameter that is not in `known`.
-    pub(crate) fn query(&self, known: &[&str]) -> Result<Query<'_>, Failure> {
+    pub(crate) fn query(&self, known: &[&str]) -> Result<Query<'_>, ApiError> {
         match self.pairs.iter().find(|(name, _)| !known.contains(&name.as_str())) {
             Some((name, _)) => {
                 let detail = format!("unknown query parameter {name:?}{}", nearest(name, known));
-                Err(Failure::new(Code::UnknownParameter, detail))
+                Err(ApiError::new(Code::UnknownParameter, detail))
             }
-            None => Ok(Query { call: self }),
+            None => Ok(Query { context: self }),
         }
     }
 
     /// Returns a header's value as a string.
-    pub(crate) fn header(&self, name: &HeaderName) -> Result<Option<&str>, Failure> {
+    pub(crate) fn header(&self, name: &HeaderName) -> Result<Option<&str>, ApiError> {
         let Some(value) = self.headers.get(name) else { return Ok(None) };
         let text = value.to_str();
         Ok(Some(text.map_err(|_| bad_header(name, "use visible ASCII characters"))?))
@@ -107,11 +107,11 @@ impl Call {
 
     /// Returns the idempotency key with a hash of the method, path, query and body. The hash
     /// detects reuse of a key for a different request.
-    fn key(&self, body: &[u8]) -> Result<Option<IdempotencyKey>, Failure> {
+    fn key(&self, body: &[u8]) -> Result<Option<IdempotencyKey>, ApiError> {
         let Some(key) = self.header(&IDEMPOTENCY_KEY)? else { return Ok(None) };
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             let detail = format!("the idempotency key must have 1 to {KEY_BYTES_MAX} characters");
-            return Err(Failure::new(Code::BadKey, detail));
+            return Err(ApiError::new(Code::BadKey, detail));
         }
         let mut hashed = format!("{} {}\n", self.method, self.uri.path());
         if let Some(query) = self.uri.query() {
@@ -124,25 +124,25 @@ impl Call {
     }
 }
 
-pub(crate) fn bad_header(name: &HeaderName, why: impl Display) -> Failure {
-    Failure::new(Code::BadHeader, format!("header {name}: {why}"))
+pub(crate) fn bad_header(name: &HeaderName, why: impl Display) -> ApiError {
+    ApiError::new(Code::BadHeader, format!("header {name}: {why}"))
 }
 
 /// A query that contains only known parameters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Query<'a> {
-    call: &'a Call,
+    context: &'a RequestContext,
 }
 
 impl<'a> Query<'a> {
     /// Returns all values of a repeatable parameter.
     pub(crate) fn all(self, name: &str) -> impl Iterator<Item = &'a str> {
-        let pairs = self.call.pairs.iter().filter(move |pair| pair.0 == name);
+        let pairs = self.context.pairs.iter().filter(move |pair| pair.0 == name);
         pairs.map(|pair| pair.1.as_str())
     }
 
     /// Returns the value of a parameter that must not be repeated.
-    pub(crate) fn one(self, name: &str) -> Result<Option<&'a str>, Failure> {
+    pub(crate) fn one(self, name: &str) -> Result<Option<&'a str>, ApiError> {
         let mut values = self.all(name);
         let value = values.next();
         if values.next().is_some() {
@@ -152,19 +152,22 @@ impl<'a> Query<'a> {
     }
 
     /// Parses all values of a repeatable parameter.
-    pub(crate) fn each<T: FromStr<Err: Display>>(self, name: &str) -> Result<Vec<T>, Failure> {
+    pub(crate) fn each<T: FromStr<Err: Display>>(self, name: &str) -> Result<Vec<T>, ApiError> {
         let parse = |text: &str| text.parse().map_err(|error| bad_query(name, error));
         self.all(name).map(parse).collect()
     }
 
     /// Parses the value of a parameter.
-    pub(crate) fn parsed<T: FromStr<Err: Display>>(self, name: &str) -> Result<Option<T>, Failure> {
+    pub(crate) fn parsed<T: FromStr<Err: Display>>(
+        self,
+        name: &str,
+    ) -> Result<Option<T>, ApiError> {
         let parse = |text: &str| text.parse().map_err(|error| bad_query(name, error));
         self.one(name)?.map(parse).transpose()
     }
 
     /// Parses a boolean parameter. A parameter without a value is true.
-    pub(crate) fn flag(self, name: &str) -> Result<bool, Failure> {
+    pub(crate) fn flag(self, name: &str) -> Result<bool, ApiError> {
         match self.one(name)? {
             None | Some("false") => Ok(false),
             Some("" | "true") => Ok(true),
@@ -178,18 +181,18 @@ impl<'a> Query<'a> {
         name: &str,
         default: Duration,
         max: Duration,
-    ) -> Result<Duration, Failure> {
+    ) -> Result<Duration, ApiError> {
         let span: Option<Span> = self.parsed(name)?;
         Ok(span.map_or(default, Span::duration).min(max))
     }
 
     /// Parses a timestamp.
-    pub(crate) fn time(self, name: &str) -> Result<Option<Time>, Failure> {
+    pub(crate) fn time(self, name: &str) -> Result<Option<Time>, ApiError> {
         self.parsed(name)
     }
 
     /// Returns the page size.
-    pub(crate) fn limit(self) -> Result<usize, Failure> {
+    pub(crate) fn limit(self) -> Result<usize, ApiError> {
         match self.parsed("limit")? {
             None => Ok(PAGE_LIMIT_DEFAULT),
             Some(limit @ 1..=PAGE_LIMIT_MAX) => Ok(limit),
@@ -198,82 +201,83 @@ impl<'a> Query<'a> {
     }
 
     /// Returns the position at which the previous page ended.
-    pub(crate) fn page_position(self) -> Result<Option<Vec<u8>>, Failure> {
+    pub(crate) fn page_position(self) -> Result<Option<Vec<u8>>, ApiError> {
         let Some(token) = self.one("page_token")? else { return Ok(None) };
-        page::open(&self.list(), token).map(Some).ok_or_else(|| {
+        page::decode_token(&self.list(), token).map(Some).ok_or_else(|| {
             let detail = "invalid page token; use one from this list, with the same filters";
-            Failure::new(Code::BadPageToken, detail)
+            ApiError::new(Code::BadPageToken, detail)
         })
     }
 
     /// Builds a page that ends at `end`, or the last page if `end` is `None`.
     pub(crate) fn page<T>(self, items: Vec<T>, end: Option<&[u8]>) -> Page<T> {
-        let next_page_token = end.map(|position| page::seal(&self.list(), position));
+        let next_page_token = end.map(|position| page::encode_token(&self.list(), position));
         Page { items, next_page_token, total: None }
     }
 
     /// Returns the total number of items if the query has `count=true`.
-    pub(crate) fn total(self, count: impl FnOnce() -> usize) -> Result<Option<u64>, Failure> {
+    pub(crate) fn total(self, count: impl FnOnce() -> usize) -> Result<Option<u64>, ApiError> {
         Ok(self.flag("count")?.then(|| count() as u64))
     }
 
     /// Identifies the list by its path and filters.
     fn list(self) -> String {
-        let filters = self.call.pairs.iter().filter(|(name, _)| !READING.contains(&name.as_str()));
+        let filters =
+            self.context.pairs.iter().filter(|(name, _)| !NON_FILTERS.contains(&name.as_str()));
         let mut filters: Vec<_> = filters.collect();
         filters.sort_unstable();
-        format!("{}?{filters:?}", self.call.uri.path())
+        format!("{}?{filters:?}", self.context.uri.path())
     }
 }
 
-pub(crate) fn bad_query(name: &str, why: impl Display) -> Failure {
-    Failure::new(Code::BadQuery, format!("parameter {name}: {why}"))
+pub(crate) fn bad_query(name: &str, why: impl Display) -> ApiError {
+    ApiError::new(Code::BadQuery, format!("parameter {name}: {why}"))
 }
 
 /// A request with its body.
 #[derive(Clone, Debug)]
-pub(crate) struct Write {
-    pub(crate) call: Call,
+pub(crate) struct WriteRequest {
+    pub(crate) context: RequestContext,
     pub(crate) body: Bytes,
     /// The idempotency key.
     pub(crate) key: Option<IdempotencyKey>,
     /// Makes concurrent requests with the same key wait.
-    _turn: Option<Arc<Turn>>,
+    _guard: Option<Arc<InflightGuard>>,
 }
 
-impl FromRequest<Arc<Edge>> for Write {
-    type Rejection = Failure;
+impl FromRequest<Arc<AppState>> for WriteRequest {
+    type Rejection = ApiError;
 
-    async fn from_request(request: Request, edge: &Arc<Edge>) -> Result<Self, Failure> {
+    async fn from_request(request: Request, app: &Arc<AppState>) -> Result<Self, ApiError> {
         let (mut parts, body) = request.into_parts();
-        let call = Call::from_request_parts(&mut parts, edge).await?;
-        let body = body_in_time(body).await?;
-        let key = call.key(&body)?;
-        let turn = match &key {
-            Some(key) => Some(Arc::new(edge.under_way.begin(&key.key).await?)),
+        let context = RequestContext::from_request_parts(&mut parts, app).await?;
+        let body = read_body_with_timeout(body).await?;
+        let key = context.key(&body)?;
+        let guard = match &key {
+            Some(key) => Some(Arc::new(app.inflight.begin(&key.key).await?)),
             None => None,
         };
-        Ok(Self { call, body, key, _turn: turn })
+        Ok(Self { context, body, key, _guard: guard })
     }
 }
 
 /// Reads a body with a timeout.
-pub(crate) async fn body_in_time(body: Body) -> Result<Bytes, Failure> {
+pub(crate) async fn read_body_with_timeout(body: Body) -> Result<Bytes, ApiError> {
     let read = tokio::time::timeout(BODY_TIME_MAX, read_body(body)).await;
     read.map_err(|_| {
         let detail =
             format!("the request body did not arrive within {}", Span::from(BODY_TIME_MAX));
-        Failure::new(Code::BodyTimeout, detail)
+        ApiError::new(Code::BodyTimeout, detail)
     })?
 }
 
 /// Reads a body. An oversized body is drained up to a limit, because many clients do not read the
 /// response until they have sent everything.
-async fn read_body(body: Body) -> Result<Bytes, Failure> {
+async fn read_body(body: Body) -> Result<Bytes, ApiError> {
     let (mut chunks, mut bytes, mut read) = (body.into_data_stream(), 0, BytesMut::new());
     while let Some(chunk) = chunks.next().await {
         let broken =
-            |error| Failure::new(Code::Syntax, format!("cannot read the request body: {error}"));
+            |error| ApiError::new(Code::Syntax, format!("cannot read the request body: {error}"));
         let chunk = chunk.map_err(broken)?;
         bytes += chunk.len();
         if bytes > BODY_BYTES_DRAINED {
@@ -286,7 +290,7 @@ async fn read_body(body: Body) -> Result<Bytes, Failure> {
     if bytes > BODY_BYTES_MAX {
         let mib = BODY_BYTES_MAX / (1024 * 1024);
         let detail = format!("the request body exceeds the limit of {mib} MiB");
-        return Err(Failure::new(Code::BodyTooLarge, detail));
+        return Err(ApiError::new(Code::BodyTooLarge, detail));
     }
     Ok(read.freeze())
 }
@@ -300,17 +304,17 @@ pub(crate) enum Format {
     Json,
 }
 
-impl Write {
+impl WriteRequest {
     /// Recomputes the idempotency hash without the body. The hash is stored in the log, so anyone
     /// with the log could otherwise brute-force a short secret.
-    pub(crate) fn of_secret(self) -> Result<Self, Failure> {
-        let key = self.call.key(&[])?;
+    pub(crate) fn without_body_hash(self) -> Result<Self, ApiError> {
+        let key = self.context.key(&[])?;
         Ok(Self { key, ..self })
     }
 
     /// Returns the body's format, based on `Content-Type`.
-    pub(crate) fn format(&self) -> Result<Format, Failure> {
-        let media = self.call.header(&header::CONTENT_TYPE)?.unwrap_or("application/yaml");
+    pub(crate) fn format(&self) -> Result<Format, ApiError> {
+        let media = self.context.header(&header::CONTENT_TYPE)?.unwrap_or("application/yaml");
         match media.split(';').next().unwrap_or_default().trim() {
             "application/json" => Ok(Format::Json),
             "application/yaml" | "application/x-yaml" | "text/yaml" | "text/x-yaml" => {
@@ -320,25 +324,25 @@ impl Write {
                 let detail = format!(
                     "unsupported content type {other}; use application/yaml or application/json"
                 );
-                Err(Failure::new(Code::UnsupportedMediaType, detail))
+                Err(ApiError::new(Code::UnsupportedMediaType, detail))
             }
         }
     }
 
     /// Returns the body as a string.
-    pub(crate) fn text(&self) -> Result<&str, Failure> {
+    pub(crate) fn text(&self) -> Result<&str, ApiError> {
         std::str::from_utf8(&self.body)
-            .map_err(|error| Failure::new(Code::Syntax, format!("the body is not UTF-8: {error}")))
+            .map_err(|error| ApiError::new(Code::Syntax, format!("the body is not UTF-8: {error}")))
     }
 
     /// Parses a JSON body on a route without query parameters. An empty body is treated as `{}`.
-    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        self.call.query(&[])?;
-        self.fields().map(|(body, Nothing {})| body)
+    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        self.context.query(&[])?;
+        self.fields().map(|(body, Empty {})| body)
     }
 
     /// Parses a JSON body into two structs that share its fields.
-    pub(crate) fn fields<A, B>(&self) -> Result<(A, B), Failure>
+    pub(crate) fn fields<A, B>(&self) -> Result<(A, B), ApiError>
     where
         A: DeserializeOwned,
         B: DeserializeOwned,
@@ -347,8 +351,9 @@ impl Write {
         let fields: Map<String, Value> = serde_json::from_slice(bytes).map_err(|error| {
             let number = |at: usize| u32::try_from(at).ok();
             let (line, column) = (number(error.line()), number(error.column()));
-            let fault = Fault { line, column, ..Fault::at("", error.to_string()) };
-            Failure::new(Code::Syntax, "the body is not a JSON object").with_errors(vec![fault])
+            let fault =
+                ValidationIssue { line, column, ..ValidationIssue::at("", error.to_string()) };
+            ApiError::new(Code::Syntax, "the body is not a JSON object").with_errors(vec![fault])
         })?;
         body::read(fields)
     }

@@ -13,9 +13,9 @@ use quorate_wire::header::{APPLIED, INDEX, KNOWN_LEADER, LAST_CONTACT, NODE, REQ
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::context::Edge;
-use super::error::Failure;
-use super::middleware::csrf::refuse_strangers;
+use super::context::AppState;
+use super::error::ApiError;
+use super::middleware::csrf::check_origin;
 
 /// Maximum length of a client-supplied request ID, in bytes.
 const REQUEST_ID_BYTES_MAX: usize = 128;
@@ -24,7 +24,7 @@ const REQUEST_ID_BYTES_MAX: usize = 128;
 pub const HEADER_BYTES_MAX: usize = 16 * 1024;
 
 /// The result of a handler.
-pub(crate) type Answered = Result<Response, Failure>;
+pub(crate) type ApiResult = Result<Response, ApiError>;
 
 /// Builds a JSON response with the `Quorate-Index` header.
 pub(crate) fn found<T: Serialize>(index: LogIndex, view: &T) -> Response {
@@ -32,30 +32,30 @@ pub(crate) fn found<T: Serialize>(index: LogIndex, view: &T) -> Response {
 }
 
 /// The outermost middleware. Adds the common headers and renders failures as problem details.
-pub(crate) async fn seal(
-    State(edge): State<Arc<Edge>>,
+pub(crate) async fn finalize(
+    State(app): State<Arc<AppState>>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let id = request_id(request.headers());
-    let checked = check_head(&request).and_then(|()| refuse_strangers(edge.gate, &request));
+    let checked = check_head(&request).and_then(|()| check_origin(app.auth_mode, &request));
     // A forwarded request keeps the same ID on the other node.
     request.headers_mut().insert(REQUEST_ID, id.clone());
-    let applied = edge.backend.cluster().applied_index;
+    let applied = app.backend.cluster().applied_index;
     let path = request.uri().path().to_owned();
     let method = request.method().clone();
     let mut response = match checked {
         Ok(()) => next.run(request).await,
         Err(failure) => failure.into_response(),
     };
-    if let Some(failure) = response.extensions_mut().remove::<Failure>() {
+    if let Some(failure) = response.extensions_mut().remove::<ApiError>() {
         if failure.code.status() == StatusCode::INTERNAL_SERVER_ERROR {
             let detail = failure.detail.as_str();
             tracing::error!(%method, path, request_id = ?id, detail, "internal server error");
         }
         response = render_problem(response, failure, path, &id);
     }
-    let cluster = edge.backend.cluster();
+    let cluster = app.backend.cluster();
     let headers = response.headers_mut();
     headers.insert(REQUEST_ID, id);
     headers.insert(NODE, HeaderValue::from(cluster.node));
@@ -69,7 +69,7 @@ pub(crate) async fn seal(
     response
 }
 
-fn check_head(request: &Request) -> Result<(), Failure> {
+fn check_head(request: &Request) -> Result<(), ApiError> {
     let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
     let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
     if headers.sum::<usize>() + target <= HEADER_BYTES_MAX {
@@ -77,12 +77,12 @@ fn check_head(request: &Request) -> Result<(), Failure> {
     }
     let detail =
         format!("the path and headers together exceed the limit of {HEADER_BYTES_MAX} bytes");
-    Err(Failure::new(Code::HeadersTooLarge, detail))
+    Err(ApiError::new(Code::HeadersTooLarge, detail))
 }
 
 fn render_problem(
     response: Response,
-    failure: Failure,
+    failure: ApiError,
     path: String,
     id: &HeaderValue,
 ) -> Response {

@@ -6,19 +6,19 @@ use axum::Json;
 use axum::http::{StatusCode, header};
 use quorate_model::command::{AmendRun, DeleteRun, PauseWorkflow, ResumeWorkflow};
 use quorate_model::{Amendment, Command, Name, Retired, RunId};
-use quorate_wire::request::{RunChange, Words, WorkflowChange};
+use quorate_wire::request::{Attribution, UpdateRunRequest, UpdateWorkflowRequest};
 use quorate_wire::view::{Accepted, WorkflowAccepted};
 
 use super::precondition::Precondition;
-use super::run::{find, of_finished};
+use super::run::{explain_not_found, find};
 use super::start::{check_labels, check_priority};
-use crate::server::error::Failure;
-use crate::server::request::{At, Write, bad_header};
-use crate::server::response::Answered;
+use crate::server::error::ApiError;
+use crate::server::request::{Path, WriteRequest, bad_header};
+use crate::server::response::ApiResult;
 
 /// Validates the change against the run.
-fn plan_update(body: RunChange, found: &Retired) -> Result<AmendRun, Failure> {
-    let RunChange { note, labels, priority, by } = body;
+fn plan_update(body: UpdateRunRequest, found: &Retired) -> Result<AmendRun, ApiError> {
+    let UpdateRunRequest { note, labels, priority, by } = body;
     let mut all = found.run.labels.clone();
     for (name, value) in &labels {
         match value {
@@ -33,21 +33,21 @@ fn plan_update(body: RunChange, found: &Retired) -> Result<AmendRun, Failure> {
 }
 
 /// `PATCH /v1/runs/{run}`: update the note, labels or priority of a run.
-pub(super) async fn run(At(run): At<RunId>, write: Write) -> Answered {
-    let change: RunChange = write.read()?;
-    write.call.edge.backend.catch_up().await?;
-    let amend = find(&write.call.edge, run).and_then(|found| plan_update(change, &found));
+pub(super) async fn run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
+    let change: UpdateRunRequest = write.read()?;
+    write.context.app.backend.catch_up().await?;
+    let amend = find(&write.context.app, run).and_then(|found| plan_update(change, &found));
     let committed = write.commit(amend.map(Command::AmendRun)).await;
-    let done = committed.map_err(|failure| of_finished(&write.call.edge, run, failure))?;
+    let done = committed.map_err(|failure| explain_not_found(&write.context.app, run, failure))?;
     Ok(done.on(Json(Accepted { id: run })))
 }
 
 /// `DELETE /v1/runs/{run}`: delete a finished run. This also deletes the child runs that it waited
 /// for. Logs and artifacts become unavailable at once and are removed from disk later.
-pub(super) async fn delete_run(At(run): At<RunId>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    write.call.edge.backend.catch_up().await?;
-    let found = find(&write.call.edge, run);
+pub(super) async fn delete_run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    write.context.app.backend.catch_up().await?;
+    let found = find(&write.context.app, run);
     let workflow = found.map(|found| found.run.workflow.clone());
     let delete = workflow.map(|workflow| Command::DeleteRun(DeleteRun { run, workflow }));
     let done = write.commit(delete).await?;
@@ -55,15 +55,15 @@ pub(super) async fn delete_run(At(run): At<RunId>, write: Write) -> Answered {
 }
 
 /// `PATCH /v1/workflows/{name}`: pause or resume a workflow.
-pub(super) async fn workflow(At(name): At<Name>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    if Precondition::of(&write.call)? != Precondition::None {
+pub(super) async fn workflow(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    if Precondition::of(&write.context)? != Precondition::None {
         return Err(bad_header(
             &header::IF_MATCH,
             "not supported here, because pausing does not depend on a version",
         ));
     }
-    let (WorkflowChange { paused }, Words { by, reason }) = write.fields()?;
+    let (UpdateWorkflowRequest { paused }, Attribution { by, reason }) = write.fields()?;
     let workflow = name.clone();
     let command = if paused {
         Command::PauseWorkflow(PauseWorkflow { workflow, by, reason })

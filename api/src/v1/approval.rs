@@ -6,75 +6,75 @@ use quorate_model::workflow::{Action, Approval, Definition, ParamKind};
 use quorate_model::{Command, Json, Role, RunId, Verdict};
 use quorate_spec::Diagnostic;
 use quorate_wire::error::Code;
-use quorate_wire::request::{Form, Reply};
+use quorate_wire::request::{ApprovalInputs, ApprovalResponse};
 use quorate_wire::view::Accepted;
 use serde_json::{Map, Value};
 
 use super::document::refused;
 use super::{run, task};
-use crate::server::error::Failure;
+use crate::server::error::ApiError;
 use crate::server::middleware::auth::Caller;
-use crate::server::request::{At, Write};
-use crate::server::response::Answered;
+use crate::server::request::{Path, WriteRequest};
+use crate::server::response::ApiResult;
 
-type Place = At<(RunId, String)>;
+type TaskPath = Path<(RunId, String)>;
 
 /// `POST /v1/runs/{run}/tasks/{task}/approve`: approve a task.
-pub(super) async fn approve(place: Place, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let (reply, Form { inputs }) = write.fields()?;
+pub(super) async fn approve(place: TaskPath, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let (reply, ApprovalInputs { inputs }) = write.fields()?;
     answer(place, &write, reply, Some(inputs)).await
 }
 
 /// `POST /v1/runs/{run}/tasks/{task}/reject`: reject an approval and fail its task.
-pub(super) async fn reject(place: Place, write: Write) -> Answered {
+pub(super) async fn reject(place: TaskPath, write: WriteRequest) -> ApiResult {
     answer(place, &write, write.read()?, None).await
 }
 
 async fn answer(
-    At((id, name)): Place,
-    write: &Write,
-    Reply { by, comment }: Reply,
+    Path((id, name)): TaskPath,
+    write: &WriteRequest,
+    ApprovalResponse { by, comment }: ApprovalResponse,
     inputs: Option<Map<String, Value>>,
-) -> Answered {
-    let edge = &write.call.edge;
+) -> ApiResult {
+    let app = &write.context.app;
     // The task name is resolved locally, so this node must be up to date.
-    edge.backend.catch_up().await?;
+    app.backend.catch_up().await?;
     let verdict = if inputs.is_some() { Verdict::Succeeded } else { Verdict::Failed };
-    let command = task::look_up(edge, id, &name).and_then(|(task, said)| {
-        let Action::Approval(approval) = said.action else {
+    let command = task::look_up(app, id, &name).and_then(|(task, spec)| {
+        let Action::Approval(approval) = spec.action else {
             let detail = format!("task {name} of run {id} is not an approval task");
-            return Err(Failure::new(Code::Conflict, detail).of_run(id));
+            return Err(ApiError::new(Code::Conflict, detail).of_run(id));
         };
-        is_asked(&approval, &write.call.caller)?;
+        check_approver(&approval, &write.context.caller)?;
         let outputs = inputs.map(|inputs| form(approval, inputs)).transpose()?;
         Ok(Command::DecideTask(DecideTask { task, verdict, only_held: true, outputs, by, comment }))
     });
     let committed = write.commit(command).await;
-    let done = committed.map_err(|failure| run::of_finished(edge, id, failure))?;
+    let done = committed.map_err(|failure| run::explain_not_found(app, id, failure))?;
     Ok(done.on(axum::Json(Accepted { id })))
 }
 
 /// Rejects a caller who is not an approver. Admins may always respond, since they could create any
 /// token. When authentication is off, every caller is an admin.
-pub(super) fn is_asked(approval: &Approval, caller: &Caller) -> Result<(), Failure> {
+pub(super) fn check_approver(approval: &Approval, caller: &Caller) -> Result<(), ApiError> {
     let (who, approvers) = (&caller.asker.who, &approval.approvers);
-    let is_he = |one: &String| match one.strip_prefix("group:") {
+    let matches_caller = |one: &String| match one.strip_prefix("group:") {
         Some(group) => who.strip_prefix(group).is_some_and(|rest| rest.starts_with('-')),
         None => one == who,
     };
-    if approvers.is_empty() || caller.role == Role::Admin || approvers.iter().any(is_he) {
+    if approvers.is_empty() || caller.role == Role::Admin || approvers.iter().any(matches_caller) {
         return Ok(());
     }
     let detail = format!(
         "only {} or an admin may respond to this approval, not {who}",
         approvers.join(", ")
     );
-    Err(Failure::new(Code::Forbidden, detail))
+    Err(ApiError::new(Code::Forbidden, detail))
 }
 
 /// Validates the inputs, converts them to their types and applies the defaults.
-fn form(approval: Approval, given: Map<String, Value>) -> Result<Json, Failure> {
+fn form(approval: Approval, given: Map<String, Value>) -> Result<Json, ApiError> {
     let form = Definition { params: approval.inputs, ..Definition::default() };
     let given = read(&form, given);
     let filled =

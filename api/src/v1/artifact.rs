@@ -12,27 +12,35 @@ use quorate_wire::view::ArtifactView;
 use super::file::{Source, send};
 use super::run;
 use crate::backend::{READ_BYTES_MAX, ReadFrom};
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{At, Call};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, RequestContext};
+use crate::server::response::{ApiResult, found};
 
 /// Maximum concurrent size lookups. They may all go to one worker, which also has other work.
 const SIZES_MAX: usize = 32;
 
 /// `GET /v1/runs/{run}/artifacts`: list the artifacts of a run in task order.
-pub(super) async fn list(At(id): At<RunId>, call: Call) -> Answered {
-    let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let from = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
     let from = from.and_then(|from| usize::try_from(from).ok()).unwrap_or(0);
-    let (index, run) = call.read(query, Topic::Run(id), || run::look(&call.edge, id)).await?;
-    let all = left(&run, &call.edge, None).await;
+    let (index, run) =
+        context.read(query, Topic::Run(id), || run::find_indexed(&context.app, id)).await?;
+    let all = artifacts(&run, &context.app, None).await;
     let to = all.len().min(from.saturating_add(limit));
     let views = all.get(from..to).unwrap_or_default().iter().map(|file| async {
-        let size = file.source(&run).size(&call.edge).await.ok();
+        let size = file.source(&run).size(&context.app).await.ok();
         file.view(&run, size)
     });
     let views = stream::iter(views.collect::<Vec<_>>()).buffered(SIZES_MAX);
@@ -44,29 +52,32 @@ pub(super) async fn list(At(id): At<RunId>, call: Call) -> Answered {
 }
 
 /// `GET /v1/runs/{run}/artifacts/{*path}`: download an artifact.
-pub(super) async fn get(At((id, path)): At<(RunId, String)>, call: Call) -> Answered {
-    let query = call.query(&["task", "stale"])?;
+pub(super) async fn get(
+    Path((id, path)): Path<(RunId, String)>,
+    context: RequestContext,
+) -> ApiResult {
+    let query = context.query(&["task", "stale"])?;
     let task = query.one("task")?;
-    call.refresh(query).await?;
-    let run = run::find(&call.edge, id)?;
-    let name = |file: &Left| run.definition.tasks[file.position].id.as_str();
-    let mut files = left(&run, &call.edge, Some(&path)).await;
+    context.refresh(query).await?;
+    let run = run::find(&context.app, id)?;
+    let name = |file: &Artifact| run.definition.tasks[file.position].id.as_str();
+    let mut files = artifacts(&run, &context.app, Some(&path)).await;
     files.retain(|file| file.path == path && task.is_none_or(|task| name(file) == task));
     match &files[..] {
-        [file] => send(&call, file.source(&run), media(&path)).await,
-        [] => Err(Failure::new(Code::NoSuchFile, format!("run {id} has no artifact {path}"))),
+        [file] => send(&context, file.source(&run), media(&path)).await,
+        [] => Err(ApiError::new(Code::NoSuchFile, format!("run {id} has no artifact {path}"))),
         several => {
             let tasks: Vec<&str> = several.iter().map(name).collect();
             let detail =
                 format!("tasks {} each produced {path}; choose one with ?task=", tasks.join(", "));
-            Err(Failure::new(Code::AmbiguousFile, detail).of_run(id))
+            Err(ApiError::new(Code::AmbiguousFile, detail).of_run(id))
         }
     }
 }
 
 /// An artifact of a task.
 #[derive(Clone, Debug)]
-struct Left {
+struct Artifact {
     position: usize,
     attempt: Attempt,
     path: String,
@@ -76,12 +87,13 @@ struct Left {
 }
 
 /// Lists all artifacts, or only those that may match `path`.
-async fn left(run: &Retired, edge: &Edge, path: Option<&str>) -> Vec<Left> {
-    let may_be = |file: &Left| file.is_pattern() || path.is_none_or(|path| file.path == path);
-    let said = said(run).into_iter().filter(may_be).map(|file| file.found(run, edge));
+async fn artifacts(run: &Retired, app: &AppState, path: Option<&str>) -> Vec<Artifact> {
+    let may_match =
+        |file: &Artifact| file.is_pattern() || path.is_none_or(|path| file.path == path);
+    let spec = declared(run).into_iter().filter(may_match).map(|file| file.found(run, app));
     // Look up concurrently, because each missing file is searched for on every node in turn.
-    let found = stream::iter(said.collect::<Vec<_>>()).buffered(SIZES_MAX);
-    let mut files: Vec<Left> = found.collect::<Vec<_>>().await.concat();
+    let found = stream::iter(spec.collect::<Vec<_>>()).buffered(SIZES_MAX);
+    let mut files: Vec<Artifact> = found.collect::<Vec<_>>().await.concat();
     // A file that matches two patterns is listed once.
     let mut seen = BTreeSet::new();
     files.retain(|file| seen.insert((file.position, file.path.clone())));
@@ -90,9 +102,9 @@ async fn left(run: &Retired, edge: &Edge, path: Option<&str>) -> Vec<Left> {
 
 /// Lists the artifacts that the workflow declares. A task that was manually marked as succeeded has
 /// none.
-fn said(run: &Retired) -> Vec<Left> {
+fn declared(run: &Retired) -> Vec<Artifact> {
     let tasks = run.run.tasks.iter().zip(&run.definition.tasks).enumerate();
-    let ended = tasks.filter_map(|(position, (task, said))| {
+    let ended = tasks.filter_map(|(position, (task, declared))| {
         let last = task.attempts.last()?;
         let is_certain = match last.outcome {
             Outcome::Succeeded { .. } => true,
@@ -103,29 +115,30 @@ fn said(run: &Retired) -> Vec<Left> {
             | Outcome::Returned
             | Outcome::Lost => return None,
         };
-        Some((position, last.attempt, is_certain, said))
+        Some((position, last.attempt, is_certain, declared))
     });
-    let files = ended.flat_map(|(position, attempt, is_certain, said)| {
-        let left = move |path: &String| Left { position, attempt, path: path.clone(), is_certain };
-        said.artifacts.iter().map(left)
+    let files = ended.flat_map(|(position, attempt, is_certain, declared)| {
+        let artifacts =
+            move |path: &String| Artifact { position, attempt, path: path.clone(), is_certain };
+        declared.artifacts.iter().map(artifacts)
     });
     files.collect()
 }
 
-impl Left {
+impl Artifact {
     fn is_pattern(&self) -> bool {
         self.path.contains(['*', '?'])
     }
 
     /// Resolves a declared artifact to existing files. The matches of a pattern are in a list
     /// stored under the pattern's name. They are unknown while the worker is unreachable.
-    async fn found(self, run: &Retired, edge: &Edge) -> Vec<Self> {
+    async fn found(self, run: &Retired, app: &AppState) -> Vec<Self> {
         let source = self.source(run);
         if !self.is_pattern() {
-            let is_there = self.is_certain || source.size(edge).await.is_ok();
+            let is_there = self.is_certain || source.size(app).await.is_ok();
             return if is_there { vec![self] } else { Vec::new() };
         }
-        let list = source.read(edge, ReadFrom::Offset(0), READ_BYTES_MAX, DurationMs(0)).await;
+        let list = source.read(app, ReadFrom::Offset(0), READ_BYTES_MAX, DurationMs(0)).await;
         let list = list.map(|chunk| chunk.bytes).unwrap_or_default();
         let paths = String::from_utf8_lossy(&list).into_owned();
         paths.lines().map(|path| Self { path: path.to_owned(), ..self }).collect()

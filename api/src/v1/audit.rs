@@ -6,14 +6,14 @@ use quorate_model::{Deed, LogIndex, Name};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
-use quorate_wire::view::DeedView;
+use quorate_wire::view::AuditRecordView;
 
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{Call, Query};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Query, RequestContext};
+use crate::server::response::{ApiResult, found};
 
 /// Audit records per read.
 const READ_AT_ONCE: usize = 500;
@@ -22,27 +22,27 @@ const READ_AT_ONCE: usize = 500;
 const READS_MAX: usize = 20;
 
 /// `GET /v1/audit`: list audit records, newest first.
-pub(super) async fn list(call: Call) -> Answered {
+pub(super) async fn list(context: RequestContext) -> ApiResult {
     #[rustfmt::skip]
-    let query = call.query(&[
+    let query = context.query(&[
         "who", "verb", "subject", "workflow", "after", "before", "limit", "page_token", "count",
-        READ[0], READ[1], READ[2],
+        READ_PARAMETERS[0], READ_PARAMETERS[1], READ_PARAMETERS[2],
     ])?;
     let (filter, limit) = (Filter::of(query)?, query.limit()?);
     let position = query.page_position()?.and_then(|bytes| bytes.try_into().ok());
     let before = position.map(u64::from_be_bytes);
-    let edge = Arc::clone(&call.edge);
-    let (index, ()) = call.read(query, Topic::All, || Ok((newest(&edge)?, ()))).await?;
+    let app = Arc::clone(&context.app);
+    let (index, ()) = context.read(query, Topic::All, || Ok((newest(&app)?, ()))).await?;
     let is_counted = query.flag("count")?;
     let read = move || {
-        let total = is_counted.then(|| count(&edge, &filter)).transpose()?;
-        Ok::<_, Failure>((page(&edge, &filter, before, limit)?, total))
+        let total = is_counted.then(|| count(&app, &filter)).transpose()?;
+        Ok::<_, ApiError>((page(&app, &filter, before, limit)?, total))
     };
     let read = tokio::task::spawn_blocking(read).await;
     let broken =
-        |error| Failure::new(Code::Internal, format!("cannot read the audit records: {error}"));
+        |error| ApiError::new(Code::Internal, format!("cannot read the audit records: {error}"));
     let ((deeds, end), total) = read.map_err(broken)??;
-    let views = deeds.into_iter().map(DeedView::from).collect();
+    let views = deeds.into_iter().map(AuditRecordView::from).collect();
     let end = end.map(u64::to_be_bytes);
     let page = query.page(views, end.as_ref().map(|end| &end[..]));
     Ok(found(index, &Page { total, ..page }))
@@ -61,7 +61,7 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(query: Query<'_>) -> Result<Self, Failure> {
+    fn of(query: Query<'_>) -> Result<Self, ApiError> {
         let all = |name| query.all(name).map(str::to_owned).collect();
         Ok(Self {
             who: all("who"),
@@ -73,14 +73,14 @@ impl Filter {
         })
     }
 
-    fn matches(&self, deed: &Deed) -> bool {
-        let Deed { asker, gist, mark, .. } = deed;
+    fn matches(&self, record: &Deed) -> bool {
+        let Deed { asker, gist, mark, .. } = record;
         let kind = gist.subject.split('/').next().unwrap_or_default();
         let workflow = gist.workflow.as_ref().map(Name::as_str);
-        let is_meant = |subject: &String| *subject == gist.subject || subject == kind;
+        let is_match = |subject: &String| *subject == gist.subject || subject == kind;
         (self.who.is_empty() || self.who.contains(&asker.who))
             && (self.verbs.is_empty() || self.verbs.contains(&gist.verb))
-            && (self.subjects.is_empty() || self.subjects.iter().any(is_meant))
+            && (self.subjects.is_empty() || self.subjects.iter().any(is_match))
             && (self.workflows.is_empty()
                 || self.workflows.iter().any(|name| Some(name.as_str()) == workflow))
             && self.after.is_none_or(|Time(after)| mark.at >= after)
@@ -89,16 +89,16 @@ impl Filter {
 }
 
 /// Returns the log index of the newest audit record.
-fn newest(edge: &Edge) -> Result<LogIndex, Failure> {
-    let deeds = edge.backend.deeds(None, 1)?;
-    Ok(deeds.first().map_or(LogIndex(0), |deed| deed.mark.index))
+fn newest(app: &AppState) -> Result<LogIndex, ApiError> {
+    let deeds = app.backend.deeds(None, 1)?;
+    Ok(deeds.first().map_or(LogIndex(0), |record| record.mark.index))
 }
 
 /// Counts the matching records.
-fn count(edge: &Edge, filter: &Filter) -> Result<u64, Failure> {
+fn count(app: &AppState, filter: &Filter) -> Result<u64, ApiError> {
     let (mut count, mut before) = (0, None);
     loop {
-        let (deeds, end) = page(edge, filter, before, usize::MAX)?;
+        let (deeds, end) = page(app, filter, before, usize::MAX)?;
         count += deeds.len() as u64;
         if end.is_none() {
             return Ok(count);
@@ -109,25 +109,25 @@ fn count(edge: &Edge, filter: &Filter) -> Result<u64, Failure> {
 
 /// Returns a page, and the record number below which the next page starts.
 fn page(
-    edge: &Edge,
+    app: &AppState,
     filter: &Filter,
     mut before: Option<u64>,
     limit: usize,
-) -> Result<(Vec<Deed>, Option<u64>), Failure> {
+) -> Result<(Vec<Deed>, Option<u64>), ApiError> {
     let mut found: Vec<Deed> = Vec::new();
     for _ in 0..READS_MAX {
-        let read = edge.backend.deeds(before, READ_AT_ONCE)?;
+        let read = app.backend.deeds(before, READ_AT_ONCE)?;
         let is_last = read.len() < READ_AT_ONCE;
-        for deed in read {
+        for record in read {
             if found.len() == limit {
                 return Ok((found, before));
             }
-            before = Some(deed.number);
-            if filter.after.is_some_and(|Time(after)| deed.mark.at < after) {
+            before = Some(record.number);
+            if filter.after.is_some_and(|Time(after)| record.mark.at < after) {
                 return Ok((found, None));
             }
-            if filter.matches(&deed) {
-                found.push(deed);
+            if filter.matches(&record) {
+                found.push(record);
             }
         }
         if is_last {

@@ -11,37 +11,45 @@ use quorate_model::command::{Portion, StartBackfill, SteerBackfill};
 use quorate_model::plan::{DueSchedule, Ticks, Variables, dependent_workflows};
 use quorate_model::{
     BACKFILL_INSTANTS_MAX, Backfill, BackfillId, BackfillStatus, Command, Name, PastInstant, Reply,
-    RunId, ScheduleId, SettingKind, UnixMs, Word,
+    RunId, ScheduleId, SettingKind, UnixMs,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{BackfillWish, Nothing, Order, Words};
+use quorate_wire::request::{Attribution, CreateBackfillRequest, Empty, Order};
 use quorate_wire::time::{Time, now};
-use quorate_wire::view::{BackfillAccepted, BackfillView, InstantView, zone_of};
+use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView, zone_of};
 use serde_json::{Map, Value};
 
 use super::document::refused;
 use super::schedule::{has_no_schedule, no_such_schedule};
 use crate::server::body::invalid;
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{At, Call, Write};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/backfills`: list backfills, newest first. Finished backfills are included while they
 /// are retained.
-pub(super) async fn list(call: Call) -> Answered {
-    let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let before = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
     let before = BackfillId(before.unwrap_or(u64::MAX));
-    let index = call.refresh_list(query, Topic::Schedules).await?;
-    let (mut rest, all): (Vec<(BackfillId, Arc<Backfill>)>, usize) = call.edge.look(|state| {
-        let rest = state.backfills().range(..before).rev().take(limit + 1);
-        (rest.map(|(&id, found)| (id, Arc::clone(found))).collect(), state.backfills().len())
-    });
+    let index = context.refresh_list(query, Topic::Schedules).await?;
+    let (mut rest, all): (Vec<(BackfillId, Arc<Backfill>)>, usize) =
+        context.app.with_state(|state| {
+            let rest = state.backfills().range(..before).rev().take(limit + 1);
+            (rest.map(|(&id, found)| (id, Arc::clone(found))).collect(), state.backfills().len())
+        });
     let is_last = rest.len() <= limit;
     rest.truncate(limit);
     let end = rest.last().filter(|_| !is_last).map(|(last, _)| last.0.to_be_bytes());
@@ -51,27 +59,29 @@ pub(super) async fn list(call: Call) -> Answered {
 }
 
 /// `GET /v1/backfills/{backfill}`: get a backfill and its progress.
-pub(super) async fn get(At(id): At<u64>, call: Call) -> Answered {
-    let (query, id) = (call.query(&READ)?, BackfillId(id));
-    let look = || Ok((call.edge.feed.changed(Topic::Schedules), find(&call.edge, id)?));
-    let (index, backfill) = call.read(query, Topic::Schedules, look).await?;
+pub(super) async fn get(Path(id): Path<u64>, context: RequestContext) -> ApiResult {
+    let (query, id) = (context.query(&READ_PARAMETERS)?, BackfillId(id));
+    let fetch = || Ok((context.app.feed.changed(Topic::Schedules), find(&context.app, id)?));
+    let (index, backfill) = context.read(query, Topic::Schedules, fetch).await?;
     Ok(found(index, &BackfillView::of(id, &backfill)))
 }
 
-fn find(edge: &Edge, id: BackfillId) -> Result<Arc<Backfill>, Failure> {
-    let found = edge.look(|state| state.backfills().get(&id).map(Arc::clone));
-    found.ok_or_else(|| Failure::new(Code::NoSuchBackfill, format!("backfill {id} not found")))
+fn find(app: &AppState, id: BackfillId) -> Result<Arc<Backfill>, ApiError> {
+    let found = app.with_state(|state| state.backfills().get(&id).map(Arc::clone));
+    found.ok_or_else(|| ApiError::new(Code::NoSuchBackfill, format!("backfill {id} not found")))
 }
 
 /// `POST /v1/backfills`: start a backfill.
-pub(super) async fn create(write: Write) -> Answered {
-    let query = write.call.query(&["dry_run"])?;
+pub(super) async fn create(write: WriteRequest) -> ApiResult {
+    let query = write.context.query(&["dry_run"])?;
     let is_dry = query.flag("dry_run")?;
-    let (wish, Nothing {}) = write.fields()?;
-    write.call.edge.backend.catch_up().await?;
-    let planned = plan(&write.call.edge, wish);
+    let (body, Empty {}) = write.fields()?;
+    write.context.app.backend.catch_up().await?;
+    let planned = plan(&write.context.app, body);
     if is_dry {
-        return Ok(Json(Page::whole(told(&write.call.edge, &planned?))).into_response());
+        return Ok(
+            Json(Page::whole(scheduled_times(&write.context.app, &planned?))).into_response()
+        );
     }
     let command = planned.map(|start| Command::StartBackfill(Box::new(start)));
     let done = write.commit(command).await?;
@@ -80,50 +90,50 @@ pub(super) async fn create(write: Write) -> Answered {
 }
 
 /// Lists a backfill's scheduled times. Each names its schedule if there are several schedules.
-fn told(edge: &Edge, start: &StartBackfill) -> Vec<InstantView> {
+fn scheduled_times(app: &AppState, start: &StartBackfill) -> Vec<ScheduledTimeView> {
     let portions = std::iter::once(&start.first).chain(&start.dependents);
-    let told = portions.flat_map(|portion| {
+    let times = portions.flat_map(|portion| {
         let id = &portion.schedule;
-        let found = edge.look(|state| DueSchedule::find(state, id));
+        let found = app.with_state(|state| DueSchedule::find(state, id));
         let zone = found.and_then(|found| found.said().map(zone_of)).unwrap_or_default();
         let schedule = Some(id).filter(|_| !start.dependents.is_empty());
-        let view = |at: &PastInstant| InstantView::of(at.at, &zone).of_schedule(schedule);
+        let view = |at: &PastInstant| ScheduledTimeView::of(at.at, &zone).of_schedule(schedule);
         portion.instants.iter().map(view).collect::<Vec<_>>()
     });
-    told.collect()
+    times.collect()
 }
 
 /// Validates the request against the current workflow and builds the command.
-fn plan(edge: &Edge, wish: BackfillWish) -> Result<StartBackfill, Failure> {
-    let earlier = wish.failed_of.map(|id| find(edge, id)).transpose()?;
+fn plan(app: &AppState, body: CreateBackfillRequest) -> Result<StartBackfill, ApiError> {
+    let earlier = body.failed_of.map(|id| find(app, id)).transpose()?;
     let schedule: ScheduleId = match &earlier {
         Some(earlier) => earlier.schedule.clone(),
-        None => wish
+        None => body
             .schedule
             .clone()
             .ok_or_else(|| invalid("schedule", "is required unless failed_of is set"))?,
     };
-    let found = edge.look(|state| DueSchedule::find(state, &schedule));
-    let missing = || edge.look(|state| has_no_schedule(state, &schedule));
+    let found = app.with_state(|state| DueSchedule::find(state, &schedule));
+    let missing = || app.with_state(|state| has_no_schedule(state, &schedule));
     let found = found.ok_or_else(missing)?;
-    let said = found.said().ok_or_else(|| no_such_schedule(&schedule))?;
-    let ticks = found.ticks().map_err(|reason| Failure::new(Code::Conflict, reason))?;
-    let is_descending = wish.order == Order::Descending;
-    let zone = zone_of(said);
+    let definition = found.said().ok_or_else(|| no_such_schedule(&schedule))?;
+    let ticks = found.ticks().map_err(|reason| ApiError::new(Code::Conflict, reason))?;
+    let is_descending = body.order == Order::Descending;
+    let zone = zone_of(definition);
     let (mut instants, mut span) = (Vec::new(), None);
     if let Some(earlier) = &earlier {
         let at = |&position: &u32| earlier.instants.get(position as usize).copied();
         instants.extend(earlier.failed.iter().filter_map(at));
-    } else if !wish.instants.is_empty() {
-        if wish.instants.len() > BACKFILL_INSTANTS_MAX {
+    } else if !body.instants.is_empty() {
+        if body.instants.len() > BACKFILL_INSTANTS_MAX {
             return Err(invalid(
                 "instants",
                 format!("at most {BACKFILL_INSTANTS_MAX} scheduled times are allowed"),
             ));
         }
-        instants = named(&wish.instants, &ticks, &zone)?;
+        instants = parse_times(&body.instants, &ticks, &zone)?;
     } else {
-        let asked = Span::read(&wish, &zone)?;
+        let asked = TimeRange::read(&body, &zone)?;
         (instants, span) = (asked.instants(&ticks)?, Some(asked));
     }
     if is_descending {
@@ -131,33 +141,33 @@ fn plan(edge: &Edge, wish: BackfillWish) -> Result<StartBackfill, Failure> {
     }
     let Some(first) = instants.first().copied() else {
         let detail = format!("{schedule} has no scheduled times in this range");
-        return Err(Failure::new(Code::NoSuchInstant, detail));
+        return Err(ApiError::new(Code::NoSuchInstant, detail));
     };
-    let params = earlier.as_ref().map_or(&said.params, |earlier| &earlier.params);
-    let params = given(wish.params, &found, params.value())?;
-    check(edge, &found, &params, first)?;
-    let dependents = if wish.dependents {
+    let params = earlier.as_ref().map_or(&definition.params, |earlier| &earlier.params);
+    let params = merge_params(body.params, &found, params.value())?;
+    check(app, &found, &params, first)?;
+    let dependents = if body.dependents {
         let mut spans = match span {
             Some(span) => vec![span],
-            None => instants.iter().map(|one| Span::until_next(one.at, &ticks)).collect(),
+            None => instants.iter().map(|one| TimeRange::until_next(one.at, &ticks)).collect(),
         };
         spans.sort_unstable_by_key(|span| span.from);
-        dependents(edge, &schedule.workflow, &spans, is_descending)?
+        dependents(app, &schedule.workflow, &spans, is_descending)?
     } else {
         Vec::new()
     };
     let (version, params) = (found.version, quorate_model::Json::new(&params));
     let first = Portion { schedule, version, instants, params };
-    let word = Word { by: wish.by, reason: wish.reason };
-    Ok(StartBackfill { first, dependents, parallel: wish.parallel.unwrap_or(1), word })
+    let word = quorate_model::Word { by: body.by, reason: body.reason };
+    Ok(StartBackfill { first, dependents, parallel: body.parallel.unwrap_or(1), word })
 }
 
 /// Overrides the schedule's parameters with the requested ones.
-fn given(
+fn merge_params(
     given: Map<String, Value>,
     found: &DueSchedule,
     mut params: Value,
-) -> Result<Value, Failure> {
+) -> Result<Value, ApiError> {
     for (name, value) in given {
         // Strings are converted to the parameter's type, as on the command line.
         let value = match value.as_str() {
@@ -172,12 +182,12 @@ fn given(
 
 /// Lists the scheduled times that the dependents of a workflow have in `spans`, which are sorted.
 fn dependents(
-    edge: &Edge,
+    app: &AppState,
     of: &Name,
-    spans: &[Span],
+    spans: &[TimeRange],
     is_descending: bool,
-) -> Result<Vec<Portion>, Failure> {
-    let found: Vec<DueSchedule> = edge.look(|state| {
+) -> Result<Vec<Portion>, ApiError> {
+    let found: Vec<DueSchedule> = app.with_state(|state| {
         let names = dependent_workflows(state, of).into_iter();
         let ids = names.flat_map(|workflow| {
             let schedules = state.workflows().get(&workflow).map(|found| found.schedules.keys());
@@ -188,7 +198,7 @@ fn dependents(
     });
     let mut portions = Vec::new();
     for one in &found {
-        let Some((said, ticks)) = one.said().zip(one.ticks().ok()) else { continue };
+        let Some((definition, ticks)) = one.said().zip(one.ticks().ok()) else { continue };
         let mut instants = Vec::new();
         for span in spans {
             instants.extend(span.instants(&ticks)?);
@@ -198,8 +208,8 @@ fn dependents(
             instants.reverse();
         }
         let Some(first) = instants.first().copied() else { continue };
-        check(edge, one, &said.params.value(), first)?;
-        let (schedule, version, params) = (one.id.clone(), one.version, said.params.clone());
+        check(app, one, &definition.params.value(), first)?;
+        let (schedule, version, params) = (one.id.clone(), one.version, definition.params.clone());
         portions.push(Portion { schedule, version, instants, params });
     }
     Ok(portions)
@@ -207,28 +217,32 @@ fn dependents(
 
 /// Checks that the first run could start, so that invalid parameters are reported now.
 fn check(
-    edge: &Edge,
+    app: &AppState,
     found: &DueSchedule,
     params: &Value,
     first: PastInstant,
-) -> Result<(), Failure> {
+) -> Result<(), ApiError> {
     let definition = &found.definition;
     let facts = RunFacts {
         id: RunId::default().to_string(),
         trigger: "backfill".to_owned(),
         logical_time_ms: first.at.0,
         data_since_ms: first.since.0,
-        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
+        zone: definition.timezone.as_deref().and_then(Zone::parse_times).unwrap_or_default(),
     };
     let given = params.as_object().cloned().unwrap_or_default();
-    let of_all = edge.look(|state| state.settings(SettingKind::Variable));
+    let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
     let vars = Variables::new(of_all, definition, &BTreeMap::new());
     let checked = quorate_spec::given_to_run(&found.id.workflow, definition, &given, &facts, vars);
     checked.map(drop).map_err(refused)
 }
 
 /// Parses explicit scheduled times. A date expands to all scheduled times on that day.
-fn named(texts: &[String], ticks: &Ticks<'_>, zone: &Zone) -> Result<Vec<PastInstant>, Failure> {
+fn parse_times(
+    texts: &[String],
+    ticks: &Ticks<'_>,
+    zone: &Zone,
+) -> Result<Vec<PastInstant>, ApiError> {
     let mut named = Vec::new();
     for text in texts {
         let from = point("instants", text, zone.unix_ms(text))?;
@@ -237,7 +251,7 @@ fn named(texts: &[String], ticks: &Ticks<'_>, zone: &Zone) -> Result<Vec<PastIns
             named.push(from);
             continue;
         }
-        let of_day = Span { from, to }.instants(ticks)?;
+        let of_day = TimeRange { from, to }.instants(ticks)?;
         if of_day.is_empty() {
             return Err(invalid(
                 "instants",
@@ -260,26 +274,26 @@ fn past(ticks: &Ticks<'_>, at: UnixMs) -> PastInstant {
     PastInstant { at, since: ticks.previous(at).unwrap_or(at) }
 }
 
-fn point(name: &str, text: &str, found: Option<u64>) -> Result<UnixMs, Failure> {
+fn point(name: &str, text: &str, found: Option<u64>) -> Result<UnixMs, ApiError> {
     let wanted = "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
     found.map(UnixMs).ok_or_else(|| invalid(name, format!("invalid time {text:?}; {wanted}")))
 }
 
 /// An inclusive time range in the past.
 #[derive(Clone, Copy, Debug)]
-struct Span {
+struct TimeRange {
     from: UnixMs,
     to: UnixMs,
 }
 
-impl Span {
-    fn read(wish: &BackfillWish, zone: &Zone) -> Result<Self, Failure> {
-        let from = wish
+impl TimeRange {
+    fn read(body: &CreateBackfillRequest, zone: &Zone) -> Result<Self, ApiError> {
+        let from = body
             .from
             .as_ref()
             .ok_or_else(|| invalid("from", "is required unless instants or failed_of is set"))?;
         let from = point("from", from, zone.unix_ms(from))?;
-        let to = wish.to.as_ref().map(|to| point("to", to, zone.end_unix_ms(to))).transpose()?;
+        let to = body.to.as_ref().map(|to| point("to", to, zone.end_unix_ms(to))).transpose()?;
         Ok(Self { from, to: to.map_or_else(now, |to| to.min(now())) })
     }
 
@@ -290,7 +304,7 @@ impl Span {
     }
 
     /// Lists the scheduled times in this range, except those that the calendar excludes.
-    fn instants(self, ticks: &Ticks<'_>) -> Result<Vec<PastInstant>, Failure> {
+    fn instants(self, ticks: &Ticks<'_>) -> Result<Vec<PastInstant>, ApiError> {
         let next = |at: &UnixMs| ticks.next_kept(*at).filter(|at| *at <= self.to);
         let instants = std::iter::successors(next(&UnixMs(self.from.0.saturating_sub(1))), next);
         let instants = instants.take(BACKFILL_INSTANTS_MAX + 1).map(|at| past(ticks, at));
@@ -301,7 +315,7 @@ impl Span {
 }
 
 /// Enforces the limit on scheduled times per backfill.
-fn at_most(instants: usize) -> Result<(), Failure> {
+fn at_most(instants: usize) -> Result<(), ApiError> {
     if instants > BACKFILL_INSTANTS_MAX {
         let why = format!(
             "the selection has more than {BACKFILL_INSTANTS_MAX} scheduled times; split it into \
@@ -313,24 +327,24 @@ fn at_most(instants: usize) -> Result<(), Failure> {
 }
 
 /// `POST /v1/backfills/{backfill}/pause`: pause a backfill. Its active runs continue.
-pub(super) async fn pause(backfill: At<u64>, write: Write) -> Answered {
-    steer(backfill, write, BackfillStatus::Paused).await
+pub(super) async fn pause(backfill: Path<u64>, write: WriteRequest) -> ApiResult {
+    set_status(backfill, write, BackfillStatus::Paused).await
 }
 
 /// `POST /v1/backfills/{backfill}/resume`: resume a backfill.
-pub(super) async fn resume(backfill: At<u64>, write: Write) -> Answered {
-    steer(backfill, write, BackfillStatus::Going).await
+pub(super) async fn resume(backfill: Path<u64>, write: WriteRequest) -> ApiResult {
+    set_status(backfill, write, BackfillStatus::Going).await
 }
 
 /// `POST /v1/backfills/{backfill}/cancel`: cancel a backfill and its active runs.
-pub(super) async fn cancel(backfill: At<u64>, write: Write) -> Answered {
-    steer(backfill, write, BackfillStatus::Cancelled).await
+pub(super) async fn cancel(backfill: Path<u64>, write: WriteRequest) -> ApiResult {
+    set_status(backfill, write, BackfillStatus::Cancelled).await
 }
 
-async fn steer(At(id): At<u64>, write: Write, to: BackfillStatus) -> Answered {
-    let Words { by, reason } = write.read()?;
+async fn set_status(Path(id): Path<u64>, write: WriteRequest, to: BackfillStatus) -> ApiResult {
+    let Attribution { by, reason } = write.read()?;
     let backfill = BackfillId(id);
-    let command = SteerBackfill { backfill, to, word: Word { by, reason } };
+    let command = SteerBackfill { backfill, to, word: quorate_model::Word { by, reason } };
     let done = write.commit(Ok(Command::SteerBackfill(command))).await?;
     Ok(done.on(Json(BackfillAccepted { id: backfill })))
 }

@@ -11,18 +11,18 @@ use quorate_model::{
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{ChannelWish, Words};
+use quorate_wire::request::{Attribution, PutChannelRequest};
 use quorate_wire::time::Span;
 use quorate_wire::view::{ChannelTested, ChannelView};
 
 use super::setting;
 use crate::channel::{Kind, secrets_of};
 use crate::server::body::invalid;
-use crate::server::error::Failure;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{At, Call, Write};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::{ApiResult, found};
 
 /// Default minimum interval between messages. A recipient who was alerted a minute ago can wait
 /// that long for the next alert.
@@ -32,14 +32,21 @@ const EVERY_DEFAULT: DurationMs = DurationMs(60_000);
 const EVERY_MAX: DurationMs = DurationMs(24 * 3_600_000);
 
 /// `GET /v1/channels`: list notification channels.
-pub(super) async fn list(call: Call) -> Answered {
-    let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let after = position.and_then(|name| String::from_utf8(name).ok());
     let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     // The number of pending alerts changes with runs, so watch every topic.
-    let index = call.refresh_list(query, Topic::All).await?;
-    let page = call.edge.look(|state| {
+    let index = context.refresh_list(query, Topic::All).await?;
+    let page = context.app.with_state(|state| {
         let channels = state.settings(SettingKind::Channel);
         let mut rest = channels.range::<str, _>((after, Bound::Unbounded));
         let view = |(name, channel): (&Name, &Setting)| {
@@ -50,19 +57,19 @@ pub(super) async fn list(call: Call) -> Answered {
         let end = last.map(|last| last.channel.name.to_string());
         let total = query.total(|| channels.len())?;
         let page = query.page(items, end.as_deref().map(str::as_bytes));
-        Ok::<_, Failure>(Page { total, ..page })
+        Ok::<_, ApiError>(Page { total, ..page })
     })?;
     Ok(found(index, &page))
 }
 
 /// `GET /v1/channels/{name}`: get a notification channel and its delivery status.
-pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
-    let look = || {
-        let changed = call.edge.feed.changed(Topic::All);
-        let view = call.edge.look(|state| view(state, &name));
+pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let fetch = || {
+        let changed = context.app.feed.changed(Topic::All);
+        let view = context.app.with_state(|state| view(state, &name));
         view.map(|view| (changed, view)).ok_or_else(|| no_such(&name))
     };
-    let (index, view) = call.read(call.query(&READ)?, Topic::All, look).await?;
+    let (index, view) = context.read(context.query(&READ_PARAMETERS)?, Topic::All, fetch).await?;
     Ok(found(index, &view))
 }
 
@@ -71,15 +78,15 @@ fn view(state: &State, name: &Name) -> Option<ChannelView> {
     ChannelView::of(name, channels.get(name)?, state.mailboxes().get(name))
 }
 
-fn no_such(name: &Name) -> Failure {
+fn no_such(name: &Name) -> ApiError {
     let detail =
         format!("channel {name} not found; create it with `quorate channel set {name} KIND`");
-    Failure::new(Code::NoSuchSetting, detail)
+    ApiError::new(Code::NoSuchSetting, detail)
 }
 
 /// `PUT /v1/channels/{name}`: create or update a notification channel.
-pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
-    let ChannelWish { kind, options, when, every } = write.read()?;
+pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let PutChannelRequest { kind, options, when, every } = write.read()?;
     let kind = Kind::named(&kind).map_err(|reason| invalid("kind", reason))?;
     kind.check(&options).map_err(|reason| invalid("options", reason))?;
     let trouble = || AlertKind::ALL.into_iter().filter(|kind| kind.is_trouble()).collect();
@@ -93,8 +100,8 @@ pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
             span.0
         }
     };
-    write.call.edge.backend.catch_up().await?;
-    let missing = write.call.edge.look(|state| {
+    write.context.app.backend.catch_up().await?;
+    let missing = write.context.app.with_state(|state| {
         let missing = secrets_of(&options).into_iter().find(|name| state.secret(name).is_none());
         missing.map(str::to_owned)
     });
@@ -110,17 +117,17 @@ pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
 }
 
 /// `POST /v1/channels/{name}/test`: send a test notification from this node.
-pub(super) async fn test(At(name): At<Name>, write: Write) -> Answered {
-    let Words { .. } = write.read()?;
-    write.call.edge.backend.catch_up().await?;
-    let is_there = write.call.edge.look(|state| state.channel(name.as_str()).is_some());
+pub(super) async fn test(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let Attribution { .. } = write.read()?;
+    write.context.app.backend.catch_up().await?;
+    let is_there = write.context.app.with_state(|state| state.channel(name.as_str()).is_some());
     let fits = if is_there { Ok(()) } else { Err(no_such(&name)) };
-    let (edge, channel) = (Arc::clone(&write.call.edge), name.clone());
-    let tell = async move {
-        let tried = edge.backend.try_channel(&channel).await;
+    let (app, channel) = (Arc::clone(&write.context.app), name.clone());
+    let send = async move {
+        let tried = app.backend.try_channel(&channel).await;
         let refused = |reason| Rejection::ChannelRefused { reason: format!("{channel}: {reason}") };
         Ok(tried.map(|()| Reply::Done).map_err(refused))
     };
-    let done = write.once(Gist::new("test", "channel", &name), fits, tell).await?;
+    let done = write.once(Gist::new("test", "channel", &name), fits, send).await?;
     Ok(done.on(Json(ChannelTested { channel: name })))
 }

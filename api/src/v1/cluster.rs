@@ -10,34 +10,34 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::NoteDeed;
 use quorate_model::{Command, Gist, LogIndex, Rejection, Reply, State};
-use quorate_wire::cluster::Vital;
+use quorate_wire::cluster::MetricsSample;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{Candidate, Nothing, Successor};
-use quorate_wire::view::{ClusterView, JoinedView, SecretKeyView, VitalView};
+use quorate_wire::request::{AddMemberRequest, Empty, TransferLeadershipRequest};
+use quorate_wire::view::{ClusterView, JoinedView, MetricsSampleView, SecretKeyView};
 
 use crate::backend::{Join, Joined, ProposeError};
 use crate::server::body::invalid;
-use crate::server::error::Failure;
+use crate::server::error::ApiError;
 use crate::server::external_op::Outcome;
 use crate::server::middleware::forward;
-use crate::server::request::{At, Call, Write};
-use crate::server::response::Answered;
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::ApiResult;
 
 /// The longest address of a member, in bytes: a host name and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
 
 /// Into how many whiles at most the last half day is divided: as many as a screen has room for.
-const WHILES_MAX: usize = 120;
+const SAMPLES_MAX: usize = 120;
 
 /// `GET /v1/cluster`: get the cluster status as seen by the responding node.
 ///
 /// `?hash=true` adds a hash of the state, which blocks the node while it is computed.
-pub(super) async fn get(call: Call) -> Answered {
-    let query = call.query(&["hash"])?;
+pub(super) async fn get(context: RequestContext) -> ApiResult {
+    let query = context.query(&["hash"])?;
     let with_hash = query.flag("hash")?;
-    let mut view = ClusterView::of(call.edge.backend.cluster());
-    call.edge.look(|state| {
+    let mut view = ClusterView::of(context.app.backend.cluster());
+    context.app.with_state(|state| {
         let LogIndex(applied) = state.applied();
         view.applied_index = applied;
         // Those that have ended stay for a while.
@@ -46,81 +46,82 @@ pub(super) async fn get(call: Call) -> Answered {
         view.workers_live = state.workers().values().filter(|worker| worker.is_live()).count();
         view.state_hash = with_hash.then(|| format!("{:016x}", State::hash(state)));
     });
-    view.secret_key = call
-        .edge
-        .look(State::secret_key)
-        .map(|key| SecretKeyView { id: key.to_string(), held: call.edge.backend.has_key(key) });
+    view.secret_key = context
+        .app
+        .with_state(State::secret_key)
+        .map(|key| SecretKeyView { id: key.to_string(), held: context.app.backend.has_key(key) });
     Ok(Json(view).into_response())
 }
 
 /// `GET /v1/cluster/vitals`: list recent health samples of the responding node, oldest first.
-pub(super) async fn vitals(call: Call) -> Answered {
-    call.query(&["stale"])?;
-    let vitals = call.edge.backend.vitals();
-    let length = vitals.len().div_ceil(WHILES_MAX).max(1);
-    let whiles = vitals.chunks(length).filter_map(|some| some.iter().copied().reduce(Vital::and));
-    Ok(Json(Page::whole(whiles.map(VitalView::from).collect())).into_response())
+pub(super) async fn vitals(context: RequestContext) -> ApiResult {
+    context.query(&["stale"])?;
+    let vitals = context.app.backend.vitals();
+    let length = vitals.len().div_ceil(SAMPLES_MAX).max(1);
+    let samples =
+        vitals.chunks(length).filter_map(|some| some.iter().copied().reduce(MetricsSample::and));
+    Ok(Json(Page::whole(samples.map(MetricsSampleView::from).collect())).into_response())
 }
 
 /// `POST /v1/cluster/secret-key`: re-encrypt all secrets with the responding node's newest key.
-pub(super) async fn rotate(write: Write) -> Answered {
-    let Nothing {} = write.read()?;
-    write.call.edge.backend.catch_up().await?;
-    let rewrap = write.call.edge.backend.rewrap()?;
+pub(super) async fn rotate(write: WriteRequest) -> ApiResult {
+    let Empty {} = write.read()?;
+    write.context.app.backend.catch_up().await?;
+    let rewrap = write.context.app.backend.rewrap()?;
     let id = rewrap.key.to_string();
     let done = write.commit(Ok(Command::RewrapSecrets(rewrap))).await?;
     Ok(done.on(Json(SecretKeyView { id, held: true })))
 }
 
 /// `GET /v1/cluster/members`: list cluster members by id, with their replication status.
-pub(super) async fn members(call: Call) -> Answered {
-    call.query(&[])?;
-    Ok(Json(Page::whole(forward::members(&call.edge, &call.headers).await)).into_response())
+pub(super) async fn members(context: RequestContext) -> ApiResult {
+    context.query(&[])?;
+    Ok(Json(Page::whole(forward::members(&context.app, &context.headers).await)).into_response())
 }
 
 /// `POST /v1/cluster/members`: add a node to the cluster.
 ///
 /// A retry with the same idempotency key returns the same node.
-pub(super) async fn add(write: Write) -> Answered {
-    let Candidate { address, voter } = write.read()?;
+pub(super) async fn add(write: WriteRequest) -> ApiResult {
+    let AddMemberRequest { address, voter } = write.read()?;
     let has_port = address.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
     });
     if !has_port || address.len() > ADDRESS_BYTES_MAX {
         return Err(invalid("address", "expected HOST:PORT"));
     }
-    let (edge, gist) = (Arc::clone(&write.call.edge), Gist::new("add", "member", &address));
+    let (app, gist) = (Arc::clone(&write.context.app), Gist::new("add", "member", &address));
     let join = Join { address, voter: voter.unwrap_or(true) };
     let add = async move {
-        let joined = edge.backend.add_member(join).await;
+        let joined = app.backend.add_member(join).await;
         outcome(joined.map(|Joined { node, .. }| Reply::Minted { id: node }))
     };
     let done = write.once(gist, Ok(()), add).await?;
     let Reply::Minted { id: node } = done.reply else { return Err(done.unexpected()) };
-    let cluster = write.call.edge.backend.cluster().id;
+    let cluster = write.context.app.backend.cluster().id;
     Ok(done.on((StatusCode::CREATED, Json(JoinedView { node, cluster }))))
 }
 
 /// `DELETE /v1/cluster/members/{member}`: remove a node permanently.
-pub(super) async fn remove(At(member): At<u64>, write: Write) -> Answered {
-    write.call.query(&[])?;
+pub(super) async fn remove(Path(member): Path<u64>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
     let known = is_member(&write, member);
     let is_gone = known.is_err();
     // Before it is done: who cannot be named does not do it.
     let gist = Gist::new("remove", "member", &member);
     let noted = write.commit(known.map(|()| Command::NoteDeed(NoteDeed { gist }))).await?;
     if !is_gone {
-        write.call.edge.backend.remove_member(member).await?;
+        write.context.app.backend.remove_member(member).await?;
     }
     Ok(noted.on(StatusCode::NO_CONTENT))
 }
 
 /// `POST /v1/cluster/members/{member}/promote`: promote a learner to voter once it has caught up.
-pub(super) async fn promote(At(member): At<u64>, write: Write) -> Answered {
-    let Nothing {} = write.read()?;
-    let edge = Arc::clone(&write.call.edge);
+pub(super) async fn promote(Path(member): Path<u64>, write: WriteRequest) -> ApiResult {
+    let Empty {} = write.read()?;
+    let app = Arc::clone(&write.context.app);
     let promote =
-        async move { outcome(edge.backend.promote_member(member).await.map(|()| Reply::Done)) };
+        async move { outcome(app.backend.promote_member(member).await.map(|()| Reply::Done)) };
     let gist = Gist::new("promote", "member", &member);
     let done = write.once(gist, is_member(&write, member), promote).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
@@ -129,21 +130,25 @@ pub(super) async fn promote(At(member): At<u64>, write: Write) -> Answered {
 /// `POST /v1/cluster/leader`: transfer leadership to another voter.
 ///
 /// A retry with the same idempotency key does not transfer it again.
-pub(super) async fn transfer(write: Write) -> Answered {
-    let Successor { to } = write.read()?;
+pub(super) async fn transfer(write: WriteRequest) -> ApiResult {
+    let TransferLeadershipRequest { to } = write.read()?;
     let fits = to.map_or(Ok(()), |to| is_member(&write, to));
     let successor = to.map_or_else(|| "any".to_owned(), |to| to.to_string());
-    let edge = Arc::clone(&write.call.edge);
+    let app = Arc::clone(&write.context.app);
     let transfer =
-        async move { outcome(edge.backend.transfer_leadership(to).await.map(|()| Reply::Done)) };
+        async move { outcome(app.backend.transfer_leadership(to).await.map(|()| Reply::Done)) };
     let done = write.once(Gist::new("lead", "member", &successor), fits, transfer).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-fn is_member(write: &Write, id: u64) -> Result<(), Failure> {
-    let cluster = write.call.edge.backend.cluster();
+fn is_member(write: &WriteRequest, id: u64) -> Result<(), ApiError> {
+    let cluster = write.context.app.backend.cluster();
     let is_there = cluster.members.iter().any(|member| member.id == id);
-    if is_there { Ok(()) } else { Err(Failure::new(Code::NoSuchMember, format!("no member {id}"))) }
+    if is_there {
+        Ok(())
+    } else {
+        Err(ApiError::new(Code::NoSuchMember, format!("no member {id}")))
+    }
 }
 
 /// What came of a change of the membership: it cannot be made as things stand, or may be later.

@@ -4,62 +4,62 @@
 use quorate_model::command::DecideTask;
 use quorate_model::workflow::Action;
 use quorate_model::{Command, Json, RunId, TaskId, Verdict};
-use quorate_wire::request::{Nothing, Product, Ruling};
+use quorate_wire::request::{Empty, TaskActionRequest, TaskOutputs};
 use quorate_wire::view::Accepted;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::{approval, run, task};
-use crate::server::error::Failure;
-use crate::server::request::{At, Write};
-use crate::server::response::Answered;
+use crate::server::error::ApiError;
+use crate::server::request::{Path, WriteRequest};
+use crate::server::response::ApiResult;
 
-type Place = At<(RunId, String)>;
+type TaskPath = Path<(RunId, String)>;
 
 /// `POST /v1/runs/{run}/tasks/{task}/retry`: retry a task in an active run. If the task is waiting
 /// for an automatic retry, it is retried immediately.
-pub(super) async fn retry(place: Place, write: Write) -> Answered {
-    decide::<Nothing>(place, write, Verdict::Retry).await
+pub(super) async fn retry(place: TaskPath, write: WriteRequest) -> ApiResult {
+    decide::<Empty>(place, write, Verdict::Retry).await
 }
 
 /// `POST /v1/runs/{run}/tasks/{task}/mark-success`: mark a task as succeeded.
-pub(super) async fn mark_success(place: Place, write: Write) -> Answered {
-    decide::<Product>(place, write, Verdict::Succeeded).await
+pub(super) async fn mark_success(place: TaskPath, write: WriteRequest) -> ApiResult {
+    decide::<TaskOutputs>(place, write, Verdict::Succeeded).await
 }
 
 /// `POST /v1/runs/{run}/tasks/{task}/mark-failed`: mark a task as failed.
-pub(super) async fn mark_failed(place: Place, write: Write) -> Answered {
-    decide::<Nothing>(place, write, Verdict::Failed).await
+pub(super) async fn mark_failed(place: TaskPath, write: WriteRequest) -> ApiResult {
+    decide::<Empty>(place, write, Verdict::Failed).await
 }
 
 /// `POST /v1/runs/{run}/tasks/{task}/skip`: skip a task.
-pub(super) async fn skip(place: Place, write: Write) -> Answered {
-    decide::<Nothing>(place, write, Verdict::Skipped).await
+pub(super) async fn skip(place: TaskPath, write: WriteRequest) -> ApiResult {
+    decide::<Empty>(place, write, Verdict::Skipped).await
 }
 
 /// `POST /v1/runs/{run}/tasks/{task}/kill`: kill a task.
-pub(super) async fn kill(place: Place, write: Write) -> Answered {
-    decide::<Nothing>(place, write, Verdict::Killed).await
+pub(super) async fn kill(place: TaskPath, write: WriteRequest) -> ApiResult {
+    decide::<Empty>(place, write, Verdict::Killed).await
 }
 
-async fn decide<T: DeserializeOwned + Into<Product>>(
-    At((id, name)): Place,
-    write: Write,
+async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
+    Path((id, name)): TaskPath,
+    write: WriteRequest,
     verdict: Verdict,
-) -> Answered {
-    write.call.query(&[])?;
-    let (Ruling { by, comment, only_held }, product): (_, T) = write.fields()?;
-    let Product { outputs } = product.into();
+) -> ApiResult {
+    write.context.query(&[])?;
+    let (TaskActionRequest { by, comment, only_held }, outputs): (_, T) = write.fields()?;
+    let TaskOutputs { outputs } = outputs.into();
     let outputs = outputs.map(|outputs| Json::new(&Value::Object(outputs)));
-    let edge = &write.call.edge;
+    let app = &write.context.app;
     // The task name is resolved locally, so this node must be up to date.
-    edge.backend.catch_up().await?;
-    let task = task::look_up(edge, id, &name).and_then(|(task, said)| {
+    app.backend.catch_up().await?;
+    let task = task::look_up(app, id, &name).and_then(|(task, spec)| {
         // These actions also resolve an approval, so they require an approver.
-        if let Action::Approval(approval) = &said.action
+        if let Action::Approval(approval) = &spec.action
             && matches!(verdict, Verdict::Succeeded | Verdict::Skipped | Verdict::Failed)
         {
-            approval::is_asked(approval, &write.call.caller)?;
+            approval::is_asked(approval, &write.context.caller)?;
         }
         Ok(task)
     });
@@ -67,11 +67,11 @@ async fn decide<T: DeserializeOwned + Into<Product>>(
     let command = task.clone().map(|task| Command::DecideTask(decide(task)));
     let committed = write.commit(command).await;
     let done = committed.map_err(|failure| {
-        let failure = run::of_finished(edge, id, failure);
+        let failure = run::explain_not_found(app, id, failure);
         // Rejections identify the task by position. Show its name instead.
         let name = |task: TaskId| failure.detail.replace(&task.to_string(), &name);
         let detail = task.map_or_else(|missing| missing.detail, name);
-        Failure { detail, ..failure }
+        ApiError { detail, ..failure }
     })?;
     Ok(done.on(axum::Json(Accepted { id })))
 }

@@ -3,12 +3,12 @@
 use quorate_model::workflow::Definition;
 use quorate_model::{Name, Settings};
 use quorate_spec::{Diagnostic, Parsed, Severity};
-use quorate_wire::error::{Code, Fault};
+use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
-use quorate_wire::view::{Validity, forecast};
+use quorate_wire::view::{ValidationResult, forecast};
 
-use crate::server::error::Failure;
-use crate::server::request::Write;
+use crate::server::error::ApiError;
+use crate::server::request::WriteRequest;
 
 /// Upcoming times shown per schedule: enough to check what a pattern means.
 const FORECAST: usize = 3;
@@ -18,7 +18,7 @@ const FORECAST: usize = 3;
 pub(super) struct Document {
     pub(super) name: Name,
     pub(super) definition: Definition,
-    pub(super) warnings: Vec<Fault>,
+    pub(super) warnings: Vec<ValidationIssue>,
 }
 
 /// A valid workflow file, or all of its errors and warnings.
@@ -26,37 +26,40 @@ pub(super) type Read = Result<Document, Vec<Diagnostic>>;
 
 impl Document {
     /// Parses the body as a workflow file, and fails if it is invalid.
-    pub(super) async fn of(write: &Write, default_name: Option<String>) -> Result<Self, Failure> {
+    pub(super) async fn of(
+        write: &WriteRequest,
+        default_name: Option<String>,
+    ) -> Result<Self, ApiError> {
         Self::parse(write, default_name).await?.map_err(refused)
     }
 
     /// Parses the body as a workflow file, and returns the diagnostics if it is invalid.
     pub(super) async fn parse(
-        write: &Write,
+        write: &WriteRequest,
         default_name: Option<String>,
-    ) -> Result<Read, Failure> {
+    ) -> Result<Read, ApiError> {
         // YAML is a superset of JSON, so one parser reads both. The content type is still checked.
         write.format()?;
         Self::read(write.text()?.to_owned(), default_name).await
     }
 
     /// Parses a workflow file on a blocking thread, because a large file takes a while.
-    pub(super) async fn read(text: String, default_name: Option<String>) -> Result<Read, Failure> {
+    pub(super) async fn read(text: String, default_name: Option<String>) -> Result<Read, ApiError> {
         let read = move || {
             let Parsed { name, definition, warnings } =
                 quorate_spec::parse(&text, default_name.as_deref())?;
-            let warnings = warnings.into_iter().map(Fault::from).collect();
+            let warnings = warnings.into_iter().map(ValidationIssue::from).collect();
             Ok(Self { name, definition, warnings })
         };
         let read = tokio::task::spawn_blocking(read).await;
         read.map_err(|error| {
-            Failure::new(Code::Internal, format!("cannot parse the workflow file: {error}"))
+            ApiError::new(Code::Internal, format!("cannot parse the workflow file: {error}"))
         })
     }
 }
 
 /// Converts diagnostics to an API error.
-pub(super) fn refused(found: Vec<Diagnostic>) -> Failure {
+pub(super) fn refused(found: Vec<Diagnostic>) -> ApiError {
     let is_error = |found: &&Diagnostic| found.severity == Severity::Error;
     let is_syntax = found.iter().any(|found| found.code == quorate_spec::Code::Syntax);
     let code = if is_syntax { Code::Syntax } else { Code::Validation };
@@ -67,13 +70,13 @@ pub(super) fn refused(found: Vec<Diagnostic>) -> Failure {
         },
         None => code.title().to_owned(),
     };
-    Failure::new(code, detail).with_errors(found.into_iter().map(Fault::from).collect())
+    ApiError::new(code, detail).with_errors(found.into_iter().map(ValidationIssue::from).collect())
 }
 
 /// Builds the validation result for a workflow file.
-pub(super) fn validity(read: Read, calendars: &Settings) -> Validity {
+pub(super) fn validity(read: Read, calendars: &Settings) -> ValidationResult {
     match read {
-        Ok(Document { name, definition, warnings }) => Validity {
+        Ok(Document { name, definition, warnings }) => ValidationResult {
             valid: true,
             name: Some(name),
             tasks: Some(definition.tasks.len()),
@@ -85,14 +88,14 @@ pub(super) fn validity(read: Read, calendars: &Settings) -> Validity {
         Err(found) => {
             let (errors, warnings): (Vec<_>, Vec<_>) =
                 found.into_iter().partition(|found| found.severity == Severity::Error);
-            Validity {
+            ValidationResult {
                 valid: false,
                 name: None,
                 tasks: None,
                 schedules: Vec::new(),
                 graph: None,
-                errors: errors.into_iter().map(Fault::from).collect(),
-                warnings: warnings.into_iter().map(Fault::from).collect(),
+                errors: errors.into_iter().map(ValidationIssue::from).collect(),
+                warnings: warnings.into_iter().map(ValidationIssue::from).collect(),
             }
         }
     }

@@ -20,11 +20,11 @@ use quorate_wire::view::{ChangeView, RunView, TaskView, WorkerView};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::server::context::{Edge, live_run};
-use crate::server::error::Failure;
+use crate::server::context::{AppState, live_run};
+use crate::server::error::ApiError;
 use crate::server::feed::{Cursor, Overrun, Topic};
-use crate::server::request::{Call, Query, bad_header, bad_query};
-use crate::server::response::Answered;
+use crate::server::request::{Query, RequestContext, bad_header, bad_query};
+use crate::server::response::ApiResult;
 
 /// Keep-alive interval. Proxies close connections that are idle for a minute.
 const PING_EVERY: Duration = Duration::from_secs(15);
@@ -33,7 +33,7 @@ const PING_EVERY: Duration = Duration::from_secs(15);
 const LEADER_EVERY: Duration = Duration::from_millis(100);
 
 /// How long a browser waits before it reconnects.
-const COME_BACK_AFTER_MS: u32 = 2_000;
+const RECONNECT_MS: u32 = 2_000;
 
 /// Maximum topics per stream.
 const TOPICS_MAX: usize = 100;
@@ -42,19 +42,19 @@ const TOPICS_MAX: usize = 100;
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// `GET /v1/events`: stream change events.
-pub(super) async fn stream(call: Call) -> Answered {
-    let query = call.query(&["topics", "index"])?;
+pub(super) async fn stream(context: RequestContext) -> ApiResult {
+    let query = context.query(&["topics", "index"])?;
     let topics = Topics::of(query)?;
-    let is_ndjson = call.accepts("application/x-ndjson");
-    let permit = call.edge.open_stream()?;
-    let edge = Arc::clone(&call.edge);
+    let is_ndjson = context.accepts("application/x-ndjson");
+    let permit = context.app.open_stream()?;
+    let app = Arc::clone(&context.app);
     // Subscribe before taking the cursor, so that no change is missed.
-    let changes = edge.feed.watch(Topic::All);
-    let applied = edge.applied();
-    let known = known(&call, query, applied)?;
-    let cursor = edge.feed.after(known);
-    let streaming = Streaming {
-        edge,
+    let changes = app.feed.watch(Topic::All);
+    let applied = app.applied();
+    let known = known(&context, query, applied)?;
+    let cursor = app.feed.after(known);
+    let streaming = EventStream {
+        app,
         topics,
         is_ndjson,
         cursor,
@@ -65,7 +65,7 @@ pub(super) async fn stream(call: Call) -> Answered {
         is_new: true,
         _permit: permit,
     };
-    let body = Body::from_stream(stream::unfold(streaming, Streaming::next));
+    let body = Body::from_stream(stream::unfold(streaming, EventStream::next));
     let media = if is_ndjson { "application/x-ndjson" } else { "text/event-stream" };
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(media)),
@@ -79,8 +79,12 @@ pub(super) async fn stream(call: Call) -> Answered {
 }
 
 /// Returns the last entry whose events the client has all seen. Defaults to `applied`.
-fn known(call: &Call, query: Query<'_>, applied: LogIndex) -> Result<LogIndex, Failure> {
-    let seen = call.header(&LAST_EVENT_ID)?.map(str::trim).filter(|id| !id.is_empty());
+fn known(
+    context: &RequestContext,
+    query: Query<'_>,
+    applied: LogIndex,
+) -> Result<LogIndex, ApiError> {
+    let seen = context.header(&LAST_EVENT_ID)?.map(str::trim).filter(|id| !id.is_empty());
     if let Some(seen) = seen {
         let seen: u64 = seen.parse().map_err(|_| bad_header(&LAST_EVENT_ID, "must be a number"))?;
         // Send that entry again, because the client may have missed its other events.
@@ -98,7 +102,7 @@ struct Topics {
 }
 
 impl Topics {
-    fn of(query: Query<'_>) -> Result<Self, Failure> {
+    fn of(query: Query<'_>) -> Result<Self, ApiError> {
         let mut topics = Self::default();
         for topic in query.all("topics").flat_map(|topics| topics.split(',')).map(str::trim) {
             let bad = |why: &dyn std::fmt::Display| bad_query("topics", why);
@@ -131,25 +135,25 @@ impl Topics {
     }
 
     /// Whether the run may match, judging only by its ID.
-    fn may_have(&self, run: RunId) -> bool {
+    fn may_match(&self, run: RunId) -> bool {
         self.is_everything() || !self.workflows.is_empty() || self.runs.contains(&run)
     }
 
-    fn have(&self, found: &Retired) -> bool {
+    fn matches_run(&self, found: &Retired) -> bool {
         self.is_everything()
             || self.runs.contains(&found.id)
             || self.workflows.contains(&found.run.workflow)
     }
 
-    fn have_workflow(&self, name: Option<&Name>) -> bool {
+    fn matches_workflow(&self, name: Option<&Name>) -> bool {
         let is_named = || name.is_none_or(|name| self.workflows.contains(name));
         self.is_everything() || (!self.workflows.is_empty() && is_named())
     }
 }
 
 /// The state of one open stream.
-struct Streaming {
-    edge: Arc<Edge>,
+struct EventStream {
+    app: Arc<AppState>,
     topics: Topics,
     is_ndjson: bool,
     cursor: Result<Cursor, Overrun>,
@@ -163,12 +167,12 @@ struct Streaming {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Streaming {
+impl EventStream {
     /// The next bytes to send.
     async fn next(mut self) -> Option<(io::Result<Bytes>, Self)> {
         let mut text = Vec::new();
         if std::mem::take(&mut self.is_new) && !self.is_ndjson {
-            text.extend(format!("retry: {COME_BACK_AFTER_MS}\n\n").into_bytes());
+            text.extend(format!("retry: {RECONNECT_MS}\n\n").into_bytes());
         }
         loop {
             self.changes.mark_unchanged();
@@ -193,29 +197,29 @@ impl Streaming {
             until = until.min(Instant::now() + LEADER_EVERY);
         }
         if let Ok(Err(_)) = timeout_at(until, self.changes.changed()).await {
-            self.changes = self.edge.feed.watch(Topic::All);
+            self.changes = self.app.feed.watch(Topic::All);
         }
     }
 
     /// Takes the next batch of changes.
     fn take(&mut self) -> Vec<ChangeView> {
-        let mut told: Vec<ChangeView> = self.new_leader().into_iter().collect();
+        let mut changes: Vec<ChangeView> = self.new_leader().into_iter().collect();
         loop {
-            match self.cursor.and_then(|cursor| self.edge.feed.read(cursor)) {
-                Ok((events, _)) if events.is_empty() => return told,
+            match self.cursor.and_then(|cursor| self.app.feed.read(cursor)) {
+                Ok((events, _)) if events.is_empty() => return changes,
                 Ok((events, next)) => {
                     self.cursor = Ok(next);
-                    told.extend(self.tell(events));
+                    changes.extend(self.to_changes(events));
                 }
                 Err(Overrun) => {
                     // Take the cursor before the index, so that changes in between are also sent.
-                    self.cursor = Ok(self.edge.feed.end());
-                    let LogIndex(index) = self.edge.applied();
-                    told.push(ChangeView::Reset { index });
+                    self.cursor = Ok(self.app.feed.end());
+                    let LogIndex(index) = self.app.applied();
+                    changes.push(ChangeView::Reset { index });
                 }
             }
-            if !told.is_empty() {
-                return told;
+            if !changes.is_empty() {
+                return changes;
             }
         }
     }
@@ -224,43 +228,48 @@ impl Streaming {
         if !self.topics.has_cluster() {
             return None;
         }
-        let cluster = self.edge.backend.cluster();
+        let cluster = self.app.backend.cluster();
         let is_new = self.leader != Some(cluster.leader);
         self.leader = Some(cluster.leader);
         is_new.then_some(ChangeView::Leader { leader: cluster.leader, term: cluster.term })
     }
 
     /// Converts events to the changes that this client receives.
-    fn tell(&self, events: Vec<(LogIndex, Event)>) -> Vec<ChangeView> {
+    fn to_changes(&self, events: Vec<(LogIndex, Event)>) -> Vec<ChangeView> {
         // A change carries the object's current state, so only its last event needs to be sent.
         let last: BTreeMap<Event, LogIndex> = events.iter().map(|&(i, e)| (e, i)).collect();
         let mut events: Vec<_> = events;
         events.retain(|&(index, event)| {
             // Workflow events are all kept, because only the log index identifies the workflow.
             let is_last = last.get(&event) == Some(&index) || event == Event::Workflows;
-            index > self.known && is_last && self.may_concern(event)
+            index > self.known && is_last && self.may_affect(event)
         });
         events.dedup();
-        let mut found = Found::default();
-        self.edge.look(|state| found.look(state, &events));
+        let mut found = Referenced::default();
+        self.app.with_state(|state| found.collect_from(state, &events));
         events.into_iter().flat_map(|(index, event)| self.changes(index, event, &found)).collect()
     }
 
-    fn may_concern(&self, event: Event) -> bool {
+    fn may_affect(&self, event: Event) -> bool {
         match event {
-            Event::Run(run) => self.topics.may_have(run),
-            Event::Task(task) => self.topics.may_have(task.run),
+            Event::Run(run) => self.topics.may_match(run),
+            Event::Task(task) => self.topics.may_match(task.run),
             Event::Workflows => self.topics.is_everything() || !self.topics.workflows.is_empty(),
             Event::Worker(_) => self.topics.has_cluster(),
             Event::Schedules | Event::Settings => self.topics.is_everything(),
         }
     }
 
-    fn changes(&self, LogIndex(index): LogIndex, event: Event, found: &Found) -> Vec<ChangeView> {
+    fn changes(
+        &self,
+        LogIndex(index): LogIndex,
+        event: Event,
+        found: &Referenced,
+    ) -> Vec<ChangeView> {
         let run = |id| {
             let live = found.runs.get(&id).cloned();
-            let run = live.or_else(|| self.edge.backend.finished_run(id).ok().flatten());
-            run.filter(|run| self.topics.have(run))
+            let run = live.or_else(|| self.app.backend.finished_run(id).ok().flatten());
+            run.filter(|run| self.topics.matches_run(run))
         };
         match event {
             Event::Run(id) => {
@@ -277,7 +286,8 @@ impl Streaming {
                 let named = names.into_iter().map(Some);
                 let all: Vec<Option<Name>> = named.collect();
                 let all = if all.is_empty() { vec![None] } else { all };
-                let all = all.into_iter().filter(|name| self.topics.have_workflow(name.as_ref()));
+                let all =
+                    all.into_iter().filter(|name| self.topics.matches_workflow(name.as_ref()));
                 all.map(|name| ChangeView::Workflow { index, name }).collect()
             }
             Event::Worker(id) => {
@@ -304,15 +314,15 @@ impl Streaming {
 
 /// The objects that a batch of events refers to, read from the state.
 #[derive(Debug, Default)]
-struct Found {
+struct Referenced {
     runs: BTreeMap<RunId, Retired>,
     /// The workflows that each entry created or updated.
     workflows: BTreeMap<LogIndex, Vec<Name>>,
     workers: BTreeMap<WorkerId, WorkerView>,
 }
 
-impl Found {
-    fn look(&mut self, state: &State, events: &[(LogIndex, Event)]) {
+impl Referenced {
+    fn collect_from(&mut self, state: &State, events: &[(LogIndex, Event)]) {
         for &(index, event) in events {
             match event {
                 Event::Run(run) => self.add_run(state, run),

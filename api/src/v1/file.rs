@@ -12,10 +12,10 @@ use quorate_wire::error::Code;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::backend::{Chunk, READ_BYTES_MAX, Read, ReadError, ReadFrom};
-use crate::server::context::Edge;
-use crate::server::error::Failure;
-use crate::server::request::Call;
-use crate::server::response::Answered;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
+use crate::server::request::RequestContext;
+use crate::server::response::ApiResult;
 
 /// A file of an attempt.
 #[derive(Clone, Debug)]
@@ -30,38 +30,42 @@ impl Source {
     /// Reads a chunk. Waits up to `wait` if there is no data yet and the file may still grow.
     pub(super) async fn read(
         &self,
-        edge: &Edge,
+        app: &AppState,
         from: ReadFrom,
         bytes_max: u32,
         wait: DurationMs,
     ) -> Result<Chunk, ReadError> {
         let Self { task, attempt, artifact } = self.clone();
-        edge.backend.read(Read { task, attempt, artifact, from, bytes_max, wait }).await
+        app.backend.read(Read { task, attempt, artifact, from, bytes_max, wait }).await
     }
 
     /// Returns the current size of the file.
-    pub(super) async fn size(&self, edge: &Edge) -> Result<u64, ReadError> {
-        let chunk = self.read(edge, ReadFrom::Offset(0), 0, DurationMs(0)).await?;
+    pub(super) async fn size(&self, app: &AppState) -> Result<u64, ReadError> {
+        let chunk = self.read(app, ReadFrom::Offset(0), 0, DurationMs(0)).await?;
         Ok(chunk.size)
     }
 }
 
 /// Responds with the whole file or the requested range.
-pub(super) async fn send(call: &Call, source: Source, media: HeaderValue) -> Answered {
-    let size = source.size(&call.edge).await?;
-    let range = call.header(&header::RANGE)?.and_then(|range| Range::parse(range, size));
+pub(super) async fn send(
+    context: &RequestContext,
+    source: Source,
+    media: HeaderValue,
+) -> ApiResult {
+    let size = source.size(&context.app).await?;
+    let range = context.header(&header::RANGE)?.and_then(|range| Range::parse(range, size));
     let (status, range) = match range {
         None => (StatusCode::OK, Range { from: 0, to: size }),
         Some(Some(range)) => (StatusCode::PARTIAL_CONTENT, range),
         Some(None) => {
             let detail = format!("the requested range is outside the file, which has {size} bytes");
-            return Err(Failure::new(Code::BadRange, detail));
+            return Err(ApiError::new(Code::BadRange, detail));
         }
     };
-    let permit = call.edge.open_stream()?;
-    let edge = std::sync::Arc::clone(&call.edge);
-    let sending = Sending { edge, source, at: range.from, to: range.to, _permit: permit };
-    let body = Body::from_stream(stream::try_unfold(sending, Sending::next));
+    let permit = context.app.open_stream()?;
+    let app = std::sync::Arc::clone(&context.app);
+    let sending = Download { app, source, at: range.from, to: range.to, _permit: permit };
+    let body = Body::from_stream(stream::try_unfold(sending, Download::next));
     let response = Response::builder()
         .status(status)
         .header(header::CONTENT_TYPE, media)
@@ -77,7 +81,7 @@ pub(super) async fn send(call: &Call, source: Source, media: HeaderValue) -> Ans
         response
     };
     let broken =
-        |error| Failure::new(Code::Internal, format!("cannot build the response: {error}"));
+        |error| ApiError::new(Code::Internal, format!("cannot build the response: {error}"));
     response.body(body).map_err(broken)
 }
 
@@ -105,15 +109,15 @@ impl Range {
     }
 }
 
-struct Sending {
-    edge: std::sync::Arc<Edge>,
+struct Download {
+    app: std::sync::Arc<AppState>,
     source: Source,
     at: u64,
     to: u64,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Sending {
+impl Download {
     async fn next(mut self) -> io::Result<Option<(Bytes, Self)>> {
         let rest = self.to - self.at;
         if rest == 0 {
@@ -121,7 +125,7 @@ impl Sending {
         }
         let bytes_max = u32::try_from(rest).unwrap_or(u32::MAX).min(READ_BYTES_MAX);
         let from = ReadFrom::Offset(self.at);
-        let read = self.source.read(&self.edge, from, bytes_max, DurationMs(0)).await;
+        let read = self.source.read(&self.app, from, bytes_max, DurationMs(0)).await;
         let mut bytes = read.map_err(io::Error::other)?.bytes;
         bytes.truncate(bytes_max as usize);
         if bytes.is_empty() {

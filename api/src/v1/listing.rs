@@ -12,14 +12,14 @@ use quorate_wire::view::{RunState, RunView};
 use uuid::Uuid;
 
 use super::run;
-use super::task::asks;
+use super::task::awaits_decision;
 use crate::backend::FinishedQuery;
-use crate::server::context::{Edge, live_run};
-use crate::server::error::Failure;
+use crate::server::context::{AppState, live_run};
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{At, Call, Query, bad_query};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, Query, RequestContext, bad_query};
+use crate::server::response::{ApiResult, found};
 
 /// Live runs scanned per lock acquisition. This blocks apply for well under a millisecond.
 const LIVE_SCANNED_MAX: usize = 1_000;
@@ -57,64 +57,64 @@ const FILTERS: [&str; 19] = [
     "limit",
     "page_token",
     "count",
-    READ[0],
-    READ[1],
-    READ[2],
+    READ_PARAMETERS[0],
+    READ_PARAMETERS[1],
+    READ_PARAMETERS[2],
 ];
 
 /// `GET /v1/runs`: list runs, newest first.
-pub(super) async fn all(call: Call) -> Answered {
-    let query = call.query(&FILTERS)?;
-    list(&call, query, None).await
+pub(super) async fn all(context: RequestContext) -> ApiResult {
+    let query = context.query(&FILTERS)?;
+    list(&context, query, None).await
 }
 
 /// `GET /v1/workflows/{name}/runs`: list the runs of a workflow, newest first.
-pub(super) async fn of_workflow(At(name): At<Name>, call: Call) -> Answered {
-    let query = call.query(&FILTERS[1..])?;
-    list(&call, query, Some(name)).await
+pub(super) async fn of_workflow(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let query = context.query(&FILTERS[1..])?;
+    list(&context, query, Some(name)).await
 }
 
-async fn list(call: &Call, query: Query<'_>, workflow: Option<Name>) -> Answered {
+async fn list(context: &RequestContext, query: Query<'_>, workflow: Option<Name>) -> ApiResult {
     let mut filter = Filter::of(query, workflow)?;
     let (limit, position) = (query.limit()?, query.page_position()?);
-    let before = position.and_then(|position| Place::read(&position));
-    let index = call.refresh_list(query, Topic::Runs).await?;
-    filter.narrow(&call.edge)?;
-    let edge = Arc::clone(&call.edge);
+    let before = position.and_then(|position| SortKey::read(&position));
+    let index = context.refresh_list(query, Topic::Runs).await?;
+    filter.narrow(&context.app)?;
+    let app = Arc::clone(&context.app);
     let is_counted = query.flag("count")?;
     let read = move || {
-        let listing = Listing { edge: &edge, filter: &filter, limit };
+        let listing = Listing { app: &app, filter: &filter, limit };
         let total = is_counted.then(|| listing.count()).transpose()?.flatten();
-        Ok::<_, Failure>((listing.page_of(before)?, total))
+        Ok::<_, ApiError>((listing.page_of(before)?, total))
     };
     let read = tokio::task::spawn_blocking(read).await;
-    let broken = |error| Failure::new(Code::Internal, format!("cannot list runs: {error}"));
+    let broken = |error| ApiError::new(Code::Internal, format!("cannot list runs: {error}"));
     let ((runs, end), total) = read.map_err(broken)??;
     let view = if query.flag("tasks")? { RunView::with_tasks } else { RunView::brief };
     let views = runs.iter().map(view).collect();
-    let end = end.map(Place::bytes);
+    let end = end.map(SortKey::bytes);
     let page = query.page(views, end.as_ref().map(|end| &end[..]));
     Ok(found(index, &Page { total, ..page }))
 }
 
 /// Returns the newest runs whose ID starts or ends with `piece`, or none if `piece` is invalid.
-pub(super) async fn by_id(edge: &Arc<Edge>, piece: &str, limit: usize) -> Vec<Retired> {
+pub(super) async fn by_id(app: &Arc<AppState>, piece: &str, limit: usize) -> Vec<Retired> {
     if let Ok(id) = Uuid::try_parse(piece) {
-        return edge.run(RunId(id)).ok().flatten().into_iter().collect();
+        return app.run(RunId(id)).ok().flatten().into_iter().collect();
     }
     let Ok(piece) = digits(piece) else { return Vec::new() };
     let filter = Filter { id: Some(piece), children: true, ..Filter::default() };
-    let edge = Arc::clone(edge);
-    let read = move || Listing { edge: &edge, filter: &filter, limit }.page(None);
+    let app = Arc::clone(app);
+    let read = move || Listing { app: &app, filter: &filter, limit }.page(None);
     let read = tokio::task::spawn_blocking(read).await;
     read.ok().and_then(Result::ok).map(|(runs, _)| runs).unwrap_or_default()
 }
 
 /// A run's sort key: creation time, then ID. It never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place(UnixMs, RunId);
+struct SortKey(UnixMs, RunId);
 
-impl Place {
+impl SortKey {
     fn of(found: &Retired) -> Self {
         Self(found.run.created.at, found.id)
     }
@@ -137,7 +137,7 @@ impl Place {
 pub(super) type Labels = BTreeMap<Name, Vec<String>>;
 
 /// Parses the `label` parameters.
-pub(super) fn labels(query: Query<'_>) -> Result<Labels, Failure> {
+pub(super) fn labels(query: Query<'_>) -> Result<Labels, ApiError> {
     let mut labels = Labels::new();
     for label in query.all("label") {
         let (name, value) = label
@@ -149,7 +149,7 @@ pub(super) fn labels(query: Query<'_>) -> Result<Labels, Failure> {
 }
 
 /// Whether `labels` matches every label of the filter.
-pub(super) fn have(labels: &BTreeMap<Name, String>, wanted: &Labels) -> bool {
+pub(super) fn labels_match(labels: &BTreeMap<Name, String>, wanted: &Labels) -> bool {
     wanted.iter().all(|(name, values)| labels.get(name).is_some_and(|value| values.contains(value)))
 }
 
@@ -176,7 +176,7 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(query: Query<'_>, workflow: Option<Name>) -> Result<Self, Failure> {
+    fn of(query: Query<'_>, workflow: Option<Name>) -> Result<Self, ApiError> {
         if query.one("order_by")?.is_some_and(|order| order != "-created_at") {
             return Err(bad_query("order_by", "only -created_at is supported"));
         }
@@ -208,9 +208,9 @@ impl Filter {
     }
 
     /// Narrows a `retry_of` scan: a rerun is newer than the original and has the same workflow.
-    fn narrow(&mut self, edge: &Edge) -> Result<(), Failure> {
+    fn narrow(&mut self, app: &AppState) -> Result<(), ApiError> {
         let Some(earlier) = self.retry_of else { return Ok(()) };
-        let Some(earlier) = edge.run(earlier)? else { return Ok(()) };
+        let Some(earlier) = app.run(earlier)? else { return Ok(()) };
         if self.workflows.is_empty() {
             self.workflows.push(earlier.run.workflow.clone());
         }
@@ -227,7 +227,7 @@ impl Filter {
             && (self.triggers.is_empty() || self.triggers.contains(&run.trigger.to_string()))
             && self.created_after.is_none_or(|Time(after)| created >= after)
             && self.created_before.is_none_or(|Time(before)| created < before)
-            && have(&run.labels, &self.labels)
+            && labels_match(&run.labels, &self.labels)
             && self.retry_of.is_none_or(
                 |earlier| matches!(run.trigger, Trigger::Retry { of, .. } if of == earlier),
             )
@@ -235,7 +235,7 @@ impl Filter {
                 let id = id.0.simple().to_string();
                 id.starts_with(piece) || id.ends_with(piece)
             })
-            && (!self.asking || run.tasks.iter().any(asks))
+            && (!self.asking || run.tasks.iter().any(awaits_decision))
     }
 
     /// Whether the history can apply all of the filters itself.
@@ -256,11 +256,11 @@ impl Filter {
 fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(
     name: &str,
     text: &str,
-) -> Result<T, Failure> {
+) -> Result<T, ApiError> {
     text.parse().map_err(|error| bad_query(name, error))
 }
 
-fn digits(text: &str) -> Result<String, Failure> {
+fn digits(text: &str) -> Result<String, ApiError> {
     let digits = text.replace('-', "").to_ascii_lowercase();
     let fits = (ID_PIECE_MIN..=32).contains(&digits.len());
     if fits && digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -274,14 +274,14 @@ fn digits(text: &str) -> Result<String, Failure> {
 /// The query for one page of runs.
 #[derive(Clone, Copy)]
 struct Listing<'a> {
-    edge: &'a Edge,
+    app: &'a AppState,
     filter: &'a Filter,
     limit: usize,
 }
 
 impl Listing<'_> {
     /// Returns the runs older than `before`, newest first, and the page's end if more follow.
-    fn page_of(self, before: Option<Place>) -> Result<(Vec<Retired>, Option<Place>), Failure> {
+    fn page_of(self, before: Option<SortKey>) -> Result<(Vec<Retired>, Option<SortKey>), ApiError> {
         match self.filter.parent {
             Some(parent) => self.children(parent, before),
             None => self.page(before),
@@ -292,28 +292,29 @@ impl Listing<'_> {
     fn children(
         self,
         parent: RunId,
-        before: Option<Place>,
-    ) -> Result<(Vec<Retired>, Option<Place>), Failure> {
-        let around = run::find(self.edge, parent)?;
+        before: Option<SortKey>,
+    ) -> Result<(Vec<Retired>, Option<SortKey>), ApiError> {
+        let around = run::find(self.app, parent)?;
         let tasks = around.run.tasks.iter().flat_map(|task| &task.children);
-        let mut places: Vec<Place> = tasks.map(|child| Place(child.begun.at, child.run)).collect();
+        let mut places: Vec<SortKey> =
+            tasks.map(|child| SortKey(child.begun.at, child.run)).collect();
         places.retain(|&place| before.is_none_or(|before| place < before));
         places.sort_unstable_by(|one, other| other.cmp(one));
         let mut page = Vec::new();
-        for Place(_, id) in places {
+        for SortKey(_, id) in places {
             // A child that the parent did not wait for may have been deleted already.
-            let found = self.edge.run(id)?.filter(|found| self.filter.matches(id, &found.run));
+            let found = self.app.run(id)?.filter(|found| self.filter.matches(id, &found.run));
             page.extend(found);
             if page.len() > self.limit {
                 page.truncate(self.limit);
-                let end = page.last().map(Place::of);
+                let end = page.last().map(SortKey::of);
                 return Ok((page, end));
             }
         }
         Ok((page, None))
     }
 
-    fn page(self, before: Option<Place>) -> Result<(Vec<Retired>, Option<Place>), Failure> {
+    fn page(self, before: Option<SortKey>) -> Result<(Vec<Retired>, Option<SortKey>), ApiError> {
         // Read live runs first. A run archived in between then appears in both, not in neither.
         let mut runs = self.live(before);
         let stopped =
@@ -324,16 +325,16 @@ impl Listing<'_> {
         let mut page: Vec<Retired> = runs.into_values().rev().collect();
         let more = page.len() > self.limit;
         page.truncate(self.limit);
-        let end = if more { page.last().map(Place::of) } else { stopped };
+        let end = if more { page.last().map(SortKey::of) } else { stopped };
         Ok((page, end))
     }
 
     /// Collects matching live runs, up to one more than the page size.
-    fn live(self, before: Option<Place>) -> BTreeMap<Place, Retired> {
+    fn live(self, before: Option<SortKey>) -> BTreeMap<SortKey, Retired> {
         let mut runs = BTreeMap::new();
         let mut from = Bound::Unbounded;
         loop {
-            let next = self.edge.look(|state| self.scan(state, from, before, &mut runs));
+            let next = self.app.with_state(|state| self.scan(state, from, before, &mut runs));
             match next {
                 Some(id) => from = Bound::Excluded(id),
                 None => return runs,
@@ -346,14 +347,14 @@ impl Listing<'_> {
         self,
         state: &State,
         from: Bound<RunId>,
-        before: Option<Place>,
-        runs: &mut BTreeMap<Place, Retired>,
+        before: Option<SortKey>,
+        runs: &mut BTreeMap<SortKey, Retired>,
     ) -> Option<RunId> {
         let mut last = None;
         let scanned = state.runs().range((from, Bound::Unbounded)).take(LIVE_SCANNED_MAX);
         for (position, (&id, run)) in scanned.enumerate() {
             last = (position + 1 == LIVE_SCANNED_MAX).then_some(id);
-            let place = Place(run.created.at, id);
+            let place = SortKey(run.created.at, id);
             let is_before = before.is_none_or(|before| place < before);
             if is_before && self.filter.matches(id, run) {
                 runs.extend(live_run(state, id).map(|found| (place, found)));
@@ -369,15 +370,15 @@ impl Listing<'_> {
     /// read limit first.
     fn finished(
         self,
-        before: Option<Place>,
-        runs: &mut BTreeMap<Place, Retired>,
-    ) -> Result<Option<Place>, Failure> {
+        before: Option<SortKey>,
+        runs: &mut BTreeMap<SortKey, Retired>,
+    ) -> Result<Option<SortKey>, ApiError> {
         let mut before = self.newest(before);
         let mut found = 0;
         for _ in 0..FINISHED_READS_MAX {
             let (batch, reached) = self.read(before)?;
             found += batch.len();
-            runs.extend(batch.into_iter().map(|run| (Place::of(&run), run)));
+            runs.extend(batch.into_iter().map(|run| (SortKey::of(&run), run)));
             if reached.is_none() || found > self.limit {
                 return Ok(None);
             }
@@ -387,27 +388,27 @@ impl Listing<'_> {
     }
 
     /// Returns the position from which to scan the history backwards.
-    fn newest(self, before: Option<Place>) -> Option<Place> {
-        let newest = self.filter.created_before.map(|Time(at)| Place(at, RunId::default()));
+    fn newest(self, before: Option<SortKey>) -> Option<SortKey> {
+        let newest = self.filter.created_before.map(|Time(at)| SortKey(at, RunId::default()));
         before.into_iter().chain(newest).min()
     }
 
     /// Reads a batch from the history. Returns the matches, and the position reached unless the
     /// scan is complete.
-    fn read(self, before: Option<Place>) -> Result<(Vec<Retired>, Option<Place>), Failure> {
+    fn read(self, before: Option<SortKey>) -> Result<(Vec<Retired>, Option<SortKey>), ApiError> {
         let query = self.finished_query(before);
-        let mut batch = self.edge.backend.finished_runs(&query)?;
+        let mut batch = self.app.backend.finished_runs(&query)?;
         let is_last = batch.len() < query.limit;
         let is_too_old = |run: &Retired| {
             self.filter.created_after.is_some_and(|Time(after)| run.run.created.at < after)
         };
-        let last = batch.last().filter(|run| !is_last && !is_too_old(run)).map(Place::of);
+        let last = batch.last().filter(|run| !is_last && !is_too_old(run)).map(SortKey::of);
         batch.retain(|run| self.filter.matches(run.id, &run.run));
         Ok((batch, last))
     }
 
     /// Counts the matching runs on all pages. Returns `None` if there are too many to count.
-    fn count(self) -> Result<Option<u64>, Failure> {
+    fn count(self) -> Result<Option<u64>, ApiError> {
         let all = Self { limit: usize::MAX - 1, ..self };
         if let Some(parent) = self.filter.parent {
             return Ok(Some(all.children(parent, None)?.0.len() as u64));
@@ -421,7 +422,7 @@ impl Listing<'_> {
         for _ in 0..COUNT_READS_MAX {
             let some = Self { limit: FINISHED_READ - 1, ..self };
             let (batch, reached) = some.read(before)?;
-            count += batch.iter().filter(|run| !live.contains_key(&Place::of(run))).count();
+            count += batch.iter().filter(|run| !live.contains_key(&SortKey::of(run))).count();
             if reached.is_none() {
                 return Ok(Some(count as u64));
             }
@@ -430,9 +431,9 @@ impl Listing<'_> {
         Ok(None)
     }
 
-    fn finished_query(self, before: Option<Place>) -> FinishedQuery {
+    fn finished_query(self, before: Option<SortKey>) -> FinishedQuery {
         FinishedQuery {
-            before: before.map(|Place(at, id)| (at, id)),
+            before: before.map(|SortKey(at, id)| (at, id)),
             workflows: self.filter.workflows.iter().map(ToString::to_string).collect(),
             children: self.filter.children,
             ends: self.filter.states.iter().filter_map(|state| state.end()).collect(),

@@ -17,16 +17,16 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::file::{Source, send};
-use super::task::{Which, find_attempt};
+use super::task::{AttemptSelector, find_attempt};
 use crate::backend::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, ReadError, ReadFrom};
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 use crate::server::log_lines::{Line, Lines};
-use crate::server::request::{At, Call, Query, bad_query};
-use crate::server::response::Answered;
+use crate::server::request::{Path, Query, RequestContext, bad_query};
+use crate::server::response::ApiResult;
 
 /// Bytes read per step of the binary search for a timestamp: enough for several lines.
-const LOOK_BYTES: u32 = 16 * 1024;
+const PROBE_BYTES: u32 = 16 * 1024;
 
 /// Maximum value of `tail`.
 const TAIL_MAX: u64 = 100_000;
@@ -35,33 +35,34 @@ const TAIL_MAX: u64 = 100_000;
 const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
 
 /// Retry delay while the log is unreachable.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
+const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// `GET /v1/runs/{run}/tasks/{task}/attempts/{attempt}/log`: get or stream the log of an attempt.
 pub(super) async fn get(
-    At((run, task, which)): At<(RunId, String, Which)>,
-    call: Call,
-) -> Answered {
-    let query = call.query(&["follow", "tail", "since", "offset", "stream", "format", "stale"])?;
-    let wanted = Wanted::of(query)?;
-    let form = Form::of(&call, query)?;
-    call.refresh(query).await?;
-    let (task, attempt) = find_attempt(&call.edge, run, &task, which)?;
+    Path((run, task, which)): Path<(RunId, String, AttemptSelector)>,
+    context: RequestContext,
+) -> ApiResult {
+    let query =
+        context.query(&["follow", "tail", "since", "offset", "stream", "format", "stale"])?;
+    let wanted = Selection::of(query)?;
+    let form = LineFormat::of(&context, query)?;
+    context.refresh(query).await?;
+    let (task, attempt) = find_attempt(&context.app, run, &task, which)?;
     let source = Source { task, attempt, artifact: None };
     let Some(form) = form else {
-        return send(&call, source, HeaderValue::from_static("text/plain; charset=utf-8")).await;
+        return send(&context, source, HeaderValue::from_static("text/plain; charset=utf-8")).await;
     };
-    let permit = call.edge.open_stream()?;
+    let permit = context.app.open_stream()?;
     let from = match (wanted.from, wanted.since) {
         (ReadFrom::Offset(0), Some(since)) => {
-            ReadFrom::Offset(begin_of(&call.edge, &source, since).await?)
+            ReadFrom::Offset(seek_time(&context.app, &source, since).await?)
         }
         (from, _) => from,
     };
-    let first = source.read(&call.edge, from, READ_BYTES_MAX, DurationMs(0)).await?;
+    let first = source.read(&context.app, from, READ_BYTES_MAX, DurationMs(0)).await?;
     let (offset, until) = (first.offset, (!wanted.follow).then_some(first.size));
-    let reading = Reading {
-        edge: Arc::clone(&call.edge),
+    let reading = LogReader {
+        app: Arc::clone(&context.app),
         source,
         form,
         since: wanted.since,
@@ -73,7 +74,7 @@ pub(super) async fn get(
         reached: Instant::now(),
         _permit: permit,
     };
-    let body = Body::from_stream(stream::try_unfold(Some(reading), Reading::next));
+    let body = Body::from_stream(stream::try_unfold(Some(reading), LogReader::next));
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(form.media())),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
@@ -88,13 +89,13 @@ pub(super) async fn get(
 
 /// Binary-searches the log for an offset from which to read the lines written since `since`. A few
 /// earlier lines may follow that offset.
-async fn begin_of(edge: &Edge, source: &Source, since: UnixMs) -> Result<u64, ReadError> {
-    let (mut from, mut to) = (0, source.size(edge).await?);
-    while to.saturating_sub(from) > u64::from(LOOK_BYTES) {
+async fn seek_time(app: &AppState, source: &Source, since: UnixMs) -> Result<u64, ReadError> {
+    let (mut from, mut to) = (0, source.size(app).await?);
+    while to.saturating_sub(from) > u64::from(PROBE_BYTES) {
         let middle = from + (to - from) / 2;
         let place = ReadFrom::Offset(middle);
-        let look = source.read(edge, place, LOOK_BYTES, DurationMs(0)).await?;
-        match Lines::new(middle).push(&look.bytes).first() {
+        let probe = source.read(app, place, PROBE_BYTES, DurationMs(0)).await?;
+        match Lines::new(middle).push(&probe.bytes).first() {
             Some(line) if line.is_before(since) => from = line.next,
             Some(_) | None => to = middle,
         }
@@ -104,15 +105,15 @@ async fn begin_of(edge: &Edge, source: &Source, since: UnixMs) -> Result<u64, Re
 
 /// The requested part of the log.
 #[derive(Clone, Copy, Debug)]
-struct Wanted {
+struct Selection {
     from: ReadFrom,
     since: Option<UnixMs>,
     follow: bool,
     stream: Option<LogStream>,
 }
 
-impl Wanted {
-    fn of(query: Query<'_>) -> Result<Self, Failure> {
+impl Selection {
+    fn of(query: Query<'_>) -> Result<Self, ApiError> {
         let (tail, offset) = (query.parsed("tail")?, query.parsed("offset")?);
         let from = match (tail, offset) {
             (None, offset) => ReadFrom::Offset(offset.unwrap_or(0)),
@@ -134,7 +135,7 @@ impl Wanted {
 }
 
 /// Parses a timestamp, or a duration before now.
-fn instant(text: &str) -> Result<UnixMs, Failure> {
+fn instant(text: &str) -> Result<UnixMs, ApiError> {
     match (text.parse(), text.parse()) {
         (Ok(Span(ago)), _) => Ok(UnixMs(now().0.saturating_sub(ago.0))),
         (_, Ok(Time(at))) => Ok(at),
@@ -147,7 +148,7 @@ fn instant(text: &str) -> Result<UnixMs, Failure> {
 
 /// The output format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum LineFormat {
     /// Plain text, as the task wrote it.
     Text,
     /// One JSON object per line.
@@ -156,12 +157,12 @@ enum Form {
     Sse,
 }
 
-impl Form {
+impl LineFormat {
     /// Returns the requested format, or `None` for the raw file.
-    fn of(call: &Call, query: Query<'_>) -> Result<Option<Self>, Failure> {
+    fn of(context: &RequestContext, query: Query<'_>) -> Result<Option<Self>, ApiError> {
         match query.one("format")? {
-            None if call.accepts("application/x-ndjson") => Ok(Some(Self::Ndjson)),
-            None if call.accepts("text/event-stream") => Ok(Some(Self::Sse)),
+            None if context.accepts("application/x-ndjson") => Ok(Some(Self::Ndjson)),
+            None if context.accepts("text/event-stream") => Ok(Some(Self::Sse)),
             None | Some("text") => Ok(Some(Self::Text)),
             Some("ndjson") => Ok(Some(Self::Ndjson)),
             Some("sse") => Ok(Some(Self::Sse)),
@@ -205,10 +206,10 @@ impl Form {
 }
 
 /// The state of one open log stream.
-struct Reading {
-    edge: Arc<Edge>,
+struct LogReader {
+    app: Arc<AppState>,
     source: Source,
-    form: Form,
+    form: LineFormat,
     /// Earlier lines are skipped. Cleared at the first line that is not earlier.
     since: Option<UnixMs>,
     stream: Option<LogStream>,
@@ -224,14 +225,14 @@ struct Reading {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Reading {
+impl LogReader {
     /// Returns the next bytes to send and the remaining state.
     async fn next(reading: Option<Self>) -> io::Result<Option<(Bytes, Option<Self>)>> {
         let Some(mut reading) = reading else { return Ok(None) };
         loop {
             let chunk = reading.chunk().await.map_err(io::Error::other)?;
             let is_idle = chunk.bytes.is_empty();
-            let (text, is_over) = reading.tell(chunk);
+            let (text, is_over) = reading.format_chunk(chunk);
             if is_over {
                 return Ok(Some((text, None)));
             }
@@ -252,7 +253,7 @@ impl Reading {
         let wait = if self.until.is_none() { READ_WAIT_MAX } else { DurationMs(0) };
         loop {
             let from = ReadFrom::Offset(self.next);
-            match self.source.read(&self.edge, from, READ_BYTES_MAX, wait).await {
+            match self.source.read(&self.app, from, READ_BYTES_MAX, wait).await {
                 Ok(chunk) => {
                     self.reached = Instant::now();
                     return Ok(chunk);
@@ -262,14 +263,14 @@ impl Reading {
                     if self.reached.elapsed() > UNREACHABLE_MAX {
                         return Err(error);
                     }
-                    sleep(ASK_AGAIN_AFTER).await;
+                    sleep(RETRY_AFTER).await;
                 }
             }
         }
     }
 
     /// Formats a chunk, and returns whether it was the last one.
-    fn tell(&mut self, chunk: Chunk) -> (Bytes, bool) {
+    fn format_chunk(&mut self, chunk: Chunk) -> (Bytes, bool) {
         let Chunk { offset, bytes, size, complete } = chunk;
         self.next = offset + bytes.len() as u64;
         let is_over = match self.until {

@@ -45,8 +45,8 @@ use quorate_model::Role;
 use quorate_wire::error::Code;
 use quorate_wire::view::{Calendar, Channel, Environment, Secret, Variable};
 
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 use crate::server::middleware::auth::guard;
 pub(crate) use schema::OPENAPI;
 
@@ -90,10 +90,10 @@ macro_rules! routes {
             answers: &[$(($status, stringify!($($form)?))),+],
         }),+),+];
 
-        pub(crate) fn routes(edge: &Arc<Edge>) -> Router<Arc<Edge>> {
+        pub(crate) fn routes(app: &Arc<AppState>) -> Router<Arc<AppState>> {
             Router::new()
                 $(.route($path, MethodRouter::new()$(
-                    .merge(guard(edge, $role, $method($($handler)::+ $(::<$of>)?)))
+                    .merge(guard(app, $role, $method($($handler)::+ $(::<$of>)?)))
                 )+))+
                 .fallback(no_such_route)
                 .method_not_allowed_fallback(method_not_allowed)
@@ -106,65 +106,65 @@ routes! {
     "/v1/workflows":
         get VIEWER workflow::list => 200 Page<WorkflowSummary>,
         post AUTHOR workflow::create(Document) => 201 Put;
-    "/v1/workflows/validate": post VIEWER workflow::validate(Document) => 200 Validity;
+    "/v1/workflows/validate": post VIEWER workflow::validate(Document) => 200 ValidationResult;
     "/v1/workflows/{name}":
         get VIEWER workflow::get => 200 WorkflowView | 200 Yaml | 304,
         put AUTHOR workflow::put(Document) => 201 Put | 200 Put,
-        patch OPERATOR amend::workflow(WorkflowChange, Words) => 200 WorkflowAccepted,
+        patch OPERATOR amend::workflow(UpdateWorkflowRequest, Attribution) => 200 WorkflowAccepted,
         delete AUTHOR workflow::delete => 204;
     "/v1/workflows/{name}/versions": get VIEWER workflow::versions => 200 Page<VersionSummary>;
     "/v1/workflows/{name}/versions/{version}": get VIEWER workflow::version => 200 WorkflowView | 200 Yaml | 304;
-    "/v1/workflows/{name}/versions/{version}/restore": post AUTHOR workflow::restore(Nothing) => 200 Put;
+    "/v1/workflows/{name}/versions/{version}/restore": post AUTHOR workflow::restore(Empty) => 200 Put;
     "/v1/workflows/{name}/graph": get VIEWER workflow::graph => 200 Picture | 200 GraphView | 200 Text;
     "/v1/workflows/{name}/trend": get VIEWER trend::get => 200 TrendView;
-    "/v1/workflows/{name}/pause": post OPERATOR pause::workflow(Words) => 200 WorkflowAccepted;
-    "/v1/workflows/{name}/resume": post OPERATOR pause::resume_workflow(Nothing) => 200 WorkflowAccepted;
+    "/v1/workflows/{name}/pause": post OPERATOR pause::workflow(Attribution) => 200 WorkflowAccepted;
+    "/v1/workflows/{name}/resume": post OPERATOR pause::resume_workflow(Empty) => 200 WorkflowAccepted;
     "/v1/workflows/{name}/triggers/{trigger}": post ANYONE trigger::fire(Value) => 201 Started;
     "/v1/workflows/{name}/runs":
         get VIEWER listing::of_workflow => 200 Page<RunView>,
-        post OPERATOR start::stored(RunWish, OfVersion) => 201 Started | 200 Preview;
+        post OPERATOR start::stored(StartRunRequest, VersionSelector) => 201 Started | 200 Preview;
     "/v1/runs":
         get VIEWER listing::all => 200 Page<RunView>,
-        post AUTHOR start::inline(RunWish, Inline) => 201 Started | 200 Preview;
+        post AUTHOR start::inline(StartRunRequest, InlineWorkflow) => 201 Started | 200 Preview;
     "/v1/runs/{run}":
         get VIEWER run::get => 200 RunView,
-        patch OPERATOR amend::run(RunChange) => 200 Accepted,
+        patch OPERATOR amend::run(UpdateRunRequest) => 200 Accepted,
         delete AUTHOR amend::delete_run => 204;
-    "/v1/runs/{run}/cancel": post OPERATOR run::cancel(Words, Haste) => 202 Accepted;
-    "/v1/runs/{run}/pause": post OPERATOR pause::run(Words) => 200 Accepted;
-    "/v1/runs/{run}/resume": post OPERATOR pause::resume_run(Words) => 200 Accepted;
-    "/v1/runs/{run}/retry": post OPERATOR retry::retry(RetryWish, Words) => 201 Started | 200 Preview;
+    "/v1/runs/{run}/cancel": post OPERATOR run::cancel(Attribution, CancelOptions) => 202 Accepted;
+    "/v1/runs/{run}/pause": post OPERATOR pause::run(Attribution) => 200 Accepted;
+    "/v1/runs/{run}/resume": post OPERATOR pause::resume_run(Attribution) => 200 Accepted;
+    "/v1/runs/{run}/retry": post OPERATOR retry::retry(RetryRunRequest, Attribution) => 201 Started | 200 Preview;
     "/v1/runs/{run}/wait": get VIEWER run::wait => 200 RunView;
     "/v1/runs/{run}/events": get VIEWER run::events => 200 Page<TransitionView>;
     "/v1/runs/{run}/tasks": get VIEWER task::list => 200 Page<TaskView>;
     "/v1/runs/{run}/tasks/{task}": get VIEWER task::get => 200 TaskView;
-    "/v1/runs/{run}/tasks/{task}/retry": post OPERATOR decision::retry(Ruling) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/approve": post OPERATOR approval::approve(Reply, Form) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/reject": post OPERATOR approval::reject(Reply) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/skip": post OPERATOR decision::skip(Ruling) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/kill": post OPERATOR decision::kill(Ruling) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/mark-success": post OPERATOR decision::mark_success(Ruling, Product) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/mark-failed": post OPERATOR decision::mark_failed(Ruling) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/retry": post OPERATOR decision::retry(TaskActionRequest) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/approve": post OPERATOR approval::approve(ApprovalResponse, ApprovalInputs) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/reject": post OPERATOR approval::reject(ApprovalResponse) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/skip": post OPERATOR decision::skip(TaskActionRequest) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/kill": post OPERATOR decision::kill(TaskActionRequest) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/mark-success": post OPERATOR decision::mark_success(TaskActionRequest, TaskOutputs) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/mark-failed": post OPERATOR decision::mark_failed(TaskActionRequest) => 200 Accepted;
     "/v1/runs/{run}/tasks/{task}/attempts/{attempt}": get VIEWER task::attempt => 200 AttemptView;
     "/v1/runs/{run}/tasks/{task}/attempts/{attempt}/log": get VIEWER log::get => 200 Text | 200 Lines | 200 Events | 206 Text;
     "/v1/runs/{run}/artifacts": get VIEWER artifact::list => 200 Page<ArtifactView>;
     "/v1/runs/{run}/artifacts/{*path}": get VIEWER artifact::get => 200 File | 206 File;
     "/v1/schedules": get VIEWER schedule::list => 200 Page<ScheduleView>;
     "/v1/schedules/{schedule}": get VIEWER schedule::get => 200 ScheduleView;
-    "/v1/schedules/{schedule}/next": get VIEWER schedule::next => 200 Page<InstantView>;
-    "/v1/schedules/{schedule}/history": get VIEWER schedule::history => 200 Page<TickView>;
-    "/v1/schedules/{schedule}/backlog": get VIEWER schedule::backlog => 200 Page<TickView>;
-    "/v1/schedules/{schedule}/instants/{instant}": get VIEWER schedule::instant => 200 TickView;
-    "/v1/schedules/{schedule}/pause": post OPERATOR schedule::pause(Words) => 200 ScheduleAccepted;
-    "/v1/schedules/{schedule}/resume": post OPERATOR schedule::resume(Nothing) => 200 ScheduleAccepted;
-    "/v1/schedules/{schedule}/trigger": post OPERATOR start::of_schedule(RunWish) => 201 Started | 200 Preview;
+    "/v1/schedules/{schedule}/next": get VIEWER schedule::next => 200 Page<ScheduledTimeView>;
+    "/v1/schedules/{schedule}/history": get VIEWER schedule::history => 200 Page<ScheduleOutcomeView>;
+    "/v1/schedules/{schedule}/backlog": get VIEWER schedule::backlog => 200 Page<ScheduleOutcomeView>;
+    "/v1/schedules/{schedule}/instants/{instant}": get VIEWER schedule::instant => 200 ScheduleOutcomeView;
+    "/v1/schedules/{schedule}/pause": post OPERATOR schedule::pause(Attribution) => 200 ScheduleAccepted;
+    "/v1/schedules/{schedule}/resume": post OPERATOR schedule::resume(Empty) => 200 ScheduleAccepted;
+    "/v1/schedules/{schedule}/trigger": post OPERATOR start::of_schedule(StartRunRequest) => 201 Started | 200 Preview;
     "/v1/backfills":
         get VIEWER backfill::list => 200 Page<BackfillView>,
-        post OPERATOR backfill::create(BackfillWish) => 201 BackfillAccepted | 200 Page<InstantView>;
+        post OPERATOR backfill::create(CreateBackfillRequest) => 201 BackfillAccepted | 200 Page<ScheduledTimeView>;
     "/v1/backfills/{backfill}": get VIEWER backfill::get => 200 BackfillView;
-    "/v1/backfills/{backfill}/pause": post OPERATOR backfill::pause(Words) => 200 BackfillAccepted;
-    "/v1/backfills/{backfill}/resume": post OPERATOR backfill::resume(Words) => 200 BackfillAccepted;
-    "/v1/backfills/{backfill}/cancel": post OPERATOR backfill::cancel(Words) => 200 BackfillAccepted;
+    "/v1/backfills/{backfill}/pause": post OPERATOR backfill::pause(Attribution) => 200 BackfillAccepted;
+    "/v1/backfills/{backfill}/resume": post OPERATOR backfill::resume(Attribution) => 200 BackfillAccepted;
+    "/v1/backfills/{backfill}/cancel": post OPERATOR backfill::cancel(Attribution) => 200 BackfillAccepted;
     "/v1/variables": get VIEWER setting::list::<Variable> => 200 Page<SettingView<Variable>>;
     "/v1/variables/{name}":
         get VIEWER setting::get::<Variable> => 200 SettingView<Variable> | 304,
@@ -178,7 +178,7 @@ routes! {
     "/v1/secrets": get VIEWER setting::list::<Secret> => 200 Page<SettingView<Secret>>;
     "/v1/secrets/{name}":
         get VIEWER setting::get::<Secret> => 200 SettingView<Secret> | 304,
-        put AUTHOR setting::put_secret(Plain) => 201 Put | 200 Put,
+        put AUTHOR setting::put_secret(SecretValue) => 201 Put | 200 Put,
         delete AUTHOR setting::delete::<Secret> => 204;
     "/v1/calendars": get VIEWER setting::list::<Calendar> => 200 Page<SettingView<Calendar>>;
     "/v1/calendars/{name}":
@@ -188,41 +188,41 @@ routes! {
     "/v1/channels": get VIEWER channel::list => 200 Page<ChannelView>;
     "/v1/channels/{name}":
         get VIEWER channel::get => 200 ChannelView,
-        put AUTHOR channel::put(ChannelWish) => 201 Put | 200 Put,
+        put AUTHOR channel::put(PutChannelRequest) => 201 Put | 200 Put,
         delete AUTHOR setting::delete::<Channel> => 204;
-    "/v1/channels/{name}/test": post OPERATOR channel::test(Words) => 200 ChannelTested;
+    "/v1/channels/{name}/test": post OPERATOR channel::test(Attribution) => 200 ChannelTested;
     "/v1/workers": get VIEWER worker::list => 200 Page<WorkerView>;
     "/v1/workers/{worker}":
         get VIEWER worker::get => 200 WorkerView,
         delete OPERATOR worker::forget => 204;
-    "/v1/workers/{worker}/drain": post OPERATOR worker::drain(Words) => 200 WorkerAccepted;
-    "/v1/workers/{worker}/eligible": post OPERATOR worker::eligible(Who) => 200 WorkerAccepted;
+    "/v1/workers/{worker}/drain": post OPERATOR worker::drain(Attribution) => 200 WorkerAccepted;
+    "/v1/workers/{worker}/eligible": post OPERATOR worker::eligible(Actor) => 200 WorkerAccepted;
     "/v1/queue": get VIEWER queue::list => 200 Page<QueuedView>;
     "/v1/pools": get VIEWER pool::list => 200 Page<PoolView>;
     "/v1/pools/{name}":
         get VIEWER pool::get => 200 PoolView | 304,
-        put OPERATOR pool::put(Slots) => 200 PoolAccepted,
+        put OPERATOR pool::put(PutPoolRequest) => 200 PoolAccepted,
         delete OPERATOR pool::delete => 204;
     "/v1/cluster": get VIEWER cluster::get => 200 ClusterView;
     "/v1/cluster/members":
         get VIEWER cluster::members => 200 Page<MemberView>,
-        post ADMIN cluster::add(Candidate) => 201 JoinedView;
+        post ADMIN cluster::add(AddMemberRequest) => 201 JoinedView;
     "/v1/cluster/members/{member}": delete ADMIN cluster::remove => 204;
-    "/v1/cluster/members/{member}/promote": post ADMIN cluster::promote(Nothing) => 204;
-    "/v1/cluster/vitals": get VIEWER cluster::vitals => 200 Page<VitalView>;
-    "/v1/cluster/leader": post ADMIN cluster::transfer(Successor) => 204;
+    "/v1/cluster/members/{member}/promote": post ADMIN cluster::promote(Empty) => 204;
+    "/v1/cluster/vitals": get VIEWER cluster::vitals => 200 Page<MetricsSampleView>;
+    "/v1/cluster/leader": post ADMIN cluster::transfer(TransferLeadershipRequest) => 204;
     "/v1/cluster/upgrade": get VIEWER upgrade::get => 200 UpgradeView;
-    "/v1/cluster/upgrade/hold": post ADMIN upgrade::hold(Nothing) => 200 UpgradeView;
-    "/v1/cluster/upgrade/finalize": post ADMIN upgrade::finalize(Nothing) => 200 UpgradeView;
+    "/v1/cluster/upgrade/hold": post ADMIN upgrade::hold(Empty) => 200 UpgradeView;
+    "/v1/cluster/upgrade/finalize": post ADMIN upgrade::finalize(Empty) => 200 UpgradeView;
     "/v1/cluster/snapshot": get ADMIN raft_log::snapshot => 200 Bytes;
     "/v1/cluster/log": get ADMIN raft_log::log => 200 Page<EntryView>;
-    "/v1/cluster/secret-key": post ADMIN cluster::rotate(Nothing) => 200 SecretKeyView;
+    "/v1/cluster/secret-key": post ADMIN cluster::rotate(Empty) => 200 SecretKeyView;
     "/v1/tokens":
         get ADMIN token::list => 200 Page<TokenView>,
-        post ADMIN token::create(TokenWish) => 201 NewToken;
+        post ADMIN token::create(CreateTokenRequest) => 201 NewToken;
     "/v1/tokens/{name}": delete ADMIN token::revoke => 204;
     "/v1/auth/me": get VIEWER token::me => 200 CallerView;
-    "/v1/audit": get ADMIN audit::list => 200 Page<DeedView>;
+    "/v1/audit": get ADMIN audit::list => 200 Page<AuditRecordView>;
     "/v1/search": get VIEWER search::find => 200 Page<HitView>;
     "/v1/events": get VIEWER event::stream => 200 Events | 200 Lines;
     "/v1/schema/workflow.json": get ANYONE schema::workflow => 200 Schema;
@@ -233,12 +233,12 @@ routes! {
     "/metrics": get VIEWER probe::metrics => 200 Metrics;
 }
 
-async fn no_such_route(uri: Uri) -> Failure {
-    Failure::new(Code::NoSuchRoute, format!("no route matches {}", uri.path()))
+async fn no_such_route(uri: Uri) -> ApiError {
+    ApiError::new(Code::NoSuchRoute, format!("no route matches {}", uri.path()))
 }
 
-async fn method_not_allowed(method: Method, uri: Uri) -> Failure {
-    Failure::new(
+async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
+    ApiError::new(
         Code::MethodNotAllowed,
         format!("{} does not support the {method} method", uri.path()),
     )

@@ -3,43 +3,43 @@
 use axum::Json;
 use quorate_model::command::{PauseRun, PauseWorkflow, ResumeRun, ResumeWorkflow};
 use quorate_model::{Command, Name, RunId};
-use quorate_wire::request::{Nothing, Words};
+use quorate_wire::request::{Attribution, Empty};
 use quorate_wire::view::{Accepted, WorkflowAccepted};
 
-use super::run::of_finished;
-use crate::server::request::{At, Write};
-use crate::server::response::Answered;
+use super::run::explain_not_found;
+use crate::server::request::{Path, WriteRequest};
+use crate::server::response::ApiResult;
 
 /// `POST /v1/runs/{run}/pause`: pause a run. Running tasks finish, and no new tasks start.
-pub(super) async fn run(At(run): At<RunId>, write: Write) -> Answered {
-    let Words { by, reason } = write.read()?;
+pub(super) async fn run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
+    let Attribution { by, reason } = write.read()?;
     change_run(&write, run, Command::PauseRun(PauseRun { run, by, reason })).await
 }
 
 /// `POST /v1/runs/{run}/resume`: resume a run.
-pub(super) async fn resume_run(At(run): At<RunId>, write: Write) -> Answered {
-    let Words { by, reason } = write.read()?;
+pub(super) async fn resume_run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
+    let Attribution { by, reason } = write.read()?;
     change_run(&write, run, Command::ResumeRun(ResumeRun { run, by, reason })).await
 }
 
-async fn change_run(write: &Write, run: RunId, command: Command) -> Answered {
+async fn change_run(write: &WriteRequest, run: RunId, command: Command) -> ApiResult {
     let committed = write.commit(Ok(command)).await;
-    let done = committed.map_err(|failure| of_finished(&write.call.edge, run, failure))?;
+    let done = committed.map_err(|failure| explain_not_found(&write.context.app, run, failure))?;
     Ok(done.on(Json(Accepted { id: run })))
 }
 
 /// `POST /v1/workflows/{name}/pause`: pause a workflow. Its current and future runs start no new
 /// tasks.
-pub(super) async fn workflow(At(name): At<Name>, write: Write) -> Answered {
-    let Words { by, reason } = write.read()?;
+pub(super) async fn workflow(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let Attribution { by, reason } = write.read()?;
     let command = PauseWorkflow { workflow: name.clone(), by, reason };
     let done = write.commit(Ok(Command::PauseWorkflow(command))).await?;
     Ok(done.on(Json(WorkflowAccepted { name })))
 }
 
 /// `POST /v1/workflows/{name}/resume`: resume a workflow.
-pub(super) async fn resume_workflow(At(name): At<Name>, write: Write) -> Answered {
-    let Nothing {} = write.read()?;
+pub(super) async fn resume_workflow(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let Empty {} = write.read()?;
     let command = ResumeWorkflow { workflow: name.clone() };
     let done = write.commit(Ok(Command::ResumeWorkflow(command))).await?;
     Ok(done.on(Json(WorkflowAccepted { name })))

@@ -9,25 +9,32 @@ use quorate_model::command::{DeletePool, SetPool};
 use quorate_model::{Command, LogIndex, Name, Pool, Reply, State, VersionTag};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::Slots;
+use quorate_wire::request::PutPoolRequest;
 use quorate_wire::view::{PoolAccepted, PoolView};
 
 use super::precondition::{Precondition, etag, etag_as_of};
-use crate::server::error::Failure;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{At, Call, Write};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/pools`: list pools.
-pub(super) async fn list(call: Call) -> Answered {
-    let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let after = position.and_then(|name| String::from_utf8(name).ok());
     let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     // Slot usage changes with every task, so watch every topic.
-    let index = call.refresh_list(query, Topic::All).await?;
-    let page = call.edge.look(|state| {
+    let index = context.refresh_list(query, Topic::All).await?;
+    let page = context.app.with_state(|state| {
         let mut rest = state.pools().range::<str, _>((after, Bound::Unbounded));
         let items = rest.by_ref().take(limit).map(|(name, pool)| PoolView::brief(name, pool));
         let items: Vec<_> = items.collect();
@@ -35,39 +42,41 @@ pub(super) async fn list(call: Call) -> Answered {
         let end = last.map(|last| last.name.to_string());
         let total = query.total(|| state.pools().len())?;
         let page = query.page(items, end.as_deref().map(str::as_bytes));
-        Ok::<_, Failure>(Page { total, ..page })
+        Ok::<_, ApiError>(Page { total, ..page })
     })?;
     Ok(found(index, &page))
 }
 
 /// `GET /v1/pools/{name}`: get a pool and the tasks that use it.
-pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
-    let look = || {
-        let changed = call.edge.feed.changed(Topic::All);
-        let view =
-            call.edge.look(|state| Ok::<_, Failure>((state.applied(), view(state, &name)?)))?;
+pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let fetch = || {
+        let changed = context.app.feed.changed(Topic::All);
+        let view = context
+            .app
+            .with_state(|state| Ok::<_, ApiError>((state.applied(), view(state, &name)?)))?;
         Ok((changed, view))
     };
-    let (index, (applied, view)) = call.read(call.query(&READ)?, Topic::All, look).await?;
+    let (index, (applied, view)) =
+        context.read(context.query(&READ_PARAMETERS)?, Topic::All, fetch).await?;
     let tag = VersionTag::new(view.version, LogIndex(view.index));
     let tag = if view.taken == 0 { etag(tag) } else { etag_as_of(tag, applied.0) };
     let tag = [(header::ETAG, tag)];
-    if call.headers.get(header::IF_NONE_MATCH) == Some(&tag[0].1) {
+    if context.headers.get(header::IF_NONE_MATCH) == Some(&tag[0].1) {
         return Ok((StatusCode::NOT_MODIFIED, tag).into_response());
     }
     Ok((tag, found(index, &view)).into_response())
 }
 
 /// `PUT /v1/pools/{name}`: create or resize a pool.
-pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
-    let Slots { slots } = write.read()?;
-    let expected = match Precondition::of(&write.call)? {
+pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let PutPoolRequest { slots } = write.read()?;
+    let expected = match Precondition::of(&write.context)? {
         Precondition::None => Ok(None),
         Precondition::Absent => Ok(Some(VersionTag::default())),
         Precondition::Version(tag) => Ok(Some(tag)),
         Precondition::Present => {
-            write.call.edge.backend.catch_up().await?;
-            write.call.edge.look(|state| find(state, &name).map(|found| Some(found.tag())))
+            write.context.app.backend.catch_up().await?;
+            write.context.app.with_state(|state| find(state, &name).map(|found| Some(found.tag())))
         }
     };
     let command =
@@ -79,9 +88,9 @@ pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
 }
 
 /// `DELETE /v1/pools/{name}`: delete an unused pool.
-pub(super) async fn delete(At(name): At<Name>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let expected = match Precondition::of_what_is_there(&write.call)? {
+pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let expected = match Precondition::for_existing(&write.context)? {
         Precondition::Version(tag) => Some(tag),
         Precondition::None | Precondition::Present | Precondition::Absent => None,
     };
@@ -90,11 +99,11 @@ pub(super) async fn delete(At(name): At<Name>, write: Write) -> Answered {
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-fn view(state: &State, name: &Name) -> Result<PoolView, Failure> {
+fn view(state: &State, name: &Name) -> Result<PoolView, ApiError> {
     find(state, name).map(|pool| PoolView::full(state, name, pool))
 }
 
-fn find<'a>(state: &'a State, name: &Name) -> Result<&'a Pool, Failure> {
+fn find<'a>(state: &'a State, name: &Name) -> Result<&'a Pool, ApiError> {
     let pool = state.pools().get(name);
-    pool.ok_or_else(|| Failure::new(Code::NoSuchPool, format!("pool {name} not found")))
+    pool.ok_or_else(|| ApiError::new(Code::NoSuchPool, format!("pool {name} not found")))
 }

@@ -3,8 +3,8 @@
 use axum::http::{HeaderValue, header};
 use quorate_model::{LogIndex, VersionTag};
 
-use crate::server::error::Failure;
-use crate::server::request::{Call, bad_header};
+use crate::server::error::ApiError;
+use crate::server::request::{RequestContext, bad_header};
 
 /// The condition of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,9 +21,9 @@ pub(super) enum Precondition {
 }
 
 impl Precondition {
-    pub(super) fn of(call: &Call) -> Result<Self, Failure> {
-        let wanted = call.header(&header::IF_MATCH)?;
-        let unwanted = call.header(&header::IF_NONE_MATCH)?;
+    pub(super) fn of(context: &RequestContext) -> Result<Self, ApiError> {
+        let wanted = context.header(&header::IF_MATCH)?;
+        let unwanted = context.header(&header::IF_NONE_MATCH)?;
         match (wanted.map(str::trim), unwanted.map(str::trim)) {
             (None, None) => Ok(Self::None),
             (None, Some("*")) => Ok(Self::Absent),
@@ -41,8 +41,8 @@ impl Precondition {
     }
 
     /// Parses the precondition of a write to an existing resource.
-    pub(super) fn of_what_is_there(call: &Call) -> Result<Self, Failure> {
-        match Self::of(call)? {
+    pub(super) fn for_existing(context: &RequestContext) -> Result<Self, ApiError> {
+        match Self::of(context)? {
             Self::Absent => {
                 Err(bad_header(&header::IF_NONE_MATCH, "not supported here; use If-Match"))
             }

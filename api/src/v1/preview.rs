@@ -5,18 +5,22 @@ use axum::response::IntoResponse as _;
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::workflow::Definition;
 use quorate_model::{Command, Entry, LogIndex, State};
-use quorate_wire::error::Fault;
+use quorate_wire::error::ValidationIssue;
 use quorate_wire::time::now;
 use quorate_wire::view::{Preview, RunView, TaskView};
 
-use crate::server::context::{Edge, live_run};
-use crate::server::error::Failure;
-use crate::server::response::Answered;
+use crate::server::context::{AppState, live_run};
+use crate::server::error::ApiError;
+use crate::server::response::ApiResult;
 
 /// Previews a run by applying the real command to a scratch state.
-pub(super) fn preview(edge: &Edge, start: StartRun, warnings: Vec<Fault>) -> Answered {
+pub(super) fn preview(
+    app: &AppState,
+    start: StartRun,
+    warnings: Vec<ValidationIssue>,
+) -> ApiResult {
     let run = start.run;
-    let source = edge.look(|state| by_itself(state, start.source));
+    let source = app.with_state(|state| self_contained(state, start.source));
     let command = Command::StartRun(Box::new(StartRun { source, ..start }));
     let mut state = State::default();
     let entry = Entry { proposed_at: now(), requests: vec![command.into()] };
@@ -24,13 +28,13 @@ pub(super) fn preview(edge: &Edge, start: StartRun, warnings: Vec<Fault>) -> Ans
     for answer in applied.answers {
         answer.reply?;
     }
-    let found = live_run(&state, run).ok_or_else(|| Failure::no_such_run(run))?;
+    let found = live_run(&state, run).ok_or_else(|| ApiError::no_such_run(run))?;
     let tasks = (0..found.run.tasks.len()).filter_map(|at| TaskView::of(&found, at)).collect();
     Ok(Json(Preview { run: RunView::full(&found), tasks, warnings }).into_response())
 }
 
 /// Embeds the definition in the source, because the scratch state has no workflows.
-fn by_itself(state: &State, source: WorkflowSource) -> WorkflowSource {
+fn self_contained(state: &State, source: WorkflowSource) -> WorkflowSource {
     match source {
         WorkflowSource::Stored { name, version } => {
             let workflow = state.workflows().get(&name);

@@ -6,17 +6,17 @@ use axum::response::IntoResponse;
 use quorate_wire::error::Code;
 use quorate_wire::view::VersionView;
 
-use crate::server::error::Failure;
-use crate::server::request::Call;
-use crate::server::response::Answered;
+use crate::server::error::ApiError;
+use crate::server::request::RequestContext;
+use crate::server::response::ApiResult;
 
 /// Maximum number of committed but unapplied entries on a ready node: a fraction of a second of
 /// work.
 const LAG_MAX: u64 = 1_000;
 
 /// `GET /v1/version`: get the server version.
-pub(super) async fn version(call: Call) -> Answered {
-    call.query(&[])?;
+pub(super) async fn version(context: RequestContext) -> ApiResult {
+    context.query(&[])?;
     let view = VersionView {
         name: "quorate".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -32,10 +32,10 @@ pub(super) async fn health() -> &'static str {
 }
 
 /// `GET /readyz`: check that the node is ready to serve requests.
-pub(super) async fn ready(call: Call) -> Answered {
-    call.query(&[])?;
-    let cluster = call.edge.backend.cluster();
-    let not_ready = |detail: String| Err(Failure::new(Code::NotReady, detail));
+pub(super) async fn ready(context: RequestContext) -> ApiResult {
+    context.query(&[])?;
+    let cluster = context.app.backend.cluster();
+    let not_ready = |detail: String| Err(ApiError::new(Code::NotReady, detail));
     if cluster.leader.is_none() || !cluster.quorate {
         return not_ready("this node has no leader with a quorum".to_owned());
     }
@@ -47,9 +47,9 @@ pub(super) async fn ready(call: Call) -> Answered {
 }
 
 /// `GET /metrics`: get metrics in the OpenMetrics text format.
-pub(super) async fn metrics(call: Call) -> Answered {
-    call.query(&[])?;
+pub(super) async fn metrics(context: RequestContext) -> ApiResult {
+    context.query(&[])?;
     let media = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     let headers = [(header::CONTENT_TYPE, HeaderValue::from_static(media))];
-    Ok((headers, call.edge.backend.metrics()).into_response())
+    Ok((headers, context.app.backend.metrics()).into_response())
 }

@@ -4,22 +4,29 @@ use quorate_model::Place;
 use quorate_wire::page::Page;
 use quorate_wire::view::QueuedView;
 
-use crate::server::error::Failure;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::Call;
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::RequestContext;
+use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/queue`: list queued tasks in dispatch order.
-pub(super) async fn list(call: Call) -> Answered {
-    let query =
-        call.query(&["stuck", "limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "stuck",
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let only_stuck = query.flag("stuck")?;
     let after: Option<Place> = position.and_then(|place| serde_json::from_slice(&place).ok());
     // Worker changes also affect the result, so watch every topic.
-    let index = call.refresh_list(query, Topic::All).await?;
-    let page = call.edge.look(|state| {
+    let index = context.refresh_list(query, Topic::All).await?;
+    let page = context.app.with_state(|state| {
         let view = |place: &Place| QueuedView::of(state, place.task);
         let is_stuck = |place: &Place| view(place).is_some_and(|task| task.stuck);
         let all: Vec<Place> = if only_stuck {
@@ -34,7 +41,7 @@ pub(super) async fn list(call: Call) -> Answered {
             last.map(|last| serde_json::to_vec(last).expect("a queue key contains only numbers"));
         let items = places.into_iter().filter_map(view).collect();
         let total = query.total(|| all.len())?;
-        Ok::<_, Failure>(Page { total, ..query.page(items, end.as_deref()) })
+        Ok::<_, ApiError>(Page { total, ..query.page(items, end.as_deref()) })
     })?;
     Ok(found(index, &page))
 }

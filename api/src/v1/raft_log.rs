@@ -10,15 +10,15 @@ use quorate_model::LogIndex;
 use quorate_wire::page::Page;
 use quorate_wire::view::EntryView;
 
-use crate::server::request::Call;
-use crate::server::response::Answered;
+use crate::server::request::RequestContext;
+use crate::server::response::ApiResult;
 
 /// `GET /v1/cluster/snapshot`: download a backup. If the backup cannot be completed, the download
 /// is aborted. The end of the file shows whether it is complete.
-pub(super) async fn snapshot(call: Call) -> Answered {
-    let at: Option<u64> = call.query(&["at"])?.parsed("at")?;
-    let permit = call.edge.open_stream()?;
-    let pieces = call.edge.backend.backup(at.map(LogIndex)).await?;
+pub(super) async fn snapshot(context: RequestContext) -> ApiResult {
+    let at: Option<u64> = context.query(&["at"])?.parsed("at")?;
+    let permit = context.app.open_stream()?;
+    let pieces = context.app.backend.backup(at.map(LogIndex)).await?;
     let pieces = stream::unfold((pieces, permit), |(mut pieces, permit)| async {
         Some((pieces.recv().await?, (pieces, permit)))
     });
@@ -32,10 +32,10 @@ pub(super) async fn snapshot(call: Call) -> Answered {
 
 /// `GET /v1/cluster/log`: list Raft log entries. There is no page token. To continue, set `from` to
 /// the last index plus one.
-pub(super) async fn log(call: Call) -> Answered {
-    let query = call.query(&["from", "limit"])?;
+pub(super) async fn log(context: RequestContext) -> ApiResult {
+    let query = context.query(&["from", "limit"])?;
     let from: Option<u64> = query.parsed("from")?;
-    let entries = call.edge.backend.entries(from.map(LogIndex), query.limit()?).await?;
+    let entries = context.app.backend.entries(from.map(LogIndex), query.limit()?).await?;
     let entries = entries.into_iter().map(EntryView::from).collect();
     Ok(Json(Page::whole(entries)).into_response())
 }

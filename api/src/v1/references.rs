@@ -6,12 +6,12 @@ use quorate_model::workflow::Definition;
 use quorate_model::{Name, SettingKind, State};
 use quorate_spec::{Code, Diagnostic, Severity};
 
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 
 /// A reference from a workflow to a cluster resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Named<'a> {
+pub(super) enum Reference<'a> {
     /// A notification channel.
     Channel(&'a Name),
     /// A calendar used by a schedule.
@@ -20,7 +20,7 @@ pub(super) enum Named<'a> {
     Pool(&'a Name),
 }
 
-impl Named<'_> {
+impl Reference<'_> {
     fn is_in(self, state: &State) -> bool {
         match self {
             Self::Channel(name) => state.settings(SettingKind::Channel).contains_key(name),
@@ -35,45 +35,45 @@ impl Named<'_> {
             Self::Calendar(name) => ("calendar", name, "--include MON-FRI"),
             Self::Pool(name) => ("pool", name, "SLOTS"),
         };
-        let way_out = format!("create it with `quorate {kind} set {name} {options}`");
-        let message = format!("{kind} {name} not found; {way_out}");
+        let help = format!("create it with `quorate {kind} set {name} {options}`");
+        let message = format!("{kind} {name} not found; {help}");
         Diagnostic::new(Severity::Error, Code::UnknownName, message)
     }
 }
 
 /// Returns the channels used by the workflow's alerts.
-pub(super) fn channels(definition: &Definition) -> BTreeSet<Named<'_>> {
+pub(super) fn channels(definition: &Definition) -> BTreeSet<Reference<'_>> {
     let rules = definition.alerts.iter().flatten();
-    rules.flat_map(|rule| &rule.to).map(Named::Channel).collect()
+    rules.flat_map(|rule| &rule.to).map(Reference::Channel).collect()
 }
 
 /// Returns the calendars used by the workflow's schedules.
-pub(super) fn calendars(definition: &Definition) -> BTreeSet<Named<'_>> {
-    let named = definition.schedules.iter().filter_map(|said| said.calendar.as_ref());
-    named.map(Named::Calendar).collect()
+pub(super) fn calendars(definition: &Definition) -> BTreeSet<Reference<'_>> {
+    let named = definition.schedules.iter().filter_map(|spec| spec.calendar.as_ref());
+    named.map(Reference::Calendar).collect()
 }
 
 /// Returns the pools used by the workflow's tasks.
-pub(super) fn pools(definition: &Definition) -> BTreeSet<Named<'_>> {
+pub(super) fn pools(definition: &Definition) -> BTreeSet<Reference<'_>> {
     let shares = definition.tasks.iter().filter_map(|task| task.demand.pool.as_ref());
-    shares.map(|share| Named::Pool(&share.name)).collect()
+    shares.map(|share| Reference::Pool(&share.name)).collect()
 }
 
 /// Returns a diagnostic for each missing resource.
 pub(super) async fn missing(
-    edge: &Edge,
-    named: &BTreeSet<Named<'_>>,
-) -> Result<Vec<Diagnostic>, Failure> {
+    app: &AppState,
+    named: &BTreeSet<Reference<'_>>,
+) -> Result<Vec<Diagnostic>, ApiError> {
     let missing = |state: &State| {
         let missing = named.iter().filter(|one| !one.is_in(state));
         missing.map(|one| one.is_missing()).collect::<Vec<_>>()
     };
-    if edge.look(missing).is_empty() {
+    if app.with_state(missing).is_empty() {
         return Ok(Vec::new());
     }
     // The resource may exist but not be applied on this node yet.
-    edge.backend.catch_up().await?;
-    Ok(edge.look(missing))
+    app.backend.catch_up().await?;
+    Ok(app.with_state(missing))
 }
 
 /// Reports task kinds that the parser accepts but no worker supports, so that the run is rejected
@@ -81,9 +81,9 @@ pub(super) async fn missing(
 pub(super) fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = Diagnostic> {
     quorate_spec::ahead_of_workers(definition).map(|task| {
         let (id, kind) = (&task.id, task.action.kind());
-        let way_out = "set `disabled: true` to skip it";
+        let help = "set `disabled: true` to skip it";
         let message =
-            format!("task {id} has kind `{kind}`, which workers do not support yet; {way_out}");
+            format!("task {id} has kind `{kind}`, which workers do not support yet; {help}");
         Diagnostic::new(Severity::Error, Code::NotSupportedYet, message)
     })
 }

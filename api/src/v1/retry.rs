@@ -6,8 +6,8 @@ use quorate_model::command::StartRun;
 use quorate_model::plan::{self, Scope};
 use quorate_model::workflow::{Definition, TaskDefinition};
 use quorate_model::{Json, Name, Retired, Run, RunId, TaskEnd, Trigger};
-use quorate_wire::error::{Code, Fault};
-use quorate_wire::request::{Part, RetryWish, Words};
+use quorate_wire::error::{Code, ValidationIssue};
+use quorate_wire::request::{Attribution, RetryRunRequest, RetryScope};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
@@ -15,30 +15,30 @@ use super::approval::read;
 use super::document::refused;
 use super::{run, start};
 use crate::server::body::invalid;
-use crate::server::context::Edge;
-use crate::server::error::Failure;
-use crate::server::request::{At, Write};
-use crate::server::response::Answered;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
+use crate::server::request::{Path, WriteRequest};
+use crate::server::response::ApiResult;
 
 /// `POST /v1/runs/{run}/retry`: rerun a finished run. This creates a new run and leaves the
 /// original unchanged.
-pub(super) async fn retry(At(id): At<RunId>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let (wish, words): (RetryWish, _) = write.fields()?;
-    let is_dry = wish.dry_run;
-    write.call.edge.backend.catch_up().await?;
-    let earlier = run::find(&write.call.edge, id)?;
+pub(super) async fn retry(Path(id): Path<RunId>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let (body, attribution): (RetryRunRequest, _) = write.fields()?;
+    let is_dry = body.dry_run;
+    write.context.app.backend.catch_up().await?;
+    let earlier = run::find(&write.context.app, id)?;
     let workflow = earlier.run.workflow.clone();
-    let start = plan_rerun(wish, &write.call.edge, &earlier, words);
+    let start = plan_rerun(body, &write.context.app, &earlier, attribution);
     let warnings = start.as_ref().map_or_else(|_| Vec::new(), |start| outdated(&earlier, start));
     start::begin(&write, start, is_dry, workflow, warnings).await
 }
 
 /// Resolves the selected tasks.
-fn resolve_scope(body: &RetryWish, definition: &Definition) -> Result<Scope, Failure> {
+fn resolve_scope(body: &RetryRunRequest, definition: &Definition) -> Result<Scope, ApiError> {
     match (&body.scope, &body.from, &body.only) {
-        (None | Some(Part::Failed), None, None) => Ok(Scope::Failed),
-        (Some(Part::All), None, None) => Ok(Scope::All),
+        (None | Some(RetryScope::Failed), None, None) => Ok(Scope::Failed),
+        (Some(RetryScope::All), None, None) => Ok(Scope::All),
         (None, Some(from), None) => start::position(definition, "from", from).map(Scope::From),
         (None, None, Some(only)) => start::position(definition, "only", only).map(Scope::Only),
         _ => Err(invalid("scope", "set only one of scope, from and only")),
@@ -46,28 +46,28 @@ fn resolve_scope(body: &RetryWish, definition: &Definition) -> Result<Scope, Fai
 }
 
 fn plan_rerun(
-    body: RetryWish,
-    edge: &Edge,
+    body: RetryRunRequest,
+    app: &AppState,
     earlier: &Retired,
-    words: Words,
-) -> Result<StartRun, Failure> {
+    attribution: Attribution,
+) -> Result<StartRun, ApiError> {
     let Retired { id, run: past, definition } = earlier;
     let scope = resolve_scope(&body, definition)?;
     if !past.has_ended() {
         let detail = format!("run {id} has not finished; retry its tasks individually");
-        return Err(Failure::new(Code::RunGoesOn, detail).of_run(*id));
+        return Err(ApiError::new(Code::RunGoesOn, detail).of_run(*id));
     }
     if let Some(parent) = past.parent.as_ref().filter(|parent| parent.items.is_some()) {
         let (task, of) = (&parent.name, parent.task.run);
         let detail = format!("run {id} belongs to task {task} of run {of}; retry that run instead");
-        return Err(Failure::new(Code::Conflict, detail).of_run(of));
+        return Err(ApiError::new(Code::Conflict, detail).of_run(of));
     }
     let start = plan::repeat(RunId(Uuid::now_v7()), earlier, scope).ok_or_else(|| {
         let detail = format!("run {id} has no failed tasks; use scope all to rerun every task");
-        Failure::new(Code::NothingFailed, detail).of_run(*id)
+        ApiError::new(Code::NothingFailed, detail).of_run(*id)
     })?;
-    let (Words { by, reason }, since) = (words, past.data_since());
-    let (trigger, vars) = (Trigger::Retry { of: *id, by, reason, since }, vars_of(edge, past));
+    let (Attribution { by, reason }, since) = (attribution, past.data_since());
+    let (trigger, vars) = (Trigger::Retry { of: *id, by, reason, since }, vars_of(app, past));
     let start = StartRun { trigger, vars, ..start };
     if body.params.is_empty() {
         return Ok(start);
@@ -78,40 +78,45 @@ fn plan_rerun(
     // Start from the original parameters and apply the overrides.
     let mut all = start.params.value().as_object().cloned().unwrap_or_default();
     all.extend(read(definition, body.params).map_err(refused)?);
-    start::with_params(edge, start, definition, &all).map_err(refused)
+    start::with_params(app, start, definition, &all).map_err(refused)
 }
 
 /// Returns a run's variables, including those inherited from its parent runs, because the rerun has
 /// no parent.
-fn vars_of(edge: &Edge, past: &Run) -> BTreeMap<Name, Json> {
+fn vars_of(app: &AppState, past: &Run) -> BTreeMap<Name, Json> {
     let parent = past.parent.as_ref().filter(|parent| parent.is_awaited);
-    let around = parent.and_then(|parent| run::find(edge, parent.task.run).ok());
-    let mut vars = around.map(|around| vars_of(edge, &around.run)).unwrap_or_default();
+    let around = parent.and_then(|parent| run::find(app, parent.task.run).ok());
+    let mut vars = around.map(|around| vars_of(app, &around.run)).unwrap_or_default();
     vars.extend(past.vars.clone());
     vars
 }
 
 /// Warns about reused tasks that refer to a parameter whose value changed.
-fn outdated(earlier: &Retired, start: &StartRun) -> Vec<Fault> {
+fn outdated(earlier: &Retired, start: &StartRun) -> Vec<ValidationIssue> {
     let Retired { run: past, definition, .. } = earlier;
     let (then, now) = (past.params.value(), start.params.value());
     let names = definition.params.keys().map(Name::as_str);
     let changed: Vec<&str> = names.filter(|&name| then.get(name) != now.get(name)).collect();
     let done = start.head_start.ended.iter().filter(|task| task.origin.is_some());
     let done = done.filter_map(|task| definition.tasks.get(task.task as usize));
-    let warn = |said: &TaskDefinition| {
-        let param = changed.iter().find(|name| mentions(said, name))?;
-        let id = &said.id;
+    let warn = |spec: &TaskDefinition| {
+        let param = changed.iter().find(|name| mentions(spec, name))?;
+        let id = &spec.id;
         let message = format!("task {id} ran with a different value of {param} and is not rerun");
         let help = Some(format!("to rerun it too, retry from {id}"));
-        Some(Fault { severity: "warning".to_owned(), message, help, ..Fault::default() })
+        Some(ValidationIssue {
+            severity: "warning".to_owned(),
+            message,
+            help,
+            ..ValidationIssue::default()
+        })
     };
     if changed.is_empty() { Vec::new() } else { done.filter_map(warn).collect() }
 }
 
 /// Whether a task's definition refers to a parameter.
-fn mentions(said: &TaskDefinition, param: &str) -> bool {
-    let text = serde_json::to_string(said).unwrap_or_default();
+fn mentions(spec: &TaskDefinition, param: &str) -> bool {
+    let text = serde_json::to_string(spec).unwrap_or_default();
     let word = format!("params.{param}");
     let goes_on = |rest: &str| rest.starts_with(|c: char| c.is_alphanumeric() || c == '_');
     text.match_indices(&word).any(|(at, _)| !goes_on(&text[at + word.len()..]))

@@ -6,54 +6,56 @@ use quorate_model::command::CancelRun;
 use quorate_model::{Command, DurationMs, LogIndex, Retired, RunId};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{Haste, WAIT_DEFAULT, WAIT_MAX, Words};
+use quorate_wire::request::{Attribution, CancelOptions, WAIT_DEFAULT, WAIT_MAX};
 use quorate_wire::time::{Span, SpanError};
-use quorate_wire::view::{Accepted, RunView, Transition, TransitionView};
+use quorate_wire::view::{Accepted, RunView, Transition, TransitionKey, TransitionView};
 
 use crate::server::body::invalid;
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::{READ, until};
-use crate::server::request::{At, Call, Write};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::{READ_PARAMETERS, until};
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::{ApiResult, found};
 
 /// Returns a run, or a not-found error.
-pub(super) fn find(edge: &Edge, id: RunId) -> Result<Retired, Failure> {
-    edge.run(id)?.ok_or_else(|| Failure::no_such_run(id))
+pub(super) fn find(app: &AppState, id: RunId) -> Result<Retired, ApiError> {
+    app.run(id)?.ok_or_else(|| ApiError::no_such_run(id))
 }
 
 /// Returns a run with the index of its last change, or a not-found error.
-pub(super) fn look(edge: &Edge, id: RunId) -> Result<(LogIndex, Retired), Failure> {
-    find(edge, id).map(|found| (found.run.changed.index, found))
+pub(super) fn find_indexed(app: &AppState, id: RunId) -> Result<(LogIndex, Retired), ApiError> {
+    find(app, id).map(|found| (found.run.changed.index, found))
 }
 
 /// `GET /v1/runs/{run}`: get a run.
-pub(super) async fn get(At(id): At<RunId>, call: Call) -> Answered {
-    let query = call.query(&READ)?;
-    let (index, run) = call.read(query, Topic::Run(id), || look(&call.edge, id)).await?;
-    Ok(found(index, &full(&call.edge, &run)))
+pub(super) async fn get(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
+    let query = context.query(&READ_PARAMETERS)?;
+    let (index, run) =
+        context.read(query, Topic::Run(id), || find_indexed(&context.app, id)).await?;
+    Ok(found(index, &full(&context.app, &run)))
 }
 
 /// Builds the detailed view of a run, including the runs that it waits for.
-fn full(edge: &Edge, run: &Retired) -> RunView {
+fn full(app: &AppState, run: &Retired) -> RunView {
     let view = RunView::full(run);
-    edge.look(|state| view.within(run, state))
+    app.with_state(|state| view.within(run, state))
 }
 
 /// `GET /v1/runs/{run}/wait`: wait for a run to finish. On timeout, the run is returned in its
 /// current state.
-pub(super) async fn wait(At(id): At<RunId>, call: Call) -> Answered {
-    let query = call.query(&["timeout", "stale"])?;
+pub(super) async fn wait(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
+    let query = context.query(&["timeout", "stale"])?;
     let timeout = query.span("timeout", WAIT_DEFAULT, WAIT_MAX)?;
-    call.refresh(query).await?;
-    let edge = &call.edge;
+    context.refresh(query).await?;
+    let app = &context.app;
     let has_ended = |seen: &(LogIndex, Retired)| seen.1.run.has_ended();
-    let (index, run) = until(edge, Topic::Run(id), timeout, || look(edge, id), has_ended).await?;
-    Ok(found(index, &full(edge, &run)))
+    let (index, run) =
+        until(app, Topic::Run(id), timeout, || find_indexed(app, id), has_ended).await?;
+    Ok(found(index, &full(app, &run)))
 }
 
-fn grace_period(body: Haste) -> Result<Option<DurationMs>, Failure> {
+fn grace_period(body: CancelOptions) -> Result<Option<DurationMs>, ApiError> {
     let Some(text) = body.grace else { return Ok(body.force.then_some(DurationMs(0))) };
     let Span(grace) = text.parse().map_err(|error: SpanError| invalid("grace", error))?;
     if body.force && grace != DurationMs(0) {
@@ -67,57 +69,65 @@ fn grace_period(body: Haste) -> Result<Option<DurationMs>, Failure> {
 
 /// `POST /v1/runs/{run}/cancel`: cancel a run. Its state becomes `cancelled` after all of its tasks
 /// have stopped.
-pub(super) async fn cancel(At(run): At<RunId>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let (Words { by, reason }, haste): (_, Haste) = write.fields()?;
-    let command = CancelRun { run, reason, by, grace: grace_period(haste)? };
+pub(super) async fn cancel(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let (Attribution { by, reason }, options): (_, CancelOptions) = write.fields()?;
+    let command = CancelRun { run, reason, by, grace: grace_period(options)? };
     let committed = write.commit(Ok(Command::CancelRun(command))).await;
-    let done = committed.map_err(|failure| of_finished(&write.call.edge, run, failure))?;
+    let done = committed.map_err(|failure| explain_not_found(&write.context.app, run, failure))?;
     Ok(done.on((StatusCode::ACCEPTED, Json(Accepted { id: run }))))
 }
 
 /// Turns "run not found" into "run has finished" if the run is in the history. The state machine
 /// knows only live runs.
-pub(super) fn of_finished(edge: &Edge, run: RunId, failure: Failure) -> Failure {
+pub(super) fn explain_not_found(app: &AppState, run: RunId, failure: ApiError) -> ApiError {
     let is_finished =
-        failure.code == Code::NoSuchRun && matches!(edge.backend.finished_run(run), Ok(Some(_)));
+        failure.code == Code::NoSuchRun && matches!(app.backend.finished_run(run), Ok(Some(_)));
     if !is_finished {
         return failure;
     }
     let detail = format!("run {run} has already finished");
-    Failure { code: Code::RunEnded, detail, ..failure }
+    ApiError { code: Code::RunEnded, detail, ..failure }
 }
 
 /// `GET /v1/runs/{run}/events`: list the events of a run, oldest first.
-pub(super) async fn events(At(id): At<RunId>, call: Call) -> Answered {
-    let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn events(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
-    let after = position.and_then(|position| place(&position));
-    let (index, run) = call.read(query, Topic::Run(id), || look(&call.edge, id)).await?;
+    let after = position.and_then(|position| decode_position(&position));
+    let (index, run) =
+        context.read(query, Topic::Run(id), || find_indexed(&context.app, id)).await?;
     let mut all = TransitionView::all(&run);
     let total = query.total(|| all.len())?;
     if let Some(after) = after {
-        all.retain(|transition| transition.place() > after);
+        all.retain(|transition| transition.sort_key() > after);
     }
     let more = all.len() > limit;
     all.truncate(limit);
-    name_leaders(&call.edge, &mut all).await;
-    let end = all.last().filter(|_| more).map(|last| seal(last.place()));
+    name_leaders(&context.app, &mut all).await;
+    let end = all.last().filter(|_| more).map(|last| encode_position(last.sort_key()));
     Ok(found(index, &Page { total, ..query.page(all, end.as_deref()) }))
 }
 
 /// Fills in the leader of each transition by bisection. All entries between two entries of the same
 /// term have the same leader, so most runs need only two lookups.
-async fn name_leaders(edge: &Edge, transitions: &mut [TransitionView]) {
+async fn name_leaders(app: &AppState, transitions: &mut [TransitionView]) {
     let mut open = vec![transitions];
     while let Some(some) = open.pop() {
         let [first, .., last] = some else {
             for one in some {
-                one.leader = led(edge, one.index).await.map(|(_, leader)| leader);
+                one.leader = leader_at(app, one.index).await.map(|(_, leader)| leader);
             }
             continue;
         };
-        let (before, after) = (led(edge, first.index).await, led(edge, last.index).await);
+        let (before, after) = (leader_at(app, first.index).await, leader_at(app, last.index).await);
         if before == after {
             let leader = before.map(|(_, leader)| leader);
             some.iter_mut().for_each(|one| one.leader = leader);
@@ -129,12 +139,10 @@ async fn name_leaders(edge: &Edge, transitions: &mut [TransitionView]) {
 }
 
 /// Returns the term and leader of an entry, or `None` if this node no longer has the entry.
-async fn led(edge: &Edge, index: u64) -> Option<(u64, u64)> {
-    let entries = edge.backend.entries(Some(LogIndex(index)), 1).await.ok()?;
+async fn leader_at(app: &AppState, index: u64) -> Option<(u64, u64)> {
+    let entries = app.backend.entries(Some(LogIndex(index)), 1).await.ok()?;
     entries.first().map(|entry| (entry.term, entry.leader))
 }
-
-type Place = (u64, Transition, u32, u32);
 
 /// Assigns each transition its number in page tokens.
 const TRANSITIONS: [Transition; 16] = [
@@ -156,7 +164,7 @@ const TRANSITIONS: [Transition; 16] = [
     Transition::RunAmended,
 ];
 
-fn seal((index, event, position, attempt): Place) -> Vec<u8> {
+fn encode_position((index, event, position, attempt): TransitionKey) -> Vec<u8> {
     let number = TRANSITIONS.iter().position(|&known| known == event).unwrap_or_default();
     let mut bytes = index.to_be_bytes().to_vec();
     bytes.extend(u32::try_from(number).unwrap_or_default().to_be_bytes());
@@ -165,7 +173,7 @@ fn seal((index, event, position, attempt): Place) -> Vec<u8> {
     bytes
 }
 
-fn place(bytes: &[u8]) -> Option<Place> {
+fn decode_position(bytes: &[u8]) -> Option<TransitionKey> {
     let (index, rest) = bytes.split_first_chunk()?;
     let (number, rest) = rest.split_first_chunk()?;
     let (position, attempt) = rest.split_first_chunk()?;

@@ -12,31 +12,31 @@ use quorate_model::workflow::ScheduleDefinition;
 use quorate_model::{Command, LogIndex, Name, Next, Pause, ScheduleId, State, Tick, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{Nothing, Words};
+use quorate_wire::request::{Attribution, Empty};
 use quorate_wire::time::{Time, now};
 use quorate_wire::view::{
-    BackfilledView, Backlog, PauseView, ScheduleAccepted, ScheduleView, TickView, made_up_for,
-    next_instants, next_of,
+    BackfilledView, Backlog, PauseView, ScheduleAccepted, ScheduleOutcomeView, ScheduleView,
+    next_instants, next_of, simulate_catch_up,
 };
 
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{At, Call, Write, bad_query};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, RequestContext, WriteRequest, bad_query};
+use crate::server::response::{ApiResult, found};
 
 /// Maximum and default number of scheduled times per response.
 const INSTANTS_MAX: usize = 1_000;
 const INSTANTS_DEFAULT: usize = 10;
 
 /// A schedule's sort key. The time is set only when sorting by next scheduled time.
-type Place = (UnixMs, ScheduleId);
+type SortKey = (UnixMs, ScheduleId);
 
 /// `GET /v1/schedules`: list schedules.
-pub(super) async fn list(call: Call) -> Answered {
+pub(super) async fn list(context: RequestContext) -> ApiResult {
     let known = ["workflow", "order_by", "limit", "page_token", "count"];
-    let query = call.query(&[&known[..], &READ].concat())?;
+    let query = context.query(&[&known[..], &READ_PARAMETERS].concat())?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let is_by_time = match query.one("order_by")? {
         None | Some("name") => false,
@@ -45,8 +45,8 @@ pub(super) async fn list(call: Call) -> Answered {
     };
     let only: BTreeSet<&str> = query.all("workflow").collect();
     let is_asked_for = |name: &Name| only.is_empty() || only.contains(name.as_str());
-    let after = position.and_then(|position| place(&position));
-    let index = call.refresh_list(query, Topic::Schedules).await?;
+    let after = position.and_then(|position| decode_position(&position));
+    let index = context.refresh_list(query, Topic::Schedules).await?;
     let count = |state: &State| {
         if is_by_time {
             let coming = state.coming_schedules();
@@ -56,14 +56,14 @@ pub(super) async fn list(call: Call) -> Answered {
         let workflows = workflows.filter(|(name, _)| is_asked_for(name));
         workflows.map(|(_, found)| found.schedules.len()).sum()
     };
-    let total = query.total(|| call.edge.look(count))?;
-    let mut rest = call.edge.look(|state| {
-        let places: Vec<Place> = if is_by_time {
+    let total = query.total(|| context.app.with_state(count))?;
+    let mut rest = context.app.with_state(|state| {
+        let places: Vec<SortKey> = if is_by_time {
             by_time(state, after.as_ref(), is_asked_for, limit + 1)
         } else {
             by_name(state, after.as_ref().map(|(_, id)| id), is_asked_for).take(limit + 1).collect()
         };
-        let found = |(due, id): Place| Some((due, look(state, &id)?));
+        let found = |(due, id): SortKey| Some((due, find_schedule(state, &id)?));
         places.into_iter().filter_map(found).collect::<Vec<_>>()
     });
     let is_last = rest.len() <= limit;
@@ -76,7 +76,7 @@ pub(super) async fn list(call: Call) -> Answered {
 }
 
 /// Decodes the position in a page token.
-fn place(position: &[u8]) -> Option<Place> {
+fn decode_position(position: &[u8]) -> Option<SortKey> {
     let (due, id) = std::str::from_utf8(position).ok()?.split_once(' ')?;
     Some((UnixMs(due.parse().ok()?), id.parse().ok()?))
 }
@@ -85,11 +85,11 @@ fn place(position: &[u8]) -> Option<Place> {
 /// schedule's next due time, the schedule sorts by its first time that is not excluded.
 fn by_time(
     state: &State,
-    after: Option<&Place>,
+    after: Option<&SortKey>,
     is_asked_for: impl Fn(&Name) -> bool,
     count: usize,
-) -> Vec<Place> {
-    let mut found: BTreeSet<Place> = BTreeSet::new();
+) -> Vec<SortKey> {
+    let mut found: BTreeSet<SortKey> = BTreeSet::new();
     for (due, id) in state.coming_schedules() {
         if found.len() == count && found.last().is_some_and(|(last, _)| last < due) {
             break;
@@ -98,7 +98,7 @@ fn by_time(
             continue;
         }
         let Some(one) = DueSchedule::find(state, id) else { continue };
-        let has_calendar = one.said().is_some_and(|said| said.calendar.is_some());
+        let has_calendar = one.said().is_some_and(|definition| definition.calendar.is_some());
         let comes = if matches!(one.schedule.next, Next::At(_)) && !has_calendar {
             Some(*due)
         } else {
@@ -121,7 +121,7 @@ fn by_name<'a>(
     state: &'a State,
     after: Option<&'a ScheduleId>,
     is_asked_for: impl Fn(&Name) -> bool + 'a,
-) -> impl Iterator<Item = Place> + 'a {
+) -> impl Iterator<Item = SortKey> + 'a {
     let first = after.map_or(Bound::Unbounded, |after| Bound::Included(after.workflow.as_str()));
     let workflows = state.workflows().range::<str, _>((first, Bound::Unbounded));
     let workflows = workflows.filter(move |(name, _)| is_asked_for(name));
@@ -133,7 +133,7 @@ fn by_name<'a>(
 }
 
 /// Returns a schedule with its own pause or that of its workflow.
-fn look(state: &State, id: &ScheduleId) -> Option<(DueSchedule, Option<PauseView>)> {
+fn find_schedule(state: &State, id: &ScheduleId) -> Option<(DueSchedule, Option<PauseView>)> {
     let found = DueSchedule::find(state, id)?;
     let of_workflow = state.workflows().get(&id.workflow)?.pause.as_ref();
     let pause: Option<&Pause> = found.schedule.pause.as_ref().or(of_workflow);
@@ -141,12 +141,12 @@ fn look(state: &State, id: &ScheduleId) -> Option<(DueSchedule, Option<PauseView
     Some((found, pause))
 }
 
-pub(super) fn no_such_schedule(id: &ScheduleId) -> Failure {
-    Failure::new(Code::NoSuchSchedule, format!("schedule {id} not found"))
+pub(super) fn no_such_schedule(id: &ScheduleId) -> ApiError {
+    ApiError::new(Code::NoSuchSchedule, format!("schedule {id} not found"))
 }
 
 /// Returns the error for a missing schedule, with a hint if the workflow has no schedules at all.
-pub(super) fn has_no_schedule(state: &State, id: &ScheduleId) -> Failure {
+pub(super) fn has_no_schedule(state: &State, id: &ScheduleId) -> ApiError {
     let found = state.workflows().get(&id.workflow);
     if found.is_none_or(|found| !found.schedules.is_empty()) {
         return no_such_schedule(id);
@@ -156,26 +156,26 @@ pub(super) fn has_no_schedule(state: &State, id: &ScheduleId) -> Failure {
         "workflow {name} has no schedule; add one, or start a run for each logical date with \
          `quorate submit {name} --logical-time 2026-11-20`"
     );
-    Failure::new(Code::NoSuchSchedule, detail)
+    ApiError::new(Code::NoSuchSchedule, detail)
 }
 
 /// Reads the schedule named in the path, with the index of the last change to any schedule.
 async fn one(
-    call: &Call,
+    context: &RequestContext,
     id: &ScheduleId,
     known: &[&str],
-) -> Result<(LogIndex, (DueSchedule, Option<PauseView>)), Failure> {
-    let look = || {
-        let changed = call.edge.feed.changed(Topic::Schedules);
-        let found = call.edge.look(|state| look(state, id));
+) -> Result<(LogIndex, (DueSchedule, Option<PauseView>)), ApiError> {
+    let fetch = || {
+        let changed = context.app.feed.changed(Topic::Schedules);
+        let found = context.app.with_state(|state| find_schedule(state, id));
         found.map(|found| (changed, found)).ok_or_else(|| no_such_schedule(id))
     };
-    call.read(call.query(&[known, &READ].concat())?, Topic::Schedules, look).await
+    context.read(context.query(&[known, &READ_PARAMETERS].concat())?, Topic::Schedules, fetch).await
 }
 
 /// `GET /v1/schedules/{schedule}`: get a schedule.
-pub(super) async fn get(At(id): At<ScheduleId>, call: Call) -> Answered {
-    let (index, (schedule, pause)) = one(&call, &id, &[]).await?;
+pub(super) async fn get(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
+    let (index, (schedule, pause)) = one(&context, &id, &[]).await?;
     let is_paused = pause.is_some();
     let mut view = ScheduleView::of(&schedule, pause).ok_or_else(|| no_such_schedule(&id))?;
     view.backlog = is_paused.then(|| Backlog::of(&schedule, now()));
@@ -184,86 +184,99 @@ pub(super) async fn get(At(id): At<ScheduleId>, call: Call) -> Answered {
 
 /// `GET /v1/schedules/{schedule}/next`: list upcoming scheduled times. They are listed even if the
 /// schedule is paused.
-pub(super) async fn next(At(id): At<ScheduleId>, call: Call) -> Answered {
-    let (index, (schedule, _)) = one(&call, &id, &["count", "from"]).await?;
-    let query = call.query(&[&["count", "from"], &READ[..]].concat())?;
+pub(super) async fn next(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
+    let (index, (schedule, _)) = one(&context, &id, &["count", "from"]).await?;
+    let query = context.query(&[&["count", "from"], &READ_PARAMETERS[..]].concat())?;
     let count = query.parsed("count")?.unwrap_or(INSTANTS_DEFAULT);
     if !(1..=INSTANTS_MAX).contains(&count) {
         return Err(bad_query("count", format!("must be between 1 and {INSTANTS_MAX}")));
     }
     let from = query.time("from")?.map_or_else(now, |Time(from)| from);
-    let said = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
+    let definition = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
     let after = UnixMs(from.0.saturating_sub(1));
-    let coming = next_instants(said, &schedule.calendars, after, count);
+    let coming = next_instants(definition, &schedule.calendars, after, count);
     Ok(found(index, &Page::whole(coming)))
 }
 
 /// `GET /v1/schedules/{schedule}/history`: list past scheduled times and their outcomes, newest
 /// first.
-pub(super) async fn history(At(id): At<ScheduleId>, call: Call) -> Answered {
-    let (index, (schedule, _)) = one(&call, &id, &[]).await?;
-    let said = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
-    let ticks = schedule.schedule.ticks.iter().rev().map(|tick| TickView::of(tick, said));
+pub(super) async fn history(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
+    let (index, (schedule, _)) = one(&context, &id, &[]).await?;
+    let definition = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
+    let ticks =
+        schedule.schedule.ticks.iter().rev().map(|tick| ScheduleOutcomeView::of(tick, definition));
     Ok(found(index, &Page::whole(ticks.collect())))
 }
 
 /// `GET /v1/schedules/{schedule}/backlog`: preview the catch-up of a schedule. This shows what
 /// resuming now would do with each scheduled time since the pause.
-pub(super) async fn backlog(At(id): At<ScheduleId>, call: Call) -> Answered {
-    let (index, (schedule, _)) = one(&call, &id, &["since"]).await?;
-    let since =
-        call.query(&[&["since"], &READ[..]].concat())?.time("since")?.map(|Time(since)| since);
+pub(super) async fn backlog(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
+    let (index, (schedule, _)) = one(&context, &id, &["since"]).await?;
+    let since = context
+        .query(&[&["since"], &READ_PARAMETERS[..]].concat())?
+        .time("since")?
+        .map(|Time(since)| since);
     // This node's clock may be behind the leader's.
-    let now = call.edge.look(State::now).max(now());
-    Ok(found(index, &Page::whole(made_up_for(&schedule, since, now))))
+    let now = context.app.with_state(State::now).max(now());
+    Ok(found(index, &Page::whole(simulate_catch_up(&schedule, since, now))))
 }
 
 /// `GET /v1/schedules/{schedule}/instants/{instant}`: get the outcome of a scheduled time.
-pub(super) async fn instant(At((id, text)): At<(ScheduleId, String)>, call: Call) -> Answered {
-    let (index, (schedule, pause)) = one(&call, &id, &[]).await?;
-    let said = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
-    let zone = said.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+pub(super) async fn instant(
+    Path((id, text)): Path<(ScheduleId, String)>,
+    context: RequestContext,
+) -> ApiResult {
+    let (index, (schedule, pause)) = one(&context, &id, &[]).await?;
+    let definition = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
+    let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     let at = zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
         let wanted = "use a format like 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
-        Failure::new(Code::BadPath, format!("invalid time {text:?}; {wanted}"))
+        ApiError::new(Code::BadPath, format!("invalid time {text:?}; {wanted}"))
     })?;
-    let backfills = call.edge.look(|state| BackfilledView::all(state, &id, at));
-    let view = match became(&call.edge, &schedule, said, pause.is_some(), at) {
-        Err(_) if !backfills.is_empty() => TickView::alone(at, said, "backfilled"),
+    let backfills = context.app.with_state(|state| BackfilledView::all(state, &id, at));
+    let view = match outcome_at(&context.app, &schedule, definition, pause.is_some(), at) {
+        Err(_) if !backfills.is_empty() => {
+            ScheduleOutcomeView::without_record(at, definition, "backfilled")
+        }
         found => found?,
     };
-    Ok(found(index, &TickView { backfills, ..view }))
+    Ok(found(index, &ScheduleOutcomeView { backfills, ..view }))
 }
 
 /// Returns the outcome of one scheduled time.
-fn became(
-    edge: &Edge,
+fn outcome_at(
+    app: &AppState,
     schedule: &DueSchedule,
-    said: &ScheduleDefinition,
+    definition: &ScheduleDefinition,
     is_paused: bool,
     at: UnixMs,
-) -> Result<TickView, Failure> {
+) -> Result<ScheduleOutcomeView, ApiError> {
     let id = &schedule.id;
     let found = schedule.schedule.ticks.iter().find(|tick| tick.first <= at && at <= tick.last);
     let is_of = |tick: &&Tick| {
-        tick.first == at || tick.last == at || edge.look(|state| came(state, schedule, at))
+        tick.first == at
+            || tick.last == at
+            || app.with_state(|state| is_scheduled_time(state, schedule, at))
     };
     if let Some(tick) = found.filter(is_of) {
-        return Ok(TickView::of(tick, said));
+        return Ok(ScheduleOutcomeView::of(tick, definition));
     }
     // Run IDs are derived from the scheduled time, so the run can be found after its record is
     // gone.
     for version in (1..=schedule.version).rev() {
         let run = id.run(version, at);
-        if edge.run(run)?.is_some() {
-            return Ok(TickView { run: Some(run), ..TickView::alone(at, said, "fired") });
+        if app.run(run)?.is_some() {
+            return Ok(ScheduleOutcomeView {
+                run: Some(run),
+                ..ScheduleOutcomeView::without_record(at, definition, "fired")
+            });
         }
     }
     let comes =
         schedule.ticks().is_ok_and(|ticks| ticks.next(UnixMs(at.0.saturating_sub(1))) == Some(at));
     if comes && at > schedule.schedule.cursor {
-        let now = edge.look(State::now).max(now());
-        return Ok(TickView::undecided(at, schedule, said, is_paused, now));
+        let now = app.with_state(State::now).max(now());
+        return Ok(ScheduleOutcomeView::undecided(at, schedule, definition, is_paused, now));
     }
     let detail = if comes {
         format!(
@@ -278,11 +291,11 @@ fn became(
             Time(at)
         )
     };
-    Err(Failure::new(Code::NoSuchInstant, detail))
+    Err(ApiError::new(Code::NoSuchInstant, detail))
 }
 
 /// Whether `at` is a scheduled time in any version. An older version may have processed it.
-fn came(state: &State, schedule: &DueSchedule, at: UnixMs) -> bool {
+fn is_scheduled_time(state: &State, schedule: &DueSchedule, at: UnixMs) -> bool {
     let workflow = state.workflows().get(&schedule.id.workflow);
     let mut versions = workflow.into_iter().flat_map(|found| found.versions.values());
     versions.any(|version| {
@@ -293,8 +306,8 @@ fn came(state: &State, schedule: &DueSchedule, at: UnixMs) -> bool {
 }
 
 /// `POST /v1/schedules/{schedule}/pause`: pause a schedule.
-pub(super) async fn pause(At(schedule): At<ScheduleId>, write: Write) -> Answered {
-    let Words { by, reason } = write.read()?;
+pub(super) async fn pause(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
+    let Attribution { by, reason } = write.read()?;
     let command = PauseSchedule { schedule: schedule.clone(), by, reason };
     let done = write.commit(Ok(Command::PauseSchedule(command))).await?;
     Ok(done.on(Json(ScheduleAccepted { id: schedule })))
@@ -302,8 +315,8 @@ pub(super) async fn pause(At(schedule): At<ScheduleId>, write: Write) -> Answere
 
 /// `POST /v1/schedules/{schedule}/resume`: resume a schedule. Its catch-up policy applies to the
 /// scheduled times that passed during the pause.
-pub(super) async fn resume(At(schedule): At<ScheduleId>, write: Write) -> Answered {
-    let Nothing {} = write.read()?;
+pub(super) async fn resume(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
+    let Empty {} = write.read()?;
     let command = ResumeSchedule { schedule: schedule.clone() };
     let done = write.commit(Ok(Command::ResumeSchedule(command))).await?;
     Ok(done.on(Json(ScheduleAccepted { id: schedule })))

@@ -4,24 +4,24 @@ use axum::http::{HeaderValue, header};
 use axum::response::IntoResponse;
 use quorate_spec::JSON_SCHEMA;
 
-use crate::server::request::Call;
-use crate::server::response::Answered;
+use crate::server::request::RequestContext;
+use crate::server::response::ApiResult;
 
 /// The OpenAPI 3.1 document. A test generates it from the routes and their types.
 pub(crate) const OPENAPI: &str = include_str!("../../openapi.json");
 
 /// `GET /v1/schema/workflow.json`: get the JSON Schema for workflow files.
-pub(super) async fn workflow(call: Call) -> Answered {
-    tell(&call, "application/schema+json", JSON_SCHEMA)
+pub(super) async fn workflow(context: RequestContext) -> ApiResult {
+    serve(&context, "application/schema+json", JSON_SCHEMA)
 }
 
 /// `GET /v1/openapi.json`: get the OpenAPI 3.1 document.
-pub(super) async fn api(call: Call) -> Answered {
-    tell(&call, "application/json", OPENAPI)
+pub(super) async fn api(context: RequestContext) -> ApiResult {
+    serve(&context, "application/json", OPENAPI)
 }
 
-fn tell(call: &Call, media: &'static str, text: &'static str) -> Answered {
-    call.query(&[])?;
+fn serve(context: &RequestContext, media: &'static str, text: &'static str) -> ApiResult {
+    context.query(&[])?;
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(media)),
         // Tools fetch this at every start, but it can change with an upgrade.

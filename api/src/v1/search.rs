@@ -2,37 +2,43 @@
 
 use quorate_model::{SettingKind, State, WorkerId};
 use quorate_wire::page::Page;
-use quorate_wire::view::{Find, HitView, RunState};
+use quorate_wire::view::{HitView, RunState, SearchKind};
 
 use super::listing;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{Call, bad_query};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{RequestContext, bad_query};
+use crate::server::response::{ApiResult, found};
 
 /// Each kind of setting, with its search kind and API path.
-const SETTINGS: [(SettingKind, Find, &str); 5] = [
-    (SettingKind::Variable, Find::Variable, "variables"),
-    (SettingKind::Environment, Find::Environment, "environments"),
-    (SettingKind::Secret, Find::Secret, "secrets"),
-    (SettingKind::Calendar, Find::Calendar, "calendars"),
-    (SettingKind::Channel, Find::Channel, "channels"),
+const SETTINGS: [(SettingKind, SearchKind, &str); 5] = [
+    (SettingKind::Variable, SearchKind::Variable, "variables"),
+    (SettingKind::Environment, SearchKind::Environment, "environments"),
+    (SettingKind::Secret, SearchKind::Secret, "secrets"),
+    (SettingKind::Calendar, SearchKind::Calendar, "calendars"),
+    (SettingKind::Channel, SearchKind::Channel, "channels"),
 ];
 
 /// `GET /v1/search`: search resources by name or run ID, best match first.
-pub(super) async fn find(call: Call) -> Answered {
-    let query = call.query(&["q", "limit", READ[0], READ[1], READ[2]])?;
+pub(super) async fn find(context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "q",
+        "limit",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let wanted = query.one("q")?.unwrap_or_default().trim().to_lowercase();
     if wanted.is_empty() {
         return Err(bad_query("q", "a search term is required"));
     }
     let limit = query.limit()?;
-    let index = call.refresh_list(query, Topic::All).await?;
-    let mut hits = call.edge.look(|state| named(state, &wanted));
-    let runs = listing::by_id(&call.edge, &wanted, limit).await;
+    let index = context.refresh_list(query, Topic::All).await?;
+    let mut hits = context.app.with_state(|state| named(state, &wanted));
+    let runs = listing::by_id(&context.app, &wanted, limit).await;
     hits.extend(runs.iter().map(|run| {
         let state = RunState::from(&*run.run);
-        hit(Find::Run, &run.id, format!("{} {state}", run.run.workflow), "runs")
+        hit(SearchKind::Run, &run.id, format!("{} {state}", run.run.workflow), "runs")
     }));
     hits.sort_by_cached_key(|hit| (distance(&hit.id, &wanted), hit.clone()));
     hits.truncate(limit);
@@ -45,7 +51,7 @@ fn distance(name: &str, wanted: &str) -> u8 {
     if name == wanted { 0 } else { 2 - u8::from(name.starts_with(wanted)) }
 }
 
-fn hit(kind: Find, id: &impl ToString, about: String, folder: &str) -> HitView {
+fn hit(kind: SearchKind, id: &impl ToString, about: String, folder: &str) -> HitView {
     let id = id.to_string();
     HitView { kind, path: format!("/v1/{folder}/{id}"), id, about }
 }
@@ -57,22 +63,22 @@ fn named(state: &State, wanted: &str) -> Vec<HitView> {
     for (name, workflow) in state.workflows() {
         let about = &state.definition(workflow.latest().1.definition).description;
         if suits(name.as_str()) || suits(about) {
-            hits.push(hit(Find::Workflow, name, about.clone(), "workflows"));
+            hits.push(hit(SearchKind::Workflow, name, about.clone(), "workflows"));
         }
         for schedule in workflow.schedules.keys() {
             let id = quorate_model::ScheduleId { workflow: name.clone(), name: schedule.clone() };
             if suits(&id.to_string()) {
-                hits.push(hit(Find::Schedule, &id, String::new(), "schedules"));
+                hits.push(hit(SearchKind::Schedule, &id, String::new(), "schedules"));
             }
         }
     }
     for (&WorkerId(id), worker) in state.workers() {
         if suits(worker.name.as_str()) {
-            hits.push(hit(Find::Worker, &id, worker.name.to_string(), "workers"));
+            hits.push(hit(SearchKind::Worker, &id, worker.name.to_string(), "workers"));
         }
     }
     let pools = state.pools().keys().filter(|name| suits(name.as_str()));
-    hits.extend(pools.map(|name| hit(Find::Pool, name, String::new(), "pools")));
+    hits.extend(pools.map(|name| hit(SearchKind::Pool, name, String::new(), "pools")));
     for (kind, find, folder) in SETTINGS {
         let settings = state.settings(kind);
         let names = settings.keys().filter(|name| suits(name.as_str()));

@@ -12,16 +12,16 @@ use quorate_model::{Command, Json, LogIndex, Name, Reply, SettingKind, SettingVa
 use quorate_spec::{check_identifier, check_variable};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::Plain;
+use quorate_wire::request::SecretValue;
 use quorate_wire::view::{Calendar, Content, Environment, Put, SettingView, Variable};
 
 use super::precondition::{Precondition, etag};
 use crate::server::body::invalid;
-use crate::server::error::Failure;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{At, Call, Write};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::{ApiResult, found};
 
 /// Minimum length of a secret. Masking shorter values would clutter logs and hide nothing.
 const SECRET_BYTES_MIN: usize = 4;
@@ -30,15 +30,22 @@ const SECRET_BYTES_MIN: usize = 4;
 const SECRET_BYTES_MAX: usize = 32 * 1024;
 
 /// `GET /v1/variables`, `/v1/environments`, `/v1/secrets`, `/v1/calendars`: list settings.
-pub(super) async fn list<T: Content>(call: Call) -> Answered {
-    let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let after = match &position {
         Some(name) => Bound::Excluded(str::from_utf8(name).unwrap_or_default()),
         None => Bound::Unbounded,
     };
-    let index = call.refresh_list(query, Topic::Settings).await?;
-    let settings = call.edge.look(|state| state.settings(T::KIND));
+    let index = context.refresh_list(query, Topic::Settings).await?;
+    let settings = context.app.with_state(|state| state.settings(T::KIND));
     let mut rest = settings.range::<str, _>((after, Bound::Unbounded));
     let items = rest.by_ref().take(limit);
     let items: Vec<SettingView<T>> =
@@ -52,30 +59,31 @@ pub(super) async fn list<T: Content>(call: Call) -> Answered {
 
 /// `GET /v1/variables/{name}`, `/v1/environments/{name}`, `/v1/secrets/{name}`,
 /// `/v1/calendars/{name}`: get a setting. The value of a secret is never returned.
-pub(super) async fn get<T: Content>(At(name): At<Name>, call: Call) -> Answered {
-    let look = || {
-        let settings = call.edge.look(|state| state.settings(T::KIND));
+pub(super) async fn get<T: Content>(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let fetch = || {
+        let settings = context.app.with_state(|state| state.settings(T::KIND));
         let view = settings.get(&name).and_then(|setting| SettingView::<T>::of(&name, setting));
         view.map(|view| (LogIndex(view.index), view)).ok_or_else(|| no_such::<T>(&name))
     };
-    let (index, view) = call.read(call.query(&READ)?, Topic::Settings, look).await?;
+    let (index, view) =
+        context.read(context.query(&READ_PARAMETERS)?, Topic::Settings, fetch).await?;
     let tag = VersionTag::new(view.version, LogIndex(view.index));
     let tag = [(header::ETAG, etag(tag))];
-    if call.headers.get(header::IF_NONE_MATCH) == Some(&tag[0].1) {
+    if context.headers.get(header::IF_NONE_MATCH) == Some(&tag[0].1) {
         return Ok((StatusCode::NOT_MODIFIED, tag).into_response());
     }
     Ok((tag, found(index, &view)).into_response())
 }
 
 /// `PUT /v1/variables/{name}`: set a variable.
-pub(super) async fn put_variable(At(name): At<Name>, write: Write) -> Answered {
-    check_identifier(name.as_str()).map_err(|reason| Failure::new(Code::Validation, reason))?;
+pub(super) async fn put_variable(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    check_identifier(name.as_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
     let Variable { value } = write.read()?;
     put(&write, name, Ok(SettingValue::Variable(Json::new(&value)))).await
 }
 
 /// `PUT /v1/environments/{name}`: create or replace an environment.
-pub(super) async fn put_environment(At(name): At<Name>, write: Write) -> Answered {
+pub(super) async fn put_environment(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let Environment { env } = write.read()?;
     for (name, text) in &env {
         check_variable(name).map_err(|reason| invalid("env", reason))?;
@@ -87,10 +95,10 @@ pub(super) async fn put_environment(At(name): At<Name>, write: Write) -> Answere
 
 /// `PUT /v1/secrets/{name}`: set a secret. The receiving node encrypts the value before it is
 /// replicated.
-pub(super) async fn put_secret(At(name): At<Name>, write: Write) -> Answered {
-    check_variable(name.as_str()).map_err(|reason| Failure::new(Code::Validation, reason))?;
-    let write = write.of_secret()?;
-    let Plain { value } = write.read()?;
+pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    check_variable(name.as_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
+    let write = write.without_body_hash()?;
+    let SecretValue { value } = write.read()?;
     if !(SECRET_BYTES_MIN..=SECRET_BYTES_MAX).contains(&value.len()) {
         let bytes = value.len();
         let why = format!(
@@ -99,13 +107,13 @@ pub(super) async fn put_secret(At(name): At<Name>, write: Write) -> Answered {
         );
         return Err(invalid("value", why));
     }
-    write.call.edge.backend.catch_up().await?;
-    let sealed = write.call.edge.backend.seal(&name, &value);
-    put(&write, name, sealed.map(SettingValue::Secret).map_err(Failure::from)).await
+    write.context.app.backend.catch_up().await?;
+    let sealed = write.context.app.backend.seal(&name, &value);
+    put(&write, name, sealed.map(SettingValue::Secret).map_err(ApiError::from)).await
 }
 
 /// `PUT /v1/calendars/{name}`: create or replace a calendar.
-pub(super) async fn put_calendar(At(name): At<Name>, write: Write) -> Answered {
+pub(super) async fn put_calendar(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let Calendar { include, exclude, shift } = write.read()?;
     for (field, days) in [("include", &include), ("exclude", &exclude)] {
         let read = DaySet::read(days.iter().map(String::as_str));
@@ -117,22 +125,22 @@ pub(super) async fn put_calendar(At(name): At<Name>, write: Write) -> Answered {
 
 /// Stores a setting, subject to the request's precondition headers.
 pub(super) async fn put(
-    write: &Write,
+    write: &WriteRequest,
     name: Name,
-    value: Result<SettingValue, Failure>,
-) -> Answered {
-    write.call.query(&[])?;
+    value: Result<SettingValue, ApiError>,
+) -> ApiResult {
+    write.context.query(&[])?;
     let kind = value.as_ref().map_or(SettingKind::Secret, SettingValue::kind);
-    let expected = match Precondition::of(&write.call)? {
+    let expected = match Precondition::of(&write.context)? {
         Precondition::None => Ok(None),
         Precondition::Absent => Ok(Some(VersionTag::default())),
         Precondition::Version(tag) => Ok(Some(tag)),
         Precondition::Present => {
-            write.call.edge.backend.catch_up().await?;
-            let settings = write.call.edge.look(|state| state.settings(kind));
+            write.context.app.backend.catch_up().await?;
+            let settings = write.context.app.with_state(|state| state.settings(kind));
             let found = settings.get(&name).map(|found| Some(found.tag()));
             found.ok_or_else(|| {
-                Failure::new(Code::NoSuchSetting, format!("{kind} {name} not found"))
+                ApiError::new(Code::NoSuchSetting, format!("{kind} {name} not found"))
             })
         }
     };
@@ -150,9 +158,9 @@ pub(super) async fn put(
 
 /// `DELETE /v1/variables/{name}`, `/v1/environments/{name}`, `/v1/secrets/{name}`,
 /// `/v1/calendars/{name}`, `/v1/channels/{name}`: delete a setting permanently.
-pub(super) async fn delete<T: Content>(At(name): At<Name>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let expected = match Precondition::of_what_is_there(&write.call)? {
+pub(super) async fn delete<T: Content>(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let expected = match Precondition::for_existing(&write.context)? {
         Precondition::Version(tag) => Some(tag),
         Precondition::None | Precondition::Present | Precondition::Absent => None,
     };
@@ -161,6 +169,6 @@ pub(super) async fn delete<T: Content>(At(name): At<Name>, write: Write) -> Answ
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-fn no_such<T: Content>(name: &Name) -> Failure {
-    Failure::new(Code::NoSuchSetting, format!("{} {name} not found", T::KIND))
+fn no_such<T: Content>(name: &Name) -> ApiError {
+    ApiError::new(Code::NoSuchSetting, format!("{} {name} not found", T::KIND))
 }

@@ -14,8 +14,8 @@ use quorate_model::{
     Word,
 };
 use quorate_spec::Diagnostic;
-use quorate_wire::error::{Code, Fault};
-use quorate_wire::request::{Inline, OfVersion, RunWish};
+use quorate_wire::error::{Code, ValidationIssue};
+use quorate_wire::request::{InlineWorkflow, StartRunRequest, VersionSelector};
 use quorate_wire::time::now;
 use quorate_wire::view::Started;
 use serde_json::{Map, Value};
@@ -26,10 +26,10 @@ use super::preview::preview;
 use super::references;
 use super::schedule::no_such_schedule;
 use crate::server::body::invalid;
-use crate::server::context::Edge;
-use crate::server::error::{Failure, no_such_workflow};
-use crate::server::request::{At, Format, Write};
-use crate::server::response::Answered;
+use crate::server::context::AppState;
+use crate::server::error::{ApiError, no_such_workflow};
+use crate::server::request::{Format, Path, WriteRequest};
+use crate::server::response::ApiResult;
 use crate::suggest::nearest;
 
 /// Maximum labels per run.
@@ -42,17 +42,17 @@ const LABEL_BYTES_MAX: usize = 256;
 const INLINE_NAME: &str = "inline";
 
 /// `POST /v1/workflows/{name}/runs`: start a run of a stored workflow.
-pub(super) async fn stored(At(name): At<Name>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let (wish, OfVersion { version }): (RunWish, _) = write.fields()?;
-    check_request(&wish)?;
+pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let (body, VersionSelector { version }): (StartRunRequest, _) = write.fields()?;
+    check_request(&body)?;
     // The name must resolve to the current version, even if this node is behind.
-    write.call.edge.backend.catch_up().await?;
-    let is_dry = wish.dry_run;
+    write.context.app.backend.catch_up().await?;
+    let is_dry = body.dry_run;
     let start = match find(&write, &name, version) {
         Ok((version, definition)) => {
             let source = WorkflowSource::Stored { name: name.clone(), version };
-            plan_run(wish, &write, source, &definition).await
+            plan_run(body, &write, source, &definition).await
         }
         Err(failure) => Err(failure),
     };
@@ -60,39 +60,39 @@ pub(super) async fn stored(At(name): At<Name>, write: Write) -> Answered {
 }
 
 pub(super) fn find(
-    write: &Write,
+    write: &WriteRequest,
     name: &Name,
     version: Option<u32>,
-) -> Result<(u32, Arc<Definition>), Failure> {
-    write.call.edge.look(|state: &State| {
+) -> Result<(u32, Arc<Definition>), ApiError> {
+    write.context.app.with_state(|state: &State| {
         let workflow = state.workflows().get(name).ok_or_else(|| no_such_workflow(name))?;
         let number = version.unwrap_or_else(|| workflow.latest().0);
         let found = workflow.versions.get(&number).ok_or_else(|| {
             let detail = format!("workflow {name} has no version {number}");
-            Failure::new(Code::NoSuchVersion, detail)
+            ApiError::new(Code::NoSuchVersion, detail)
         })?;
         Ok((number, Arc::clone(state.definition(found.definition))))
     })
 }
 
 /// `POST /v1/schedules/{schedule}/trigger`: start a run now with the parameters of a schedule.
-pub(super) async fn of_schedule(At(id): At<ScheduleId>, write: Write) -> Answered {
-    let mut wish: RunWish = write.read()?;
-    check_request(&wish)?;
-    write.call.edge.backend.catch_up().await?;
+pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
+    let mut body: StartRunRequest = write.read()?;
+    check_request(&body)?;
+    write.context.app.backend.catch_up().await?;
     let name = id.workflow.clone();
-    let said = |definition: &Definition| {
-        let said = definition.schedules.iter().find(|said| said.name == id.name)?;
-        said.params.value().as_object().cloned()
+    let spec = |definition: &Definition| {
+        let spec = definition.schedules.iter().find(|spec| spec.name == id.name)?;
+        spec.params.value().as_object().cloned()
     };
-    let is_dry = wish.dry_run;
+    let is_dry = body.dry_run;
     let start = match find(&write, &name, None) {
-        Ok((version, definition)) => match said(&definition) {
+        Ok((version, definition)) => match spec(&definition) {
             Some(mut params) => {
-                params.append(&mut wish.params);
-                wish.params = params;
+                params.append(&mut body.params);
+                body.params = params;
                 let source = WorkflowSource::Stored { name: name.clone(), version };
-                plan_run(wish, &write, source, &definition).await
+                plan_run(body, &write, source, &definition).await
             }
             None => Err(no_such_schedule(&id)),
         },
@@ -102,33 +102,35 @@ pub(super) async fn of_schedule(At(id): At<ScheduleId>, write: Write) -> Answere
 }
 
 /// `POST /v1/runs`: store an inline workflow and start a run of it.
-pub(super) async fn inline(write: Write) -> Answered {
-    let query = write.call.query(&["name"])?;
+pub(super) async fn inline(write: WriteRequest) -> ApiResult {
+    let query = write.context.query(&["name"])?;
     let name = query.one("name")?.map(str::to_owned);
-    let (document, wish) = match write.format()? {
-        Format::Yaml => (Document::of(&write, Some(or_inline(name))).await?, RunWish::default()),
+    let (document, body) = match write.format()? {
+        Format::Yaml => {
+            (Document::of(&write, Some(or_inline(name))).await?, StartRunRequest::default())
+        }
         Format::Json => {
-            let (wish, inline): (RunWish, Inline) = write.fields()?;
-            check_request(&wish)?;
+            let (body, inline): (StartRunRequest, InlineWorkflow) = write.fields()?;
+            check_request(&body)?;
             let tree = inline.workflow;
             if let Some(stored) = tree.as_str().and_then(|text| text.parse::<Name>().ok()) {
                 let detail = format!(
                     "`workflow` must contain a workflow file, not a name; to run the stored \
                      workflow {stored}, use POST /v1/workflows/{stored}/runs"
                 );
-                return Err(Failure::new(Code::Validation, detail));
+                return Err(ApiError::new(Code::Validation, detail));
             }
             let text = tree.as_str().map_or_else(|| tree.to_string(), str::to_owned);
             let read = Document::read(text, Some(or_inline(inline.name.or(name)))).await?;
-            (read.map_err(refused)?, wish)
+            (read.map_err(refused)?, body)
         }
     };
     let Document { name, definition, warnings } = document;
     let definition = Arc::new(definition);
-    let said = Definition::clone(&definition);
-    let source = WorkflowSource::Inline { name: name.clone(), definition: said };
-    let is_dry = wish.dry_run;
-    let start = plan_run(wish, &write, source, &definition).await;
+    let spec = Definition::clone(&definition);
+    let source = WorkflowSource::Inline { name: name.clone(), definition: spec };
+    let is_dry = body.dry_run;
+    let start = plan_run(body, &write, source, &definition).await;
     begin(&write, start, is_dry, name, warnings).await
 }
 
@@ -137,7 +139,7 @@ fn or_inline(name: Option<String>) -> String {
 }
 
 /// Checks the number and length of a run's labels.
-pub(super) fn check_labels(labels: &BTreeMap<Name, String>) -> Result<(), Failure> {
+pub(super) fn check_labels(labels: &BTreeMap<Name, String>) -> Result<(), ApiError> {
     if labels.len() > LABELS_MAX {
         return Err(invalid("labels", format!("at most {LABELS_MAX} labels are allowed")));
     }
@@ -151,7 +153,7 @@ pub(super) fn check_labels(labels: &BTreeMap<Name, String>) -> Result<(), Failur
 }
 
 /// Checks that a priority is in range.
-pub(super) fn check_priority(priority: Option<i32>) -> Result<(), Failure> {
+pub(super) fn check_priority(priority: Option<i32>) -> Result<(), ApiError> {
     if priority.is_some_and(|one| !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&one)) {
         return Err(invalid(
             "priority",
@@ -161,34 +163,34 @@ pub(super) fn check_priority(priority: Option<i32>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_request(body: &RunWish) -> Result<(), Failure> {
+fn check_request(body: &StartRunRequest) -> Result<(), ApiError> {
     check_labels(&body.labels)?;
     check_priority(body.priority)
 }
 
 /// Validates the request against the workflow and the cluster, and builds the command.
 async fn plan_run(
-    body: RunWish,
-    write: &Write,
+    body: StartRunRequest,
+    write: &WriteRequest,
     source: WorkflowSource,
     definition: &Definition,
-) -> Result<StartRun, Failure> {
-    let RunWish { params, vars, labels, priority, note, by, logical_time, .. } = body;
-    let edge = &write.call.edge;
+) -> Result<StartRun, ApiError> {
+    let StartRunRequest { params, vars, labels, priority, note, by, logical_time, .. } = body;
+    let app = &write.context.app;
     let mut named = references::pools(definition);
     if matches!(source, WorkflowSource::Inline { .. }) {
         named.append(&mut references::channels(definition));
         named.append(&mut references::calendars(definition));
     }
-    let mut found = references::missing(edge, &named).await?;
+    let mut found = references::missing(app, &named).await?;
     found.extend(references::ahead_of_workers(definition));
     let head_start = part(definition, body.from.as_deref(), body.until.as_deref())?;
     if let Some(run) = body.run_id {
         // The state machine checks only live runs, so the history must be checked here.
-        edge.backend.catch_up().await?;
-        if edge.run(run)?.is_some() {
+        app.backend.catch_up().await?;
+        if app.run(run)?.is_some() {
             let detail = format!("run {run} already exists");
-            return Err(Failure::new(Code::RunExists, detail).of_run(run));
+            return Err(ApiError::new(Code::RunExists, detail).of_run(run));
         }
     }
     let mut all = definition.labels.clone();
@@ -206,7 +208,7 @@ async fn plan_run(
     let vars = vars.iter().map(|(name, value)| (name.clone(), Json::new(value))).collect();
     let start =
         StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
-    match with_params(edge, start, definition, &params) {
+    match with_params(app, start, definition, &params) {
         Ok(start) if found.is_empty() => return Ok(start),
         Ok(_) => {}
         Err(more) => found.extend(more),
@@ -217,7 +219,7 @@ async fn plan_run(
 /// Resolves a run's parameters, with their defaults, and its concurrency key. Returns all
 /// diagnostics on failure.
 pub(super) fn with_params(
-    edge: &Edge,
+    app: &AppState,
     start: StartRun,
     definition: &Definition,
     given: &Map<String, Value>,
@@ -229,7 +231,7 @@ pub(super) fn with_params(
         data_since_ms: start.trigger.since(start.logical_time).0,
         zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
     };
-    let of_all = edge.look(|state| state.settings(SettingKind::Variable));
+    let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
     let vars = Variables::new(of_all, definition, &start.vars);
     let Given { params, concurrency_key } =
         quorate_spec::given_to_run(start.source.name(), definition, given, &facts, vars)?;
@@ -241,7 +243,7 @@ fn part(
     definition: &Definition,
     from: Option<&str>,
     until: Option<&str>,
-) -> Result<HeadStart, Failure> {
+) -> Result<HeadStart, ApiError> {
     let find = |field, id: Option<&str>| id.map(|id| position(definition, field, id)).transpose();
     let (first, last) = (find("from", from)?, find("until", until)?);
     plan::part(definition, first, last).ok_or_else(|| {
@@ -251,16 +253,16 @@ fn part(
 }
 
 /// Returns the position of a task that a run may start or end at.
-pub(super) fn position(definition: &Definition, field: &str, id: &str) -> Result<u32, Failure> {
+pub(super) fn position(definition: &Definition, field: &str, id: &str) -> Result<u32, ApiError> {
     let found = definition.position(id);
     match found.and_then(|at| Some((u32::try_from(at).ok()?, definition.tasks.get(at)?))) {
-        Some((at, said)) if said.hook.is_none() => Ok(at),
+        Some((at, spec)) if spec.hook.is_none() => Ok(at),
         Some(_) => Err(invalid(
             field,
             format!("{id} is a hook and cannot be selected; hooks are part of every run"),
         )),
         None => {
-            let known: Vec<&str> = definition.tasks.iter().map(|said| said.id.as_str()).collect();
+            let known: Vec<&str> = definition.tasks.iter().map(|spec| spec.id.as_str()).collect();
             Err(invalid(field, format!("unknown task {id:?}{}", nearest(id, &known))))
         }
     }
@@ -268,14 +270,14 @@ pub(super) fn position(definition: &Definition, field: &str, id: &str) -> Result
 
 /// Starts a run, or previews it if `is_dry` is set.
 pub(super) async fn begin(
-    write: &Write,
-    start: Result<StartRun, Failure>,
+    write: &WriteRequest,
+    start: Result<StartRun, ApiError>,
     is_dry: bool,
     workflow: Name,
-    warnings: Vec<Fault>,
-) -> Answered {
+    warnings: Vec<ValidationIssue>,
+) -> ApiResult {
     if is_dry {
-        return preview(&write.call.edge, start?, warnings);
+        return preview(&write.context.app, start?, warnings);
     }
     let done = write.commit(start.map(|start| Command::StartRun(Box::new(start)))).await?;
     let Reply::RunStarted { run, version } = done.reply else {

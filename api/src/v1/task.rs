@@ -11,65 +11,69 @@ use quorate_wire::view::{AttemptView, TaskState, TaskView};
 use serde::Deserialize;
 
 use super::run;
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{At, Call};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, RequestContext};
+use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/runs/{run}/tasks`: list the tasks of a run in workflow order.
-pub(super) async fn list(At(id): At<RunId>, call: Call) -> Answered {
+pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
     let own = ["asking", "state", "limit", "page_token", "count"];
-    let query = call.query(&[&own, &READ[..]].concat())?;
+    let query = context.query(&[&own, &READ_PARAMETERS[..]].concat())?;
     let (limit, position, asking) = (query.limit()?, query.page_position()?, query.flag("asking")?);
     let states: Vec<TaskState> = query.each("state")?;
     let position =
         position.and_then(|position| Some(u32::from_be_bytes(position.try_into().ok()?)));
     let from = position.map_or(0, |position| position as usize);
-    let (index, run) = call.read(query, Topic::Run(id), || run::look(&call.edge, id)).await?;
+    let (index, run) =
+        context.read(query, Topic::Run(id), || run::find_indexed(&context.app, id)).await?;
     let tasks = &run.run.tasks;
     let is_asked_for = |position: &usize| {
         let task = &tasks[*position];
         let state = TaskState::from(&task.status);
-        (!asking || asks(task)) && (states.is_empty() || states.contains(&state))
+        (!asking || awaits_decision(task)) && (states.is_empty() || states.contains(&state))
     };
     let mut rest = (from..tasks.len()).filter(is_asked_for);
     let shown = rest.by_ref().take(limit);
     let items: Vec<TaskView> = shown.filter_map(|at| TaskView::of(&run, at)).collect();
     let end = rest.next().and_then(|next| u32::try_from(next).ok()).map(u32::to_be_bytes);
     let within = |state: &State| items.into_iter().map(|task| task.within(state, id)).collect();
-    let items = call.edge.look(within);
+    let items = context.app.with_state(within);
     let total = query.total(|| (0..tasks.len()).filter(is_asked_for).count())?;
     let page = query.page::<TaskView>(items, end.as_ref().map(|end| &end[..]));
     Ok(found(index, &Page { total, ..page }))
 }
 
 /// Whether a task is waiting for approval or a manual decision.
-pub(super) fn asks(task: &Task) -> bool {
+pub(super) fn awaits_decision(task: &Task) -> bool {
     matches!(task.status, TaskStatus::Asking { .. } | TaskStatus::Held)
 }
 
 /// `GET /v1/runs/{run}/tasks/{task}`: get a task. Use a name like `load[3]` for one item of a
 /// `for_each` task.
-pub(super) async fn get(At((id, task)): At<(RunId, String)>, call: Call) -> Answered {
-    let query = call.query(&READ)?;
-    let topic = topic(&call.edge, id, &task);
-    let look = || look(&call.edge, id, &task);
-    let (index, (run, position)) = call.read(query, topic, look).await?;
+pub(super) async fn get(
+    Path((id, task)): Path<(RunId, String)>,
+    context: RequestContext,
+) -> ApiResult {
+    let query = context.query(&READ_PARAMETERS)?;
+    let topic = topic(&context.app, id, &task);
+    let fetch = || find_indexed(&context.app, id, &task);
+    let (index, (run, position)) = context.read(query, topic, fetch).await?;
     let view = TaskView::of(&run, position).ok_or_else(|| no_such_task(id, &task))?;
-    Ok(found(index, &call.edge.look(|state| view.within(state, id))))
+    Ok(found(index, &context.app.with_state(|state| view.within(state, id))))
 }
 
 /// `GET /v1/runs/{run}/tasks/{task}/attempts/{attempt}`: get an attempt by number, or `latest`.
 pub(super) async fn attempt(
-    At((id, task, which)): At<(RunId, String, Which)>,
-    call: Call,
-) -> Answered {
-    let query = call.query(&READ)?;
-    let topic = topic(&call.edge, id, &task);
-    let look = || look(&call.edge, id, &task);
-    let (index, (run, position)) = call.read(query, topic, look).await?;
+    Path((id, task, which)): Path<(RunId, String, AttemptSelector)>,
+    context: RequestContext,
+) -> ApiResult {
+    let query = context.query(&READ_PARAMETERS)?;
+    let topic = topic(&context.app, id, &task);
+    let fetch = || find_indexed(&context.app, id, &task);
+    let (index, (run, position)) = context.read(query, topic, fetch).await?;
     let tried = &run.run.tasks[position];
     let attempt = which.of(tried);
     let view = AttemptView::all(tried).into_iter().find(|view| Some(view.attempt) == attempt);
@@ -80,23 +84,23 @@ pub(super) async fn attempt(
 /// An attempt number, or `latest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub(super) enum Which {
+pub(super) enum AttemptSelector {
     Number(u32),
     Latest,
 }
 
-impl Which {
+impl AttemptSelector {
     fn of(self, task: &Task) -> Option<u32> {
-        let begun = task.attempts_begun.0;
+        let started = task.attempts_begun.0;
         let number = match self {
             Self::Number(number) => number,
-            Self::Latest => begun,
+            Self::Latest => started,
         };
-        (1..=begun).contains(&number).then_some(number)
+        (1..=started).contains(&number).then_some(number)
     }
 }
 
-impl FromStr for Which {
+impl FromStr for AttemptSelector {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text == "latest" {
@@ -108,14 +112,14 @@ impl FromStr for Which {
     }
 }
 
-impl TryFrom<String> for Which {
+impl TryFrom<String> for AttemptSelector {
     type Error = String;
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()
     }
 }
 
-impl fmt::Display for Which {
+impl fmt::Display for AttemptSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Number(number) => write!(f, "{number}"),
@@ -126,12 +130,12 @@ impl fmt::Display for Which {
 
 /// Resolves an attempt that has started.
 pub(super) fn find_attempt(
-    edge: &Edge,
+    app: &AppState,
     run: RunId,
     task: &str,
-    which: Which,
-) -> Result<(TaskId, Attempt), Failure> {
-    let (_, (found, position)) = look(edge, run, task)?;
+    which: AttemptSelector,
+) -> Result<(TaskId, Attempt), ApiError> {
+    let (_, (found, position)) = find_indexed(app, run, task)?;
     let attempt = which.of(&found.run.tasks[position]);
     let attempt = attempt.ok_or_else(|| match found.run.tasks[position].done_by() {
         Some(origin) => {
@@ -139,7 +143,7 @@ pub(super) fn find_attempt(
                 "task {task} was reused from run {}; see that run for its attempts",
                 origin.run
             );
-            Failure::new(Code::NoSuchAttempt, detail).of_run(origin.run)
+            ApiError::new(Code::NoSuchAttempt, detail).of_run(origin.run)
         }
         None => no_such_attempt(task, which),
     })?;
@@ -148,18 +152,22 @@ pub(super) fn find_attempt(
 
 /// Returns a task's ID and definition, or a not-found error.
 pub(super) fn look_up(
-    edge: &Edge,
+    app: &AppState,
     run: RunId,
     task: &str,
-) -> Result<(TaskId, TaskDefinition), Failure> {
-    let (_, (found, position)) = look(edge, run, task)?;
+) -> Result<(TaskId, TaskDefinition), ApiError> {
+    let (_, (found, position)) = find_indexed(app, run, task)?;
     Ok((TaskId::new(found.id, position), found.definition.tasks[position].clone()))
 }
 
 /// Finds a task by ID, or an item of a `for_each` task such as `load[3]`. For an item, returns the
 /// child run that executes it. The position indexes the tasks of the returned run.
-fn look(edge: &Edge, run: RunId, task: &str) -> Result<(LogIndex, (Retired, usize)), Failure> {
-    let (index, found) = run::look(edge, run)?;
+fn find_indexed(
+    app: &AppState,
+    run: RunId,
+    task: &str,
+) -> Result<(LogIndex, (Retired, usize)), ApiError> {
+    let (index, found) = run::find_indexed(app, run)?;
     if let Some(position) = position(&found, task) {
         return Ok((index, (found, position)));
     }
@@ -168,7 +176,7 @@ fn look(edge: &Edge, run: RunId, task: &str) -> Result<(LogIndex, (Retired, usiz
         Some((around.children.last()?.run, at))
     });
     let (child, at) = item.ok_or_else(|| no_such_task(run, task))?;
-    let (index, found) = run::look(edge, child)?;
+    let (index, found) = run::find_indexed(app, child)?;
     if found.run.items().is_none() || at >= found.run.tasks.len() {
         return Err(no_such_task(run, task));
     }
@@ -176,8 +184,8 @@ fn look(edge: &Edge, run: RunId, task: &str) -> Result<(LogIndex, (Retired, usiz
 }
 
 /// Returns the topic to watch for a task: the run that executes it, as far as this node knows.
-fn topic(edge: &Edge, run: RunId, task: &str) -> Topic {
-    Topic::Run(look(edge, run, task).map_or(run, |(_, (found, _))| found.id))
+fn topic(app: &AppState, run: RunId, task: &str) -> Topic {
+    Topic::Run(find_indexed(app, run, task).map_or(run, |(_, (found, _))| found.id))
 }
 
 fn position(found: &Retired, task: &str) -> Option<usize> {
@@ -193,14 +201,14 @@ fn item(text: &str) -> Option<(&str, usize)> {
     Some((task, number.parse().ok()?))
 }
 
-fn no_such_task(run: RunId, task: &str) -> Failure {
-    Failure::new(Code::NoSuchTask, format!("run {run} has no task {task}")).of_run(run)
+fn no_such_task(run: RunId, task: &str) -> ApiError {
+    ApiError::new(Code::NoSuchTask, format!("run {run} has no task {task}")).of_run(run)
 }
 
-fn no_such_attempt(task: &str, which: Which) -> Failure {
+fn no_such_attempt(task: &str, which: AttemptSelector) -> ApiError {
     let detail = match which {
-        Which::Latest => format!("task {task} has not started yet"),
-        Which::Number(number) => format!("attempt {number} of task {task} not found"),
+        AttemptSelector::Latest => format!("task {task} has not started yet"),
+        AttemptSelector::Number(number) => format!("attempt {number} of task {task} not found"),
     };
-    Failure::new(Code::NoSuchAttempt, detail)
+    ApiError::new(Code::NoSuchAttempt, detail)
 }

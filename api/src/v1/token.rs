@@ -9,27 +9,34 @@ use quorate_model::command::{CreateToken, RevokeToken};
 use quorate_model::{Command, DurationMs, Name, Token, TokenDigest, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::TokenWish;
+use quorate_wire::request::CreateTokenRequest;
 use quorate_wire::time::{Span, SpanError, Time, now};
 use quorate_wire::token::mint;
 use quorate_wire::view::{CallerView, NewToken, TokenView};
 
 use crate::server::body::invalid;
-use crate::server::error::Failure;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
+use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::middleware::auth::Caller;
-use crate::server::request::{At, Call, Write};
-use crate::server::response::{Answered, found};
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/tokens`: list tokens.
-pub(super) async fn list(call: Call) -> Answered {
-    let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let after = position.and_then(|name| String::from_utf8(name).ok());
     let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let index = call.refresh_list(query, Topic::Settings).await?;
-    let page = call.edge.look(|state| {
+    let index = context.refresh_list(query, Topic::Settings).await?;
+    let page = context.app.with_state(|state| {
         let mut rest = state.tokens().range::<str, _>((after, Bound::Unbounded));
         let view = |(name, token): (&Name, &Token)| TokenView::of(name, token, now());
         let items: Vec<_> = rest.by_ref().take(limit).map(view).collect();
@@ -37,14 +44,14 @@ pub(super) async fn list(call: Call) -> Answered {
         let end = last.map(|last| last.name.to_string());
         let total = query.total(|| state.tokens().len())?;
         let page = query.page(items, end.as_deref().map(str::as_bytes));
-        Ok::<_, Failure>(Page { total, ..page })
+        Ok::<_, ApiError>(Page { total, ..page })
     })?;
     Ok(found(index, &page))
 }
 
 /// `POST /v1/tokens`: create a token. Its value is returned only in this response.
-pub(super) async fn create(write: Write) -> Answered {
-    let TokenWish { name, role, workflows, expires_in } = write.read()?;
+pub(super) async fn create(write: WriteRequest) -> ApiResult {
+    let CreateTokenRequest { name, role, workflows, expires_in } = write.read()?;
     let lifetime = expires_in.map(|text| lifetime(&text)).transpose()?;
     let expires_at: Option<UnixMs> = lifetime.map(|lifetime| now().after(lifetime));
     let text = mint();
@@ -56,13 +63,13 @@ pub(super) async fn create(write: Write) -> Answered {
             "token {name} was created by an earlier request with this idempotency key, and its \
              value cannot be shown again; revoke it and create a new one"
         );
-        return Err(Failure::new(Code::TokenExists, detail));
+        return Err(ApiError::new(Code::TokenExists, detail));
     }
     let view = NewToken { name, role, token: text, expires_at: expires_at.map(Time) };
     Ok(done.on((StatusCode::CREATED, Json(view))))
 }
 
-fn lifetime(text: &str) -> Result<DurationMs, Failure> {
+fn lifetime(text: &str) -> Result<DurationMs, ApiError> {
     let Span(lifetime) = text.parse().map_err(|error: SpanError| invalid("expires_in", error))?;
     if lifetime.0 == 0 {
         return Err(invalid("expires_in", "must be greater than zero"));
@@ -71,15 +78,15 @@ fn lifetime(text: &str) -> Result<DurationMs, Failure> {
 }
 
 /// `DELETE /v1/tokens/{name}`: revoke a token.
-pub(super) async fn revoke(At(name): At<Name>, write: Write) -> Answered {
-    write.call.query(&[])?;
+pub(super) async fn revoke(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
     let done = write.commit(Ok(Command::RevokeToken(RevokeToken { name }))).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
 /// `GET /v1/auth/me`: get the identity and role of the caller.
-pub(super) async fn me(call: Call) -> Answered {
-    call.query(&[])?;
-    let Caller { asker, role, workflows } = call.caller;
+pub(super) async fn me(context: RequestContext) -> ApiResult {
+    context.query(&[])?;
+    let Caller { asker, role, workflows } = context.caller;
     Ok(Json(CallerView { name: asker.who, role, workflows }).into_response())
 }

@@ -7,27 +7,27 @@ use quorate_model::{Course, DurationMs, Name, State, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::view::TrendView;
 
-use crate::server::error::{Failure, no_such_workflow};
-use crate::server::request::{At, Call};
-use crate::server::response::{Answered, found};
+use crate::server::error::{ApiError, no_such_workflow};
+use crate::server::request::{Path, RequestContext};
+use crate::server::response::{ApiResult, found};
 
 /// The period covered: one year and one day.
 const SINCE: DurationMs = DurationMs(366 * 24 * 3_600_000);
 
 /// `GET /v1/workflows/{name}/trend`: get run statistics for the last year. Only runs still in the
 /// history are counted.
-pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
-    let query = call.query(&["stale"])?;
-    call.refresh(query).await?;
-    let (index, since, seen) = call.edge.look(|state| {
+pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let query = context.query(&["stale"])?;
+    context.refresh(query).await?;
+    let (index, since, seen) = context.app.with_state(|state| {
         let since = UnixMs(state.now().0.saturating_sub(SINCE.0));
-        (state.applied(), since, look(state, &name, since))
+        (state.applied(), since, live_summaries(state, &name, since))
     });
     let (timezone, mut courses) = seen.ok_or_else(|| no_such_workflow(&name))?;
-    let (edge, of) = (Arc::clone(&call.edge), name.clone());
-    let read = tokio::task::spawn_blocking(move || edge.backend.courses(&of, since)).await;
+    let (app, of) = (Arc::clone(&context.app), name.clone());
+    let read = tokio::task::spawn_blocking(move || app.backend.courses(&of, since)).await;
     let broken =
-        |error| Failure::new(Code::Internal, format!("cannot read the run history: {error}"));
+        |error| ApiError::new(Code::Internal, format!("cannot read the run history: {error}"));
     // A run archived in the meantime appears in both lists.
     courses.extend(read.map_err(broken)??);
     courses.sort_unstable_by_key(|course| course.run);
@@ -36,7 +36,7 @@ pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
 }
 
 /// Returns the workflow's time zone, and summaries of its finished runs that are not yet archived.
-fn look(state: &State, name: &Name, since: UnixMs) -> Option<(String, Vec<Course>)> {
+fn live_summaries(state: &State, name: &Name, since: UnixMs) -> Option<(String, Vec<Course>)> {
     let (_, latest) = state.workflows().get(name)?.latest();
     let timezone = state.definition(latest.definition).timezone.clone();
     let runs = state.runs_of(name.as_str()).filter(|(_, run)| !run.is_awaited());

@@ -18,13 +18,13 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::document::refused;
 use super::start::begin;
-use crate::server::error::Failure;
-use crate::server::request::{At, Write, bad_header};
-use crate::server::response::Answered;
+use crate::server::error::ApiError;
+use crate::server::request::{Path, WriteRequest, bad_header};
+use crate::server::response::ApiResult;
 
 /// Maximum difference between a request's timestamp and this node's clock, in seconds, as
 /// recommended by the Standard Webhooks specification.
-const OFF_SECONDS_MAX: u64 = 300;
+const CLOCK_SKEW_SECONDS_MAX: u64 = 300;
 
 /// Standard Webhooks headers. The signature covers the event ID, the timestamp and the body.
 const ID: HeaderName = HeaderName::from_static("webhook-id");
@@ -45,39 +45,42 @@ struct Signed {
 
 /// `POST /v1/workflows/{name}/triggers/{trigger}`: trigger a run with a signed webhook. Each event
 /// starts at most one run. The request body is available as `event.body`.
-pub(super) async fn fire(At((name, trigger)): At<(Name, Name)>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let edge = Arc::clone(&write.call.edge);
-    edge.backend.catch_up().await?;
-    let found = edge.look(|state| FoundTrigger::find(state, &name, &trigger));
+pub(super) async fn fire(
+    Path((name, trigger)): Path<(Name, Name)>,
+    write: WriteRequest,
+) -> ApiResult {
+    write.context.query(&[])?;
+    let app = Arc::clone(&write.context.app);
+    app.backend.catch_up().await?;
+    let found = app.with_state(|state| FoundTrigger::find(state, &name, &trigger));
     let secret = found.as_ref().and_then(|found| match &found.said()?.source {
         EventSource::Webhook { secret } => Some(secret.clone()),
         EventSource::Runs { .. } | EventSource::File { .. } => None,
     });
     let (Some(found), Some(secret)) = (found, secret) else {
         let detail = format!("workflow {name} has no webhook trigger {trigger}");
-        return Err(Failure::new(Code::NoSuchTrigger, detail));
+        return Err(ApiError::new(Code::NoSuchTrigger, detail));
     };
     let Signed { id, message, tags } = signed(&write)?;
     let mut is_signed = false;
     for tag in &tags {
-        is_signed |= edge.backend.signs(&secret, &message, tag)?;
+        is_signed |= app.backend.signs(&secret, &message, tag)?;
     }
     if !is_signed {
         let detail = format!("the signature does not match secret {secret}");
-        return Err(Failure::new(Code::BadSignature, detail));
+        return Err(ApiError::new(Code::BadSignature, detail));
     }
     let body = serde_json::from_slice(&write.body)
         .unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&write.body)));
     let about = json!({"id": id, "body": body});
     let event = Event { id, about, logical_time: now(), since: now(), depth: 0 };
     let key = event.key(&found);
-    let vars = edge.look(|state| state.settings(SettingKind::Variable));
+    let vars = app.with_state(|state| state.settings(SettingKind::Variable));
     let start = run_of_event(&found, RunId(Uuid::now_v7()), event, &vars).map_err(refused);
     let mut write = write;
     write.key = Some(key);
     // The caller is identified by the name of the secret.
-    write.call.caller.asker.who = secret.to_string();
+    write.context.caller.asker.who = secret.to_string();
     let begun = begin(&write, start, false, name.clone(), Vec::new()).await;
     if let Err(failure) = &begun
         && failure.code.status().is_client_error()
@@ -85,43 +88,44 @@ pub(super) async fn fire(At((name, trigger)): At<(Name, Name)>, write: Write) ->
     {
         let is_meant = matches!(failure.code, Code::RunSkipped | Code::EventRepeated);
         let reason = failure.detail.clone();
-        let is_said = edge.look(|state| state.says_refusal(&name, &trigger, &reason));
+        let is_recorded = app.with_state(|state| state.says_refusal(&name, &trigger, &reason));
         let refuse = RefuseEvent { workflow: name, trigger, reason, is_meant };
-        if !is_said {
+        if !is_recorded {
             // Best effort: the sender gets the error either way.
-            let _ = edge.backend.propose(Command::RefuseEvent(refuse).into()).await;
+            let _ = app.backend.propose(Command::RefuseEvent(refuse).into()).await;
         }
     }
     begun
 }
 
 /// Extracts the signature in either supported scheme.
-fn signed(write: &Write) -> Result<Signed, Failure> {
-    if let Some(id) = write.call.header(&ID)? {
-        let sent = write.call.header(&TIMESTAMP)?.unwrap_or_default();
+fn signed(write: &WriteRequest) -> Result<Signed, ApiError> {
+    if let Some(id) = write.context.header(&ID)? {
+        let sent = write.context.header(&TIMESTAMP)?.unwrap_or_default();
         let seconds: u64 = sent.parse().map_err(|_| {
             bad_header(&TIMESTAMP, "must be the sending time in seconds since 1970")
         })?;
-        if seconds.abs_diff(now().0 / 1_000) > OFF_SECONDS_MAX {
+        if seconds.abs_diff(now().0 / 1_000) > CLOCK_SKEW_SECONDS_MAX {
             let detail = format!(
                 "the webhook timestamp differs from the server's clock by more than \
-                 {OFF_SECONDS_MAX} s"
+                 {CLOCK_SKEW_SECONDS_MAX} s"
             );
-            return Err(Failure::new(Code::BadSignature, detail));
+            return Err(ApiError::new(Code::BadSignature, detail));
         }
-        let said = write.call.header(&SIGNATURE)?.unwrap_or_default();
-        let tags = said.split(' ').filter_map(|one| base64(one.strip_prefix("v1,")?)).collect();
+        let signature = write.context.header(&SIGNATURE)?.unwrap_or_default();
+        let tags =
+            signature.split(' ').filter_map(|one| base64(one.strip_prefix("v1,")?)).collect();
         let message = [format!("{id}.{sent}.").as_bytes(), &write.body].concat();
         return Ok(Signed { id: id.to_owned(), message, tags });
     }
-    let Some(said) = write.call.header(&HUB_SIGNATURE)? else {
+    let Some(signature) = write.context.header(&HUB_SIGNATURE)? else {
         let detail = format!(
             "the request is not signed; send the headers {ID}, {TIMESTAMP} and {SIGNATURE}, \
                  or {HUB_SIGNATURE}"
         );
-        return Err(Failure::new(Code::BadSignature, detail));
+        return Err(ApiError::new(Code::BadSignature, detail));
     };
-    let tag = said.strip_prefix("sha256=").and_then(hex);
+    let tag = signature.strip_prefix("sha256=").and_then(hex);
     let tag = tag.ok_or_else(|| {
         bad_header(&HUB_SIGNATURE, "must be sha256= followed by 64 hexadecimal digits")
     })?;
@@ -132,7 +136,7 @@ fn signed(write: &Write) -> Result<Signed, Failure> {
     if !is_meant {
         let detail =
             format!("with {HUB_SIGNATURE}, the body must be JSON or a form with a payload field");
-        return Err(Failure::new(Code::BadSignature, detail));
+        return Err(ApiError::new(Code::BadSignature, detail));
     }
     // Only the body is signed, so the same body counts as the same event.
     let id = format!("{:032x}", xxh3_128(&write.body));

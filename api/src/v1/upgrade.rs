@@ -5,45 +5,46 @@ use axum::response::IntoResponse;
 use quorate_model::command::{PutSetting, UpgradeCluster};
 use quorate_model::format::UPGRADE_HOLD;
 use quorate_model::{Command, FormatVersion, SettingValue};
-use quorate_wire::request::Nothing;
+use quorate_wire::request::Empty;
 use quorate_wire::view::UpgradeView;
 
-use crate::server::context::Edge;
-use crate::server::request::{Call, Write};
-use crate::server::response::Answered;
+use crate::server::context::AppState;
+use crate::server::request::{RequestContext, WriteRequest};
+use crate::server::response::ApiResult;
 
 /// `GET /v1/cluster/upgrade`: get the cluster version and the release of each member.
-pub(super) async fn get(call: Call) -> Answered {
-    call.query(&[])?;
-    Ok(Json(view(&call.edge).await).into_response())
+pub(super) async fn get(context: RequestContext) -> ApiResult {
+    context.query(&[])?;
+    Ok(Json(view(&context.app).await).into_response())
 }
 
 /// `POST /v1/cluster/upgrade/hold`: hold the cluster version. Nodes can then be rolled back until
 /// the upgrade is finalized.
-pub(super) async fn hold(write: Write) -> Answered {
-    let Nothing {} = write.read()?;
+pub(super) async fn hold(write: WriteRequest) -> ApiResult {
+    let Empty {} = write.read()?;
     let name = UPGRADE_HOLD.parse().expect("the constant is a valid name");
     let value = SettingValue::Variable(quorate_model::Json::new(&true.into()));
     let hold = Command::PutSetting(PutSetting { name, value, expected: None });
     let done = write.commit(Ok(hold)).await?;
     // Report an upgrade that the leader proposed just before it saw the hold.
-    write.call.edge.backend.catch_up().await?;
-    Ok(done.on(Json(view(&write.call.edge).await)))
+    write.context.app.backend.catch_up().await?;
+    Ok(done.on(Json(view(&write.context.app).await)))
 }
 
 /// `POST /v1/cluster/upgrade/finalize`: finalize an upgrade. This raises the cluster version and
 /// removes the hold. It cannot be undone, and fails while a member is older or does not respond.
-pub(super) async fn finalize(write: Write) -> Answered {
-    let Nothing {} = write.read()?;
+pub(super) async fn finalize(write: WriteRequest) -> ApiResult {
+    let Empty {} = write.read()?;
     let upgrade = UpgradeCluster { to: FormatVersion::LATEST, release_hold: true };
     let done = write.commit(Ok(Command::UpgradeCluster(upgrade))).await?;
-    Ok(done.on(Json(view(&write.call.edge).await)))
+    Ok(done.on(Json(view(&write.context.app).await)))
 }
 
-async fn view(edge: &Edge) -> UpgradeView {
-    let members = edge.backend.member_versions().await;
+async fn view(app: &AppState) -> UpgradeView {
+    let members = app.backend.member_versions().await;
     let members = members.into_iter().map(Into::into).collect();
-    let (version, held) = edge.look(|state| (state.cluster_version(), state.is_upgrade_held()));
+    let (version, held) =
+        app.with_state(|state| (state.cluster_version(), state.is_upgrade_held()));
     let supported_version = FormatVersion::LATEST.0.into();
     UpgradeView { cluster_version: version.0.into(), supported_version, held, members }
 }

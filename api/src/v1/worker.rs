@@ -7,24 +7,31 @@ use quorate_model::command::{ForgetWorker, SetEligibility};
 use quorate_model::{Command, State, WorkerId};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{Who, Words};
+use quorate_wire::request::{Actor, Attribution};
 use quorate_wire::view::{WorkerAccepted, WorkerView};
 
-use crate::server::error::Failure;
+use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
+use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::middleware::forward;
-use crate::server::request::{At, Call, Write};
-use crate::server::response::{Answered, found};
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/workers`: list workers. Workers that are gone stay listed until they are removed.
-pub(super) async fn list(call: Call) -> Answered {
-    let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let after = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
     let after = after.map_or(Bound::Unbounded, |id| Bound::Excluded(WorkerId(id)));
-    let index = call.refresh_list(query, Topic::Workers).await?;
-    let mut page = call.edge.look(|state| {
+    let index = context.refresh_list(query, Topic::Workers).await?;
+    let mut page = context.app.with_state(|state| {
         let mut rest = state.workers().range((after, Bound::Unbounded));
         let items = rest.by_ref().take(limit).map(|(&id, worker)| WorkerView::brief(id, worker));
         let items: Vec<_> = items.collect();
@@ -32,61 +39,61 @@ pub(super) async fn list(call: Call) -> Answered {
         let end = last.map(|last| last.id.0.to_be_bytes());
         let total = query.total(|| state.workers().len())?;
         let page = query.page(items, end.as_ref().map(|end| &end[..]));
-        Ok::<_, Failure>(Page { total, ..page })
+        Ok::<_, ApiError>(Page { total, ..page })
     })?;
-    forward::attend(&call.edge, &call.headers, &mut page.items).await;
+    forward::add_liveness(&context.app, &context.headers, &mut page.items).await;
     Ok(found(index, &page))
 }
 
 /// `DELETE /v1/workers/{worker}`: remove a worker that is gone. Such workers are otherwise removed
 /// after a day.
-pub(super) async fn forget(At(id): At<u64>, write: Write) -> Answered {
-    write.call.query(&[])?;
+pub(super) async fn forget(Path(id): Path<u64>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
     let command = Command::ForgetWorker(ForgetWorker { worker: WorkerId(id) });
     let done = write.commit(Ok(command)).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
 /// `GET /v1/workers/{worker}`: get a worker and the runs that it is executing.
-pub(super) async fn get(At(id): At<u64>, call: Call) -> Answered {
-    let query = call.query(&READ)?;
+pub(super) async fn get(Path(id): Path<u64>, context: RequestContext) -> ApiResult {
+    let query = context.query(&READ_PARAMETERS)?;
     let id = WorkerId(id);
     // The view also changes with the worker's tasks, not only with the worker itself.
-    let changed = || call.edge.feed.changed(Topic::Workers);
-    let look = || call.edge.look(|state| Ok((changed(), view(state, id)?)));
-    let (index, mut view) = call.read(query, Topic::Workers, look).await?;
-    forward::attend(&call.edge, &call.headers, std::slice::from_mut(&mut view)).await;
+    let changed = || context.app.feed.changed(Topic::Workers);
+    let fetch = || context.app.with_state(|state| Ok((changed(), view(state, id)?)));
+    let (index, mut view) = context.read(query, Topic::Workers, fetch).await?;
+    forward::add_liveness(&context.app, &context.headers, std::slice::from_mut(&mut view)).await;
     Ok(found(index, &view))
 }
 
 /// `POST /v1/workers/{worker}/drain`: drain a worker. It gets no new tasks, and its running tasks
 /// finish.
-pub(super) async fn drain(worker: At<u64>, write: Write) -> Answered {
-    let words = write.read()?;
-    set_eligibility(worker, &write, false, words).await
+pub(super) async fn drain(worker: Path<u64>, write: WriteRequest) -> ApiResult {
+    let attribution = write.read()?;
+    set_eligibility(worker, &write, false, attribution).await
 }
 
 /// `POST /v1/workers/{worker}/eligible`: make a drained worker eligible for tasks again.
-pub(super) async fn eligible(worker: At<u64>, write: Write) -> Answered {
-    let Who { by } = write.read()?;
-    set_eligibility(worker, &write, true, Words { by, ..Words::default() }).await
+pub(super) async fn eligible(worker: Path<u64>, write: WriteRequest) -> ApiResult {
+    let Actor { by } = write.read()?;
+    set_eligibility(worker, &write, true, Attribution { by, ..Attribution::default() }).await
 }
 
 async fn set_eligibility(
-    At(id): At<u64>,
-    write: &Write,
+    Path(id): Path<u64>,
+    write: &WriteRequest,
     is_eligible: bool,
-    Words { by, reason }: Words,
-) -> Answered {
+    Attribution { by, reason }: Attribution,
+) -> ApiResult {
     let worker = WorkerId(id);
     let command = SetEligibility { worker, is_eligible, reason, by };
     let done = write.commit(Ok(Command::SetEligibility(command))).await?;
     Ok(done.on(axum::Json(WorkerAccepted { id: worker })))
 }
 
-fn view(state: &State, id: WorkerId) -> Result<WorkerView, Failure> {
+fn view(state: &State, id: WorkerId) -> Result<WorkerView, ApiError> {
     let worker = state.workers().get(&id);
-    let worker =
-        worker.ok_or_else(|| Failure::new(Code::NoSuchWorker, format!("worker {id} not found")))?;
+    let worker = worker
+        .ok_or_else(|| ApiError::new(Code::NoSuchWorker, format!("worker {id} not found")))?;
     Ok(WorkerView::full(id, worker))
 }

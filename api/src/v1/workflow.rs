@@ -10,22 +10,24 @@ use quorate_model::command::{DeleteWorkflow, PutWorkflow};
 use quorate_model::workflow::{Definition, Workflow};
 use quorate_model::{Command, LogIndex, Name, Reply, SettingKind, State, VersionTag};
 use quorate_spec::Parsed;
-use quorate_wire::error::{Code, Fault};
+use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::graph::{Graph, layout};
 use quorate_wire::page::Page;
-use quorate_wire::request::Nothing;
-use quorate_wire::view::{GraphView, Put, Validity, VersionSummary, WorkflowSummary, WorkflowView};
+use quorate_wire::request::Empty;
+use quorate_wire::view::{
+    GraphView, Put, ValidationResult, VersionSummary, WorkflowSummary, WorkflowView,
+};
 
 use super::document::{Document, refused, validity};
-use super::listing::{Labels, have, labels};
+use super::listing::{Labels, labels, labels_match};
 use super::precondition::{Precondition, etag, etag_as_of};
 use super::{references, start};
-use crate::server::context::Edge;
-use crate::server::error::{Failure, no_such_workflow};
+use crate::server::context::AppState;
+use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ;
-use crate::server::request::{At, Call, Query, Write, bad_query};
-use crate::server::response::{Answered, found};
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, Query, RequestContext, WriteRequest, bad_query};
+use crate::server::response::{ApiResult, found};
 
 /// Filters for listing workflows.
 #[derive(Clone, Debug)]
@@ -36,35 +38,43 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(query: Query<'_>) -> Result<Self, Failure> {
+    fn of(query: Query<'_>) -> Result<Self, ApiError> {
         let piece = query.one("q")?.unwrap_or_default().trim().to_lowercase();
         Ok(Self { piece, labels: labels(query)? })
     }
 
     fn matches(&self, state: &State, name: &Name, workflow: &Workflow) -> bool {
-        let said = state.definition(workflow.latest().1.definition);
+        let spec = state.definition(workflow.latest().1.definition);
         let has = |text: &str| text.to_lowercase().contains(&self.piece);
-        (has(name.as_str()) || has(&said.description)) && have(&said.labels, &self.labels)
+        (has(name.as_str()) || has(&spec.description)) && labels_match(&spec.labels, &self.labels)
     }
 }
 
 /// `GET /v1/workflows`: list workflows.
-pub(super) async fn list(call: Call) -> Answered {
-    let query =
-        call.query(&["q", "label", "limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "q",
+        "label",
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let filter = Filter::of(query)?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let after = match &position {
         Some(name) => Bound::Excluded(str::from_utf8(name).unwrap_or_default()),
         None => Bound::Unbounded,
     };
-    let index = call.refresh_list(query, Topic::Workflows).await?;
+    let index = context.refresh_list(query, Topic::Workflows).await?;
     let count = |state: &State| {
         let workflows = state.workflows().iter();
         workflows.filter(|(name, found)| filter.matches(state, name, found)).count()
     };
-    let total = query.total(|| call.edge.look(count))?;
-    let page = call.edge.look(|state| summaries(state, query, &filter, after, limit));
+    let total = query.total(|| context.app.with_state(count))?;
+    let page = context.app.with_state(|state| summaries(state, query, &filter, after, limit));
     let page = Page { total, ..page };
     Ok(found(index, &page))
 }
@@ -91,61 +101,61 @@ fn summary(state: &State, name: &Name, workflow: &Workflow) -> WorkflowSummary {
 }
 
 /// `POST /v1/workflows`: create a workflow.
-pub(super) async fn create(write: Write) -> Answered {
-    write.call.query(&[])?;
+pub(super) async fn create(write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
     let document = Document::of(&write, None).await?;
     commit(&write, document, Ok(Some(VersionTag::default()))).await.map_err(|failure| {
         // The request named no version, so a mismatch means that the name is taken.
         let exists = failure.code == Code::VersionMismatch;
-        if exists { Failure { code: Code::WorkflowExists, ..failure } } else { failure }
+        if exists { ApiError { code: Code::WorkflowExists, ..failure } } else { failure }
     })
 }
 
 /// `PUT /v1/workflows/{name}`: create or update a workflow. A new version is added only if the file
 /// differs from the latest version.
-pub(super) async fn put(At(name): At<Name>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let precondition = Precondition::of(&write.call)?;
+pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let precondition = Precondition::of(&write.context)?;
     let document = Document::of(&write, Some(name.to_string())).await?;
     if document.name != name {
         let detail =
             format!("the file names the workflow {}, but the path names {name}", document.name);
-        let fault = Fault::at("/name", detail.clone());
-        return Err(Failure::new(Code::Validation, detail).with_errors(vec![fault]));
+        let fault = ValidationIssue::at("/name", detail.clone());
+        return Err(ApiError::new(Code::Validation, detail).with_errors(vec![fault]));
     }
-    let expected = expected(precondition, &write.call, &name).await;
+    let expected = expected(precondition, &write.context, &name).await;
     commit(&write, document, expected).await
 }
 
 /// Returns the version that must be the latest for the write to succeed.
 async fn expected(
     precondition: Precondition,
-    call: &Call,
+    context: &RequestContext,
     name: &Name,
-) -> Result<Option<VersionTag>, Failure> {
+) -> Result<Option<VersionTag>, ApiError> {
     match precondition {
         Precondition::None => Ok(None),
         Precondition::Absent => Ok(Some(VersionTag::default())),
         Precondition::Version(tag) => Ok(Some(tag)),
-        Precondition::Present => present(call, name).await.map(Some),
+        Precondition::Present => latest_tag(context, name).await.map(Some),
     }
 }
 
 /// Checks that the workflow's channels and calendars exist.
-async fn check(edge: &Edge, definition: &Definition) -> Result<(), Failure> {
+async fn check(app: &AppState, definition: &Definition) -> Result<(), ApiError> {
     let mut named = references::channels(definition);
     named.append(&mut references::calendars(definition));
-    let missing = references::missing(edge, &named).await?;
+    let missing = references::missing(app, &named).await?;
     if missing.is_empty() { Ok(()) } else { Err(refused(missing)) }
 }
 
 async fn commit(
-    write: &Write,
+    write: &WriteRequest,
     document: Document,
-    expected: Result<Option<VersionTag>, Failure>,
-) -> Answered {
+    expected: Result<Option<VersionTag>, ApiError>,
+) -> ApiResult {
     let Document { name, definition, warnings } = document;
-    let command = check(&write.call.edge, &definition).await.and(expected).map(|expected| {
+    let command = check(&write.context.app, &definition).await.and(expected).map(|expected| {
         let name = name.clone();
         Command::PutWorkflow(PutWorkflow { name, definition, expected })
     });
@@ -161,9 +171,9 @@ async fn commit(
 }
 
 /// `DELETE /v1/workflows/{name}`: delete a workflow and all its versions. Its active runs continue.
-pub(super) async fn delete(At(name): At<Name>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let expected = match Precondition::of_what_is_there(&write.call)? {
+pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let expected = match Precondition::for_existing(&write.context)? {
         Precondition::Version(tag) => Some(tag),
         Precondition::None | Precondition::Present | Precondition::Absent => None,
     };
@@ -174,8 +184,8 @@ pub(super) async fn delete(At(name): At<Name>, write: Write) -> Answered {
 
 /// `POST /v1/workflows/validate`: validate a workflow file. An invalid file also returns 200, with
 /// the errors in the body.
-pub(super) async fn validate(write: Write) -> Answered {
-    let query = write.call.query(&["name", "graph"])?;
+pub(super) async fn validate(write: WriteRequest) -> ApiResult {
+    let query = write.context.query(&["name", "graph"])?;
     let name = query.one("name")?.map(str::to_owned);
     let is_drawn = query.flag("graph")?;
     let read = Document::parse(&write, name).await?;
@@ -187,42 +197,46 @@ pub(super) async fn validate(write: Write) -> Answered {
         }
         Ok(_) | Err(_) => None,
     };
-    let calendars = write.call.edge.look(|state| state.settings(SettingKind::Calendar));
-    Ok(Json(Validity { graph, ..validity(read, &calendars) }).into_response())
+    let calendars = write.context.app.with_state(|state| state.settings(SettingKind::Calendar));
+    Ok(Json(ValidationResult { graph, ..validity(read, &calendars) }).into_response())
 }
 
 /// Lays out a graph on a blocking thread, because a large graph takes a while.
-async fn place(graph: Graph) -> Result<GraphView, Failure> {
+async fn place(graph: Graph) -> Result<GraphView, ApiError> {
     let placed = tokio::task::spawn_blocking(move || GraphView::of(&graph, &layout(&graph))).await;
-    placed.map_err(|error| Failure::new(Code::Internal, format!("cannot draw the graph: {error}")))
+    placed.map_err(|error| ApiError::new(Code::Internal, format!("cannot draw the graph: {error}")))
 }
 
 /// `GET /v1/workflows/{name}`: get the latest version of a workflow.
-pub(super) async fn get(At(name): At<Name>, call: Call) -> Answered {
-    one(&call, name, None).await
+pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    one(&context, name, None).await
 }
 
 /// `GET /v1/workflows/{name}/versions/{version}`: get a specific version of a workflow.
-pub(super) async fn version(At((name, version)): At<(Name, u32)>, call: Call) -> Answered {
-    one(&call, name, Some(version)).await
+pub(super) async fn version(
+    Path((name, version)): Path<(Name, u32)>,
+    context: RequestContext,
+) -> ApiResult {
+    one(&context, name, Some(version)).await
 }
 
-async fn one(call: &Call, name: Name, version: Option<u32>) -> Answered {
-    let query = call.query(&["format", READ[0], READ[1], READ[2]])?;
+async fn one(context: &RequestContext, name: Name, version: Option<u32>) -> ApiResult {
+    let query =
+        context.query(&["format", READ_PARAMETERS[0], READ_PARAMETERS[1], READ_PARAMETERS[2]])?;
     let yaml = match query.one("format")? {
-        None => call.accepts("application/yaml"),
+        None => context.accepts("application/yaml"),
         Some("yaml") => true,
         Some("json") => false,
         Some(_) => return Err(bad_query("format", "must be yaml or json")),
     };
     // The view can change without a new version, for example when the workflow is paused.
-    let changed = || call.edge.feed.changed(Topic::Workflows);
-    let look = || call.edge.look(|state| Ok((changed(), view(state, &name, version)?)));
-    let (index, view) = call.read(query, Topic::Workflows, look).await?;
+    let changed = || context.app.feed.changed(Topic::Workflows);
+    let fetch = || context.app.with_state(|state| Ok((changed(), view(state, &name, version)?)));
+    let (index, view) = context.read(query, Topic::Workflows, fetch).await?;
     let tag = VersionTag::new(view.version, LogIndex(view.index));
     let pause = view.pause.as_ref();
     let tag = pause.map_or_else(|| etag(tag), |pause| etag_as_of(tag, pause.index));
-    if call.headers.get(header::IF_NONE_MATCH) == Some(&tag) {
+    if context.headers.get(header::IF_NONE_MATCH) == Some(&tag) {
         return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
     }
     let mut response = if yaml {
@@ -235,36 +249,39 @@ async fn one(call: &Call, name: Name, version: Option<u32>) -> Answered {
     Ok(response)
 }
 
-fn view(state: &State, name: &Name, version: Option<u32>) -> Result<WorkflowView, Failure> {
+fn view(state: &State, name: &Name, version: Option<u32>) -> Result<WorkflowView, ApiError> {
     let workflow = state.workflows().get(name).ok_or_else(|| no_such_workflow(name))?;
     let number = version.unwrap_or_else(|| workflow.latest().0);
     let found = workflow.versions.get(&number).ok_or_else(|| {
         let detail = format!("workflow {name} has no version {number}");
-        Failure::new(Code::NoSuchVersion, detail)
+        ApiError::new(Code::NoSuchVersion, detail)
     })?;
-    let said = state.definition(found.definition);
-    Ok(WorkflowView::of(name.clone(), workflow, (number, found), said))
+    let spec = state.definition(found.definition);
+    Ok(WorkflowView::of(name.clone(), workflow, (number, found), spec))
 }
 
 /// `POST /v1/workflows/{name}/versions/{version}/restore`: restore an earlier version as the
 /// latest.
-pub(super) async fn restore(At((name, version)): At<(Name, u32)>, write: Write) -> Answered {
-    let precondition = Precondition::of_what_is_there(&write.call)?;
-    let Nothing {} = write.read()?;
-    write.call.edge.backend.catch_up().await?;
+pub(super) async fn restore(
+    Path((name, version)): Path<(Name, u32)>,
+    write: WriteRequest,
+) -> ApiResult {
+    let precondition = Precondition::for_existing(&write.context)?;
+    let Empty {} = write.read()?;
+    write.context.app.backend.catch_up().await?;
     let (_, definition) = start::find(&write, &name, Some(version))?;
     let definition = Definition::clone(&definition);
-    let expected = expected(precondition, &write.call, &name).await;
+    let expected = expected(precondition, &write.context, &name).await;
     commit(&write, Document { name, definition, warnings: Vec::new() }, expected).await
 }
 
 /// `GET /v1/workflows/{name}/graph`: get the task graph as SVG, JSON, DOT or Mermaid.
-pub(super) async fn graph(At(name): At<Name>, call: Call) -> Answered {
-    let query = call.query(&["format", READ[0]])?;
-    let is_json = call.accepts("application/json");
+pub(super) async fn graph(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let query = context.query(&["format", READ_PARAMETERS[0]])?;
+    let is_json = context.accepts("application/json");
     let format = query.one("format")?.unwrap_or(if is_json { "json" } else { "svg" });
-    call.refresh(query).await?;
-    let view = call.edge.look(|state| view(state, &name, None))?;
+    context.refresh(query).await?;
+    let view = context.app.with_state(|state| view(state, &name, None))?;
     let graph = Graph::of(&view.tasks);
     let (media, text) = match format {
         "json" => return Ok(Json(place(graph).await?).into_response()),
@@ -273,7 +290,7 @@ pub(super) async fn graph(At(name): At<Name>, call: Call) -> Answered {
             let draw = move || graph.svg(name.as_str(), &layout(&graph));
             let drawn = tokio::task::spawn_blocking(draw).await;
             let broken =
-                |error| Failure::new(Code::Internal, format!("cannot draw the graph: {error}"));
+                |error| ApiError::new(Code::Internal, format!("cannot draw the graph: {error}"));
             ("image/svg+xml", drawn.map_err(broken)?)
         }
         "dot" => ("text/plain; charset=utf-8", graph.dot(name.as_str())),
@@ -284,12 +301,19 @@ pub(super) async fn graph(At(name): At<Name>, call: Call) -> Answered {
 }
 
 /// `GET /v1/workflows/{name}/versions`: list the versions of a workflow, newest first.
-pub(super) async fn versions(At(name): At<Name>, call: Call) -> Answered {
-    let query = call.query(&["limit", "page_token", "count", READ[0], READ[1], READ[2]])?;
+pub(super) async fn versions(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let query = context.query(&[
+        "limit",
+        "page_token",
+        "count",
+        READ_PARAMETERS[0],
+        READ_PARAMETERS[1],
+        READ_PARAMETERS[2],
+    ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let before = position.and_then(|position| Some(u32::from_be_bytes(position.try_into().ok()?)));
-    let index = call.refresh_list(query, Topic::Workflows).await?;
-    let page = call.edge.look(|state| {
+    let index = context.refresh_list(query, Topic::Workflows).await?;
+    let page = context.app.with_state(|state| {
         let workflow = state.workflows().get(&name).ok_or_else(|| no_such_workflow(&name))?;
         let mut rest = workflow.versions.range(..before.unwrap_or(u32::MAX)).rev();
         let items = rest.by_ref().take(limit).map(|(&number, version)| VersionSummary {
@@ -302,16 +326,16 @@ pub(super) async fn versions(At(name): At<Name>, call: Call) -> Answered {
         let last = items.last().filter(|_| rest.next().is_some());
         let end = last.map(|last| last.version.to_be_bytes());
         let total = query.total(|| workflow.versions.len())?;
-        Ok::<_, Failure>(Page { total, ..query.page(items, end.as_ref().map(|end| &end[..])) })
+        Ok::<_, ApiError>(Page { total, ..query.page(items, end.as_ref().map(|end| &end[..])) })
     })?;
     Ok(found(index, &page))
 }
 
 /// Returns the tag of a workflow's latest version, or a not-found error.
-async fn present(call: &Call, name: &Name) -> Result<VersionTag, Failure> {
-    call.edge.backend.catch_up().await?;
+async fn latest_tag(context: &RequestContext, name: &Name) -> Result<VersionTag, ApiError> {
+    context.app.backend.catch_up().await?;
     let latest = |state: &State| state.workflows().get(name).map(Workflow::tag);
-    call.edge.look(latest).ok_or_else(|| no_such_workflow(name))
+    context.app.with_state(latest).ok_or_else(|| no_such_workflow(name))
 }
 
 fn text(value: &str) -> HeaderValue {

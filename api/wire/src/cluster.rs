@@ -37,12 +37,12 @@ pub struct Cluster {
     /// This node's disk status.
     pub storage: Storage,
     /// Whether the other voters have the same state as this node.
-    pub agreement: Agreement,
+    pub agreement: ConsistencyCheck,
 }
 
 /// The result of comparing state hashes between voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Agreement {
+pub struct ConsistencyCheck {
     /// The last log index at which a quorum had the same state as this node; 0 if there is none
     /// yet.
     pub index: u64,
@@ -95,7 +95,7 @@ pub struct MemberVersion {
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Logged {
+pub struct CommittedEntry {
     /// The log index.
     pub index: LogIndex,
     /// The term of the leader that wrote it.
@@ -108,7 +108,7 @@ pub struct Logged {
 
 /// Worker liveness that only the leader knows. It is not in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attendance {
+pub struct WorkerLiveness {
     /// Time until the worker's lease expires, unless it is renewed.
     pub lease_left: Duration,
     /// Whether the worker reports that it cannot start tasks.
@@ -117,7 +117,7 @@ pub struct Attendance {
 
 /// A sample of a node's health over an interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Vital {
+pub struct MetricsSample {
     /// The start of the interval.
     pub at: UnixMs,
     /// The known leader at the end of the interval.
@@ -136,7 +136,7 @@ pub struct Vital {
     pub lease_min: Option<DurationMs>,
 }
 
-impl Vital {
+impl MetricsSample {
     /// Merges this sample with the next one.
     #[must_use]
     pub fn and(self, next: Self) -> Self {

@@ -5,6 +5,9 @@ use quorate_model::RunId;
 use quorate_spec::Diagnostic;
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::error::*;
+
 /// The media type of a [`Problem`].
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
@@ -149,13 +152,13 @@ pub struct Problem {
     pub run: Option<RunId>,
     /// All validation errors in the workflow file or request body, with their positions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub errors: Vec<Fault>,
+    pub errors: Vec<ValidationIssue>,
 }
 
 /// A validation error or warning in a workflow file or request body. Lines and columns start at 1,
 /// and the end position is exclusive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fault {
+pub struct ValidationIssue {
     /// Machine-readable code.
     #[serde(default)]
     pub code: String,
@@ -184,7 +187,7 @@ pub struct Fault {
     pub help: Option<String>,
 }
 
-impl Fault {
+impl ValidationIssue {
     /// Creates an error located at a JSON pointer.
     #[must_use]
     pub fn at(pointer: impl Into<String>, message: impl Into<String>) -> Self {
@@ -197,7 +200,7 @@ impl Fault {
     }
 }
 
-impl From<Diagnostic> for Fault {
+impl From<Diagnostic> for ValidationIssue {
     fn from(found: Diagnostic) -> Self {
         let Diagnostic { severity, code, message, span, pointer, labels: _, help } = found;
         let code = serde_json::to_value(code).ok();

@@ -9,6 +9,7 @@
 //! `quorate-api`, and the HTTP client is in `quorate-client`.
 
 pub mod cluster;
+mod compat;
 pub mod diff;
 pub mod encoding;
 pub mod error;

@@ -36,13 +36,13 @@ impl<T> Page<T> {
 }
 
 /// Encodes a position as a page token. `list` identifies the list by its path and filters.
-pub fn seal(list: &str, position: &[u8]) -> String {
+pub fn encode_token(list: &str, position: &[u8]) -> String {
     let check = checksum(list, position);
     position.iter().chain(&check).map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Decodes a page token. Returns `None` unless the token was issued for this list.
-pub fn open(list: &str, token: &str) -> Option<Vec<u8>> {
+pub fn decode_token(list: &str, token: &str) -> Option<Vec<u8>> {
     let bytes = hex(token)?;
     let (position, check) = bytes.split_at_checked(bytes.len().checked_sub(CHECK_BYTES)?)?;
     (checksum(list, position) == check).then(|| position.to_vec())
@@ -63,12 +63,12 @@ mod tests {
 
     #[test]
     fn token_is_valid_only_for_its_own_list() {
-        let token = seal("/v1/runs?state=failed", b"here");
-        assert_eq!(open("/v1/runs?state=failed", &token).as_deref(), Some(&b"here"[..]));
-        assert_eq!(open("/v1/runs", &token), None);
-        assert_eq!(open("/v1/runs?state=failed", &token[2..]), None);
-        assert_eq!(open("/v1/runs?state=failed", "zz"), None);
-        assert_eq!(open("/v1/runs?state=failed", "é"), None);
-        assert_eq!(open("/v1/runs?state=failed", ""), None);
+        let token = encode_token("/v1/runs?state=failed", b"here");
+        assert_eq!(decode_token("/v1/runs?state=failed", &token).as_deref(), Some(&b"here"[..]));
+        assert_eq!(decode_token("/v1/runs", &token), None);
+        assert_eq!(decode_token("/v1/runs?state=failed", &token[2..]), None);
+        assert_eq!(decode_token("/v1/runs?state=failed", "zz"), None);
+        assert_eq!(decode_token("/v1/runs?state=failed", "é"), None);
+        assert_eq!(decode_token("/v1/runs?state=failed", ""), None);
     }
 }

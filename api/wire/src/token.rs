@@ -34,7 +34,7 @@ pub fn mint() -> String {
 }
 
 /// Whether `text` has the token prefix and a valid checksum.
-pub fn is_whole(text: &str) -> bool {
+pub fn is_well_formed(text: &str) -> bool {
     let parts = text.len().checked_sub(CHECK_DIGITS).and_then(|at| text.split_at_checked(at));
     parts.is_some_and(|(rest, digits)| rest.starts_with(PREFIX) && check(rest) == digits)
 }
@@ -51,10 +51,10 @@ mod tests {
     fn detects_truncated_and_mistyped_tokens() {
         let (one, other) = (mint(), mint());
         assert_ne!(one, other);
-        assert!(is_whole(&one) && one.len() == 75);
+        assert!(is_well_formed(&one) && one.len() == 75);
         let wrong = if one.ends_with('0') { '1' } else { '0' };
         for broken in [&one[1..], &one[..74], &format!("{}{wrong}", &one[..74]), "", "qr_", "é"] {
-            assert!(!is_whole(broken), "{broken:?}");
+            assert!(!is_well_formed(broken), "{broken:?}");
         }
     }
 }

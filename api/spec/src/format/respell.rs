@@ -12,11 +12,11 @@ pub(super) fn ours(text: &str, default_name: Option<&str>) -> String {
     let mut reader = Reader::new(text);
     workflow::read(&mut reader, &root, text, default_name);
     let mut edits = listed(text, &root).unwrap_or_default();
-    for Respelling { key, ours, unit } in reader.respellings {
+    for Respelling { key, ours: canonical, unit } in reader.respellings {
         // Keep the quotes, so that JSON stays JSON.
         let quote = text[key.from..].chars().next().filter(|first| matches!(first, '"' | '\''));
         let quote = quote.map(String::from).unwrap_or_default();
-        edits.push((key.from..key.to, format!("{quote}{ours}{quote}")));
+        edits.push((key.from..key.to, format!("{quote}{canonical}{quote}")));
         edits.extend(unit.map(|(end, unit)| (end..end, unit.to_owned())));
     }
     // Edit from the end, so that offsets stay valid. YAML aliases cause duplicate edits.

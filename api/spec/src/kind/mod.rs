@@ -130,9 +130,9 @@ impl Response {
             }
         };
         let root = |name: &String| name.split('.').next().unwrap_or_default().to_owned();
-        let strange: BTreeSet<String> =
+        let unknown: BTreeSet<String> =
             names.iter().map(root).filter(|name| name != RESPONSE).collect();
-        for name in strange {
+        for name in unknown {
             let message = format!(
                 "`{name}` is not available here, because the worker evaluates this expression"
             );

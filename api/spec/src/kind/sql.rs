@@ -17,7 +17,7 @@ const QUERY_BYTES_MAX: usize = 256 * 1024;
 const STATEMENTS_MAX: usize = 1_000;
 
 /// Bind parameters that the worker provides, so they need no entry in `params`.
-const GIVEN: [&str; 2] = ["quorate_fencing_token", "quorate_idempotency_key"];
+const BUILT_IN: [&str; 2] = ["quorate_fencing_token", "quorate_idempotency_key"];
 
 pub(crate) const SQL: Schema = Schema {
     what: "`sql`",
@@ -139,7 +139,7 @@ fn check_names(
     let known = |name: &str| values.is_some_and(|(_, values)| values.contains_key(name));
     let names = || statements.iter().flat_map(|pieces| pieces.iter().skip(1).step_by(2));
     let mut told = Vec::new();
-    for unknown in names().filter(|name| !known(name) && !GIVEN.contains(&name.as_str())) {
+    for unknown in names().filter(|name| !known(name) && !BUILT_IN.contains(&name.as_str())) {
         if told.contains(&unknown) {
             continue;
         }

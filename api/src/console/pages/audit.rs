@@ -3,10 +3,10 @@
 use askama::Template;
 use quorate_model::RunId;
 use quorate_wire::page::Page;
-use quorate_wire::view::DeedView;
+use quorate_wire::view::AuditRecordView;
 
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 
 /// The query parameter and label of each filter.
@@ -16,18 +16,18 @@ const FILTERS: [(&str, &str); 3] =
 #[derive(Template)]
 #[template(path = "audit.html")]
 struct AuditPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     filters: &'static [(&'static str, &'static str)],
-    deeds: Page<DeedView>,
+    deeds: Page<AuditRecordView>,
 }
 
 /// `GET /audit`.
-pub(crate) async fn page(visit: Visit) -> Drawn {
+pub(crate) async fn page(context: PageContext) -> PageResult {
     let names = FILTERS.iter().map(|(name, _)| *name).chain(["page_token"]);
-    let filters = names.map(|name| (name, visit.asked(name)));
+    let filters = names.map(|name| (name, context.param(name)));
     let query: Vec<_> = filters.filter(|(_, value)| !value.is_empty()).collect();
-    let deeds = visit.get("/v1/audit", &query).await?;
-    draw(&AuditPage { visit: &visit, filters: &FILTERS, deeds })
+    let deeds = context.get("/v1/audit", &query).await?;
+    render(&AuditPage { context: &context, filters: &FILTERS, deeds })
 }
 
 impl AuditPage<'_> {

@@ -6,14 +6,14 @@ use quorate_expression::Zone;
 use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
-use quorate_wire::view::{BackfillAccepted, BackfillView, InstantView, ScheduleView};
+use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduleView, ScheduledTimeView};
 use serde_json::{Value, json};
 
-use crate::console::actions::Act;
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
+use crate::console::actions::Action;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
-use crate::console::render::{Drawn, draw};
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::calendar::Calendar;
 
@@ -23,7 +23,7 @@ const FIELDS: [&str; 4] = ["schedule", "from", "to", "parallel"];
 #[derive(Template)]
 #[template(path = "backfills.html")]
 struct BackfillsPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     backfills: Page<BackfillView>,
     schedules: Page<ScheduleView>,
     /// The preview of the backfill described by the query.
@@ -37,10 +37,10 @@ impl BackfillsPage<'_> {
     }
 
     /// Converts a time to the time zone of the backfill's schedule.
-    fn local(&self, backfill: &BackfillView, at: &Time) -> InstantView {
+    fn local(&self, backfill: &BackfillView, at: &Time) -> ScheduledTimeView {
         let schedule = self.schedules.items.iter().find(|known| known.id == backfill.schedule);
         let zone = schedule.and_then(|known| Zone::named(&known.timezone));
-        InstantView::of(at.0, &zone.unwrap_or_default())
+        ScheduledTimeView::of(at.0, &zone.unwrap_or_default())
     }
 
     /// Links to the runs for a scheduled time. Their IDs start with that timestamp.
@@ -55,30 +55,35 @@ struct Plan {
 }
 
 /// `GET /backfills`. Also previews a backfill if the query describes one.
-pub(crate) async fn list(visit: Visit) -> Drawn {
-    let backfills = visit.get("/v1/backfills", &[("limit", "1000")]).await?;
-    let schedules = visit.get("/v1/schedules", &[("limit", "1000")]).await?;
+pub(crate) async fn list(context: PageContext) -> PageResult {
+    let backfills = context.get("/v1/backfills", &[("limit", "1000")]).await?;
+    let schedules = context.get("/v1/schedules", &[("limit", "1000")]).await?;
     let (mut plan, mut problem) = (None, None);
-    if !visit.asked("from").is_empty() {
-        let body = request_body(|name| visit.asked(name));
+    if !context.param("from").is_empty() {
+        let body = request_body(|name| context.param(name));
         let path = "/v1/backfills?dry_run=true";
-        match visit.console.api.send::<Page<InstantView>>(Method::POST, path, &[], &body).await {
+        match context
+            .console
+            .api
+            .send::<Page<ScheduledTimeView>>(Method::POST, path, &[], &body)
+            .await
+        {
             Ok(instants) => {
                 let calendar =
                     Calendar::of("running", instants.items.iter().map(|one| (&*one.local, 1, 0)));
                 plan = Some(Plan { runs: instants.items.len(), calendar });
             }
-            Err(Trouble(found)) => problem = Some(found),
+            Err(PageError(found)) => problem = Some(found),
         }
     }
-    draw(&BackfillsPage { visit: &visit, backfills, schedules, plan, problem })
+    render(&BackfillsPage { context: &context, backfills, schedules, plan, problem })
 }
 
 /// `POST /backfills`: starts the previewed backfill.
-pub(crate) async fn start(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn start(context: PageContext, form: Form) -> PageResult {
     let mut body = request_body(|name| form.one(name));
-    body["by"] = Value::from(visit.by.as_str());
-    let api = &visit.console.api;
+    body["by"] = Value::from(context.by.as_str());
+    let api = &context.console.api;
     api.send::<BackfillAccepted>(Method::POST, "/v1/backfills", &[], &body).await?;
     Ok(back_to("/backfills"))
 }

@@ -4,11 +4,11 @@ use askama::Template;
 use quorate_wire::page::Page;
 use quorate_wire::view::{ClusterView, MemberView};
 
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::chart::Chart;
-use crate::console::widgets::metrics::{self, Vital};
+use crate::console::widgets::metrics::{self, Metric};
 
 /// A member counts as unreachable after this many milliseconds without a response. The leader
 /// sends several heartbeats per second.
@@ -17,7 +17,7 @@ const SILENT_MS: u64 = 2_000;
 #[derive(Template)]
 #[template(path = "cluster.html")]
 struct ClusterPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     cluster: &'a ClusterView,
     /// The members, including details that only the leader knows.
     members: Vec<MemberView>,
@@ -25,10 +25,15 @@ struct ClusterPage<'a> {
 }
 
 /// `GET /cluster`.
-pub(crate) async fn page(visit: Visit) -> Drawn {
-    let chart = metrics::picture(&visit, Vital::Log).await?;
-    let members: Page<MemberView> = visit.console.api.get("/v1/cluster/members", &[]).await?;
-    draw(&ClusterPage { visit: &visit, cluster: &visit.cluster, members: members.items, chart })
+pub(crate) async fn page(context: PageContext) -> PageResult {
+    let chart = metrics::picture(&context, Metric::Log).await?;
+    let members: Page<MemberView> = context.console.api.get("/v1/cluster/members", &[]).await?;
+    render(&ClusterPage {
+        context: &context,
+        cluster: &context.cluster,
+        members: members.items,
+        chart,
+    })
 }
 
 impl ClusterPage<'_> {
@@ -51,7 +56,7 @@ impl ClusterPage<'_> {
 
     /// Returns the state that determines the summary's color.
     fn state(&self) -> &'static str {
-        match (self.visit.can_change(), self.silent().is_empty()) {
+        match (self.context.can_change(), self.silent().is_empty()) {
             (false, _) => "failed",
             (true, false) => "asking",
             (true, true) => "succeeded",
@@ -62,7 +67,7 @@ impl ClusterPage<'_> {
     fn verdict(&self) -> String {
         let (voters, silent) = (self.voters(), self.silent());
         let quorum = voters / 2 + 1;
-        match (self.visit.can_change(), voters) {
+        match (self.context.can_change(), voters) {
             (true, 1) => "Single voter, no fault tolerance. Add two more nodes.".to_owned(),
             (true, _) => {
                 let spare = (voters - silent.len()).saturating_sub(quorum);

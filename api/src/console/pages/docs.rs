@@ -13,9 +13,9 @@ use serde::Deserialize;
 use utoipa_swagger_ui_vendored::SWAGGER_UI_VENDORED as ARCHIVE;
 
 use crate::console::asset::KEPT;
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
-use crate::server::error::Failure;
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
+use crate::server::error::ApiError;
 use crate::v1::OPENAPI;
 
 /// The console's content security policy, relaxed for Swagger UI's inline styles and images.
@@ -48,7 +48,7 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(routes);
 
 /// Lists all operations of the OpenAPI document, sorted by path.
 fn routes() -> Vec<Route> {
-    let described: Described = serde_json::from_str(OPENAPI).expect("a test checks that it parses");
+    let described: OpenApi = serde_json::from_str(OPENAPI).expect("a test checks that it parses");
     let of_path = |(path, operations): (String, BTreeMap<String, Operation>)| {
         operations.into_iter().map(move |(method, Operation { summary })| {
             let (method, path) = (method.to_uppercase(), path.clone());
@@ -60,7 +60,7 @@ fn routes() -> Vec<Route> {
 
 /// The part of the OpenAPI document that this page reads.
 #[derive(Deserialize)]
-struct Described {
+struct OpenApi {
     paths: BTreeMap<String, BTreeMap<String, Operation>>,
 }
 
@@ -70,16 +70,17 @@ struct Operation {
 }
 
 /// `GET /docs`.
-pub(crate) async fn page(visit: Visit) -> Drawn {
-    let page = draw(&DocsPage { theme: visit.theme.unwrap_or_default(), routes: &ROUTES })?;
+pub(crate) async fn page(context: PageContext) -> PageResult {
+    let page = render(&DocsPage { theme: context.theme.unwrap_or_default(), routes: &ROUTES })?;
     Ok(([(header::CONTENT_SECURITY_POLICY, POLICY)], page).into_response())
 }
 
 /// `GET /docs/{name}`.
-pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Drawn {
+pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> PageResult {
     let known = FILES.iter().find(|file| file.0 == name);
-    let Some((media, packed)) = known.and_then(|file| Some((file.1, Packed::find(file.0)?))) else {
-        return Err(Failure::new(Code::NoSuchRoute, format!("/docs/{name} not found")).into());
+    let Some((media, packed)) = known.and_then(|file| Some((file.1, ZipEntry::find(file.0)?)))
+    else {
+        return Err(ApiError::new(Code::NoSuchRoute, format!("/docs/{name} not found")).into());
     };
     let tag = format!("\"{:08x}\"", packed.checksum);
     let is_known = headers.get(header::IF_NONE_MATCH).is_some_and(|known| *known == *tag);
@@ -93,7 +94,7 @@ pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Drawn 
 
 /// A compressed file in the zip archive.
 #[derive(Clone, Copy, Debug)]
-struct Packed {
+struct ZipEntry {
     /// CRC-32 of the file.
     checksum: u32,
     /// The uncompressed size.
@@ -101,7 +102,7 @@ struct Packed {
     deflated: &'static [u8],
 }
 
-impl Packed {
+impl ZipEntry {
     /// Finds a file of the `dist` folder in the archive's central directory.
     fn find(name: &str) -> Option<Self> {
         const ENTRY: [u8; 4] = *b"PK\x01\x02";

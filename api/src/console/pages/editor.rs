@@ -4,15 +4,15 @@ use askama::Template;
 use axum::http::{Method, header};
 use quorate_model::{LogIndex, Name, VersionTag};
 use quorate_wire::error::{Code, Problem};
-use quorate_wire::view::{Put, Validity, WorkflowView};
+use quorate_wire::view::{Put, ValidationResult, WorkflowView};
 
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
-use crate::console::render::{Drawn, draw};
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::picture::{self, Picture};
-use crate::server::request::At;
+use crate::server::request::Path;
 
 /// The value of the button that validates without saving.
 const CHECK: &str = "check";
@@ -34,7 +34,7 @@ tasks:
 #[derive(Template)]
 #[template(path = "editor.html")]
 struct EditorPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     /// `None` for a new workflow.
     name: Option<&'a Name>,
     /// The version that the edit is based on.
@@ -48,94 +48,98 @@ struct EditorPage<'a> {
 #[derive(Template)]
 #[template(path = "findings.html")]
 struct Findings {
-    validity: Validity,
+    validity: ValidationResult,
     picture: Option<Picture>,
 }
 
 impl askama::filters::HtmlSafe for Findings {}
 
 impl Findings {
-    async fn of(visit: &Visit, name: Option<&Name>, source: &str) -> Result<Self, Trouble> {
+    async fn of(
+        context: &PageContext,
+        name: Option<&Name>,
+        source: &str,
+    ) -> Result<Self, PageError> {
         let path = match name {
             Some(name) => format!("/v1/workflows/validate?name={name}"),
             None => "/v1/workflows/validate".to_owned(),
         };
-        let api = &visit.console.api;
-        let validity: Validity = api.send_file(Method::POST, &path, &[], source).await?;
+        let api = &context.console.api;
+        let validity: ValidationResult = api.send_file(Method::POST, &path, &[], source).await?;
         let parsed = if validity.valid {
             quorate_spec::parse(source, name.map(Name::as_str))
         } else {
             Err(Vec::new())
         };
         let tasks = parsed.map(|parsed| WorkflowView::draft(&parsed).tasks).unwrap_or_default();
-        let picture = picture::of_workflow(&visit.console.pictures, &tasks).await?;
+        let picture = picture::of_workflow(&context.console.pictures, &tasks).await?;
         Ok(Self { validity, picture })
     }
 }
 
 /// `GET /new`.
-pub(crate) async fn blank(visit: Visit) -> Drawn {
-    render_editor(&visit, None, VersionTag::default(), DRAFT, None).await
+pub(crate) async fn blank(context: PageContext) -> PageResult {
+    render_editor(&context, None, VersionTag::default(), DRAFT, None).await
 }
 
 /// `GET /workflows/{name}/edit`.
-pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
-    let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
-    render_editor(&visit, Some(&name), tag(&workflow), &workflow.source, None).await
+pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
+    let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
+    render_editor(&context, Some(&name), tag(&workflow), &workflow.source, None).await
 }
 
 async fn render_editor(
-    visit: &Visit,
+    context: &PageContext,
     name: Option<&Name>,
     began: VersionTag,
     source: &str,
     problem: Option<Box<Problem>>,
-) -> Drawn {
-    let findings = Findings::of(visit, name, source).await?;
-    draw(&EditorPage { visit, name, began, source, findings, problem })
+) -> PageResult {
+    let findings = Findings::of(context, name, source).await?;
+    render(&EditorPage { context, name, began, source, findings, problem })
 }
 
 /// `POST /check`: renders the validation panel next to the editor.
-pub(crate) async fn check(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn check(context: PageContext, form: Form) -> PageResult {
     let name = form.one("name").parse().ok();
-    draw(&Findings::of(&visit, name.as_ref(), &text(&form)).await?)
+    render(&Findings::of(&context, name.as_ref(), &text(&form)).await?)
 }
 
 /// `POST /new`.
-pub(crate) async fn create(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn create(context: PageContext, form: Form) -> PageResult {
     let source = text(&form);
     if form.one("act") == CHECK {
-        return render_editor(&visit, None, VersionTag::default(), &source, None).await;
+        return render_editor(&context, None, VersionTag::default(), &source, None).await;
     }
-    let api = &visit.console.api;
-    let put: Result<Put, Trouble> =
+    let api = &context.console.api;
+    let put: Result<Put, PageError> =
         api.send_file(Method::POST, "/v1/workflows", &[], &source).await;
     match put {
         Ok(put) => Ok(back_to(&format!("/workflows/{}", put.name))),
-        Err(Trouble(problem)) => {
-            render_editor(&visit, None, VersionTag::default(), &source, Some(problem)).await
+        Err(PageError(problem)) => {
+            render_editor(&context, None, VersionTag::default(), &source, Some(problem)).await
         }
     }
 }
 
 /// `POST /workflows/{name}/edit`: saves a new version, unless someone else has saved one meanwhile.
-pub(crate) async fn save(At(name): At<Name>, visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn save(Path(name): Path<Name>, context: PageContext, form: Form) -> PageResult {
     let (source, path) = (text(&form), format!("/v1/workflows/{name}"));
     let index = form.one("index").parse().ok().map(LogIndex);
     let mut began = VersionTag { version: form.one("version").parse().unwrap_or(0), index };
     if form.one("act") == CHECK {
-        return render_editor(&visit, Some(&name), began, &source, None).await;
+        return render_editor(&context, Some(&name), began, &source, None).await;
     }
     let condition = format!("\"{began}\"");
     let condition = [(header::IF_MATCH, condition.as_str())];
-    let api = &visit.console.api;
-    let put: Result<Put, Trouble> = api.send_file(Method::PUT, &path, &condition, &source).await;
-    let Err(Trouble(problem)) = put else { return Ok(back_to(&format!("/workflows/{name}"))) };
+    let api = &context.console.api;
+    let put: Result<Put, PageError> = api.send_file(Method::PUT, &path, &condition, &source).await;
+    let Err(PageError(problem)) = put else { return Ok(back_to(&format!("/workflows/{name}"))) };
     if problem.code == Code::VersionMismatch.text() {
         // The user now sees the conflict, so saving again overwrites on purpose.
-        began = tag(&visit.get(&path, &[]).await?);
+        began = tag(&context.get(&path, &[]).await?);
     }
-    render_editor(&visit, Some(&name), began, &source, Some(problem)).await
+    render_editor(&context, Some(&name), began, &source, Some(problem)).await
 }
 
 fn tag(workflow: &WorkflowView) -> VersionTag {

@@ -6,14 +6,14 @@ use quorate_model::UnixMs;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
 use quorate_wire::view::{
-    InstantView, QueuedView, RunView, ScheduleView, TaskView, WorkflowSummary,
+    QueuedView, RunView, ScheduleView, ScheduledTimeView, TaskView, WorkflowSummary,
 };
 
-use super::run::Question;
+use super::run::PendingDecision;
 use super::runs::Bars;
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 
 /// How far back failures are shown, in milliseconds: a day.
@@ -43,7 +43,7 @@ const UPCOMING_MAX: usize = 5;
 #[derive(Template)]
 #[template(path = "home.html")]
 struct HomePage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     running: Page<RunView>,
     /// The latest recent failure of each workflow, newest first.
     failed: Vec<Failed>,
@@ -51,13 +51,13 @@ struct HomePage<'a> {
     failures: usize,
     has_more_failed: bool,
     /// Runs awaiting approval, each with its first request.
-    asking: Vec<(RunView, Option<Question<'a>>)>,
+    asking: Vec<(RunView, Option<PendingDecision<'a>>)>,
     /// Total number of runs awaiting approval.
     asked: u64,
     /// Tasks that no worker can currently run, one per missing requirement.
     stuck: Vec<QueuedView>,
     /// The next scheduled runs.
-    coming: Vec<(InstantView, ScheduleView)>,
+    coming: Vec<(ScheduledTimeView, ScheduleView)>,
     latest: Option<Bars>,
     is_empty: bool,
 }
@@ -97,40 +97,40 @@ impl HomePage<'_> {
 }
 
 /// `GET /`.
-pub(crate) async fn page(visit: Visit) -> Drawn {
-    let ago = |ms: u64| Time(UnixMs(visit.now.0.0.saturating_sub(ms)));
+pub(crate) async fn page(context: PageContext) -> PageResult {
+    let ago = |ms: u64| Time(UnixMs(context.now.0.0.saturating_sub(ms)));
     let begun = ago(RECENT_MS + LONG_MS).to_string();
     let states = [("state", "queued"), ("state", "running"), ("state", "paused")];
     let open = [&states[..], &[("limit", RUNNING), ("count", "true")]].concat();
-    let running: Page<RunView> = visit.get("/v1/runs", &open).await?;
+    let running: Page<RunView> = context.get("/v1/runs", &open).await?;
     let bad =
         [("state", "failed"), ("state", "timed_out"), ("created_after", &begun), ("limit", "100")];
-    let mut failed: Page<RunView> = visit.get("/v1/runs", &bad).await?;
+    let mut failed: Page<RunView> = context.get("/v1/runs", &bad).await?;
     let read = failed.items.len();
     failed.items.retain(|run| run.ended_at >= Some(ago(RECENT_MS)));
     let failures = failed.items.len();
     // If this page already had older runs, later pages have only older runs.
     let has_more_failed = failed.next_page_token.is_some() && failures == read;
     let stuck: Page<QueuedView> =
-        visit.get("/v1/queue", &[("stuck", "true"), ("limit", BLOCKED_LIMIT)]).await?;
+        context.get("/v1/queue", &[("stuck", "true"), ("limit", BLOCKED_LIMIT)]).await?;
     let asks = [("asking", "true"), ("limit", ASKING), ("count", "true")];
-    let asking: Page<RunView> = visit.get("/v1/runs", &asks).await?;
+    let asking: Page<RunView> = context.get("/v1/runs", &asks).await?;
     let asking_total = asking.total.unwrap_or(asking.items.len() as u64);
-    let asking = asking.items.into_iter().map(|run| first_question(&visit, run));
+    let asking = asking.items.into_iter().map(|run| first_question(&context, run));
     let asking = try_join_all(asking).await?;
-    let latest: Page<RunView> = visit.get("/v1/runs", &[("limit", "80")]).await?;
-    let stored: Page<WorkflowSummary> = visit.get("/v1/workflows", &[("limit", "1")]).await?;
+    let latest: Page<RunView> = context.get("/v1/runs", &[("limit", "80")]).await?;
+    let stored: Page<WorkflowSummary> = context.get("/v1/workflows", &[("limit", "1")]).await?;
     let soonest = [("order_by", "next"), ("limit", "20")];
-    let schedules: Page<ScheduleView> = visit.get("/v1/schedules", &soonest).await?;
+    let schedules: Page<ScheduleView> = context.get("/v1/schedules", &soonest).await?;
     let with_next = |found: ScheduleView| Some((found.next.clone()?, found));
     let mut upcoming: Vec<_> = schedules.items.into_iter().filter_map(with_next).collect();
     upcoming.sort_by_key(|(next, _)| next.at);
     upcoming.truncate(UPCOMING_MAX);
     let is_empty = latest.items.is_empty() && stored.items.is_empty();
-    draw(&HomePage {
-        visit: &visit,
+    render(&HomePage {
+        context: &context,
         running,
-        failed: join_all(by_workflow(failed.items).into_iter().map(|one| explain(&visit, one)))
+        failed: join_all(by_workflow(failed.items).into_iter().map(|one| explain(&context, one)))
             .await,
         failures,
         has_more_failed,
@@ -157,10 +157,10 @@ fn by_workflow(runs: Vec<RunView>) -> Vec<Failed> {
 }
 
 /// Adds the failure reason, taken from the first failed task.
-async fn explain(visit: &Visit, failed: Failed) -> Failed {
+async fn explain(context: &PageContext, failed: Failed) -> Failed {
     let Some(first) = failed.run.failed_tasks.first() else { return failed };
     let path = format!("/v1/runs/{}/tasks/{first}", failed.run.id);
-    let Ok(task) = visit.get::<TaskView>(&path, &[]).await else { return failed };
+    let Ok(task) = context.get::<TaskView>(&path, &[]).await else { return failed };
     let ending = task.attempts.last().map(widgets::ending).filter(|ending| !ending.is_empty());
     let truncate = |reason: String| match reason.char_indices().nth(REASON_CHARS_MAX) {
         Some((at, _)) => format!("{}…", &reason[..at]),
@@ -170,9 +170,9 @@ async fn explain(visit: &Visit, failed: Failed) -> Failed {
 }
 
 async fn first_question<'a>(
-    visit: &'a Visit,
+    context: &'a PageContext,
     run: RunView,
-) -> Result<(RunView, Option<Question<'a>>), Trouble> {
-    let question = Question::all(visit, &run).await?.into_iter().next();
+) -> Result<(RunView, Option<PendingDecision<'a>>), PageError> {
+    let question = PendingDecision::all(context, &run).await?.into_iter().next();
     Ok((run, question))
 }

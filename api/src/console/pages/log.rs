@@ -13,13 +13,13 @@ use quorate_wire::error::Code;
 use quorate_wire::header::LOG_OFFSET;
 use quorate_wire::view::{LogLine, LogStream};
 
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
-use crate::console::render::Drawn;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
+use crate::console::render::PageResult;
 use crate::console::widgets::Markup;
-use crate::console::widgets::ansi::{self, Look};
-use crate::server::error::Failure;
-use crate::server::request::At;
+use crate::console::widgets::ansi::{self, Style};
+use crate::server::error::ApiError;
+use crate::server::request::Path;
 
 /// Maximum lines per page. A browser still lays out this many quickly.
 pub(crate) const LINES_MAX: usize = 2_000;
@@ -76,7 +76,7 @@ impl Row {
 
 /// Decodes the API's NDJSON log stream into complete lines with their byte offsets.
 #[derive(Clone, Debug, Default)]
-struct Told {
+struct LineDecoder {
     /// Byte offset of the next line.
     at: u64,
     /// The incomplete JSON line read so far.
@@ -84,12 +84,12 @@ struct Told {
     /// A partial log line that waits for its continuation.
     partial: Option<(u64, LogLine)>,
     /// The text style at the end of the last row.
-    look: Look,
+    look: Style,
     /// Whether lines are filtered, in which case a style does not carry over to the next row.
     has_gaps: bool,
 }
 
-impl Told {
+impl LineDecoder {
     /// Consumes a chunk and returns the lines that it completes.
     fn push(&mut self, bytes: &[u8]) -> Vec<(u64, LogLine)> {
         let mut lines = Vec::new();
@@ -120,7 +120,7 @@ impl Told {
 
     fn row(&mut self, (at, line): (u64, LogLine)) -> Row {
         if self.has_gaps {
-            self.look = Look::default();
+            self.look = Style::default();
         }
         let time = line.ts.split_once('T').map_or("", |(_, time)| time);
         Row {
@@ -148,42 +148,47 @@ pub(crate) struct Part {
 impl Part {
     /// Reads the last lines, the lines starting at offset `from`, or the lines that contain `text`.
     pub(crate) async fn read(
-        visit: &Visit,
+        context: &PageContext,
         log: &str,
         from: Option<u64>,
         text: &str,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, PageError> {
         let (tail, offset) = (LINES_MAX.to_string(), from.unwrap_or(0).to_string());
         let place = match (from, text) {
             (None, "") => ("tail", tail.as_str()),
             _ => ("offset", offset.as_str()),
         };
-        Self::take(visit, log, place, text).await
+        Self::take(context, log, place, text).await
     }
 
     /// Reads the last lines of a log.
-    pub(crate) async fn end(visit: &Visit, log: &str, lines: usize) -> Result<Self, Trouble> {
-        Self::take(visit, log, ("tail", &lines.to_string()), "").await
+    pub(crate) async fn end(
+        context: &PageContext,
+        log: &str,
+        lines: usize,
+    ) -> Result<Self, PageError> {
+        Self::take(context, log, ("tail", &lines.to_string()), "").await
     }
 
     async fn take(
-        visit: &Visit,
+        context: &PageContext,
         log: &str,
         place: (&str, &str),
         text: &str,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, PageError> {
         let query = [place, ("format", "ndjson"), ("stale", "true")];
-        let response = visit.console.api.open(log, &query).await?;
+        let response = context.console.api.open(log, &query).await?;
         let begin =
             response.headers().get(LOG_OFFSET).and_then(|at| at.to_str().ok()?.parse().ok());
         let begin = begin.unwrap_or(0);
         let mut part = Self { begin, end: begin, ..Self::default() };
         let wanted = text.to_lowercase();
-        let mut decoder = Told { at: begin, has_gaps: !wanted.is_empty(), ..Told::default() };
+        let mut decoder =
+            LineDecoder { at: begin, has_gaps: !wanted.is_empty(), ..LineDecoder::default() };
         let mut body = response.into_body().into_data_stream();
         while let Some(bytes) = body.next().await {
             let bytes =
-                bytes.map_err(|error| Failure::new(Code::WorkerUnreachable, error.to_string()))?;
+                bytes.map_err(|error| ApiError::new(Code::WorkerUnreachable, error.to_string()))?;
             for (at, line) in decoder.push(&bytes) {
                 if part.rows.len() == LINES_MAX {
                     (part.has_more, part.end) = (true, at);
@@ -240,22 +245,27 @@ fn contains(line: &str, wanted: &str) -> bool {
 
 /// `GET /runs/{run}/tasks/{task}/log?attempt=1&offset=0`: streams one HTML row per line until the
 /// attempt finishes. Empty lines are heartbeats.
-pub(crate) async fn follow(At((run, task)): At<(RunId, Name)>, visit: Visit) -> Drawn {
-    let number: u32 = visit.asked("attempt").parse().unwrap_or(1);
-    let offset: u64 = visit.asked("offset").parse().unwrap_or(0);
+pub(crate) async fn follow(
+    Path((run, task)): Path<(RunId, Name)>,
+    context: PageContext,
+) -> PageResult {
+    let number: u32 = context.param("attempt").parse().unwrap_or(1);
+    let offset: u64 = context.param("offset").parse().unwrap_or(0);
     let path = format!("/v1/runs/{run}/tasks/{task}/attempts/{number}/log");
     let from = offset.to_string();
     let query = [("follow", "true"), ("format", "ndjson"), ("offset", &from), ("stale", "true")];
-    let response = visit.console.api.open(&path, &query).await?;
-    let following =
-        (response.into_body().into_data_stream(), Told { at: offset, ..Told::default() });
+    let response = context.console.api.open(&path, &query).await?;
+    let following = (
+        response.into_body().into_data_stream(),
+        LineDecoder { at: offset, ..LineDecoder::default() },
+    );
     let body = Body::from_stream(stream::unfold(following, next));
     Ok(([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response())
 }
 
-type Following = (BodyDataStream, Told);
+type Follower = (BodyDataStream, LineDecoder);
 
-async fn next((mut body, mut decoder): Following) -> Option<(Result<Bytes, Error>, Following)> {
+async fn next((mut body, mut decoder): Follower) -> Option<(Result<Bytes, Error>, Follower)> {
     let bytes = match body.next().await? {
         Ok(bytes) => bytes,
         // Abort the response too. The page then reconnects from its current offset.
@@ -288,7 +298,7 @@ mod tests {
     fn pieces_of_a_line_become_one_row() {
         let text = json("<a", 10, true) + "\n" + &json("b>", 20, false) + &json("c", 30, false);
         for size in [1, 7, 1_000] {
-            let mut decoder = Told::default();
+            let mut decoder = LineDecoder::default();
             let lines = text.as_bytes().chunks(size).flat_map(|bytes| decoder.push(bytes));
             let lines: Vec<_> = lines.collect();
             let found: Vec<Row> = lines.into_iter().map(|line| decoder.row(line)).collect();
@@ -302,7 +312,7 @@ mod tests {
     async fn interrupted_log_stream_ends_with_an_error() {
         let pieces = [Ok(json("a", 1, false)), Err(Error::new("the worker is gone"))];
         let body = Body::from_stream(stream::iter(pieces)).into_data_stream();
-        let chunks: Vec<_> = stream::unfold((body, Told::default()), next).collect().await;
+        let chunks: Vec<_> = stream::unfold((body, LineDecoder::default()), next).collect().await;
         assert!(matches!(&chunks[..], [Ok(_), Err(_)]), "{chunks:?}");
     }
 
@@ -310,7 +320,7 @@ mod tests {
     fn finds_the_line_that_explains_a_failure() {
         let trouble = |lines: &[&str]| {
             let text: String = lines.iter().map(|line| json(line, 1, false)).collect();
-            let mut decoder = Told::default();
+            let mut decoder = LineDecoder::default();
             let lines = decoder.push(text.as_bytes()).into_iter();
             let rows = lines.map(|line| decoder.row(line)).collect();
             Part { rows, ..Part::default() }.trouble()

@@ -8,15 +8,15 @@ use quorate_wire::page::Page;
 use quorate_wire::view::{PoolAccepted, PoolView, QueuedView, RunView};
 use serde_json::{Value, json};
 
-use crate::console::actions::Act;
-use crate::console::context::Visit;
+use crate::console::actions::Action;
+use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
-use crate::console::render::{Drawn, draw};
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::chart::Chart;
-use crate::console::widgets::metrics::{self, Vital};
-use crate::server::error::Failure;
-use crate::server::request::At;
+use crate::console::widgets::metrics::{self, MetricsSample};
+use crate::server::error::ApiError;
+use crate::server::request::Path;
 
 /// Maximum queued tasks, and queued runs, shown.
 const QUEUED: &str = "20";
@@ -24,7 +24,7 @@ const QUEUED: &str = "20";
 #[derive(Template)]
 #[template(path = "pools.html")]
 struct PoolsPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     pools: Page<PoolView>,
     /// The tasks at the front of the queue.
     queued: Vec<QueuedView>,
@@ -34,42 +34,42 @@ struct PoolsPage<'a> {
 }
 
 /// `GET /pools`.
-pub(crate) async fn list(visit: Visit) -> Drawn {
-    let pools = visit.get_page("/v1/pools", &[]).await?;
-    let queued: Page<QueuedView> = visit.get("/v1/queue", &[("limit", QUEUED)]).await?;
-    let runs = visit.get("/v1/runs", &[("state", "queued"), ("limit", QUEUED)]).await?;
-    let chart = metrics::picture(&visit, Vital::Queue).await?;
-    draw(&PoolsPage { visit: &visit, pools, queued: queued.items, runs, chart })
+pub(crate) async fn list(context: PageContext) -> PageResult {
+    let pools = context.get_page("/v1/pools", &[]).await?;
+    let queued: Page<QueuedView> = context.get("/v1/queue", &[("limit", QUEUED)]).await?;
+    let runs = context.get("/v1/runs", &[("state", "queued"), ("limit", QUEUED)]).await?;
+    let chart = metrics::picture(&context, MetricsSample::Queue).await?;
+    render(&PoolsPage { context: &context, pools, queued: queued.items, runs, chart })
 }
 
 #[derive(Template)]
 #[template(path = "pool.html")]
 struct PoolPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     pool: PoolView,
 }
 
 /// `GET /pools/{name}`.
-pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
-    let pool = visit.get(&format!("/v1/pools/{name}"), &[]).await?;
-    draw(&PoolPage { visit: &visit, pool })
+pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
+    let pool = context.get(&format!("/v1/pools/{name}"), &[]).await?;
+    render(&PoolPage { context: &context, pool })
 }
 
 /// `POST /pools`: creates a pool or changes its number of slots.
-pub(crate) async fn set(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn set(context: PageContext, form: Form) -> PageResult {
     let name: Result<Name, NameError> = form.one("name").parse();
-    let name = name.map_err(|error| Failure::new(Code::Validation, error.to_string()))?;
+    let name = name.map_err(|error| ApiError::new(Code::Validation, error.to_string()))?;
     // An invalid number is passed on, so that the API reports the error.
     let slots = form.one("slots");
     let slots = slots.parse::<u32>().map_or_else(|_| Value::from(slots), Value::from);
     let (path, body) = (format!("/v1/pools/{name}"), json!({ "slots": slots }));
-    visit.console.api.send::<PoolAccepted>(Method::PUT, &path, &[], &body).await?;
+    context.console.api.send::<PoolAccepted>(Method::PUT, &path, &[], &body).await?;
     Ok(back_to("/pools"))
 }
 
 /// `POST /pools/{name}/delete`.
-pub(crate) async fn delete(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn delete(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let path = format!("/v1/pools/{name}");
-    visit.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
+    context.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
     Ok(back_to("/pools"))
 }

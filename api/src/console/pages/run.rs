@@ -8,16 +8,16 @@ use quorate_wire::page::Page;
 use quorate_wire::view::{ArtifactView, RunState, RunView, TaskState, TaskView, TransitionView};
 
 use super::log::{Part, Row};
-use crate::console::actions::{Act, BACK, INPUT};
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
+use crate::console::actions::{Action, BACK, INPUT};
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
 use crate::console::form::Form;
-use crate::console::render::{Drawn, draw};
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
-use crate::console::widgets::field::{Field, blame, fields};
+use crate::console::widgets::field::{Field, attach_error, fields};
 use crate::console::widgets::picture::{self, Picture};
 use crate::console::widgets::timeline::Timeline;
-use crate::server::request::At;
+use crate::server::request::Path;
 
 /// Maximum tasks fetched for a run page.
 const TASKS_MAX: &str = "1000";
@@ -36,7 +36,7 @@ const LOG_LINES: usize = 50;
 #[derive(Template)]
 #[template(path = "run.html")]
 struct RunPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     run: &'a RunView,
     picture: Option<Picture>,
     timeline: Timeline<'a>,
@@ -45,8 +45,8 @@ struct RunPage<'a> {
     /// The next page token of the full task list.
     next: Option<String>,
     /// The first failed task and an excerpt of its log.
-    failure: Option<(&'a TaskView, LastWords)>,
-    questions: Vec<Question<'a>>,
+    failure: Option<(&'a TaskView, LogExcerpt)>,
+    questions: Vec<PendingDecision<'a>>,
 }
 
 impl RunPage<'_> {
@@ -59,8 +59,8 @@ impl RunPage<'_> {
 /// A task that waits for a person.
 #[derive(Clone, Debug, Template)]
 #[template(path = "question.html")]
-pub(crate) struct Question<'a> {
-    visit: &'a Visit,
+pub(crate) struct PendingDecision<'a> {
+    context: &'a PageContext,
     run: RunId,
     task: TaskView,
     fields: Vec<Field>,
@@ -70,18 +70,21 @@ pub(crate) struct Question<'a> {
     comment: String,
 }
 
-impl askama::filters::HtmlSafe for Question<'_> {}
+impl askama::filters::HtmlSafe for PendingDecision<'_> {}
 
-impl<'a> Question<'a> {
+impl<'a> PendingDecision<'a> {
     /// Fetches all tasks of a run that wait for a person.
-    pub(crate) async fn all(visit: &'a Visit, run: &RunView) -> Result<Vec<Self>, Trouble> {
+    pub(crate) async fn all(
+        context: &'a PageContext,
+        run: &RunView,
+    ) -> Result<Vec<Self>, PageError> {
         if run.tasks.asking + run.tasks.held == 0 {
             return Ok(Vec::new());
         }
         let path = format!("/v1/runs/{}/tasks", run.id);
         let asking = [("asking", "true"), ("limit", TASKS_MAX)];
-        let tasks: Page<TaskView> = visit.get(&path, &asking).await?;
-        Ok(Self::of(visit, run.id, &tasks.items))
+        let tasks: Page<TaskView> = context.get(&path, &asking).await?;
+        Ok(Self::of(context, run.id, &tasks.items))
     }
 
     /// Returns the prompt.
@@ -93,12 +96,12 @@ impl<'a> Question<'a> {
     }
 
     /// Builds a form for each task that awaits approval or is held.
-    pub(crate) fn of(visit: &'a Visit, run: RunId, tasks: &[TaskView]) -> Vec<Self> {
+    pub(crate) fn of(context: &'a PageContext, run: RunId, tasks: &[TaskView]) -> Vec<Self> {
         let pending = tasks.iter().filter(|task| task.held || task.state == TaskState::Asking);
         let question = |task: &TaskView| {
-            let (fields, back) = (fields(INPUT, &task.inputs), visit.path.clone());
-            let (task, by, comment) = (task.clone(), visit.by.clone(), String::new());
-            Self { visit, run, task, fields, back, by, comment }
+            let (fields, back) = (fields(INPUT, &task.inputs), context.path.clone());
+            let (task, by, comment) = (task.clone(), context.by.clone(), String::new());
+            Self { context, run, task, fields, back, by, comment }
         };
         pending.map(question).collect()
     }
@@ -107,68 +110,77 @@ impl<'a> Question<'a> {
     pub(crate) fn refused(mut self, form: &Form, problem: &Problem) -> Self {
         let value = |name: &str| form.one(name).to_owned();
         self.fields.iter_mut().for_each(|field| field.value = value(&field.name));
-        problem.errors.iter().for_each(|fault| blame(&mut self.fields, fault));
+        problem.errors.iter().for_each(|fault| attach_error(&mut self.fields, fault));
         Self { back: value(BACK), by: value("by"), comment: value("comment"), ..self }
     }
 }
 
 /// `GET /runs/{run}`. With `tasks=all`, lists all tasks of a run that is too large for this page.
-pub(crate) async fn page(At(id): At<RunId>, visit: Visit) -> Drawn {
-    let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
+pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageResult {
+    let run: RunView = context.get(&format!("/v1/runs/{id}"), &[]).await?;
     let path = format!("/v1/runs/{id}/tasks");
-    if visit.asked("tasks") == "all" {
-        return list(&visit, &run, &path).await;
+    if context.param("tasks") == "all" {
+        return list(&context, &run, &path).await;
     }
-    let tasks: Page<TaskView> = visit.get(&path, &[("limit", TASKS_MAX)]).await?;
+    let tasks: Page<TaskView> = context.get(&path, &[("limit", TASKS_MAX)]).await?;
     let has_more = tasks.next_page_token.is_some();
     let mut tasks = tasks.items;
     if has_more {
-        tasks.extend(notable_tasks_after(&visit, &path, &tasks).await?);
+        tasks.extend(notable_tasks_after(&context, &path, &tasks).await?);
     }
     let failed = tasks.iter().find(|task| {
         let is_bad = [TaskState::Failed, TaskState::TimedOut, TaskState::Lost];
         is_bad.contains(&task.state) && !task.is_handled && !task.held
     });
     let failed = failed.filter(|_| run.state.is_final() || !run.failed_tasks.is_empty());
-    let excerpt = OptionFuture::from(failed.map(|task| error_excerpt(&visit, id, task))).await;
-    let mut timeline = Timeline::of(&run, &tasks, visit.now);
+    let excerpt = OptionFuture::from(failed.map(|task| error_excerpt(&context, id, task))).await;
+    let mut timeline = Timeline::of(&run, &tasks, context.now);
     timeline.shorten(ROWS_MAX);
     let shown = timeline.rows.len();
-    draw(&RunPage {
-        visit: &visit,
+    render(&RunPage {
+        context: &context,
         run: &run,
-        picture: picture::of_run(&visit.console.pictures, id, &tasks).await?,
+        picture: picture::of_run(&context.console.pictures, id, &tasks).await?,
         more: (run.tasks.total as usize).saturating_sub(shown),
         next: None,
         timeline,
         failure: failed.zip(excerpt),
-        questions: Question::all(&visit, &run).await?,
+        questions: PendingDecision::all(&context, &run).await?,
     })
 }
 
 /// Renders a paginated list of a run's tasks, in workflow order.
-async fn list(visit: &Visit, run: &RunView, path: &str) -> Drawn {
+async fn list(context: &PageContext, run: &RunView, path: &str) -> PageResult {
     let limit = ROWS_MAX.to_string();
-    let tasks: Page<TaskView> = visit.get_page(path, &[("limit", &limit)]).await?;
-    let mut timeline = Timeline::of(run, &tasks.items, visit.now);
+    let tasks: Page<TaskView> = context.get_page(path, &[("limit", &limit)]).await?;
+    let mut timeline = Timeline::of(run, &tasks.items, context.now);
     timeline.list();
     let (next, picture, failure) = (tasks.next_page_token, None, None);
-    draw(&RunPage { visit, run, picture, timeline, more: 0, next, failure, questions: Vec::new() })
+    render(&RunPage {
+        context,
+        run,
+        picture,
+        timeline,
+        more: 0,
+        next,
+        failure,
+        questions: Vec::new(),
+    })
 }
 
 /// Fetches the failed and active tasks that come after the first page of a large run.
 async fn notable_tasks_after(
-    visit: &Visit,
+    context: &PageContext,
     path: &str,
     tasks: &[TaskView],
-) -> Result<Vec<TaskView>, Trouble> {
+) -> Result<Vec<TaskView>, PageError> {
     use TaskState::{Asking, Failed, Lost, Retrying, Running, TimedOut};
     let last = tasks.last().map(|task| task.position);
     let mut notable = Vec::new();
     for states in [[Failed, TimedOut, Lost], [Running, Retrying, Asking]] {
         let states = states.map(|state| ("state", state.text()));
         let query = [&states[..], &[("limit", TASKS_MAX)]].concat();
-        let found: Page<TaskView> = visit.get(path, &query).await?;
+        let found: Page<TaskView> = context.get(path, &query).await?;
         notable.extend(found.items.into_iter().filter(|task| Some(task.position) > last));
     }
     Ok(notable)
@@ -176,29 +188,29 @@ async fn notable_tasks_after(
 
 /// The log excerpt that explains a failure.
 #[derive(Clone, Debug, Default)]
-struct LastWords {
+struct LogExcerpt {
     rows: Vec<Row>,
     /// Byte offset of the error line.
     at: Option<u64>,
 }
 
 /// Reads the lines around the error line of a task's log. Empty if the log is unavailable.
-async fn error_excerpt(visit: &Visit, run: RunId, task: &TaskView) -> LastWords {
-    let Some(attempt) = task.attempts.last() else { return LastWords::default() };
+async fn error_excerpt(context: &PageContext, run: RunId, task: &TaskView) -> LogExcerpt {
+    let Some(attempt) = task.attempts.last() else { return LogExcerpt::default() };
     let log = format!("/v1/runs/{run}/tasks/{}/attempts/{}/log", task.id, attempt.attempt);
-    let Ok(mut part) = Part::read(visit, &log, None, "").await else {
-        return LastWords::default();
+    let Ok(mut part) = Part::read(context, &log, None, "").await else {
+        return LogExcerpt::default();
     };
-    let Some(line) = part.trouble() else { return LastWords::default() };
+    let Some(line) = part.trouble() else { return LogExcerpt::default() };
     let at = Some(part.rows[line].at);
     part.rows.truncate(line + 1 + LINES_AFTER);
-    LastWords { rows: part.rows.split_off(line.saturating_sub(LINES_BEFORE)), at }
+    LogExcerpt { rows: part.rows.split_off(line.saturating_sub(LINES_BEFORE)), at }
 }
 
 #[derive(Template)]
 #[template(path = "logs.html")]
 struct LogsPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     run: &'a RunView,
     /// Each started task, with the tail of its log or the error from reading it.
     logs: Vec<(&'a TaskView, Part, Option<Box<Problem>>)>,
@@ -207,55 +219,55 @@ struct LogsPage<'a> {
 }
 
 /// `GET /runs/{run}/logs`: the log tail of each task, in start order.
-pub(crate) async fn logs(At(id): At<RunId>, visit: Visit) -> Drawn {
-    let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
+pub(crate) async fn logs(Path(id): Path<RunId>, context: PageContext) -> PageResult {
+    let run: RunView = context.get(&format!("/v1/runs/{id}"), &[]).await?;
     let path = format!("/v1/runs/{id}/tasks");
-    let tasks: Page<TaskView> = visit.get(&path, &[("limit", TASKS_MAX)]).await?;
+    let tasks: Page<TaskView> = context.get(&path, &[("limit", TASKS_MAX)]).await?;
     let mut started: Vec<_> = tasks.items.iter().filter(|task| !task.attempts.is_empty()).collect();
     started.sort_by_key(|task| (task.started_at, task.position));
-    let from: usize = visit.asked("from").parse().unwrap_or(0);
+    let from: usize = context.param("from").parse().unwrap_or(0);
     let next = Some(from.saturating_add(LOGS_MAX)).filter(|&next| next < started.len());
     let shown = started.into_iter().skip(from).take(LOGS_MAX);
-    let logs = join_all(shown.map(|task| end_of_log(&visit, id, task))).await;
-    draw(&LogsPage { visit: &visit, run: &run, logs, next })
+    let logs = join_all(shown.map(|task| end_of_log(&context, id, task))).await;
+    render(&LogsPage { context: &context, run: &run, logs, next })
 }
 
 /// Returns a task with the tail of its log, or with the error from reading it.
 async fn end_of_log<'a>(
-    visit: &Visit,
+    context: &PageContext,
     run: RunId,
     task: &'a TaskView,
 ) -> (&'a TaskView, Part, Option<Box<Problem>>) {
     let number = task.attempts.last().map_or(1, |attempt| attempt.attempt);
     let path = format!("/runs/{run}/tasks/{}", task.id);
-    match Part::end(visit, &format!("/v1{path}/attempts/{number}/log"), LOG_LINES).await {
+    match Part::end(context, &format!("/v1{path}/attempts/{number}/log"), LOG_LINES).await {
         Ok(mut log) => {
             log.link(&path, number);
             (task, log, None)
         }
-        Err(Trouble(problem)) => (task, Part::default(), Some(problem)),
+        Err(PageError(problem)) => (task, Part::default(), Some(problem)),
     }
 }
 
 #[derive(Template)]
 #[template(path = "events.html")]
 struct EventsPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     run: &'a RunView,
     events: Page<TransitionView>,
 }
 
 /// `GET /runs/{run}/events`.
-pub(crate) async fn events(At(id): At<RunId>, visit: Visit) -> Drawn {
-    let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
-    let events = visit.get_page(&format!("/v1/runs/{id}/events"), &[("limit", "200")]).await?;
-    draw(&EventsPage { visit: &visit, run: &run, events })
+pub(crate) async fn events(Path(id): Path<RunId>, context: PageContext) -> PageResult {
+    let run: RunView = context.get(&format!("/v1/runs/{id}"), &[]).await?;
+    let events = context.get_page(&format!("/v1/runs/{id}/events"), &[("limit", "200")]).await?;
+    render(&EventsPage { context: &context, run: &run, events })
 }
 
 #[derive(Template)]
 #[template(path = "data.html")]
 struct DataPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     run: &'a RunView,
     /// Each section's title, with its names and values.
     groups: Vec<(&'static str, Vec<(String, String)>)>,
@@ -263,9 +275,10 @@ struct DataPage<'a> {
 }
 
 /// `GET /runs/{run}/data`: parameters, outputs, labels, artifacts.
-pub(crate) async fn data(At(id): At<RunId>, visit: Visit) -> Drawn {
-    let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
-    let artifacts: Page<ArtifactView> = visit.get(&format!("/v1/runs/{id}/artifacts"), &[]).await?;
+pub(crate) async fn data(Path(id): Path<RunId>, context: PageContext) -> PageResult {
+    let run: RunView = context.get(&format!("/v1/runs/{id}"), &[]).await?;
+    let artifacts: Page<ArtifactView> =
+        context.get(&format!("/v1/runs/{id}/artifacts"), &[]).await?;
     let labels = run.labels.iter().map(|(name, value)| (name.to_string(), value.clone()));
     let missing = run.missing_outputs.iter();
     let missing = missing.map(|(name, why)| (name.to_string(), format!("not available: {why}")));
@@ -274,7 +287,7 @@ pub(crate) async fn data(At(id): At<RunId>, visit: Visit) -> Drawn {
         ("Outputs", pairs(run.outputs.as_ref()).into_iter().chain(missing).collect()),
         ("Labels", labels.collect()),
     ];
-    draw(&DataPage { visit: &visit, run: &run, groups, artifacts: artifacts.items })
+    render(&DataPage { context: &context, run: &run, groups, artifacts: artifacts.items })
 }
 
 /// Returns the fields of an object, formatted as strings.

@@ -6,9 +6,9 @@ use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
 use quorate_wire::view::{RunView, WorkflowSummary};
 
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 
 /// The value and label of each state filter.
@@ -38,7 +38,7 @@ fn states_of(word: &str) -> Vec<&str> {
 #[derive(Template)]
 #[template(path = "runs.html")]
 struct RunsPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     states: &'static [(&'static str, &'static str)],
     runs: Page<RunView>,
     /// The error from an invalid filter.
@@ -46,31 +46,33 @@ struct RunsPage<'a> {
 }
 
 /// `GET /runs`.
-pub(crate) async fn page(visit: Visit) -> Drawn {
+pub(crate) async fn page(context: PageContext) -> PageResult {
     let filters = ["workflow", "label", "id", "page_token"];
-    let given = filters.map(|name| (name, visit.asked(name)));
-    let names = workflows(&visit).await?;
+    let given = filters.map(|name| (name, context.param(name)));
+    let names = workflows(&context).await?;
     let given = given.into_iter().filter(|(_, value)| !value.is_empty());
     let given = given.filter(|(name, _)| names.is_empty() || *name != "workflow");
-    let states = states_of(visit.asked("state")).into_iter().map(|state| ("state", state));
+    let states = states_of(context.param("state")).into_iter().map(|state| ("state", state));
     let named = names.iter().map(|name| ("workflow", name.as_str()));
     let query: Vec<_> = given.chain(states).chain(named).collect();
-    let (runs, problem) = match visit.get("/v1/runs", &query).await {
+    let (runs, problem) = match context.get("/v1/runs", &query).await {
         Ok(runs) => (runs, None),
-        Err(Trouble(problem)) if problem.status == 400 => (Page::whole(Vec::new()), Some(problem)),
+        Err(PageError(problem)) if problem.status == 400 => {
+            (Page::whole(Vec::new()), Some(problem))
+        }
         Err(trouble) => return Err(trouble),
     };
-    draw(&RunsPage { visit: &visit, states: &STATES, runs, problem })
+    render(&RunsPage { context: &context, states: &STATES, runs, problem })
 }
 
 /// Returns the workflows whose name contains the filter text. An exact match excludes all others.
-async fn workflows(visit: &Visit) -> Result<Vec<Name>, Trouble> {
-    let piece = visit.asked("workflow").trim();
+async fn workflows(context: &PageContext) -> Result<Vec<Name>, PageError> {
+    let piece = context.param("workflow").trim();
     if piece.is_empty() {
         return Ok(Vec::new());
     }
     let query = [("q", piece), ("limit", "1000")];
-    let found: Page<WorkflowSummary> = visit.get("/v1/workflows", &query).await?;
+    let found: Page<WorkflowSummary> = context.get("/v1/workflows", &query).await?;
     let mut names: Vec<_> = found.items.into_iter().map(|workflow| workflow.name).collect();
     if names.iter().any(|name| name.as_str() == piece) {
         names.retain(|name| name.as_str() == piece);

@@ -5,16 +5,16 @@ use quorate_expression::Zone;
 use quorate_model::{PauseScope, ScheduleId, UnixMs};
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
-use quorate_wire::view::{InstantView, ScheduleView, TickView};
+use quorate_wire::view::{ScheduleOutcomeView, ScheduleView, ScheduledTimeView};
 
-use crate::console::actions::Act;
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
+use crate::console::actions::Action;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::chart::{Chart, Column};
-use crate::console::widgets::metrics::{self, Vital};
-use crate::server::request::At;
+use crate::console::widgets::metrics::{self, MetricsSample};
+use crate::server::request::Path;
 
 /// Upcoming times shown: enough for a week of daily runs and a daylight saving change.
 const UPCOMING_COUNT: &str = "12";
@@ -35,29 +35,29 @@ const CATCH_UP_MAX: usize = 12;
 #[derive(Template)]
 #[template(path = "schedules.html")]
 struct SchedulesPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     schedules: Page<ScheduleView>,
     chart: Option<Chart>,
 }
 
 /// `GET /schedules`.
-pub(crate) async fn list(visit: Visit) -> Drawn {
-    let schedules = visit.get_page("/v1/schedules", &[]).await?;
-    let chart = metrics::picture(&visit, Vital::Schedules).await?;
-    draw(&SchedulesPage { visit: &visit, schedules, chart })
+pub(crate) async fn list(context: PageContext) -> PageResult {
+    let schedules = context.get_page("/v1/schedules", &[]).await?;
+    let chart = metrics::picture(&context, MetricsSample::Schedules).await?;
+    render(&SchedulesPage { context: &context, schedules, chart })
 }
 
 #[derive(Template)]
 #[template(path = "schedule.html")]
 struct SchedulePage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     schedule: ScheduleView,
-    coming: Vec<InstantView>,
+    coming: Vec<ScheduledTimeView>,
     clock_change: Option<ClockChange>,
-    past: Vec<TickView>,
+    past: Vec<ScheduleOutcomeView>,
     chart: Option<Chart>,
     /// The catch-up preview: for the current pause if there is one, else for an assumed outage.
-    made_up_for: Vec<TickView>,
+    simulate_catch_up: Vec<ScheduleOutcomeView>,
     /// Number of preview entries that are not shown.
     more: usize,
 }
@@ -66,19 +66,22 @@ struct SchedulePage<'a> {
 struct ClockChange {
     /// A date such as `2027-03-28`.
     day: String,
-    comes: Vec<InstantView>,
+    comes: Vec<ScheduledTimeView>,
 }
 
 impl ClockChange {
     /// Returns the next clock change, if that day's times differ from those a week later.
-    async fn next(visit: &Visit, schedule: &ScheduleView) -> Result<Option<Self>, Trouble> {
+    async fn next(
+        context: &PageContext,
+        schedule: &ScheduleView,
+    ) -> Result<Option<Self>, PageError> {
         let zone = Zone::named(&schedule.timezone).unwrap_or_default();
         // Only a cron pattern has times of day.
         let has_times = !["every ", "at "].iter().any(|word| schedule.when.starts_with(word));
-        let change = zone.next_change(visit.now.0.0).filter(|_| has_times);
+        let change = zone.next_change(context.now.0.0).filter(|_| has_times);
         let Some(change) = change else { return Ok(None) };
-        let found = Self::on_day_of(change, visit, schedule, &zone).await?;
-        let usual = Self::on_day_of(change + 7 * 24 * HOUR_MS, visit, schedule, &zone).await?;
+        let found = Self::on_day_of(change, context, schedule, &zone).await?;
+        let usual = Self::on_day_of(change + 7 * 24 * HOUR_MS, context, schedule, &zone).await?;
         let is_infrequent = found.comes.len() <= DAILY_MAX;
         // A schedule that does not fire weekly would differ even without a clock change.
         let is_weekly = !usual.comes.is_empty();
@@ -87,16 +90,16 @@ impl ClockChange {
 
     async fn on_day_of(
         at: u64,
-        visit: &Visit,
+        context: &PageContext,
         schedule: &ScheduleView,
         zone: &Zone,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, PageError> {
         let day: String = zone.date_time(at).chars().take("2027-03-28".len()).collect();
         let begin = Time(UnixMs(zone.unix_ms(&day).unwrap_or(at))).to_string();
         let path = format!("/v1/schedules/{}/next", schedule.id);
         let count = (DAILY_MAX + 1).to_string();
-        let next: Page<InstantView> =
-            visit.get(&path, &[("from", &begin), ("count", &count)]).await?;
+        let next: Page<ScheduledTimeView> =
+            context.get(&path, &[("from", &begin), ("count", &count)]).await?;
         let comes = next.items.into_iter().filter(|one| one.local.starts_with(&day));
         Ok(Self { comes: comes.collect(), day })
     }
@@ -111,46 +114,47 @@ impl ClockChange {
 impl SchedulePage<'_> {
     /// Returns the label of each outage duration, and whether it is selected.
     fn outages(&self) -> impl Iterator<Item = (&'static str, bool)> {
-        let shown = outage(self.visit).0;
+        let shown = outage(self.context).0;
         OUTAGES.into_iter().map(move |(words, _)| (words, words == shown))
     }
 }
 
-fn outage(visit: &Visit) -> (&'static str, u64) {
-    let selected = OUTAGES.into_iter().find(|(words, _)| *words == visit.asked("after"));
+fn outage(context: &PageContext) -> (&'static str, u64) {
+    let selected = OUTAGES.into_iter().find(|(words, _)| *words == context.param("after"));
     selected.unwrap_or(OUTAGES[1])
 }
 
 /// `GET /schedules/{schedule}`.
-pub(crate) async fn page(At(id): At<ScheduleId>, visit: Visit) -> Drawn {
+pub(crate) async fn page(Path(id): Path<ScheduleId>, context: PageContext) -> PageResult {
     let path = format!("/v1/schedules/{id}");
-    let schedule: ScheduleView = visit.get(&path, &[]).await?;
-    let coming: Page<InstantView> =
-        visit.get(&format!("{path}/next"), &[("count", UPCOMING_COUNT)]).await?;
-    let past: Page<TickView> = visit.get(&format!("{path}/history"), &[]).await?;
-    let since = Time(UnixMs(visit.now.0.0.saturating_sub(outage(&visit).1))).to_string();
+    let schedule: ScheduleView = context.get(&path, &[]).await?;
+    let coming: Page<ScheduledTimeView> =
+        context.get(&format!("{path}/next"), &[("count", UPCOMING_COUNT)]).await?;
+    let past: Page<ScheduleOutcomeView> = context.get(&format!("{path}/history"), &[]).await?;
+    let since = Time(UnixMs(context.now.0.0.saturating_sub(outage(&context).1))).to_string();
     let since = [("since", since.as_str())];
     // For a paused schedule, the API computes the catch-up from the start of the pause.
     let since = if schedule.pause.is_some() { &since[..0] } else { &since[..] };
-    let made_up_for: Page<TickView> = visit.get(&format!("{path}/backlog"), since).await?;
-    let mut made_up_for = made_up_for.items;
-    let more = made_up_for.len().saturating_sub(CATCH_UP_MAX);
-    made_up_for.truncate(CATCH_UP_MAX);
-    draw(&SchedulePage {
-        visit: &visit,
+    let simulate_catch_up: Page<ScheduleOutcomeView> =
+        context.get(&format!("{path}/backlog"), since).await?;
+    let mut simulate_catch_up = simulate_catch_up.items;
+    let more = simulate_catch_up.len().saturating_sub(CATCH_UP_MAX);
+    simulate_catch_up.truncate(CATCH_UP_MAX);
+    render(&SchedulePage {
+        context: &context,
         chart: lateness(&past.items),
-        clock_change: ClockChange::next(&visit, &schedule).await?,
+        clock_change: ClockChange::next(&context, &schedule).await?,
         schedule,
         coming: coming.items,
         past: past.items,
-        made_up_for,
+        simulate_catch_up,
         more,
     })
 }
 
 /// Charts the start delay of recent runs. Returns `None` if none was late.
-fn lateness(past: &[TickView]) -> Option<Chart> {
-    let column = |tick: &TickView| {
+fn lateness(past: &[ScheduleOutcomeView]) -> Option<Chart> {
+    let column = |tick: &ScheduleOutcomeView| {
         let most = tick.late_ms?;
         let cells = vec![widgets::exact(tick.at.at), widgets::span(&most)];
         Some(Column { most, usual: most, state: "running", cells })

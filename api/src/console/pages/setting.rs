@@ -9,12 +9,12 @@ use quorate_wire::time::Time;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::console::context::Visit;
+use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
-use crate::console::render::{Drawn, draw};
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
-use crate::server::error::Failure;
-use crate::server::request::At;
+use crate::server::error::ApiError;
+use crate::server::request::Path;
 
 /// The API path, title and description of each kind.
 const KINDS: [(&str, &str, &str); 4] = [
@@ -43,40 +43,45 @@ struct Kind {
 #[derive(Template)]
 #[template(path = "settings.html")]
 struct SettingsPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     kinds: Vec<Kind>,
 }
 
 /// `GET /settings`.
-pub(crate) async fn list(visit: Visit) -> Drawn {
+pub(crate) async fn list(context: PageContext) -> PageResult {
     let mut kinds = Vec::new();
     for (path, name, purpose) in KINDS {
-        let found: Page<Setting> = visit.get(&format!("/v1/{path}"), &[("limit", "1000")]).await?;
+        let found: Page<Setting> =
+            context.get(&format!("/v1/{path}"), &[("limit", "1000")]).await?;
         kinds.push(Kind { path, name, purpose, settings: found.items });
     }
-    draw(&SettingsPage { visit: &visit, kinds })
+    render(&SettingsPage { context: &context, kinds })
 }
 
 /// `POST /settings/{kind}`: sets a variable or a secret.
-pub(crate) async fn set(At(kind): At<String>, visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn set(Path(kind): Path<String>, context: PageContext, form: Form) -> PageResult {
     let path = path(&kind, &form)?;
     let body = json!({ "value": form.one("value") });
-    visit.console.api.send::<Value>(Method::PUT, &path, &[], &body).await?;
+    context.console.api.send::<Value>(Method::PUT, &path, &[], &body).await?;
     Ok(back_to("/settings"))
 }
 
 /// `POST /settings/{kind}/delete`.
-pub(crate) async fn delete(At(kind): At<String>, visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn delete(
+    Path(kind): Path<String>,
+    context: PageContext,
+    form: Form,
+) -> PageResult {
     let path = path(&kind, &form)?;
-    visit.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
+    context.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
     Ok(back_to("/settings"))
 }
 
-fn path(kind: &str, form: &Form) -> Result<String, Failure> {
+fn path(kind: &str, form: &Form) -> Result<String, ApiError> {
     let known = KINDS.iter().find(|known| known.0 == kind);
     let known = known
-        .ok_or_else(|| Failure::new(Code::NoSuchRoute, format!("unknown setting kind {kind}")))?;
+        .ok_or_else(|| ApiError::new(Code::NoSuchRoute, format!("unknown setting kind {kind}")))?;
     let name: Result<Name, NameError> = form.one("name").parse();
-    let name = name.map_err(|error| Failure::new(Code::Validation, error.to_string()))?;
+    let name = name.map_err(|error| ApiError::new(Code::Validation, error.to_string()))?;
     Ok(format!("/v1/{}/{name}", known.0))
 }

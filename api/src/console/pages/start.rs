@@ -10,14 +10,14 @@ use quorate_wire::view::{RunView, Started, WorkflowView};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
-use crate::console::render::{Drawn, draw};
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
-use crate::console::widgets::field::{Field, blame, fields};
-use crate::server::error::Failure;
-use crate::server::request::At;
+use crate::console::widgets::field::{Field, attach_error, fields};
+use crate::server::error::ApiError;
+use crate::server::request::Path;
 
 /// Prefix of the parameter fields, which keeps them from clashing with other fields.
 const PARAM: &str = "params.";
@@ -25,7 +25,7 @@ const PARAM: &str = "params.";
 #[derive(Template)]
 #[template(path = "start.html")]
 struct StartPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     workflow: &'a WorkflowView,
     fields: Vec<Field>,
     logical_time: &'a str,
@@ -36,11 +36,11 @@ struct StartPage<'a> {
 }
 
 /// `GET /workflows/{name}/run`. With `from`, the form is prefilled from that run.
-pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
-    let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
+pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
+    let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let mut fields = fields(PARAM, &workflow.params);
-    if let Ok(from) = visit.asked("from").parse::<RunId>() {
-        let run: RunView = visit.get(&format!("/v1/runs/{from}"), &[]).await?;
+    if let Ok(from) = context.param("from").parse::<RunId>() {
+        let run: RunView = context.get(&format!("/v1/runs/{from}"), &[]).await?;
         for field in &mut fields {
             let given = run.params.as_ref().and_then(|params| params.get(&field.label));
             field.value = given.map(widgets::value).unwrap_or_default();
@@ -48,12 +48,12 @@ pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     }
     let (workflow, key) = (&workflow, Uuid::now_v7());
     let (logical_time, labels, problem) = ("", "", None);
-    draw(&StartPage { visit: &visit, workflow, fields, logical_time, labels, key, problem })
+    render(&StartPage { context: &context, workflow, fields, logical_time, labels, key, problem })
 }
 
 /// `POST /workflows/{name}/run`.
-pub(crate) async fn submit(At(name): At<Name>, visit: Visit, form: Form) -> Drawn {
-    let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
+pub(crate) async fn submit(Path(name): Path<Name>, context: PageContext, form: Form) -> PageResult {
+    let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let mut fields = fields(PARAM, &workflow.params);
     let params = fill_in(&workflow, &mut fields, &form)?;
     let problem = if fields.iter().any(|field| field.fault.is_some()) {
@@ -66,16 +66,16 @@ pub(crate) async fn submit(At(name): At<Name>, visit: Visit, form: Form) -> Draw
         let path = format!("/v1/workflows/{name}/runs");
         let key = [(IDEMPOTENCY_KEY, form.one("key"))];
         let key = if form.one("key").is_empty() { &key[..0] } else { &key[..] };
-        match visit.console.api.send::<Started>(Method::POST, &path, key, &body).await {
+        match context.console.api.send::<Started>(Method::POST, &path, key, &body).await {
             Ok(started) => return Ok(back_to(&format!("/runs/{}", started.id))),
-            Err(Trouble(problem)) => Some(problem),
+            Err(PageError(problem)) => Some(problem),
         }
     };
     for fault in problem.iter().flat_map(|problem| &problem.errors) {
-        blame(&mut fields, fault);
+        attach_error(&mut fields, fault);
     }
-    draw(&StartPage {
-        visit: &visit,
+    render(&StartPage {
+        context: &context,
         workflow: &workflow,
         fields,
         logical_time: form.one("logical_time"),
@@ -90,18 +90,18 @@ fn fill_in(
     workflow: &WorkflowView,
     fields: &mut [Field],
     form: &Form,
-) -> Result<Map<String, Value>, Failure> {
+) -> Result<Map<String, Value>, ApiError> {
     let mut params = Map::new();
     // Parse values as the CLI does, so that both interpret them the same way.
     let parsed = quorate_spec::parse(&workflow.source, Some(workflow.name.as_str()));
     // The workflow may have been stored by a release with other validation rules.
     let Parsed { definition, .. } = parsed.map_err(|_| {
         let text = "is no longer valid; open it in the editor to see the errors";
-        Failure::new(Code::Validation, format!("{} {text}", workflow.name))
+        ApiError::new(Code::Validation, format!("{} {text}", workflow.name))
     })?;
     for field in fields {
         field.value = form.one(&field.name).replace("\r\n", "\n");
-        if field.value.is_empty() && !field.takes_empty() {
+        if field.value.is_empty() && !field.empty_is_value() {
             continue;
         }
         match quorate_spec::coerce(&definition, &field.label, &field.value) {

@@ -6,18 +6,18 @@ use quorate_wire::error::Problem;
 use quorate_wire::view::{AttemptState, AttemptView, RunView, TaskState, TaskView};
 
 use super::log::Part;
-use super::run::{Question, pairs};
-use crate::console::actions::Act;
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
+use super::run::{PendingDecision, pairs};
+use crate::console::actions::Action;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
-use crate::server::request::At;
+use crate::server::request::Path;
 
 #[derive(Template)]
 #[template(path = "task.html")]
 struct TaskPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     run: RunView,
     task: &'a TaskView,
     tried: Option<&'a AttemptView>,
@@ -29,30 +29,33 @@ struct TaskPage<'a> {
     trouble: Option<String>,
     /// The error from reading the log, if it is missing or its worker is unreachable.
     problem: Option<Box<Problem>>,
-    questions: Vec<Question<'a>>,
+    questions: Vec<PendingDecision<'a>>,
 }
 
 impl TaskPage<'_> {
     /// Whether the page should follow the log for new lines.
     fn is_followed(&self) -> bool {
         let runs = self.tried.is_some_and(|attempt| attempt.state == AttemptState::Running);
-        runs && self.visit.asked("find").is_empty() && !self.log.has_more
+        runs && self.context.param("find").is_empty() && !self.log.has_more
     }
 }
 
 /// `GET /runs/{run}/tasks/{task}?attempt=1`. Defaults to the last attempt. `find` filters the log
 /// lines, and `from` is the byte offset to start at.
-pub(crate) async fn page(At((id, name)): At<(RunId, Name)>, visit: Visit) -> Drawn {
-    let run: RunView = visit.get(&format!("/v1/runs/{id}"), &[]).await?;
-    let task: TaskView = visit.get(&format!("/v1/runs/{id}/tasks/{name}"), &[]).await?;
-    let wanted: Option<u32> = visit.asked("attempt").parse().ok();
+pub(crate) async fn page(
+    Path((id, name)): Path<(RunId, Name)>,
+    context: PageContext,
+) -> PageResult {
+    let run: RunView = context.get(&format!("/v1/runs/{id}"), &[]).await?;
+    let task: TaskView = context.get(&format!("/v1/runs/{id}/tasks/{name}"), &[]).await?;
+    let wanted: Option<u32> = context.param("attempt").parse().ok();
     let is_wanted = |attempt: &&AttemptView| wanted.is_none_or(|wanted| attempt.attempt == wanted);
     let attempt = task.attempts.iter().rfind(is_wanted);
     let number = attempt.map_or(1, |attempt| attempt.attempt);
     let path = format!("/v1/runs/{id}/tasks/{name}/attempts/{number}/log");
     let (mut log, problem) = match attempt {
         None => (Part::default(), None),
-        Some(_) => read(&visit, &path).await,
+        Some(_) => read(&context, &path).await,
     };
     let has_failed = attempt.is_some_and(|attempt| match attempt.state {
         AttemptState::Failed | AttemptState::Lost => true,
@@ -63,7 +66,7 @@ pub(crate) async fn page(At((id, name)): At<(RunId, Name)>, visit: Visit) -> Dra
         | AttemptState::Returned
         | AttemptState::Preempted => false,
     });
-    if !visit.asked("find").is_empty() {
+    if !context.param("find").is_empty() {
         log.link("", number);
     }
     let trouble = log.trouble().filter(|_| has_failed).map(|at| match log.is_silent() {
@@ -71,10 +74,10 @@ pub(crate) async fn page(At((id, name)): At<(RunId, Name)>, visit: Visit) -> Dra
         false => log.rows[at].place(),
     });
     let outputs = pairs(task.outputs.as_ref());
-    let questions = Question::of(&visit, id, std::slice::from_ref(&task));
-    let (visit, task) = (&visit, &task);
-    draw(&TaskPage {
-        visit,
+    let questions = PendingDecision::of(&context, id, std::slice::from_ref(&task));
+    let (context, task) = (&context, &task);
+    render(&TaskPage {
+        context,
         run,
         task,
         tried: attempt,
@@ -87,10 +90,10 @@ pub(crate) async fn page(At((id, name)): At<(RunId, Name)>, visit: Visit) -> Dra
     })
 }
 
-async fn read(visit: &Visit, path: &str) -> (Part, Option<Box<Problem>>) {
-    let from = visit.asked("from").parse().ok();
-    match Part::read(visit, path, from, visit.asked("find")).await {
+async fn read(context: &PageContext, path: &str) -> (Part, Option<Box<Problem>>) {
+    let from = context.param("from").parse().ok();
+    match Part::read(context, path, from, context.param("find")).await {
         Ok(log) => (log, None),
-        Err(Trouble(problem)) => (Part::default(), Some(problem)),
+        Err(PageError(problem)) => (Part::default(), Some(problem)),
     }
 }

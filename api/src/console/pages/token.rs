@@ -8,17 +8,17 @@ use quorate_wire::page::Page;
 use quorate_wire::view::{NewToken, TokenView};
 use serde_json::{Value, json};
 
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
-use crate::console::render::{Drawn, draw};
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
-use crate::server::request::At;
+use crate::server::request::Path;
 
 #[derive(Template)]
 #[template(path = "tokens.html")]
 struct TokensPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     tokens: Page<TokenView>,
     /// A token that was just created. Its value is shown only this once.
     made: Option<NewToken>,
@@ -31,22 +31,22 @@ impl TokensPage<'_> {
     }
 }
 
-async fn show(visit: &Visit, made: Result<Option<NewToken>, Trouble>) -> Drawn {
-    let tokens = visit.get("/v1/tokens", &[("limit", "1000")]).await?;
+async fn show(context: &PageContext, made: Result<Option<NewToken>, PageError>) -> PageResult {
+    let tokens = context.get("/v1/tokens", &[("limit", "1000")]).await?;
     let (made, problem) = match made {
         Ok(made) => (made, None),
-        Err(Trouble(problem)) => (None, Some(problem)),
+        Err(PageError(problem)) => (None, Some(problem)),
     };
-    draw(&TokensPage { visit, tokens, made, problem })
+    render(&TokensPage { context, tokens, made, problem })
 }
 
 /// `GET /tokens`.
-pub(crate) async fn list(visit: Visit) -> Drawn {
-    show(&visit, Ok(None)).await
+pub(crate) async fn list(context: PageContext) -> PageResult {
+    show(&context, Ok(None)).await
 }
 
 /// `POST /tokens`: creates a token.
-pub(crate) async fn create(visit: Visit, form: Form) -> Drawn {
+pub(crate) async fn create(context: PageContext, form: Form) -> PageResult {
     let patterns = form.one("workflows").split([',', ' ']).filter(|pattern| !pattern.is_empty());
     let patterns: Vec<&str> = patterns.collect();
     let expires = Some(form.one("expires_in")).filter(|span| !span.is_empty());
@@ -55,13 +55,13 @@ pub(crate) async fn create(visit: Visit, form: Form) -> Drawn {
         "name": form.one("name"), "role": form.one("role"), "workflows": patterns,
         "expires_in": expires,
     });
-    let made = visit.console.api.send(Method::POST, "/v1/tokens", &[], &body).await;
-    show(&visit, made.map(Some)).await
+    let made = context.console.api.send(Method::POST, "/v1/tokens", &[], &body).await;
+    show(&context, made.map(Some)).await
 }
 
 /// `POST /tokens/{name}/revoke`.
-pub(crate) async fn revoke(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn revoke(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let path = format!("/v1/tokens/{name}");
-    visit.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
+    context.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
     Ok(back_to("/tokens"))
 }

@@ -2,20 +2,20 @@
 
 use askama::Template;
 use quorate_model::Name;
-use quorate_wire::view::{StretchView, TrendView, WorkflowView};
+use quorate_wire::view::{TrendBucketView, TrendView, WorkflowView};
 
-use crate::console::actions::Act;
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
+use crate::console::actions::Action;
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::calendar::Calendar;
 use crate::console::widgets::chart::{Chart, Column};
-use crate::server::request::At;
+use crate::server::request::Path;
 
 #[derive(Template)]
 #[template(path = "trend.html")]
 struct TrendPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     workflow: &'a WorkflowView,
     timezone: String,
     runs: u32,
@@ -24,14 +24,14 @@ struct TrendPage<'a> {
 }
 
 /// `GET /workflows/{name}/trend`.
-pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let path = format!("/v1/workflows/{name}");
-    let workflow: WorkflowView = visit.get(&path, &[]).await?;
-    let trend: TrendView = visit.get(&format!("{path}/trend"), &[]).await?;
+    let workflow: WorkflowView = context.get(&path, &[]).await?;
+    let trend: TrendView = context.get(&format!("{path}/trend"), &[]).await?;
     let (title, legend) = ("Run duration", "dark: p50; light: p90; red: includes failed runs");
     let heads = &["Time", "Runs", "Failed", "p50 duration", "p90 duration"];
-    draw(&TrendPage {
-        visit: &visit,
+    render(&TrendPage {
+        context: &context,
         workflow: &workflow,
         timezone: trend.timezone,
         runs: trend.days.iter().map(|day| day.runs).sum(),
@@ -43,7 +43,7 @@ pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
     })
 }
 
-fn column(runs: &StretchView) -> Column {
+fn column(runs: &TrendBucketView) -> Column {
     let span = |ms: Option<u64>| ms.as_ref().map(widgets::span).unwrap_or_default();
     Column {
         most: runs.p90_ms.unwrap_or(0),

@@ -6,16 +6,16 @@ use quorate_wire::diff::{Change, diff};
 use quorate_wire::page::Page;
 use quorate_wire::view::{VersionSummary, WorkflowView};
 
-use crate::console::actions::Act;
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
+use crate::console::actions::Action;
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
-use crate::server::request::At;
+use crate::server::request::Path;
 
 #[derive(Template)]
 #[template(path = "versions.html")]
 struct VersionsPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     workflow: &'a WorkflowView,
     versions: Page<VersionSummary>,
     /// The selected version, and the version that it is compared with.
@@ -26,19 +26,20 @@ struct VersionsPage<'a> {
 
 /// `GET /workflows/{name}/versions?version=3&before=1`. By default, compares the latest version
 /// with the previous one.
-pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
+pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let path = format!("/v1/workflows/{name}");
-    let workflow: WorkflowView = visit.get(&path, &[]).await?;
-    let versions = visit.get_page(&format!("{path}/versions"), &[]).await?;
+    let workflow: WorkflowView = context.get(&path, &[]).await?;
+    let versions = context.get_page(&format!("{path}/versions"), &[]).await?;
     let version = |number: u32| format!("{path}/versions/{number}");
-    let shown: WorkflowView = match visit.asked("version").parse() {
-        Ok(number) => visit.get(&version(number), &[]).await?,
+    let shown: WorkflowView = match context.param("version").parse() {
+        Ok(number) => context.get(&version(number), &[]).await?,
         Err(_) => workflow.clone(),
     };
-    let before = visit.asked("before").parse().unwrap_or_else(|_| shown.version.saturating_sub(1));
+    let before =
+        context.param("before").parse().unwrap_or_else(|_| shown.version.saturating_sub(1));
     let before: Option<WorkflowView> =
-        if before > 0 { Some(visit.get(&version(before), &[]).await?) } else { None };
+        if before > 0 { Some(context.get(&version(before), &[]).await?) } else { None };
     let changes = before.as_ref().map(|before| diff(before, &shown)).unwrap_or_default();
-    let (visit, workflow, shown, before) = (&visit, &workflow, &shown, before.as_ref());
-    draw(&VersionsPage { visit, workflow, versions, shown, before, changes })
+    let (context, workflow, shown, before) = (&context, &workflow, &shown, before.as_ref());
+    render(&VersionsPage { context, workflow, versions, shown, before, changes })
 }

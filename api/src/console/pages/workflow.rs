@@ -4,17 +4,17 @@ use askama::Template;
 use futures_util::future::try_join_all;
 use quorate_model::Name;
 use quorate_wire::page::Page;
-use quorate_wire::view::{InstantView, RunView, ScheduleView, WorkflowSummary, WorkflowView};
+use quorate_wire::view::{RunView, ScheduleView, ScheduledTimeView, WorkflowSummary, WorkflowView};
 
 use super::runs::Bars;
-use crate::console::actions::Act;
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
-use crate::console::render::{Drawn, draw};
+use crate::console::actions::Action;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::grid::{Grid, RUNS_MAX};
 use crate::console::widgets::picture::{self, Picture};
-use crate::server::request::At;
+use crate::server::request::Path;
 
 /// Workflows per page. Each costs a query for its runs.
 const LIMIT: &str = "25";
@@ -28,7 +28,7 @@ const LATEST: &str = "14";
 #[derive(Template)]
 #[template(path = "workflows.html")]
 struct WorkflowsPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     workflows: Vec<Listed>,
     next: Option<String>,
 }
@@ -40,17 +40,17 @@ struct Listed {
     /// The most recent runs.
     bars: Bars,
     /// The next scheduled time.
-    coming: Option<InstantView>,
+    coming: Option<ScheduledTimeView>,
 }
 
 impl Listed {
     async fn of(
-        visit: &Visit,
+        context: &PageContext,
         schedules: &[ScheduleView],
         workflow: WorkflowSummary,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, PageError> {
         let path = format!("/v1/workflows/{}/runs", workflow.name);
-        let runs: Page<RunView> = visit.get(&path, &[("limit", LATEST)]).await?;
+        let runs: Page<RunView> = context.get(&path, &[("limit", LATEST)]).await?;
         let own = schedules.iter().filter(|schedule| schedule.workflow == workflow.name);
         let coming = own.filter_map(|schedule| schedule.next.clone()).min_by_key(|next| next.at);
         let newest = runs.items.first().cloned();
@@ -64,24 +64,24 @@ impl Listed {
 }
 
 /// `GET /workflows`. `q` filters by part of the name, and `label` by label.
-pub(crate) async fn list(visit: Visit) -> Drawn {
-    let pairs = ["q", "label", "page_token"].map(|name| (name, visit.asked(name)));
+pub(crate) async fn list(context: PageContext) -> PageResult {
+    let pairs = ["q", "label", "page_token"].map(|name| (name, context.param(name)));
     let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
     let query: Vec<_> = pairs.chain([("limit", LIMIT)]).collect();
-    let found: Page<WorkflowSummary> = visit.get("/v1/workflows", &query).await?;
+    let found: Page<WorkflowSummary> = context.get("/v1/workflows", &query).await?;
     let names = found.items.iter().map(|workflow| ("workflow", workflow.name.as_str()));
     let query: Vec<_> = names.chain([("limit", SCHEDULES)]).collect();
-    let schedules: Page<ScheduleView> = visit.get("/v1/schedules", &query).await?;
-    let (visit, schedules) = (&visit, &schedules.items);
-    let listed = found.items.into_iter().map(|workflow| Listed::of(visit, schedules, workflow));
+    let schedules: Page<ScheduleView> = context.get("/v1/schedules", &query).await?;
+    let (context, schedules) = (&context, &schedules.items);
+    let listed = found.items.into_iter().map(|workflow| Listed::of(context, schedules, workflow));
     let workflows = try_join_all(listed).await?;
-    draw(&WorkflowsPage { visit, workflows, next: found.next_page_token })
+    render(&WorkflowsPage { context, workflows, next: found.next_page_token })
 }
 
 #[derive(Template)]
 #[template(path = "workflow.html")]
 struct WorkflowPage<'a> {
-    visit: &'a Visit,
+    context: &'a PageContext,
     workflow: &'a WorkflowView,
     picture: Option<Picture>,
     grid: Grid,
@@ -93,22 +93,22 @@ struct WorkflowPage<'a> {
 const LISTED: usize = 8;
 
 /// `GET /workflows/{name}`.
-pub(crate) async fn page(At(name): At<Name>, visit: Visit) -> Drawn {
-    let workflow: WorkflowView = visit.get(&format!("/v1/workflows/{name}"), &[]).await?;
+pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
+    let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let limit = RUNS_MAX.to_string();
     let path = format!("/v1/workflows/{name}/runs");
-    let runs: Page<RunView> = visit.get(&path, &[("tasks", "true"), ("limit", &limit)]).await?;
+    let runs: Page<RunView> = context.get(&path, &[("tasks", "true"), ("limit", &limit)]).await?;
     let schedules: Page<ScheduleView> =
-        visit.get("/v1/schedules", &[("workflow", name.as_str())]).await?;
+        context.get("/v1/schedules", &[("workflow", name.as_str())]).await?;
     let mut schedules = schedules.items;
     // The list omits the pending catch-up, so fetch each paused schedule separately.
     for one in schedules.iter_mut().filter(|one| one.pause.is_some()) {
-        *one = visit.get(&format!("/v1/schedules/{}", one.id), &[]).await?;
+        *one = context.get(&format!("/v1/schedules/{}", one.id), &[]).await?;
     }
-    draw(&WorkflowPage {
-        visit: &visit,
+    render(&WorkflowPage {
+        context: &context,
         schedules,
-        picture: picture::of_workflow(&visit.console.pictures, &workflow.tasks).await?,
+        picture: picture::of_workflow(&context.console.pictures, &workflow.tasks).await?,
         workflow: &workflow,
         runs: runs.items.iter().take(LISTED).cloned().collect(),
         grid: Grid::of(&workflow.tasks, runs.items),

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 /// The current text style.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct Style {
     is_bold: bool,
     is_dim: bool,
     /// The ANSI color, 0 to 7. Bright colors map to their normal variants.
@@ -13,7 +13,7 @@ pub(crate) struct Look {
 
 /// Renders a line as HTML, continuing the previous line's style. Text is escaped and colors become
 /// `<b class="c1">`. Other escape sequences and control characters are dropped.
-pub(crate) fn html(line: &str, style: &mut Look) -> String {
+pub(crate) fn html(line: &str, style: &mut Style) -> String {
     let mut out = String::with_capacity(line.len() + 16);
     let mut open = false;
     let mut chars = last_write(line).chars().peekable();
@@ -33,7 +33,7 @@ pub(crate) fn html(line: &str, style: &mut Look) -> String {
             char if char.is_control() && char != '\t' => continue,
             _ => {}
         }
-        if *style != Look::default() && !open {
+        if *style != Style::default() && !open {
             open_tag(&mut out, *style);
             open = true;
         }
@@ -88,11 +88,11 @@ fn sequence(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> (Option<cha
     (chars.next(), codes)
 }
 
-fn restyle(mut style: Look, codes: &[u8]) -> Look {
+fn restyle(mut style: Style, codes: &[u8]) -> Style {
     let mut codes = codes.iter().copied();
     while let Some(code) = codes.next() {
         match code {
-            0 => style = Look::default(),
+            0 => style = Style::default(),
             1 => style.is_bold = true,
             2 => style.is_dim = true,
             22 => (style.is_bold, style.is_dim) = (false, false),
@@ -122,7 +122,7 @@ fn nearest(codes: &mut impl Iterator<Item = u8>) -> Option<u8> {
     Some(red | green << 1 | blue << 2).filter(|colour| (1..7).contains(colour))
 }
 
-fn open_tag(out: &mut String, style: Look) {
+fn open_tag(out: &mut String, style: Style) {
     let colour = style.colour.map(|colour| format!("c{colour} ")).unwrap_or_default();
     let (bold, dim) =
         (if style.is_bold { "bold " } else { "" }, if style.is_dim { "dim" } else { "" });
@@ -157,9 +157,9 @@ mod tests {
             ("\u{1b}", ""),
         ];
         for (line, expected) in cases {
-            assert_eq!(html(line, &mut Look::default()), expected, "{line:?}");
+            assert_eq!(html(line, &mut Style::default()), expected, "{line:?}");
         }
-        let mut style = Look::default();
+        let mut style = Style::default();
         let lines = ["\u{1b}[32mone", "two\u{1b}[0m", "three"].map(|line| html(line, &mut style));
         assert_eq!(lines, ["<b class=\"c2\">one</b>", "<b class=\"c2\">two</b>", "three"]);
         assert_eq!(plain("\u{1b}[31merror\u{1b}[0m: <x>"), "error: <x>");

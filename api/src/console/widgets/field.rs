@@ -6,7 +6,7 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_model::Name;
 use quorate_model::workflow::ParamKind;
-use quorate_wire::error::Fault;
+use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::ParamView;
 use serde_json::Value;
 
@@ -47,7 +47,7 @@ pub(crate) fn fields(prefix: &str, params: &BTreeMap<Name, ParamView>) -> Vec<Fi
 }
 
 /// Attaches a validation error from the API to the matching field.
-pub(crate) fn blame(fields: &mut [Field], fault: &Fault) {
+pub(crate) fn attach_error(fields: &mut [Field], fault: &ValidationIssue) {
     let pointer = fault.pointer.as_deref().unwrap_or_default();
     let name = pointer.rsplit('/').next().unwrap_or_default();
     if let Some(field) = fields.iter_mut().find(|field| field.label == name) {
@@ -71,7 +71,7 @@ impl Field {
     }
 
     /// Whether a cleared field means an empty string rather than the default.
-    pub(crate) fn takes_empty(&self) -> bool {
+    pub(crate) fn empty_is_value(&self) -> bool {
         self.param.kind == ParamKind::String && self.computed().is_none() && !self.is_required()
     }
 

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
-use quorate_wire::view::{RunView, TaskDefinitionView, TaskState, of_ten};
+use quorate_wire::view::{RunView, TaskDefinitionView, TaskState, decile};
 
 use super;
 
@@ -40,7 +40,7 @@ impl Grid {
         runs.reverse();
         let mut spans: Vec<u64> = runs.iter().filter_map(|run| run.duration_ms).collect();
         spans.sort_unstable();
-        let usual_ms = of_ten(&spans, 5).zip(of_ten(&spans, 9));
+        let usual_ms = decile(&spans, 5).zip(decile(&spans, 9));
         let most = spans.last().copied().unwrap_or(0).max(1);
         let row = |task: &TaskDefinitionView| {
             let states = runs.iter().map(|run| run.task_states.get(&task.id).copied());

@@ -1,16 +1,16 @@
 //! Charts of this node's recent health samples.
 
 use quorate_wire::page::Page;
-use quorate_wire::view::VitalView;
+use quorate_wire::view::MetricsSampleView;
 
 use super;
 use super::chart::{Chart, Column};
-use crate::console::api::Trouble;
-use crate::console::context::Visit;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
 
 /// The metric to chart.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Vital {
+pub(crate) enum Metric {
     /// Log fsync latency and leader changes.
     Log,
     /// How long tasks waited for a worker.
@@ -22,13 +22,17 @@ pub(crate) enum Vital {
 }
 
 /// Charts the last 12 hours. Returns `None` if there are no samples or nothing notable happened.
-pub(crate) async fn picture(visit: &Visit, shown: Vital) -> Result<Option<Chart>, Trouble> {
-    let vitals: Page<VitalView> = visit.get("/v1/cluster/vitals", &[]).await?;
+pub(crate) async fn picture(
+    context: &PageContext,
+    shown: Metric,
+) -> Result<Option<Chart>, PageError> {
+    let vitals: Page<MetricsSampleView> = context.get("/v1/cluster/vitals", &[]).await?;
     let mut vitals = vitals.items;
     // Skip the samples from startup, when having no quorum is normal.
     vitals.drain(..vitals.iter().position(|sample| sample.quorate).unwrap_or(0));
-    let has_value =
-        |sample: &VitalView| !matches!(shown, Vital::Leases) || sample.lease_min_ms.is_some();
+    let has_value = |sample: &MetricsSampleView| {
+        !matches!(shown, Metric::Leases) || sample.lease_min_ms.is_some()
+    };
     if !vitals.iter().any(has_value) {
         return Ok(None);
     }
@@ -38,25 +42,25 @@ pub(crate) async fn picture(visit: &Visit, shown: Vital) -> Result<Option<Chart>
     let columns = vitals.iter().zip(terms).map(|(sample, is_new)| column(sample, is_new, shown));
     let columns: Vec<Column> = columns.collect();
     let is_quiet = match shown {
-        Vital::Log => columns.iter().all(|sample| sample.most == 0 && sample.state == "running"),
-        Vital::Queue | Vital::Schedules => columns.iter().all(|sample| sample.most == 0),
+        Metric::Log => columns.iter().all(|sample| sample.most == 0 && sample.state == "running"),
+        Metric::Queue | Metric::Schedules => columns.iter().all(|sample| sample.most == 0),
         // For leases, zero is the worst value.
-        Vital::Leases => false,
+        Metric::Leases => false,
     };
     if is_quiet {
         return Ok(None);
     }
     let (title, legend, heads): (_, _, &[&str]) = match shown {
-        Vital::Log => (
+        Metric::Log => (
             "Slowest log sync",
             "yellow: leader election; red: no quorum",
             &["Time", "Slowest sync", "Leader", "Term", "Quorum"],
         ),
-        Vital::Queue => ("Longest queue wait", "", &["Time", "Longest wait", "Quorum"]),
-        Vital::Schedules => {
+        Metric::Queue => ("Longest queue wait", "", &["Time", "Longest wait", "Quorum"]),
+        Metric::Schedules => {
             ("Schedule delay", "how long a schedule was overdue", &["Time", "Delay", "Quorum"])
         }
-        Vital::Leases => (
+        Metric::Leases => (
             "Shortest remaining lease",
             "workers renew leases continuously; at zero, their tasks are reassigned",
             &["Time", "Remaining", "Quorum"],
@@ -65,20 +69,20 @@ pub(crate) async fn picture(visit: &Visit, shown: Vital) -> Result<Option<Chart>
     Ok(Some(Chart::new(title, legend, heads, columns)))
 }
 
-fn column(sample: &VitalView, is_new_term: bool, shown: Vital) -> Column {
+fn column(sample: &MetricsSampleView, is_new_term: bool, shown: Metric) -> Column {
     let value = match shown {
-        Vital::Log => sample.sync_max_ms,
-        Vital::Queue => sample.wait_max_ms,
-        Vital::Schedules => sample.late_max_ms,
-        Vital::Leases => sample.lease_min_ms.unwrap_or(0),
+        Metric::Log => sample.sync_max_ms,
+        Metric::Queue => sample.wait_max_ms,
+        Metric::Schedules => sample.late_max_ms,
+        Metric::Leases => sample.lease_min_ms.unwrap_or(0),
     };
     let state = match (sample.quorate, is_new_term) {
         (false, _) => "failed",
-        (true, true) if matches!(shown, Vital::Log) => "asking",
+        (true, true) if matches!(shown, Metric::Log) => "asking",
         (true, _) => "running",
     };
     let mut cells = vec![widgets::exact(sample.at), widgets::span(&value)];
-    if let Vital::Log = shown {
+    if let Metric::Log = shown {
         let leader =
             sample.leader.map_or_else(|| "none".to_owned(), |leader| format!("node {leader}"));
         cells.extend([leader, format!("term {}", sample.term)]);

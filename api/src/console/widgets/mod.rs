@@ -17,12 +17,12 @@ use jiff::civil::DateTime;
 use quorate_model::{Containment, DurationMs};
 use quorate_wire::time::{Time, brief};
 use quorate_wire::view::{
-    AlertView, AttemptView, Backlog, InstantView, RunState, RunView, TaskView, TransitionView,
-    UsageView, WorkerState, WorkerView,
+    AlertView, AttemptView, Backlog, RunState, RunView, ScheduledTimeView, TaskView,
+    TransitionView, UsageView, WorkerState, WorkerView,
 };
 use serde_json::Value;
 
-use ansi::Look;
+use ansi::Style;
 
 /// Trusted HTML. The code that creates it must escape any user input.
 #[derive(Clone, Debug)]
@@ -173,7 +173,7 @@ pub(crate) fn event(event: &TransitionView) -> String {
 }
 
 /// Returns `taken` as a percentage of `of`, capped at 100.
-pub(crate) fn part(taken: &u32, of: &u32) -> u32 {
+pub(crate) fn percent(taken: &u32, of: &u32) -> u32 {
     (taken.saturating_mul(100) / (*of).max(1)).min(100)
 }
 
@@ -219,7 +219,7 @@ pub(crate) fn ago(at: &Time, now: &Time) -> Markup {
 
 /// Renders a message from the API with readable timestamps. A timestamp after the word `at`
 /// becomes a relative time, and any other becomes an exact time.
-pub(crate) fn said(text: &str, now: &Time) -> Markup {
+pub(crate) fn message(text: &str, now: &Time) -> Markup {
     let mut words: Vec<String> = Vec::new();
     for word in text.split(' ') {
         match word.parse::<Time>() {
@@ -228,20 +228,20 @@ pub(crate) fn said(text: &str, now: &Time) -> Markup {
                 words.push(ago(&at, now).0);
             }
             Ok(at) => words.push(exact(at)),
-            Err(_) => words.push(ansi::html(word, &mut Look::default())),
+            Err(_) => words.push(ansi::html(word, &mut Style::default())),
         }
     }
     Markup(words.join(" "))
 }
 
 /// Renders the time elapsed since `since`. A script keeps it up to date.
-pub(crate) fn lasting(since: &Time, now: &Time) -> Markup {
+pub(crate) fn elapsed(since: &Time, now: &Time) -> Markup {
     let text = span(&now.since(*since).0.0);
     Markup(format!("<time class=\"lasting\" datetime=\"{since}\">{text}</time>"))
 }
 
 /// Groups a run's alerts, so that channels notified of the same event are listed together.
-pub(crate) fn told(alerts: &[AlertView]) -> Vec<&[AlertView]> {
+pub(crate) fn alert_groups(alerts: &[AlertView]) -> Vec<&[AlertView]> {
     alerts.chunk_by(|one, next| (one.event, one.at) == (next.event, next.at)).collect()
 }
 
@@ -272,7 +272,7 @@ pub(crate) fn exact(at: Time) -> String {
 
 /// Renders a scheduled time in its schedule's time zone, such as `Fri 20 Nov 2026, 09:30`. The UTC
 /// offset follows, which makes daylight saving changes visible.
-pub(crate) fn local(instant: &InstantView) -> Markup {
+pub(crate) fn local(instant: &ScheduledTimeView) -> Markup {
     let (wall, offset) =
         instant.local.split_at_checked("2026-11-20T09:30:00".len()).unwrap_or_default();
     let formatted = wall.parse::<DateTime>().map(|wall| {
@@ -354,7 +354,7 @@ mod tests {
     fn scheduled_time_is_shown_in_local_time() {
         let formatted = |local: &str| {
             let instant =
-                InstantView { at: Time(UnixMs(0)), local: local.to_owned(), schedule: None };
+                ScheduledTimeView { at: Time(UnixMs(0)), local: local.to_owned(), schedule: None };
             let shown = super::local(&instant).0;
             shown.split(['<', '>']).nth(2).unwrap_or_default().to_owned()
         };
@@ -365,7 +365,7 @@ mod tests {
     #[test]
     fn timestamps_in_messages_become_readable() {
         let now = Time(UnixMs(1_795_167_000_000));
-        let shown = |text: &str| said(text, &now).0;
+        let shown = |text: &str| message(text, &now).0;
         let next = shown("its next try at 2026-11-20T09:30:20.000Z");
         assert!(
             next.starts_with("its next try <time") && next.ends_with(">in 20s</time>"),

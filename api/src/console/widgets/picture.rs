@@ -10,8 +10,8 @@ use quorate_wire::error::Code;
 use quorate_wire::graph::{Graph, Layout, layout};
 use quorate_wire::view::{TaskDefinitionView, TaskView};
 
-use crate::console::api::Trouble;
-use crate::server::error::Failure;
+use crate::console::api::PageError;
+use crate::server::error::ApiError;
 
 /// Size of the layout cache. A page with many viewers is laid out only once.
 const LAYOUTS_MAX: usize = 64;
@@ -24,17 +24,17 @@ const ICON: f64 = 16.0;
 
 /// A cache of recent graph layouts.
 #[derive(Debug, Default)]
-pub(crate) struct Pictures(Mutex<VecDeque<(Graph, Arc<Layout>)>>);
+pub(crate) struct LayoutCache(Mutex<VecDeque<(Graph, Arc<Layout>)>>);
 
-impl Pictures {
-    async fn layout(&self, graph: &Graph) -> Result<Arc<Layout>, Trouble> {
+impl LayoutCache {
+    async fn layout(&self, graph: &Graph) -> Result<Arc<Layout>, PageError> {
         let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, found)) = known().iter().find(|(known, _)| known == graph) {
             return Ok(Arc::clone(found));
         }
         let wanted = graph.clone();
         let found = tokio::task::spawn_blocking(move || layout(&wanted)).await;
-        let broken = |error| Failure::new(Code::Internal, format!("graph layout failed: {error}"));
+        let broken = |error| ApiError::new(Code::Internal, format!("graph layout failed: {error}"));
         let found = Arc::new(found.map_err(broken)?);
         let mut known = known();
         known.push_front((graph.clone(), Arc::clone(&found)));
@@ -99,10 +99,10 @@ impl Node {
 
 /// Builds the graph of a run with task states. Returns `None` for too few or too many tasks.
 pub(crate) async fn of_run(
-    pictures: &Pictures,
+    pictures: &LayoutCache,
     run: RunId,
     tasks: &[TaskView],
-) -> Result<Option<Picture>, Trouble> {
+) -> Result<Option<Picture>, PageError> {
     let shown: Vec<&TaskView> = tasks.iter().filter(|task| task.hook.is_none()).collect();
     let states = shown.iter().map(|task| {
         let state = match task {
@@ -118,19 +118,19 @@ pub(crate) async fn of_run(
 
 /// Builds the graph of a workflow definition.
 pub(crate) async fn of_workflow(
-    pictures: &Pictures,
+    pictures: &LayoutCache,
     tasks: &[TaskDefinitionView],
-) -> Result<Option<Picture>, Trouble> {
+) -> Result<Option<Picture>, PageError> {
     let graph = Graph::of(tasks);
     let states = vec![("", String::new()); graph.nodes.len()];
     draw(pictures, &graph, states).await
 }
 
 async fn draw(
-    pictures: &Pictures,
+    pictures: &LayoutCache,
     graph: &Graph,
     states: Vec<(&'static str, String)>,
-) -> Result<Option<Picture>, Trouble> {
+) -> Result<Option<Picture>, PageError> {
     if !(2..=NODES_MAX).contains(&graph.nodes.len()) {
         return Ok(None);
     }

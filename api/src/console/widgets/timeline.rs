@@ -113,10 +113,10 @@ fn bars(task: &TaskView, begin: Time, now: Time, end: Time) -> Vec<Bar> {
         Bar { from, length: length.min(100.0 - from), state }
     };
     // All unsuccessful sensor polls are shown as one wait.
-    let has_polls = task.attempts.iter().any(AttemptView::is_vain);
+    let has_polls = task.attempts.iter().any(AttemptView::is_empty_poll);
     let wait = task.started_at.filter(|_| has_polls);
     let wait = wait.map(|since| bar(since, task.ended_at.unwrap_or(now), "waiting"));
-    let tries = task.attempts.iter().filter(|attempt| !attempt.is_vain()).map(|attempt| {
+    let tries = task.attempts.iter().filter(|attempt| !attempt.is_empty_poll()).map(|attempt| {
         let state = match attempt.state {
             AttemptState::Running => "running",
             AttemptState::Succeeded => "succeeded",

@@ -22,18 +22,18 @@ use quorate_wire::time::now;
 use quorate_wire::token;
 
 use super::csrf::cookie;
-use crate::server::auth_mode::Gate;
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::auth_mode::AuthMode;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 
 /// Caller name for the node's own token. It is not a valid name for a cluster token.
-const NODE_ITSELF: &str = "@node";
+const NODE_CALLER: &str = "@node";
 
 /// The console's sign-in cookie.
 pub(crate) const COOKIE: &str = "quorate_token";
 
 /// Resolution of a token's last-used time.
-const USE_NOTED_EVERY: DurationMs = DurationMs(3_600_000);
+const LAST_USED_RESOLUTION: DurationMs = DurationMs(3_600_000);
 
 /// The caller's identity and permissions.
 #[derive(Clone, Debug, Default)]
@@ -45,23 +45,27 @@ pub(crate) struct Caller {
 }
 
 /// A guard's state: the shared state and the route's minimum role (`None` for a public route).
-type Post = (Arc<Edge>, Option<Role>);
+type GuardState = (Arc<AppState>, Option<Role>);
 
 /// Wraps a handler in a role check.
 pub(crate) fn guard(
-    edge: &Arc<Edge>,
+    app: &Arc<AppState>,
     role: Option<Role>,
-    handler: MethodRouter<Arc<Edge>>,
-) -> MethodRouter<Arc<Edge>> {
-    let post: Post = (Arc::clone(edge), role);
-    handler.route_layer(middleware::from_fn_with_state(post, admit))
+    handler: MethodRouter<Arc<AppState>>,
+) -> MethodRouter<Arc<AppState>> {
+    let state: GuardState = (Arc::clone(app), role);
+    handler.route_layer(middleware::from_fn_with_state(state, authorize))
 }
 
-async fn admit(State((edge, role)): State<Post>, mut request: Request, next: Next) -> Response {
+async fn authorize(
+    State((app, role)): State<GuardState>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     // Copy these before awaiting: the body is not `Sync`, so the request cannot stay borrowed.
-    let (text, from) = (text(&request), address(&request));
+    let (text, from) = (bearer_token(&request), address(&request));
     let caller = match role {
-        Some(role) => Caller::of(&edge, text, from).await.and_then(|caller| caller.with(role)),
+        Some(role) => Caller::of(&app, text, from).await.and_then(|caller| caller.with(role)),
         None => {
             let asker = Asker { who: String::new(), from };
             Ok(Caller { asker, ..Caller::default() })
@@ -78,36 +82,36 @@ async fn admit(State((edge, role)): State<Post>, mut request: Request, next: Nex
 
 impl Caller {
     /// Authenticates the token `text`, sent from the address `from`.
-    async fn of(edge: &Arc<Edge>, text: Option<String>, from: String) -> Result<Self, Failure> {
-        let Gate::Tokens(own) = edge.gate else {
+    async fn of(app: &Arc<AppState>, text: Option<String>, from: String) -> Result<Self, ApiError> {
+        let AuthMode::Tokens(own) = app.auth_mode else {
             let asker = Asker { who: String::new(), from };
             return Ok(Self { asker, role: Role::Admin, workflows: Vec::new() });
         };
         let text = text.ok_or_else(|| {
-            let way = "authentication required; pass a token with --token, QUORATE_TOKEN or the \
+            let detail = "authentication required; pass a token with --token, QUORATE_TOKEN or the \
                  Authorization: Bearer header";
-            Failure::new(Code::Unauthorized, way)
+            ApiError::new(Code::Unauthorized, detail)
         })?;
         let digest = TokenDigest::of(&text);
         if digest == own {
-            let asker = Asker { who: NODE_ITSELF.to_owned(), from };
+            let asker = Asker { who: NODE_CALLER.to_owned(), from };
             return Ok(Self { asker, role: Role::Admin, workflows: Vec::new() });
         }
-        if !token::is_whole(&text) {
+        if !token::is_well_formed(&text) {
             let detail = "the token is malformed or incomplete; copy it again";
-            return Err(Failure::new(Code::Unauthorized, detail));
+            return Err(ApiError::new(Code::Unauthorized, detail));
         }
-        let (name, token) = find(edge, digest).await?;
+        let (name, token) = find(app, digest).await?;
         if token.has_expired(now()) {
             let detail = format!("token {name} has expired; ask an admin to create a new one");
-            return Err(Failure::new(Code::Unauthorized, detail));
+            return Err(ApiError::new(Code::Unauthorized, detail));
         }
-        note_use(edge, &name, &token);
+        record_use(app, &name, &token);
         let asker = Asker { who: name.to_string(), from };
         Ok(Self { asker, role: token.role, workflows: token.workflows })
     }
 
-    fn with(self, role: Role) -> Result<Self, Failure> {
+    fn with(self, role: Role) -> Result<Self, ApiError> {
         if self.role >= role {
             return Ok(self);
         }
@@ -116,21 +120,25 @@ impl Caller {
             "this request requires the {role} role, but token {} has the {given} role",
             asker.who
         );
-        Err(Failure::new(Code::Forbidden, detail))
+        Err(ApiError::new(Code::Forbidden, detail))
     }
 
     /// Rejects a command that changes something outside the token's workflows.
-    pub(crate) async fn may(&self, edge: &Edge, command: &Command) -> Result<(), Failure> {
+    pub(crate) async fn check_scope(
+        &self,
+        app: &AppState,
+        command: &Command,
+    ) -> Result<(), ApiError> {
         if self.role < Role::Admin && changes_upgrade_hold(command) {
             let detail = format!("only an admin may change the variable {UPGRADE_HOLD}");
-            return Err(Failure::new(Code::Forbidden, detail));
+            return Err(ApiError::new(Code::Forbidden, detail));
         }
         if self.workflows.is_empty() {
             return Ok(());
         }
         // The target run may not have been applied on this node yet.
-        edge.backend.catch_up().await?;
-        let all = affected_objects(edge, command)?;
+        app.backend.catch_up().await?;
+        let all = affected_objects(app, command)?;
         let covers = |name: &Name| self.workflows.iter().any(|one| one.covers(name));
         let forbidden = all.iter().find(|gist| !gist.workflow.as_ref().is_some_and(covers));
         if forbidden.is_none() && !all.is_empty() {
@@ -141,7 +149,7 @@ impl Caller {
         let subject = forbidden.map(|gist| gist.subject.as_str()).unwrap_or_default();
         let detail =
             format!("token {who} may change only workflows matching {patterns}, not {subject}");
-        Err(Failure::new(Code::Forbidden, detail))
+        Err(ApiError::new(Code::Forbidden, detail))
     }
 }
 
@@ -158,14 +166,14 @@ fn changes_upgrade_hold(command: &Command) -> bool {
 }
 
 /// Lists the objects that a command changes, each with its workflow.
-fn affected_objects(edge: &Edge, command: &Command) -> Result<Vec<Gist>, Failure> {
-    let mut gist = edge.look(|state| command.gist(state));
+fn affected_objects(app: &AppState, command: &Command) -> Result<Vec<Gist>, ApiError> {
+    let mut gist = app.with_state(|state| command.gist(state));
     if let Some(gist) = gist.as_mut().filter(|gist| gist.workflow.is_none()) {
         // The state does not know the workflow of a run that has moved to the history.
         let mut words = gist.subject.split('/');
         let is_of_run = matches!(words.next(), Some("run" | "task"));
         let run = words.next().filter(|_| is_of_run).and_then(|id| id.parse().ok());
-        let found = run.map(|run| edge.run(run)).transpose()?.flatten();
+        let found = run.map(|run| app.run(run)).transpose()?.flatten();
         gist.workflow = found.map(|found| found.run.workflow.clone());
     }
     let start = if let Command::StartBackfill(start) = command { Some(start) } else { None };
@@ -184,7 +192,7 @@ fn address(request: &Request) -> String {
 }
 
 /// Returns the request's token.
-fn text(request: &Request) -> Option<String> {
+fn bearer_token(request: &Request) -> Option<String> {
     let headers = request.headers();
     let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let bearer = authorization.and_then(|authorization| authorization.split_once(' '));
@@ -200,9 +208,9 @@ fn text(request: &Request) -> Option<String> {
 
 /// Looks up a token by digest. On a miss, catches up and retries, because the token may just have
 /// been created through another node.
-async fn find(edge: &Edge, digest: TokenDigest) -> Result<(Name, Token), Failure> {
+async fn find(app: &AppState, digest: TokenDigest) -> Result<(Name, Token), ApiError> {
     let lookup = || {
-        edge.look(|state| {
+        app.with_state(|state| {
             let (name, token) = state.token(digest)?;
             Some((name.clone(), token.clone()))
         })
@@ -210,23 +218,23 @@ async fn find(edge: &Edge, digest: TokenDigest) -> Result<(Name, Token), Failure
     if let Some(found) = lookup() {
         return Ok(found);
     }
-    edge.backend.catch_up().await?;
+    app.backend.catch_up().await?;
     lookup().ok_or_else(|| {
         let detail = "unknown token; it was revoked or belongs to another cluster";
-        Failure::new(Code::Unauthorized, detail)
+        ApiError::new(Code::Unauthorized, detail)
     })
 }
 
 /// Records a token's use in the background, unless it was recorded recently.
-fn note_use(edge: &Arc<Edge>, name: &Name, token: &Token) {
-    if token.used_at.is_some_and(|at| now().since(at) < USE_NOTED_EVERY) {
+fn record_use(app: &Arc<AppState>, name: &Name, token: &Token) {
+    if token.used_at.is_some_and(|at| now().since(at) < LAST_USED_RESOLUTION) {
         return;
     }
     // One proposal at a time. Later requests find the use recorded, or try again.
-    let Ok(turn) = Arc::clone(&edge.noting).try_acquire_owned() else { return };
-    let (edge, name) = (Arc::clone(edge), name.clone());
+    let Ok(turn) = Arc::clone(&app.token_use).try_acquire_owned() else { return };
+    let (app, name) = (Arc::clone(app), name.clone());
     tokio::spawn(async move {
-        let noted = edge.backend.propose(Command::NoteTokenUse(NoteTokenUse { name }).into()).await;
+        let noted = app.backend.propose(Command::NoteTokenUse(NoteTokenUse { name }).into()).await;
         if let Err(error) = noted {
             tracing::debug!(%error, "cannot record the use of a token");
         }

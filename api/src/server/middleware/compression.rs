@@ -6,28 +6,28 @@ use tower_http::CompressionLevel;
 use tower_http::compression::{CompressionLayer, Predicate};
 
 /// Smaller responses already fit in a packet or two.
-const PACKED_BYTES_MIN: u64 = 1_024;
+const COMPRESS_BYTES_MIN: u64 = 1_024;
 
 /// Fast compression, for dynamic responses.
-pub(crate) fn layer() -> CompressionLayer<Whole> {
-    of(CompressionLevel::Fastest)
+pub(crate) fn layer() -> CompressionLayer<KnownSize> {
+    with_quality(CompressionLevel::Fastest)
 }
 
 /// Slower and stronger compression, for assets that browsers cache.
-pub(crate) fn tight_layer() -> CompressionLayer<Whole> {
-    of(CompressionLevel::Default)
+pub(crate) fn asset_layer() -> CompressionLayer<KnownSize> {
+    with_quality(CompressionLevel::Default)
 }
 
-fn of(quality: CompressionLevel) -> CompressionLayer<Whole> {
-    CompressionLayer::new().quality(quality).compress_when(Whole)
+fn with_quality(quality: CompressionLevel) -> CompressionLayer<KnownSize> {
+    CompressionLayer::new().quality(quality).compress_when(KnownSize)
 }
 
 /// Compresses only bodies of known size. Compressing a stream would buffer and delay its lines.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Whole;
+pub(crate) struct KnownSize;
 
-impl Predicate for Whole {
+impl Predicate for KnownSize {
     fn should_compress<B: HttpBody>(&self, response: &Response<B>) -> bool {
-        response.body().size_hint().exact().is_some_and(|bytes| bytes >= PACKED_BYTES_MIN)
+        response.body().size_hint().exact().is_some_and(|bytes| bytes >= COMPRESS_BYTES_MIN)
     }
 }

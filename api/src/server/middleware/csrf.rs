@@ -10,8 +10,8 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, Uri, header};
 use quorate_wire::error::Code;
 
-use crate::server::auth_mode::Gate;
-use crate::server::error::Failure;
+use crate::server::auth_mode::AuthMode;
+use crate::server::error::ApiError;
 
 /// `same-origin`, `same-site`, `cross-site`, or `none` if the user started the request. Browsers
 /// send this header only to `https` and loopback addresses.
@@ -19,12 +19,13 @@ const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Rejects cross-site writes. Clients other than browsers send no origin headers and pass. In
 /// loopback mode, also rejects every request whose `Host` is not local.
-pub(crate) fn refuse_strangers(gate: Gate, request: &Request) -> Result<(), Failure> {
+pub(crate) fn check_origin(auth_mode: AuthMode, request: &Request) -> Result<(), ApiError> {
     let header = |name: &HeaderName| request.headers().get(name).map(|value| value.to_str());
-    if gate == Gate::Loopback && !header(&header::HOST).is_none_or(|host| host.is_ok_and(is_local))
+    if auth_mode == AuthMode::Loopback
+        && !header(&header::HOST).is_none_or(|host| host.is_ok_and(is_local))
     {
         let detail = "this server accepts only local requests; connect to 127.0.0.1 or localhost";
-        return Err(Failure::new(Code::CrossSite, detail));
+        return Err(ApiError::new(Code::CrossSite, detail));
     }
     let is_ours = match (header(&FETCH_SITE), header(&header::ORIGIN)) {
         (Some(site), _) => matches!(site, Ok("same-origin" | "none")),
@@ -40,7 +41,7 @@ pub(crate) fn refuse_strangers(gate: Gate, request: &Request) -> Result<(), Fail
         return Ok(());
     }
     let detail = "cross-site request rejected; perform this action in the console";
-    Err(Failure::new(Code::CrossSite, detail))
+    Err(ApiError::new(Code::CrossSite, detail))
 }
 
 /// Whether `host` is an IP address or a `localhost` name, which DNS cannot redirect.

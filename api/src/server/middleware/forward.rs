@@ -18,15 +18,15 @@ use quorate_wire::page::{self, Page};
 use quorate_wire::view::{ClusterView, MemberView, WorkerView};
 use serde::de::DeserializeOwned;
 
-use crate::server::context::Edge;
-use crate::server::error::Failure;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
 
 /// Marks a forwarded request with the ID of the forwarding node. Such a request is not forwarded
 /// again, because two nodes that each consider the other the leader would loop forever.
 const FORWARDED: HeaderName = HeaderName::from_static("quorate-forwarded");
 
 /// Timeout for fetching member or worker liveness from the leader.
-const LEADER_MAX: Duration = Duration::from_millis(500);
+const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 const WORKERS: &str = "/v1/workers";
 
@@ -35,24 +35,24 @@ const LIST_BYTES_MAX: usize = 1024 * 1024;
 
 /// Headers that apply to a single connection and are not forwarded.
 #[rustfmt::skip]
-const OF_THE_CONNECTION: [HeaderName; 5] = [
+const HOP_BY_HOP: [HeaderName; 5] = [
     header::CONNECTION, header::TRANSFER_ENCODING, header::CONTENT_LENGTH, header::HOST,
     header::ACCEPT_ENCODING,
 ];
 
 /// Middleware that forwards a read to the leader if it failed because this node's disk is full.
 pub(crate) async fn forward(
-    State(edge): State<Arc<Edge>>,
+    State(app): State<Arc<AppState>>,
     request: Request,
     next: Next,
 ) -> Response {
     let may_forward = request.method() == Method::GET && !request.headers().contains_key(FORWARDED);
     let saved = may_forward.then(|| (request.uri().clone(), request.headers().clone()));
     let response = next.run(request).await;
-    let failure = response.extensions().get::<Failure>();
+    let failure = response.extensions().get::<ApiError>();
     let is_full = failure.is_some_and(|failure| failure.code == Code::DiskFull);
     let Some((uri, headers)) = saved.filter(|_| is_full) else { return response };
-    match ask_leader(&edge, &uri, headers).await {
+    match send_to_leader(&app, &uri, headers).await {
         Ok(answered) => answered.unwrap_or(response),
         Err(error) => {
             tracing::debug!(%uri, %error, "cannot forward the request to the leader");
@@ -62,20 +62,20 @@ pub(crate) async fn forward(
 }
 
 /// Returns the leader's response, or `None` if this node is the leader or knows no leader.
-async fn ask_leader(
-    edge: &Edge,
+async fn send_to_leader(
+    app: &AppState,
     uri: &Uri,
     mut headers: HeaderMap,
 ) -> Result<Option<Response>, reqwest::Error> {
-    let cluster = edge.backend.cluster();
+    let cluster = app.backend.cluster();
     let leader = cluster.members.iter().find(|member| Some(member.id) == cluster.leader);
     let Some(leader) = leader.filter(|leader| leader.id != cluster.node) else { return Ok(None) };
-    OF_THE_CONNECTION.iter().for_each(|name| drop(headers.remove(name)));
+    HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     headers.insert(FORWARDED, HeaderValue::from(cluster.node));
     let url = format!("http://{}{uri}", leader.address);
-    let answer = edge.http.get(url).headers(headers).send().await?;
+    let answer = app.http.get(url).headers(headers).send().await?;
     let (status, mut headers) = (answer.status(), answer.headers().clone());
-    OF_THE_CONNECTION.iter().for_each(|name| drop(headers.remove(name)));
+    HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     let mut response = Response::new(Body::from_stream(answer.bytes_stream()));
     *response.status_mut() = status;
     *response.headers_mut() = headers;
@@ -84,14 +84,14 @@ async fn ask_leader(
 
 /// Lists the members with their last contact and matched index, which only the leader knows. Falls
 /// back to this node's view if the leader does not respond quickly.
-pub(crate) async fn members(edge: &Edge, headers: &HeaderMap) -> Vec<MemberView> {
-    let mut view = ClusterView::of(edge.backend.cluster());
+pub(crate) async fn members(app: &AppState, headers: &HeaderMap) -> Vec<MemberView> {
+    let mut view = ClusterView::of(app.backend.cluster());
     let is_known = view.leader.is_none_or(|leader| leader == view.node);
     if is_known || headers.contains_key(FORWARDED) {
         return view.members;
     }
     let remote: Option<Page<MemberView>> =
-        fetch_from_leader(edge, headers, "/v1/cluster/members").await;
+        fetch_from_leader(app, headers, "/v1/cluster/members").await;
     for remote in remote.into_iter().flat_map(|page| page.items) {
         if let Some(member) = view.members.iter_mut().find(|member| member.id == remote.id) {
             member.matched_index = remote.matched_index;
@@ -103,40 +103,41 @@ pub(crate) async fn members(edge: &Edge, headers: &HeaderMap) -> Vec<MemberView>
 
 /// Adds the worker details that only the leader knows: the remaining lease, and whether the worker
 /// can start tasks. They are omitted if the leader does not respond quickly.
-pub(crate) async fn attend(edge: &Edge, headers: &HeaderMap, workers: &mut [WorkerView]) {
-    let cluster = edge.backend.cluster();
+pub(crate) async fn add_liveness(app: &AppState, headers: &HeaderMap, workers: &mut [WorkerView]) {
+    let cluster = app.backend.cluster();
     if cluster.leader.is_none_or(|leader| leader == cluster.node) {
-        let here = edge.backend.attendance();
+        let here = app.backend.attendance();
         for worker in workers {
-            here.get(&worker.id).iter().for_each(|&&known| worker.attend(known));
+            here.get(&worker.id).iter().for_each(|&&known| worker.add_liveness(known));
         }
         return;
     }
     let Some(first) = workers.first().filter(|_| !headers.contains_key(FORWARDED)) else { return };
     // Request the page that starts at the first worker.
     let before = first.id.0.saturating_sub(1).to_be_bytes();
-    let (limit, token) = (workers.len(), page::seal(WORKERS, &before));
+    let (limit, token) = (workers.len(), page::encode_token(WORKERS, &before));
     let uri = format!("{WORKERS}?limit={limit}&page_token={token}");
-    let remote: Option<Page<WorkerView>> = fetch_from_leader(edge, headers, &uri).await;
+    let remote: Option<Page<WorkerView>> = fetch_from_leader(app, headers, &uri).await;
     let mut remote: BTreeMap<WorkerId, WorkerView> =
         remote.into_iter().flat_map(|page| page.items).map(|remote| (remote.id, remote)).collect();
     for worker in workers {
         if let Some(remote) =
             remote.remove(&worker.id).filter(|remote| remote.epoch == worker.epoch)
         {
-            worker.heed(remote);
+            worker.copy_liveness(remote);
         }
     }
 }
 
 /// Fetches JSON from the leader. Returns `None` unless another node leads and responds in time.
 async fn fetch_from_leader<T: DeserializeOwned>(
-    edge: &Edge,
+    app: &AppState,
     headers: &HeaderMap,
     uri: &str,
 ) -> Option<T> {
     let uri = uri.parse().expect("callers pass a valid URI");
-    let result = tokio::time::timeout(LEADER_MAX, ask_leader(edge, &uri, headers.clone())).await;
+    let result =
+        tokio::time::timeout(LEADER_TIMEOUT, send_to_leader(app, &uri, headers.clone())).await;
     let response = result.ok()?.ok()??;
     let read = axum::body::to_bytes(response.into_body(), LIST_BYTES_MAX).await.ok()?;
     serde_json::from_slice(&read).ok()

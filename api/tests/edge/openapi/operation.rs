@@ -194,7 +194,7 @@ impl Writer {
             several => json!({"allOf": several}),
         };
         let mut body = json!({"content": {"application/json": {"schema": schema}}});
-        if types.contains(&"Inline") {
+        if types.contains(&"InlineWorkflow") {
             let file =
                 json!({"type": "string", "description": "A workflow file, without run options."});
             body["content"]["application/yaml"]["schema"] = file;
@@ -365,7 +365,7 @@ impl Handler {
         (summary.collect(), details)
     }
 
-    /// Returns the types of the path parameters, from an argument such as `At<(RunId, String)>` or
+    /// Returns the types of the path parameters, from an argument such as `Path<(RunId, String)>` or
     /// an alias of it.
     fn path_types(&self) -> Vec<Type> {
         let inputs = self.found.sig.inputs.iter().filter_map(|input| {
@@ -376,7 +376,7 @@ impl Handler {
             });
             Some(alias.unwrap_or(&input.ty))
         });
-        let at = inputs.filter(|of| last(of).ident == "At").flat_map(|of| arguments(of)).next();
+        let at = inputs.filter(|of| last(of).ident == "Path").flat_map(|of| arguments(of)).next();
         match at {
             Some(Type::Tuple(several)) => several.elems.into_iter().collect(),
             one => one.into_iter().collect(),

@@ -27,7 +27,7 @@ fn scalar(name: &str) -> Option<Value> {
         "RunId" => json!({"type": "string", "format": "uuid"}),
         "Time" => json!({"type": "string", "format": "date-time"}),
         "Span" => json!({"type": "string", "pattern": "^[0-9]{1,4}(ms|s|m|h)$"}),
-        "Which" => json!({"type": "string", "pattern": "^([1-9][0-9]{0,8}|latest)$"}),
+        "AttemptSelector" => json!({"type": "string", "pattern": "^([1-9][0-9]{0,8}|latest)$"}),
         "bool" => json!({"type": "boolean"}),
         "f64" => json!({"type": "number"}),
         "i32" => json!({"type": "integer", "format": "int32"}),

@@ -10,7 +10,7 @@ use super::{BY_BYTES_MAX, at_most};
 
 /// Changes to a workflow's status. The definition is not affected.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct WorkflowChange {
+pub struct UpdateWorkflowRequest {
     /// Whether the workflow is paused. While it is paused, its current and future runs start no
     /// tasks.
     pub paused: bool,
@@ -18,7 +18,7 @@ pub struct WorkflowChange {
 
 /// A request to create or update a notification channel.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ChannelWish {
+pub struct PutChannelRequest {
     /// Channel kind, such as `slack` or `email`.
     pub kind: String,
     /// Options for this kind of channel, such as `url`.
@@ -33,29 +33,29 @@ pub struct ChannelWish {
 
 /// The size of a pool.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Slots {
+pub struct PutPoolRequest {
     /// Number of slots. By default, each running task uses one.
     pub slots: u32,
 }
 
 /// The plaintext value of a secret.
 #[derive(Serialize, Deserialize)]
-pub struct Plain {
+pub struct SecretValue {
     /// Value of the secret, from 4 bytes to 32 KiB.
     pub value: String,
 }
 
 /// Omits the value, so that it never reaches a log.
-impl fmt::Debug for Plain {
+impl fmt::Debug for SecretValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Plain").finish_non_exhaustive()
+        f.debug_struct("SecretValue").finish_non_exhaustive()
     }
 }
 
 /// Who requests an action.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Who {
+pub struct Actor {
     /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,
@@ -63,7 +63,7 @@ pub struct Who {
 
 /// A request to add a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Candidate {
+pub struct AddMemberRequest {
     /// The node's address, as `HOST:PORT`.
     pub address: String,
     /// Whether the node becomes a voter. Default: true.
@@ -72,7 +72,7 @@ pub struct Candidate {
 
 /// A request to transfer leadership.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Successor {
+pub struct TransferLeadershipRequest {
     /// The id of the new leader. Default: any other voter.
     pub to: Option<u64>,
 }

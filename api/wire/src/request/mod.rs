@@ -15,10 +15,16 @@ use quorate_model::{BackfillId, Name, Role, ScheduleId, WorkflowPattern};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
-pub use admin::{Candidate, ChannelWish, Plain, Slots, Successor, Who, WorkflowChange};
-pub use run::{Haste, Inline, OfVersion, Part, RetryWish, RunChange, RunWish};
+pub use admin::{
+    Actor, AddMemberRequest, PutChannelRequest, PutPoolRequest, SecretValue,
+    TransferLeadershipRequest, UpdateWorkflowRequest,
+};
+pub use run::{
+    CancelOptions, InlineWorkflow, RetryRunRequest, RetryScope, StartRunRequest, UpdateRunRequest,
+    VersionSelector,
+};
 use serde::de::Error as _;
-pub use task::{Form, Product, Reply, Ruling};
+pub use task::{ApprovalInputs, ApprovalResponse, TaskActionRequest, TaskOutputs};
 
 /// Maximum wait time of a blocking query, as in Nomad.
 pub const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -34,12 +40,12 @@ const BY_BYTES_MAX: usize = 128;
 
 /// An empty body.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Nothing {}
+pub struct Empty {}
 
 /// Who requests an action, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Words {
+pub struct Attribution {
     /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,
@@ -51,7 +57,7 @@ pub struct Words {
 /// A request to create runs for past scheduled times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct BackfillWish {
+pub struct CreateBackfillRequest {
     /// Schedule to backfill. Required unless `failed_of` is set.
     pub schedule: Option<ScheduleId>,
     /// Start of the range, such as `2026-11-01` or `2026-11-01T09:30`.
@@ -93,7 +99,7 @@ pub enum Order {
 
 /// A request to create an API token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TokenWish {
+pub struct CreateTokenRequest {
     /// Unique name of the token.
     pub name: Name,
     /// Role that the token grants.

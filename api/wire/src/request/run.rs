@@ -13,7 +13,7 @@ use super::{BY_BYTES_MAX, REASON_BYTES_MAX, at_most};
 // that the server reports an invalid name with its position.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RunWish<K: Ord = Name> {
+pub struct StartRunRequest<K: Ord = Name> {
     /// Values for the workflow's parameters.
     pub params: Map<String, Value>,
     /// Variables to override for this run.
@@ -42,7 +42,7 @@ pub struct RunWish<K: Ord = Name> {
     pub dry_run: bool,
 }
 
-impl<K: Ord> Default for RunWish<K> {
+impl<K: Ord> Default for StartRunRequest<K> {
     fn default() -> Self {
         Self {
             params: Map::new(),
@@ -62,14 +62,14 @@ impl<K: Ord> Default for RunWish<K> {
 
 /// The workflow version to run.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct OfVersion {
+pub struct VersionSelector {
     /// Version number, starting at 1. Default: the latest version.
     pub version: Option<u32>,
 }
 
 /// A workflow sent with the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Inline {
+pub struct InlineWorkflow {
     /// The workflow file, as a string or as a JSON object.
     pub workflow: Value,
     /// Workflow name to use if the file does not set one.
@@ -79,10 +79,10 @@ pub struct Inline {
 /// A request to rerun a finished run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RetryWish {
+pub struct RetryRunRequest {
     /// Which tasks to rerun. Set at most one of `scope`, `from` and `only`. Default: `failed`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub scope: Option<Part>,
+    pub scope: Option<RetryScope>,
     /// Rerun this task and all tasks downstream of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
@@ -98,7 +98,7 @@ pub struct RetryWish {
 /// Which tasks of a run to rerun.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Part {
+pub enum RetryScope {
     /// Failed tasks and all tasks downstream of them.
     Failed,
     /// All tasks.
@@ -108,7 +108,7 @@ pub enum Part {
 /// Changes to a run's note, labels or priority.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RunChange {
+pub struct UpdateRunRequest {
     /// Note to add to the run.
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     pub note: String,
@@ -125,7 +125,7 @@ pub struct RunChange {
 /// Options for cancelling a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Haste {
+pub struct CancelOptions {
     /// Kill running tasks immediately, with no grace period. This also works on a run that is
     /// already stopping.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

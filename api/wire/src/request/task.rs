@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{BY_BYTES_MAX, Nothing, REASON_BYTES_MAX, at_most};
+use super::{BY_BYTES_MAX, Empty, REASON_BYTES_MAX, at_most};
 
 /// A response to an approval request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Reply {
+pub struct ApprovalResponse {
     /// Name of the person who responds. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,
@@ -20,7 +20,7 @@ pub struct Reply {
 /// The form values of an approval.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Form {
+pub struct ApprovalInputs {
     /// Input values by name. They become the outputs of the task.
     pub inputs: Map<String, Value>,
 }
@@ -28,7 +28,7 @@ pub struct Form {
 /// A manual action on a task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Ruling {
+pub struct TaskActionRequest {
     /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,
@@ -42,14 +42,14 @@ pub struct Ruling {
 /// Outputs for a task that is marked as succeeded.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Product {
+pub struct TaskOutputs {
     /// Output values by name, for use by downstream tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outputs: Option<Map<String, Value>>,
 }
 
-impl From<Nothing> for Product {
-    fn from(Nothing {}: Nothing) -> Self {
+impl From<Empty> for TaskOutputs {
+    fn from(Empty {}: Empty) -> Self {
         Self::default()
     }
 }

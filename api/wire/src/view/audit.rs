@@ -7,7 +7,7 @@ use crate::time::Time;
 
 /// An audit record of one action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeedView {
+pub struct AuditRecordView {
     /// Sequence number of the record.
     pub number: u64,
     /// When the action was performed.
@@ -27,9 +27,9 @@ pub struct DeedView {
     pub workflow: Option<Name>,
 }
 
-impl From<Deed> for DeedView {
-    fn from(deed: Deed) -> Self {
-        let Deed { number, mark, asker: Asker { who, from }, gist } = deed;
+impl From<Deed> for AuditRecordView {
+    fn from(record: Deed) -> Self {
+        let Deed { number, mark, asker: Asker { who, from }, gist } = record;
         let Gist { verb, subject, workflow } = gist;
         let (at, index) = (Time(mark.at), mark.index.0);
         Self { number, at, index, who, from, verb, subject, workflow }

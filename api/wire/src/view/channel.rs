@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::{Alert, AlertKind, Mailbox, Name, Setting, SettingKind, SettingValue, State};
 use serde::{Deserialize, Serialize};
 
-use super::both;
 use super::setting::{Content, SettingView};
+use super::text_and_ms;
 use crate::time::Time;
 
 /// The configuration of a notification channel.
@@ -31,7 +31,7 @@ impl Content for Channel {
     fn of(value: &SettingValue) -> Option<Self> {
         let SettingValue::Channel(channel) = value else { return None };
         let quorate_model::Channel { kind, options, when, pace, notices_max: _ } = channel.clone();
-        let (every, every_ms) = both(Some(pace));
+        let (every, every_ms) = text_and_ms(Some(pace));
         let (every, every_ms) = (every.unwrap_or_default(), every_ms.unwrap_or_default());
         Some(Self { kind, options, when, every, every_ms })
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Agreement, Cluster, Member, Storage};
+use crate::cluster::{Cluster, ConsistencyCheck, Member, Storage};
 use crate::time::Time;
 
 /// Cluster status as seen by the responding node.
@@ -38,7 +38,7 @@ pub struct ClusterView {
     pub storage: Storage,
     /// Whether the other voters have the same state as this node.
     #[serde(default)]
-    pub agreement: Agreement,
+    pub agreement: ConsistencyCheck,
     /// The key that encrypts secrets, if any secrets exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<SecretKeyView>,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::cluster::Logged;
+use crate::cluster::CommittedEntry;
 use crate::time::Time;
 
 /// A Raft log entry. Commands are shown in their internal format, which may gain fields and kinds
@@ -24,8 +24,8 @@ pub struct EntryView {
     pub commands: Vec<Value>,
 }
 
-impl From<Logged> for EntryView {
-    fn from(Logged { index, term, leader, entry }: Logged) -> Self {
+impl From<CommittedEntry> for EntryView {
+    fn from(CommittedEntry { index, term, leader, entry }: CommittedEntry) -> Self {
         let at = entry.as_ref().map(|entry| Time(entry.proposed_at));
         let requests = entry.into_iter().flat_map(|entry| entry.requests);
         let commands = requests.map(|request| {

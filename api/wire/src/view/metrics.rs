@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Vital;
+use crate::cluster::MetricsSample;
 use crate::time::Time;
 
 /// Health metrics of the responding node over one sampling interval.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VitalView {
+pub struct MetricsSampleView {
     /// Start of the interval.
     pub at: Time,
     /// Node ID of the known leader at the end of the interval.
@@ -28,9 +28,10 @@ pub struct VitalView {
     pub lease_min_ms: Option<u64>,
 }
 
-impl From<Vital> for VitalView {
-    fn from(vital: Vital) -> Self {
-        let Vital { at, leader, term, quorate, sync_max, wait_max, late_max, lease_min } = vital;
+impl From<MetricsSample> for MetricsSampleView {
+    fn from(vital: MetricsSample) -> Self {
+        let MetricsSample { at, leader, term, quorate, sync_max, wait_max, late_max, lease_min } =
+            vital;
         Self {
             at: Time(at),
             leader,

@@ -32,7 +32,7 @@ mod worker;
 mod workflow;
 
 pub use attempt::{AttemptState, AttemptView, StopCause, UsageView};
-pub use audit::DeedView;
+pub use audit::AuditRecordView;
 pub use backfill::{BackfillAccepted, BackfillView, BackfilledView};
 pub use change::ChangeView;
 pub use channel::{AlertView, Channel, ChannelTested, ChannelView};
@@ -41,38 +41,41 @@ pub use cluster::{ClusterView, JoinedView, MemberView, SecretKeyView, VersionVie
 pub use entry::EntryView;
 pub use graph::{EdgeView, GraphView, NodeView};
 pub use intervention::{InterventionView, PauseView};
-pub use metrics::VitalView;
+pub use metrics::MetricsSampleView;
 pub use pool::{HolderView, PoolAccepted, PoolView};
 pub use queued::QueuedView;
 pub use run::{
     Accepted, Preview, RetryOfView, RunState, RunStateError, RunView, Started, TaskCounts,
 };
 pub use schedule::{
-    Backlog, Forecast, InstantView, ScheduleAccepted, ScheduleDefinitionView, ScheduleView,
-    TickView, forecast, made_up_for, next_instants, next_of, zone_of,
+    Backlog, Forecast, ScheduleAccepted, ScheduleDefinitionView, ScheduleOutcomeView, ScheduleView,
+    ScheduledTimeView, forecast, next_instants, next_of, simulate_catch_up, zone_of,
 };
-pub use search::{Find, HitView};
+pub use search::{HitView, SearchKind};
 pub use setting::{Calendar, Content, Environment, Secret, SettingView, Variable};
 pub use task::{
     ArtifactView, DecisionView, LogLine, LogStream, TaskState, TaskStateError, TaskView,
 };
 pub use token::{CallerView, NewToken, TokenView};
 pub use transition::{Transition, TransitionKey, TransitionView};
-pub use trend::{DayView, StretchView, TrendView, of_ten};
+pub use trend::{DayView, TrendBucketView, TrendView, decile};
 pub use trigger::{EventView, TriggerView};
 pub use upgrade::{MemberVersionView, UpgradeView};
 pub use wait::PollView;
 pub use worker::{DrainView, QuarantineView, WorkerAccepted, WorkerState, WorkerView};
 pub use workflow::{
-    ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, Validity,
+    ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, ValidationResult,
     VersionSummary, WorkflowAccepted, WorkflowSummary, WorkflowView,
 };
+
+#[doc(hidden)]
+pub use crate::compat::view::*;
 
 use quorate_model::DurationMs;
 
 use crate::time::Span;
 
 /// Returns a duration as a string and in milliseconds.
-fn both(span: Option<DurationMs>) -> (Option<String>, Option<u64>) {
+fn text_and_ms(span: Option<DurationMs>) -> (Option<String>, Option<u64>) {
     (span.map(|span| Span(span).to_string()), span.map(|span| span.0))
 }

@@ -25,11 +25,11 @@ pub struct QueuedView {
 impl QueuedView {
     /// Builds the view from the stored state.
     pub fn of(state: &State, id: TaskId) -> Option<Self> {
-        let said = state.task_definition(id).ok()?;
+        let spec = state.task_definition(id).ok()?;
         let obstacle = state.obstacle(id)?;
         Some(Self {
             run: id.run,
-            task: said.id.clone(),
+            task: spec.id.clone(),
             workflow: state.runs().get(&id.run)?.workflow.clone(),
             queued_at: Time(state.task(id).ok()?.ready?.at),
             waits_for: obstacle.to_string(),

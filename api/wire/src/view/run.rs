@@ -18,7 +18,7 @@ use super::child::ParentView;
 use super::intervention::{InterventionView, PauseView};
 use super::task::{TaskState, TaskView, first_assigned_at};
 use super::trigger::EventView;
-use crate::error::Fault;
+use crate::error::ValidationIssue;
 use crate::time::Time;
 
 /// Maximum length of `failed_tasks`. The task list has all of them.
@@ -307,7 +307,7 @@ impl RunView {
             version: run.version,
             state: RunState::from(&**run),
             stopping,
-            waits_for: run.is_queued().then(|| turn(run, definition)),
+            waits_for: run.is_queued().then(|| queued_reason(run, definition)),
             pause: run.pause.as_ref().map(PauseView::of),
             interventions: Vec::new(),
             alerts: Vec::new(),
@@ -343,7 +343,7 @@ impl RunView {
     /// Like `brief`, with the state of each task.
     pub fn with_tasks(found: &Retired) -> Self {
         let tasks = found.run.tasks.iter().zip(&found.definition.tasks);
-        let states = tasks.map(|(task, said)| (said.id.clone(), TaskState::from(&task.status)));
+        let states = tasks.map(|(task, spec)| (spec.id.clone(), TaskState::from(&task.status)));
         Self { task_states: states.collect(), ..Self::brief(found) }
     }
 
@@ -365,10 +365,10 @@ impl RunView {
     /// Adds the runs that block a queued run, and the delivery status of alerts.
     pub fn within(self, found: &Retired, state: &State) -> Self {
         let alerts = found.run.alerts.iter().map(|alert| AlertView::of(alert, state)).collect();
-        Self { alerts, ..self.behind(state.ahead_of(found.id)) }
+        Self { alerts, ..self.with_blockers(state.ahead_of(found.id)) }
     }
 
-    fn behind(self, ahead: Option<Ahead>) -> Self {
+    fn with_blockers(self, ahead: Option<Ahead>) -> Self {
         let Some(Ahead { begun, queued }) = ahead else { return self };
         let mut names: Vec<String> =
             begun.iter().take(AHEAD_MAX).map(ToString::to_string).collect();
@@ -393,8 +393,8 @@ impl RunView {
 }
 
 /// Describes what a queued run waits for, without looking at other runs.
-fn turn(run: &Run, definition: &Definition) -> String {
-    let limit = definition.concurrency.as_ref().map_or(1, |said| said.limit);
+fn queued_reason(run: &Run, definition: &Definition) -> String {
+    let limit = definition.concurrency.as_ref().map_or(1, |spec| spec.limit);
     format!("a free slot (workflow {} has a concurrency limit of {limit})", run.workflow)
 }
 
@@ -462,7 +462,7 @@ fn failed_tasks(run: &Run, definition: &Definition) -> Vec<Name> {
         | None => false,
     };
     let tasks = run.tasks.iter().zip(&definition.tasks);
-    let failed = tasks.filter(|(task, _)| by_itself(task)).map(|(_, said)| said.id.clone());
+    let failed = tasks.filter(|(task, _)| by_itself(task)).map(|(_, spec)| spec.id.clone());
     failed.take(FAILED_TASKS_MAX).collect()
 }
 
@@ -477,7 +477,7 @@ pub struct Started {
     pub version: u32,
     /// Warnings, for example about an inline workflow file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Fault>,
+    pub warnings: Vec<ValidationIssue>,
 }
 
 /// A preview of a run, returned for `dry_run`. Nothing is stored.
@@ -489,7 +489,7 @@ pub struct Preview {
     pub tasks: Vec<TaskView>,
     /// Warnings, for example about an inline workflow file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Fault>,
+    pub warnings: Vec<ValidationIssue>,
 }
 
 /// The run that the request was accepted for. The effect, such as a cancellation, may still be in

@@ -49,7 +49,7 @@ pub struct ScheduleView {
     pub catchup: CatchUpMode,
     /// Next scheduled time. Absent while the schedule is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next: Option<InstantView>,
+    pub next: Option<ScheduledTimeView>,
     /// All scheduled times up to this time have been processed.
     pub decided_to: Time,
     /// Number of scheduled times that started a run.
@@ -112,7 +112,7 @@ pub struct ScheduleDefinitionView {
 }
 
 impl ScheduleDefinitionView {
-    pub(super) fn of(said: &ScheduleDefinition) -> Self {
+    pub(super) fn of(spec: &ScheduleDefinition) -> Self {
         let ScheduleDefinition {
             name,
             timing,
@@ -124,7 +124,7 @@ impl ScheduleDefinitionView {
             params,
             catch_up: CatchUp { mode, window, limit },
             calendar,
-        } = said.clone();
+        } = spec.clone();
         let (mut cron, mut dialect, mut every, mut at) = (None, None, None, Vec::new());
         match timing {
             Timing::Cron { pattern, is_quartz } => {
@@ -169,7 +169,7 @@ pub struct Backlog {
 
 /// A scheduled time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InstantView {
+pub struct ScheduledTimeView {
     /// The time in UTC.
     pub at: Time,
     /// The time in the schedule's time zone.
@@ -179,7 +179,7 @@ pub struct InstantView {
     pub schedule: Option<ScheduleId>,
 }
 
-impl InstantView {
+impl ScheduledTimeView {
     /// Builds the view from the stored state.
     pub fn of(at: UnixMs, zone: &Zone) -> Self {
         Self { at: Time(at), local: zone.date_time(at.0), schedule: None }
@@ -195,27 +195,29 @@ impl InstantView {
 /// calendar that is not in `calendars` excludes nothing.
 #[must_use]
 pub fn next_instants(
-    said: &ScheduleDefinition,
+    spec: &ScheduleDefinition,
     calendars: &Settings,
     after: UnixMs,
     count: usize,
-) -> Vec<InstantView> {
-    let zone = zone_of(said);
-    let by = said.calendar.as_ref().and_then(|name| calendar(calendars, name.as_str()));
-    let Ok(ticks) = Ticks::of(said, by) else { return Vec::new() };
+) -> Vec<ScheduledTimeView> {
+    let zone = zone_of(spec);
+    let by = spec.calendar.as_ref().and_then(|name| calendar(calendars, name.as_str()));
+    let Ok(ticks) = Ticks::of(spec, by) else { return Vec::new() };
     let next = |at: &UnixMs| ticks.next_kept(*at);
     let instants = std::iter::successors(next(&after), next).take(count);
-    instants.map(|at| InstantView::of(at, &zone)).collect()
+    instants.map(|at| ScheduledTimeView::of(at, &zone)).collect()
 }
 
 /// Returns the next scheduled time, ignoring any pause.
 #[must_use]
-pub fn next_of(found: &DueSchedule) -> Option<InstantView> {
-    let said = found.said()?;
+pub fn next_of(found: &DueSchedule) -> Option<ScheduledTimeView> {
+    let spec = found.said()?;
     match found.schedule.next {
-        Next::At(next) if said.calendar.is_none() => Some(InstantView::of(next.at, &zone_of(said))),
+        Next::At(next) if spec.calendar.is_none() => {
+            Some(ScheduledTimeView::of(next.at, &zone_of(spec)))
+        }
         Next::At(_) | Next::Unknown => {
-            next_instants(said, &found.calendars, found.schedule.cursor, 1).into_iter().next()
+            next_instants(spec, &found.calendars, found.schedule.cursor, 1).into_iter().next()
         }
         Next::Never => None,
     }
@@ -227,7 +229,7 @@ pub struct Forecast {
     /// Schedule name.
     pub schedule: Name,
     /// The next scheduled times.
-    pub next: Vec<InstantView>,
+    pub next: Vec<ScheduledTimeView>,
     /// Name of the schedule's calendar if it was not found. It may exclude some of these times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub but_for: Option<Name>,
@@ -242,17 +244,17 @@ pub fn forecast(
     count: usize,
 ) -> Vec<Forecast> {
     let schedules = definition.schedules.iter();
-    let coming = schedules.map(|said| Forecast {
-        schedule: said.name.clone(),
-        next: next_instants(said, calendars, after, count),
-        but_for: said.calendar.clone().filter(|name| !calendars.contains_key(name)),
+    let coming = schedules.map(|spec| Forecast {
+        schedule: spec.name.clone(),
+        next: next_instants(spec, calendars, after, count),
+        but_for: spec.calendar.clone().filter(|name| !calendars.contains_key(name)),
     });
     coming.collect()
 }
 
 /// Returns the time zone of a schedule.
-pub fn zone_of(said: &ScheduleDefinition) -> Zone {
-    said.timezone.as_deref().and_then(Zone::named).unwrap_or_default()
+pub fn zone_of(spec: &ScheduleDefinition) -> Zone {
+    spec.timezone.as_deref().and_then(Zone::named).unwrap_or_default()
 }
 
 /// Formats a schedule's timing for display.
@@ -272,7 +274,7 @@ impl ScheduleView {
     /// `pause` is the schedule's own pause or that of its workflow.
     pub fn of(found: &DueSchedule, pause: Option<PauseView>) -> Option<Self> {
         let DueSchedule { id, schedule, version, .. } = found;
-        let said = found.said()?;
+        let spec = found.said()?;
         let TickCounts { fired, skipped, missed } = schedule.counts;
         let state = match schedule.next {
             _ if pause.is_some() => "paused",
@@ -285,10 +287,10 @@ impl ScheduleView {
             workflow: id.workflow.clone(),
             version: *version,
             state: state.to_owned(),
-            when: when(&said.timing),
-            timezone: said.timezone.as_deref().unwrap_or(ZONE_DEFAULT).to_owned(),
-            calendar: said.calendar.clone(),
-            catchup: said.catch_up.mode,
+            when: when(&spec.timing),
+            timezone: spec.timezone.as_deref().unwrap_or(ZONE_DEFAULT).to_owned(),
+            calendar: spec.calendar.clone(),
+            catchup: spec.catch_up.mode,
             next,
             decided_to: Time(schedule.cursor),
             fired,
@@ -303,7 +305,7 @@ impl ScheduleView {
 impl Backlog {
     /// Computes the catch-up for a resume at `now`, counting up to [`COUNTED_MAX`] times.
     pub fn of(found: &DueSchedule, now: UnixMs) -> Self {
-        let (ticks, more) = made_up(found, None, now);
+        let (ticks, more) = catch_up_times(found, None, now);
         let mut backlog = Self { more, ..Self::default() };
         for tick in ticks {
             let counter = match tick.outcome.as_str() {
@@ -318,27 +320,35 @@ impl Backlog {
 
 /// Simulates catch-up for the unprocessed times up to `now`: those since the pause or, with
 /// `since`, those in an outage that began then.
-pub fn made_up_for(found: &DueSchedule, since: Option<UnixMs>, now: UnixMs) -> Vec<TickView> {
-    made_up(found, since, now).0
+pub fn simulate_catch_up(
+    found: &DueSchedule,
+    since: Option<UnixMs>,
+    now: UnixMs,
+) -> Vec<ScheduleOutcomeView> {
+    catch_up_times(found, since, now).0
 }
 
-/// Like `made_up_for`, and also returns whether there are more than [`COUNTED_MAX`].
-fn made_up(found: &DueSchedule, since: Option<UnixMs>, now: UnixMs) -> (Vec<TickView>, bool) {
+/// Like `simulate_catch_up`, and also returns whether there are more than [`COUNTED_MAX`].
+fn catch_up_times(
+    found: &DueSchedule,
+    since: Option<UnixMs>,
+    now: UnixMs,
+) -> (Vec<ScheduleOutcomeView>, bool) {
     let mut found = found.clone();
     match since {
         Some(since) => found.go_back(since),
         None => found.end_rest(now),
     }
-    let Some(said) = found.said() else { return (Vec::new(), false) };
+    let Some(spec) = found.said() else { return (Vec::new(), false) };
     let nothing = Json::new(&serde_json::json!({}));
     let turns = found.turns(now, TICKS_MAX, COUNTED_MAX, &|_| Ok(nothing.clone().into()));
     let next = turns.last().and_then(|last| last.next);
     let has_more = next.is_some_and(|next| next.due <= now);
     let tick = |advance: AdvanceSchedule| match advance.turn {
         Turn::Wait => None,
-        Turn::Fire { at, .. } => Some(TickView::alone(at, said, COMING)),
+        Turn::Fire { at, .. } => Some(ScheduleOutcomeView::without_record(at, spec, COMING)),
         Turn::Pass { first, last, count, why } => {
-            Some(TickView::passed(first, last, count, &why, said))
+            Some(ScheduleOutcomeView::passed(first, last, count, &why, spec))
         }
     };
     (turns.into_iter().filter_map(tick).collect(), has_more)
@@ -346,12 +356,12 @@ fn made_up(found: &DueSchedule, since: Option<UnixMs>, now: UnixMs) -> (Vec<Tick
 
 /// The outcome of one scheduled time, or of consecutive ones with the same outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TickView {
+pub struct ScheduleOutcomeView {
     /// First scheduled time.
-    pub at: InstantView,
+    pub at: ScheduledTimeView,
     /// Last scheduled time, if there are several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub to: Option<InstantView>,
+    pub to: Option<ScheduledTimeView>,
     /// Number of scheduled times.
     pub count: u64,
     /// `fired`, `skipped` or `missed`. A time not yet processed is `coming`, or `paused` while the
@@ -377,16 +387,16 @@ pub struct TickView {
     pub backfills: Vec<BackfilledView>,
 }
 
-impl TickView {
+impl ScheduleOutcomeView {
     /// Builds the view from the stored state.
-    pub fn of(tick: &Tick, said: &ScheduleDefinition) -> Self {
+    pub fn of(tick: &Tick, spec: &ScheduleDefinition) -> Self {
         let Tick { first, last, count, end, mark } = tick;
         let decided = match end {
             TickEnd::Fired { run } => {
                 let late_ms = Some(mark.at.since(*first).0);
-                Self { run: Some(*run), late_ms, ..Self::alone(*first, said, "fired") }
+                Self { run: Some(*run), late_ms, ..Self::without_record(*first, spec, "fired") }
             }
-            TickEnd::Passed(why) => Self::passed(*first, *last, *count, why, said),
+            TickEnd::Passed(why) => Self::passed(*first, *last, *count, why, spec),
         };
         Self { decided_at: Some(Time(mark.at)), index: Some(mark.index.0), ..decided }
     }
@@ -397,27 +407,27 @@ impl TickView {
         last: UnixMs,
         count: u64,
         pass: &Pass,
-        said: &ScheduleDefinition,
+        spec: &ScheduleDefinition,
     ) -> Self {
-        let (outcome, reason) = why(pass);
-        let to = (first != last).then(|| InstantView::of(last, &zone_of(said)));
-        Self { to, count, reason: Some(reason), ..Self::alone(first, said, outcome) }
+        let (outcome, reason) = skip_reason(pass);
+        let to = (first != last).then(|| ScheduledTimeView::of(last, &zone_of(spec)));
+        Self { to, count, reason: Some(reason), ..Self::without_record(first, spec, outcome) }
     }
 
     /// A scheduled time that has not been processed yet.
     pub fn undecided(
         at: UnixMs,
         found: &DueSchedule,
-        said: &ScheduleDefinition,
+        spec: &ScheduleDefinition,
         is_paused: bool,
         now: UnixMs,
     ) -> Self {
         if !is_paused {
             let is_left_out = found.ticks().is_ok_and(|ticks| ticks.is_left_out(at));
-            let calendar = said.calendar.clone().filter(|_| is_left_out);
+            let calendar = spec.calendar.clone().filter(|_| is_left_out);
             return match calendar {
-                Some(calendar) => Self::passed(at, at, 1, &Pass::LeftOut { calendar }, said),
-                None => Self::alone(at, said, COMING),
+                Some(calendar) => Self::passed(at, at, 1, &Pass::LeftOut { calendar }, spec),
+                None => Self::without_record(at, spec, COMING),
             };
         }
         let resume = match found.schedule.pause {
@@ -426,18 +436,18 @@ impl TickView {
         };
         let is_of =
             |tick: &Self| tick.at.at.0 <= at && at <= tick.to.as_ref().unwrap_or(&tick.at).at.0;
-        let reason = match made_up_for(found, None, now).into_iter().find(is_of) {
+        let reason = match simulate_catch_up(found, None, now).into_iter().find(is_of) {
             None => format!("no runs start until the schedule is resumed: {resume}"),
             Some(Self { reason: None, .. }) => format!("{resume} starts a run for it"),
             Some(Self { reason: Some(why), .. }) => format!("{resume} skips it, because {why}"),
         };
-        Self { reason: Some(reason), ..Self::alone(at, said, "paused") }
+        Self { reason: Some(reason), ..Self::without_record(at, spec, "paused") }
     }
 
     /// A single scheduled time that has no stored record.
-    pub fn alone(at: UnixMs, said: &ScheduleDefinition, outcome: &str) -> Self {
+    pub fn without_record(at: UnixMs, spec: &ScheduleDefinition, outcome: &str) -> Self {
         Self {
-            at: InstantView::of(at, &zone_of(said)),
+            at: ScheduledTimeView::of(at, &zone_of(spec)),
             to: None,
             count: 1,
             outcome: outcome.to_owned(),
@@ -451,7 +461,7 @@ impl TickView {
     }
 }
 
-fn why(pass: &Pass) -> (&'static str, String) {
+fn skip_reason(pass: &Pass) -> (&'static str, String) {
     match pass {
         Pass::Missed => ("missed", "the cluster had no leader, and catchup is none".to_owned()),
         Pass::Paused => ("skipped", "the schedule was paused, and catchup is none".to_owned()),

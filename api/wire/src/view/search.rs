@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The kind of a search result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Find {
+pub enum SearchKind {
     /// A workflow.
     Workflow,
     /// A run.
@@ -32,7 +32,7 @@ pub enum Find {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HitView {
     /// Kind of the resource.
-    pub kind: Find,
+    pub kind: SearchKind,
     /// Name or ID of the resource.
     pub id: String,
     /// Human-readable description. May be empty.

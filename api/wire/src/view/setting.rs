@@ -120,8 +120,8 @@ impl Content for Calendar {
 
     fn of(value: &SettingValue) -> Option<Self> {
         match value {
-            SettingValue::Calendar(said) => {
-                let quorate_model::Calendar { include, exclude, shift } = said.clone();
+            SettingValue::Calendar(spec) => {
+                let quorate_model::Calendar { include, exclude, shift } = spec.clone();
                 Some(Self { include, exclude, shift })
             }
             SettingValue::Variable(_)

@@ -270,9 +270,9 @@ pub struct TaskView {
 
 /// Returns a task's attempts. A worker reports a sensor poll that found nothing as a failure, so
 /// such an attempt gets a reason that explains it.
-fn tries(task: &Task, said: &TaskDefinition) -> Vec<AttemptView> {
+fn tries(task: &Task, spec: &TaskDefinition) -> Vec<AttemptView> {
     let mut tries = AttemptView::all(task);
-    let looks = tries.iter_mut().filter(|_| said.poll.is_some());
+    let looks = tries.iter_mut().filter(|_| spec.poll.is_some());
     for look in looks.filter(|look| look.exit_code == Some(FOUND_NOTHING)) {
         look.reason.get_or_insert_with(|| NOT_THERE.to_owned());
     }
@@ -281,7 +281,7 @@ fn tries(task: &Task, said: &TaskDefinition) -> Vec<AttemptView> {
 
 impl AttemptView {
     /// Whether this is a sensor poll that found nothing, which is not a failure.
-    pub fn is_vain(&self) -> bool {
+    pub fn is_empty_poll(&self) -> bool {
         self.reason.as_deref() == Some(NOT_THERE)
     }
 }
@@ -290,36 +290,36 @@ impl TaskView {
     /// The task at a position, which must be within the run.
     pub fn of(found: &Retired, position: usize) -> Option<Self> {
         let Retired { run, definition, .. } = found;
-        let (task, said) = (run.tasks.get(position)?, definition.tasks.get(position)?);
+        let (task, spec) = (run.tasks.get(position)?, definition.tasks.get(position)?);
         let id = |&need: &u32| definition.tasks.get(need as usize).map(|need| need.id.clone());
-        let first_look = task.ready.filter(|_| said.poll.is_some() && !task.attempts.is_empty());
+        let first_look = task.ready.filter(|_| spec.poll.is_some() && !task.attempts.is_empty());
         let started_at = first_look.map(|mark| mark.at).or_else(|| first_assigned_at(task));
         let started_at = started_at.map(Time);
         let ended_at = task.ended.map(|mark| Time(mark.at));
         let span = started_at.zip(ended_at).map(|(from, to)| to.since(from));
         Some(Self {
-            id: said.id.clone(),
+            id: spec.id.clone(),
             position: u32::try_from(position).unwrap_or(u32::MAX),
-            title: if said.title.is_empty() { said.id.to_string() } else { said.title.clone() },
-            kind: said.action.kind().to_owned(),
+            title: if spec.title.is_empty() { spec.id.to_string() } else { spec.title.clone() },
+            kind: spec.action.kind().to_owned(),
             state: TaskState::from(&task.status),
             stopping: task.flight().is_some_and(|flight| flight.stop.is_some()),
             held: task.status == TaskStatus::Held,
-            waits_for: waits_for(run, definition, task, said),
+            waits_for: waits_for(run, definition, task, spec),
             stuck: false,
-            hook: said.hook,
-            needs: said.needs.iter().filter_map(id).collect(),
-            trigger_rule: said.trigger_rule,
-            runs_on: said.demand.labels.clone(),
-            resources: said.demand.resources,
+            hook: spec.hook,
+            needs: spec.needs.iter().filter_map(id).collect(),
+            trigger_rule: spec.trigger_rule,
+            runs_on: spec.demand.labels.clone(),
+            resources: spec.demand.resources,
             attempts_begun: task.attempts_begun.0,
             failures: task.failures,
             losses: task.losses,
-            retries_max: said.retry.limit,
-            on_lost: said.on_lost,
-            on_master_loss: said.on_master_loss,
+            retries_max: spec.retry.limit,
+            on_lost: spec.on_lost,
+            on_master_loss: spec.on_master_loss,
             question: task.question.clone(),
-            inputs: inputs(task, said),
+            inputs: inputs(task, spec),
             decision: task.decision.as_ref().map(DecisionView::of),
             done_by: task.done_by().map(|origin| origin.run),
             worker: task.flight().map(|flight| flight.worker),
@@ -330,11 +330,11 @@ impl TaskView {
             duration: span.map(|span| span.to_string()),
             duration_ms: span.map(|span| span.0.0),
             retry_at: retry_at(&task.status),
-            note: task.note.clone().or_else(|| silent_end(task, said, definition)),
+            note: task.note.clone().or_else(|| default_note(task, spec, definition)),
             is_handled: run.end() == Some(RunEnd::Succeeded)
                 && task.end().is_some_and(TaskEnd::is_failure),
             outputs: task.outputs.as_ref().map(Json::value),
-            attempts: tries(task, said),
+            attempts: tries(task, spec),
             runs: task.children.iter().map(ChildView::of).collect(),
             item: run.items().and_then(|items| items.values.get(position)).map(Json::value),
         })
@@ -342,8 +342,8 @@ impl TaskView {
 }
 
 /// Returns the input fields of a pending approval.
-fn inputs(task: &Task, said: &TaskDefinition) -> BTreeMap<Name, ParamView> {
-    match (&task.status, &said.action) {
+fn inputs(task: &Task, spec: &TaskDefinition) -> BTreeMap<Name, ParamView> {
+    match (&task.status, &spec.action) {
         (TaskStatus::Asking { .. }, Action::Approval(approval)) => {
             approval.inputs.iter().map(|(name, param)| (name.clone(), param.into())).collect()
         }
@@ -388,19 +388,19 @@ impl DecisionView {
 }
 
 /// Explains the result of a task that has no note of its own.
-fn silent_end(task: &Task, said: &TaskDefinition, definition: &Definition) -> Option<String> {
+fn default_note(task: &Task, spec: &TaskDefinition, definition: &Definition) -> Option<String> {
     if let Some(origin) = task.done_by() {
         return Some(format!("reused from run {}", origin.run));
     }
     if task.end() == Some(TaskEnd::Disabled) {
-        return Some(if said.disabled { "disabled" } else { "not selected" }.to_owned());
+        return Some(if spec.disabled { "disabled" } else { "not selected" }.to_owned());
     }
-    if let Some(made) = task.decision.as_ref().filter(|made| has_come_true(made.verdict, task)) {
+    if let Some(made) = task.decision.as_ref().filter(|made| took_effect(made.verdict, task)) {
         let by = if made.by.is_empty() { "hand" } else { &made.by };
         let comment = if made.comment.is_empty() { "" } else { ": " };
         return Some(format!("by {by}{comment}{}", made.comment));
     }
-    let (switch, arm) = said.action.switch().zip(task.branch)?;
+    let (switch, arm) = spec.action.switch().zip(task.branch)?;
     let targets = switch.targets(arm);
     if targets.is_empty() {
         return Some("selected no branch".to_owned());
@@ -415,7 +415,7 @@ fn silent_end(task: &Task, said: &TaskDefinition, definition: &Definition) -> Op
 }
 
 /// Whether the task ended as the manual action requested. A running attempt may finish first.
-fn has_come_true(verdict: Verdict, task: &Task) -> bool {
+fn took_effect(verdict: Verdict, task: &Task) -> bool {
     match verdict {
         Verdict::Retry => false,
         Verdict::Succeeded => task.end() == Some(TaskEnd::Succeeded),
@@ -445,29 +445,29 @@ fn waits_for(
     run: &Run,
     definition: &Definition,
     task: &Task,
-    said: &TaskDefinition,
+    spec: &TaskDefinition,
 ) -> Option<String> {
     match &task.status {
         TaskStatus::Waiting(_) if run.status == RunStatus::Queued => {
             Some("its run to start".to_owned())
         }
-        TaskStatus::Waiting(_) if said.hook.is_some() => Some("the run to finish".to_owned()),
+        TaskStatus::Waiting(_) if spec.hook.is_some() => Some("the run to finish".to_owned()),
         TaskStatus::Waiting(_) if run.items().is_some() => {
             Some("a free slot under max_parallel".to_owned())
         }
-        TaskStatus::Waiting(_) => Some(open_needs(run, definition, said)),
+        TaskStatus::Waiting(_) => Some(open_needs(run, definition, spec)),
         TaskStatus::Ready | TaskStatus::Deciding if run.pause.is_some() => {
-            run.pause.as_ref().map(resumption)
+            run.pause.as_ref().map(waits_for_resume)
         }
         TaskStatus::Ready | TaskStatus::Deciding if run.preemption().is_some() => {
             Some("its preempted run to continue".to_owned())
         }
         TaskStatus::Deciding => Some("its condition to be evaluated".to_owned()),
-        TaskStatus::Ready => Some(Obstacle::full(&said.demand).to_string()),
+        TaskStatus::Ready => Some(Obstacle::full(&spec.demand).to_string()),
         TaskStatus::Delayed { at } if task.attempts_begun > Attempt(0) => {
             Some(format!("its sensor condition; next poll at {}", Time(*at)))
         }
-        TaskStatus::Awaiting => wait::open(said, task.awaited.as_deref()?),
+        TaskStatus::Awaiting => wait::open(spec, task.awaited.as_deref()?),
         TaskStatus::Delayed { at } => Some(format!("its delay to end at {}", Time(*at))),
         TaskStatus::Retrying { at } => Some(format!("its next attempt at {}", Time(*at))),
         TaskStatus::Asking { until } => Some(match until {
@@ -481,7 +481,7 @@ fn waits_for(
 }
 
 /// What a task of a paused run waits for.
-fn resumption(pause: &Pause) -> String {
+fn waits_for_resume(pause: &Pause) -> String {
     let what = match pause.scope {
         PauseScope::Run => "its run",
         PauseScope::Workflow => "its workflow",
@@ -495,8 +495,8 @@ fn resumption(pause: &Pause) -> String {
     }
 }
 
-fn open_needs(run: &Run, definition: &Definition, said: &TaskDefinition) -> String {
-    let open = said.needs.iter().map(|&need| need as usize);
+fn open_needs(run: &Run, definition: &Definition, spec: &TaskDefinition) -> String {
+    let open = spec.needs.iter().map(|&need| need as usize);
     let open = open.filter(|&need| run.tasks.get(need).is_some_and(|task| task.end().is_none()));
     let mut names: Vec<&str> =
         open.filter_map(|need| Some(definition.tasks.get(need)?.id.as_str())).collect();

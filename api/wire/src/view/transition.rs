@@ -116,10 +116,10 @@ impl TransitionView {
             comment: retry.map(|retry| retry.reason),
             ..Self::new(run.created, Transition::RunCreated)
         }];
-        for ((task, said), position) in run.tasks.iter().zip(&definition.tasks).zip(0..) {
+        for ((task, spec), position) in run.tasks.iter().zip(&definition.tasks).zip(0..) {
             let of_task = Self::of_task(task);
             let named = of_task.map(|transition| Self {
-                task: Some(said.id.clone()),
+                task: Some(spec.id.clone()),
                 position: Some(position),
                 ..transition
             });
@@ -230,7 +230,7 @@ impl TransitionView {
     }
 
     /// Returns the sort key.
-    pub fn place(&self) -> TransitionKey {
+    pub fn sort_key(&self) -> TransitionKey {
         (self.index, self.event, self.position.unwrap_or(0), self.attempt.unwrap_or(0))
     }
 }

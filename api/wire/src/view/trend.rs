@@ -21,7 +21,7 @@ pub struct TrendView {
     /// Run counts per logical date, oldest first. Days without runs are omitted.
     pub days: Vec<DayView>,
     /// The same runs in creation order, grouped into at most 60 buckets.
-    pub stretches: Vec<StretchView>,
+    pub stretches: Vec<TrendBucketView>,
 }
 
 /// The runs whose logical date falls on one day.
@@ -37,7 +37,7 @@ pub struct DayView {
 
 /// A bucket of consecutive runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StretchView {
+pub struct TrendBucketView {
     /// When the first run was created.
     pub from: Time,
     /// When the last run was created.
@@ -73,12 +73,12 @@ impl TrendView {
             workflow,
             timezone: timezone.to_owned(),
             days: days.into_iter().map(named).collect(),
-            stretches: courses.chunks(length).filter_map(StretchView::of).collect(),
+            stretches: courses.chunks(length).filter_map(TrendBucketView::of).collect(),
         }
     }
 }
 
-impl StretchView {
+impl TrendBucketView {
     /// Aggregates sorted runs. Returns `None` if there are none.
     fn of(courses: &[Course]) -> Option<Self> {
         let good = courses.iter().filter(|course| course.end == RunEnd::Succeeded);
@@ -92,8 +92,8 @@ impl StretchView {
             to: Time(courses.last()?.created_at),
             runs: count(courses.iter()),
             failed: count(courses.iter().filter(|course| is_bad(course))),
-            p50_ms: of_ten(&took, 5),
-            p90_ms: of_ten(&took, 9),
+            p50_ms: decile(&took, 5),
+            p90_ms: decile(&took, 9),
         })
     }
 }
@@ -107,7 +107,7 @@ fn count<'a>(courses: impl Iterator<Item = &'a Course>) -> u32 {
 }
 
 /// Returns a decile of sorted values, using the nearest-rank method.
-pub fn of_ten(sorted: &[u64], tenths: usize) -> Option<u64> {
+pub fn decile(sorted: &[u64], tenths: usize) -> Option<u64> {
     sorted.get((sorted.len() * tenths).div_ceil(10).saturating_sub(1)).copied()
 }
 
@@ -157,8 +157,8 @@ mod tests {
     #[test]
     fn percentiles_are_values_that_were_seen() {
         let ten: Vec<u64> = (1..=10).collect();
-        assert_eq!((of_ten(&ten, 5), of_ten(&ten, 9)), (Some(5), Some(9)));
-        assert_eq!((of_ten(&[7], 5), of_ten(&[7], 9)), (Some(7), Some(7)));
-        assert_eq!(of_ten(&[], 5), None);
+        assert_eq!((decile(&ten, 5), decile(&ten, 9)), (Some(5), Some(9)));
+        assert_eq!((decile(&[7], 5), decile(&[7], 9)), (Some(7), Some(7)));
+        assert_eq!(decile(&[], 5), None);
     }
 }

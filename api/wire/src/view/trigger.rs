@@ -30,8 +30,8 @@ pub struct TriggerView {
 
 impl TriggerView {
     /// Combines a trigger's definition with its status in the latest version.
-    pub(super) fn of(said: &TriggerDefinition, workflow: &Workflow) -> Self {
-        let TriggerDefinition { name, source, params } = said;
+    pub(super) fn of(spec: &TriggerDefinition, workflow: &Workflow) -> Self {
+        let TriggerDefinition { name, source, params } = spec;
         let state = workflow.triggers.get(name);
         let refusal = state.and_then(|state| state.refusal.as_ref());
         Self {

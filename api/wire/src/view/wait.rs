@@ -30,20 +30,20 @@ fn text(span: DurationMs) -> String {
 }
 
 /// Renders a wait condition in the syntax of the workflow file.
-pub(super) fn told(wait: &Wait) -> Value {
+pub(super) fn render(wait: &Wait) -> Value {
     let join = |needs_all, parts: Vec<Value>| {
         let key = if needs_all { "all" } else { "any" };
         json!({key: parts})
     };
-    let mut told = wait.fold_shallow(wait.terms().map(term), join).unwrap_or_default();
+    let mut rendered = wait.fold_shallow(wait.terms().map(term), join).unwrap_or_default();
     if let Some(timeout) = wait.timeout {
-        told["timeout"] = json!(text(timeout));
-        told["on_timeout"] = json!(wait.on_timeout);
+        rendered["timeout"] = json!(text(timeout));
+        rendered["on_timeout"] = json!(wait.on_timeout);
     }
     if wait.is_patient {
-        told["on_failure"] = json!("wait");
+        rendered["on_failure"] = json!("wait");
     }
-    told
+    rendered
 }
 
 fn term(term: &Term) -> Value {
@@ -51,19 +51,20 @@ fn term(term: &Term) -> Value {
         Term::For(span) => json!({"for": text(*span)}),
         Term::Until(text) => json!({"until": text}),
         Term::Runs(Dependency { workflow, task, wanted, window }) => {
-            let mut told = json!({"workflow": workflow, "logical_time": window, "state": wanted});
+            let mut rendered =
+                json!({"workflow": workflow, "logical_time": window, "state": wanted});
             if let Some(task) = task {
-                told["task"] = json!(task);
+                rendered["task"] = json!(task);
             }
-            told
+            rendered
         }
         Term::Look { kind, params } => json!({kind.as_str(): params.value()}),
     }
 }
 
 /// Describes the unmet parts of a wait condition.
-pub(super) fn open(said: &TaskDefinition, awaited: &Awaited) -> Option<String> {
-    let Action::Wait(wait) = &said.action else { return None };
+pub(super) fn open(spec: &TaskDefinition, awaited: &Awaited) -> Option<String> {
+    let Action::Wait(wait) = &spec.action else { return None };
     let terms = wait.terms().zip(&awaited.terms).map(|(term, progress)| match progress {
         // The task wakes at its next pending time, so earlier times have already passed.
         Progress::Time(at) if awaited.wakes.is_some_and(|next| *at < next) => None,

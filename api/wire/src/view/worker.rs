@@ -8,7 +8,7 @@ use quorate_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Attendance;
+use crate::cluster::WorkerLiveness;
 use crate::time::{Span, Time};
 
 /// A worker, which executes tasks. This is its state in the log. Only the leader knows whether it
@@ -136,7 +136,7 @@ impl WorkerView {
 
 impl WorkerView {
     /// Adds the liveness details that only the leader knows.
-    pub fn attend(&mut self, known: Attendance) {
+    pub fn add_liveness(&mut self, known: WorkerLiveness) {
         self.lease_left_ms = u64::try_from(known.lease_left.as_millis()).ok();
         if known.is_lacking {
             (self.eligible, self.slots_free) = (false, 0);
@@ -145,10 +145,10 @@ impl WorkerView {
     }
 
     /// Copies the liveness details from the leader's view of this worker.
-    pub fn heed(&mut self, told: Self) {
-        self.lease_left_ms = told.lease_left_ms;
-        (self.eligible, self.ineligible) = (told.eligible, told.ineligible);
-        self.slots_free = self.slots_free.min(told.slots_free);
+    pub fn copy_liveness(&mut self, from_leader: Self) {
+        self.lease_left_ms = from_leader.lease_left_ms;
+        (self.eligible, self.ineligible) = (from_leader.eligible, from_leader.ineligible);
+        self.slots_free = self.slots_free.min(from_leader.slots_free);
     }
 }
 

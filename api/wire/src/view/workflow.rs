@@ -13,13 +13,13 @@ use quorate_spec::Parsed;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::both;
 use super::graph::GraphView;
 use super::intervention::PauseView;
 use super::schedule::{Forecast, ScheduleDefinitionView};
+use super::text_and_ms;
 use super::trigger::TriggerView;
 use super::wait::PollView;
-use crate::error::Fault;
+use crate::error::ValidationIssue;
 use crate::time::{Span, Time};
 
 /// A summary of a workflow.
@@ -46,15 +46,15 @@ pub struct WorkflowSummary {
 
 impl WorkflowSummary {
     /// Builds the view from the stored state.
-    pub fn of(name: &Name, workflow: &Workflow, said: &Definition) -> Self {
+    pub fn of(name: &Name, workflow: &Workflow, spec: &Definition) -> Self {
         let (number, version) = workflow.latest();
         Self {
             name: name.clone(),
             version: number,
             pause: workflow.pause.as_ref().map(PauseView::of),
-            description: said.description.clone(),
-            labels: said.labels.clone(),
-            tasks: said.tasks.len(),
+            description: spec.description.clone(),
+            labels: spec.labels.clone(),
+            tasks: spec.tasks.len(),
             updated_at: Time(version.created_at),
             index: version.created_index.0,
         }
@@ -163,7 +163,7 @@ impl WorkflowView {
         name: Name,
         workflow: &Workflow,
         (number, version): (u32, &Version),
-        said: &Definition,
+        spec: &Definition,
     ) -> Self {
         // Destructure every field, because a field missing from the view is also missing from
         // diffs.
@@ -186,8 +186,9 @@ impl WorkflowView {
             tasks,
             outputs,
             source,
-        } = said;
-        let ((timeout, timeout_ms), (deadline, deadline_ms)) = (both(*timeout), both(*deadline));
+        } = spec;
+        let ((timeout, timeout_ms), (deadline, deadline_ms)) =
+            (text_and_ms(*timeout), text_and_ms(*deadline));
         Self {
             name,
             version: number,
@@ -206,9 +207,9 @@ impl WorkflowView {
             concurrency: concurrency.as_ref().map(ConcurrencyView::of),
             priority: *priority,
             schedules: schedules.iter().map(ScheduleDefinitionView::of).collect(),
-            triggers: triggers.iter().map(|said| TriggerView::of(said, workflow)).collect(),
+            triggers: triggers.iter().map(|spec| TriggerView::of(spec, workflow)).collect(),
             alerts: alerts.as_deref().map(rules).unwrap_or_default(),
-            tasks: tasks.iter().map(|task| TaskDefinitionView::of(task, said)).collect(),
+            tasks: tasks.iter().map(|task| TaskDefinitionView::of(task, spec)).collect(),
             outputs: outputs.clone(),
             pause: workflow.pause.as_ref().map(PauseView::of),
             created_at: Time(version.created_at),
@@ -219,9 +220,9 @@ impl WorkflowView {
 }
 
 /// Shows `alerts: []` as a rule without channels, to distinguish it from having no rules.
-fn rules(said: &[AlertRule]) -> Vec<AlertRule> {
-    if !said.is_empty() {
-        return said.to_vec();
+fn rules(spec: &[AlertRule]) -> Vec<AlertRule> {
+    if !spec.is_empty() {
+        return spec.to_vec();
     }
     let all = AlertKind::ALL.into_iter().filter(|kind| !kind.is_of_cluster());
     vec![AlertRule { when: all.collect(), to: [].into() }]
@@ -240,8 +241,8 @@ pub struct ConcurrencyView {
 }
 
 impl ConcurrencyView {
-    fn of(said: &Concurrency) -> Self {
-        let Concurrency { limit, on_conflict, key } = said.clone();
+    fn of(spec: &Concurrency) -> Self {
+        let Concurrency { limit, on_conflict, key } = spec.clone();
         Self { limit, on_conflict, key }
     }
 }
@@ -361,7 +362,7 @@ pub struct TaskDefinitionView {
     /// Labels that the worker must have.
     pub runs_on: BTreeMap<Name, String>,
     /// Worker resources reserved while the task runs.
-    #[serde(default, skip_serializing_if = "is_nothing")]
+    #[serde(default, skip_serializing_if = "is_unset")]
     pub resources: Resources,
     /// Pool slots held while the task runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -408,7 +409,7 @@ impl TaskDefinitionView {
             artifacts,
             poll,
         } = task;
-        let (timeout, timeout_ms) = both(*timeout);
+        let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());
         Self {
             id: id.clone(),
@@ -442,7 +443,7 @@ impl TaskDefinitionView {
     }
 }
 
-pub(super) fn is_nothing(resources: &Resources) -> bool {
+pub(super) fn is_unset(resources: &Resources) -> bool {
     *resources == Resources::default()
 }
 
@@ -566,12 +567,12 @@ pub struct Put {
     pub changed: bool,
     /// Validation warnings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Fault>,
+    pub warnings: Vec<ValidationIssue>,
 }
 
 /// The result of validating a workflow file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Validity {
+pub struct ValidationResult {
     /// Whether the file is valid.
     pub valid: bool,
     /// Workflow name, if the file is valid.
@@ -587,7 +588,7 @@ pub struct Validity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub graph: Option<GraphView>,
     /// Validation errors.
-    pub errors: Vec<Fault>,
+    pub errors: Vec<ValidationIssue>,
     /// Validation warnings.
-    pub warnings: Vec<Fault>,
+    pub warnings: Vec<ValidationIssue>,
 }
