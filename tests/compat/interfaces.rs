@@ -227,7 +227,7 @@ fn files_in(folder: &Path) -> Vec<PathBuf> {
 #[test]
 fn environment_variables_are_still_named_in_the_code() {
     let mut code = String::new();
-    for path in ["src", "api/src"].iter().flat_map(|folder| files_in(&root().join(folder))) {
+    for path in ["src", "api"].iter().flat_map(|folder| files_in(&root().join(folder))) {
         let name = path.strip_prefix(root()).unwrap().to_string_lossy();
         if name.ends_with(".rs") && !name.contains("tests") {
             let text = fs::read_to_string(&path).unwrap();
