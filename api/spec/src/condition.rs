@@ -1,62 +1,62 @@
-//! Conditions as other programs have them, and what to write here.
+//! Hints for conditions written in the syntax of other tools.
 
 use quorate_expression::words::{self, Word};
 use quorate_model::workflow::ParamKind;
 
 use crate::template::AIRFLOW_WORDS;
 
-/// What stands behind a comparison as a word, and is no text without its quotes.
+/// Keywords and variables that may follow a comparison operator without quotes.
 const WORDS: [&str; 10] =
     ["true", "false", "none", "null", "True", "False", "None", "not", "item", "index"];
 
-/// What to write in place of the signs of other languages.
+/// Returns hints for operators from other languages, such as `&&`.
 pub(crate) fn operator_hints(expression: &str) -> Vec<String> {
     let words = words::words(expression);
     let is_twice = |sign| words.windows(2).any(|pair| pair == [Word::Sign(sign), Word::Sign(sign)]);
-    let mut ways = Vec::new();
+    let mut found = Vec::new();
     if is_twice('&') || is_twice('|') || words.contains(&Word::Sign('!')) {
-        ways.push("use `and`, `or` and `not`".to_owned());
+        found.push("use `and`, `or` and `not`".to_owned());
     }
     if words.contains(&Word::Sign('?')) {
-        ways.push("use `A if CONDITION else B`".to_owned());
+        found.push("use `A if CONDITION else B`".to_owned());
     }
-    ways
+    found
 }
 
-/// What to write in place of a condition that cannot be read.
+/// Returns hints for a condition that cannot be parsed.
 pub(crate) fn hints(condition: &str) -> Vec<String> {
     let whole = condition.trim().strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
     let inner = whole.filter(|inner| !inner.contains("{{")).unwrap_or(condition);
     let words = words::words(inner);
-    let mut ways = Vec::new();
+    let mut found = Vec::new();
     if inner.contains("{{") {
         let dollar = if inner.contains("${{") { "$" } else { "" };
-        ways.push(format!("remove `{dollar}{{{{ }}}}`: a condition is already an expression"));
+        found.push(format!("remove `{dollar}{{{{ }}}}`: a condition is already an expression"));
     }
     if inner.contains(".outputs.result") {
-        ways.push(
+        found.push(
             "to read what a task prints, set `capture: stdout` and use `outputs.stdout`".to_owned(),
         );
     }
-    if let Some(name) = variable_of_shell(&words) {
+    if let Some(name) = shell_variable(&words) {
         let lower = name.to_lowercase();
-        ways.push(format!("use `params.{lower}` or `vars.{lower}` instead of `${name}`"));
+        found.push(format!("use `params.{lower}` or `vars.{lower}` instead of `${name}`"));
     }
-    // Within brackets it may name what a filter is given.
+    // Inside parentheses, `=` may be a keyword argument of a filter.
     if words
         .iter()
         .take_while(|word| **word != Word::Sign('('))
         .any(|word| *word == Word::Sign('='))
     {
-        ways.push("use `==` to compare".to_owned());
+        found.push("use `==` to compare".to_owned());
     }
-    ways.extend(unquoted(inner).next().map(quote));
-    ways.extend(operator_hints(inner));
-    ways
+    found.extend(unquoted(inner).next().map(quote));
+    found.extend(operator_hints(inner));
+    found
 }
 
-/// `$REGION` or `${REGION}`.
-fn variable_of_shell<'t>(words: &[Word<'t>]) -> Option<&'t str> {
+/// Finds a shell variable, such as `$REGION` or `${REGION}`.
+fn shell_variable<'t>(words: &[Word<'t>]) -> Option<&'t str> {
     (0..words.len()).find_map(|at| match words[at..] {
         [Word::Sign('$'), Word::Name(name), ..]
         | [Word::Sign('$'), Word::Sign('{'), Word::Name(name), ..] => Some(name),
@@ -64,7 +64,7 @@ fn variable_of_shell<'t>(words: &[Word<'t>]) -> Option<&'t str> {
     })
 }
 
-/// Words behind comparisons that name nothing, and so are texts: `eu-west`.
+/// Finds unknown words after a comparison that are probably unquoted strings, such as `eu-west`.
 pub(crate) fn unquoted(expression: &str) -> impl Iterator<Item = &str> {
     let sides = expression.split('=').skip(1).map(str::trim_start);
     let words = sides.filter_map(|side| side.split([' ', '\n', ')']).next());
@@ -75,15 +75,15 @@ pub(crate) fn unquoted(expression: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// What to say of an [`unquoted`] text.
+/// Returns the hint for an [`unquoted`] string.
 pub(crate) fn quote(text: &str) -> String {
     format!("put strings in quotes: `\"{text}\"`")
 }
 
-/// What to ask of a parameter that is no condition by itself.
-pub(crate) fn question(param: &str, kind: ParamKind) -> Option<String> {
+/// Suggests a comparison for a parameter that is not a boolean.
+pub(crate) fn comparison_for(param: &str, kind: ParamKind) -> Option<String> {
     match kind {
-        // A text may read as true or false.
+        // A string can be parsed as true or false.
         ParamKind::Bool | ParamKind::String => None,
         ParamKind::Int | ParamKind::Float => Some(format!("params.{param} > 0")),
         ParamKind::List | ParamKind::Map => Some(format!("params.{param} | length > 0")),
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_each_habit_by_itself() {
+    fn gives_one_hint_per_mistake() {
         for (condition, expected) in [
             ("${{ params.a }} == 'x'", "remove `${{ }}`: a condition is already an expression"),
             ("{{params.a}} == 'x'", "remove `{{ }}`: a condition is already an expression"),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_a_text_from_a_name() {
+    fn distinguishes_unquoted_strings_from_names() {
         for (expression, text) in [
             ("params.a == eu-west and true", Some("eu-west")),
             ("(params.a != eu)", Some("eu")),

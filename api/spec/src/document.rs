@@ -1,7 +1,7 @@
-//! YAML, and so JSON, as a tree that remembers where everything stands.
+//! Parses YAML, and therefore JSON, into a tree with source positions.
 //!
-//! The only file that knows the YAML library: the event parser inside of serde-saphyr. Its
-//! serde side stops at the first value of a wrong type; a workflow file is checked as a whole.
+//! This is the only module that uses the YAML library. It uses the event parser of serde-saphyr,
+//! because the serde interface stops at the first type error and we report all errors.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
@@ -13,21 +13,21 @@ use serde_saphyr::granit_parser::{
 
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 
-/// Bytes of a document: what the API takes as a body.
+/// Maximum document size in bytes. It equals the API's limit for a request body.
 pub const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Mappings and lists within each other. A workflow needs six.
+/// Maximum nesting of mappings and lists. A workflow needs six levels.
 pub const DEPTH_MAX: usize = 32;
 
 /// Maximum nesting once aliases are expanded. An anchor can contain aliases, so a chain of them
 /// nests deeper than the text does.
 pub const ALIASED_DEPTH_MAX: usize = 2 * DEPTH_MAX;
 
-/// Keys, values, lists and mappings, aliases counted as what they stand for: ten thousand
-/// tasks of twenty each, and fifty thousand edges.
+/// Maximum number of keys, values, lists and mappings, with aliases expanded. It allows ten
+/// thousand tasks of twenty nodes each, and fifty thousand edges.
 pub const NODES_MAX: usize = 250_000;
 
-/// Bytes of text that aliases may add.
+/// Maximum number of string bytes that aliases may add.
 const ALIASED_BYTES_MAX: usize = DOCUMENT_BYTES_MAX;
 
 /// A node of the tree.
@@ -37,7 +37,7 @@ pub(crate) struct Node<'t> {
     pub(crate) place: Place,
 }
 
-/// What a node is. Lists and mappings are shared: an alias costs nothing.
+/// The content of a node. Lists and mappings are shared, so an alias copies nothing.
 #[derive(Clone, Debug)]
 pub(crate) enum Value<'t> {
     Scalar(Scalar<'t>),
@@ -52,7 +52,7 @@ pub(crate) struct Key<'t> {
     pub(crate) place: Place,
 }
 
-/// A text as written; what it stands for is asked later, when it is known what is expected.
+/// A scalar as written. It is interpreted later, when the expected type is known.
 #[derive(Clone, Debug)]
 pub(crate) struct Scalar<'t> {
     pub(crate) text: Cow<'t, str>,
@@ -62,28 +62,28 @@ pub(crate) struct Scalar<'t> {
 /// How a scalar is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Style {
-    /// Bare: may be a number, a boolean or nothing.
+    /// Unquoted: may be a number, a boolean or null.
     Plain,
-    /// In quotes: a text.
+    /// Quoted: always a string.
     Quoted,
-    /// Behind `|`: a text whose lines are lines of the document.
+    /// A `|` block: a string whose lines correspond to lines of the document.
     Literal,
-    /// Behind `>`: a text.
+    /// A `>` block: always a string.
     Folded,
 }
 
-/// Where a node stands.
+/// The position of a node in the source.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Place {
     pub(crate) span: Span,
     /// The first byte.
     pub(crate) from: usize,
-    /// The byte behind the last.
+    /// The end offset, exclusive.
     pub(crate) to: usize,
 }
 
 impl Scalar<'_> {
-    /// What a plain scalar stands for by the core schema of YAML 1.2: `no` is a text.
+    /// Interprets the scalar by the YAML 1.2 core schema, in which `no` is a string.
     pub(crate) fn json(&self) -> serde_json::Value {
         if self.style != Style::Plain {
             return self.text.as_ref().into();
@@ -108,7 +108,7 @@ fn number(text: &str) -> Option<serde_json::Number> {
     if let Some(digits) = text.strip_prefix("0o") {
         return u64::from_str_radix(digits, 8).ok().map(Into::into);
     }
-    // Not what Rust takes beyond the schema: inf, nan and infinity.
+    // Rust also parses inf, nan and infinity, which the schema does not allow.
     if !text.bytes().all(|b| b.is_ascii_digit() || matches!(b, b'+' | b'-' | b'.' | b'e' | b'E')) {
         return None;
     }
@@ -120,12 +120,12 @@ fn number(text: &str) -> Option<serde_json::Number> {
 ///
 /// # Errors
 ///
-/// The first thing that makes it no document.
+/// Returns the first syntax error or exceeded limit.
 pub(crate) fn read(text: &str) -> Result<Node<'_>, Diagnostic> {
     if text.len() > DOCUMENT_BYTES_MAX {
         let bytes = text.len();
         let message = format!("the file is too large: {bytes} bytes, limit {DOCUMENT_BYTES_MAX}");
-        return Err(refusal(Code::Limit, message, Span::default()));
+        return Err(error_at(Code::Limit, message, Span::default()));
     }
     let mut options = yaml::Options::default();
     options.set_emit_comments(false);
@@ -140,19 +140,19 @@ pub(crate) fn read(text: &str) -> Result<Node<'_>, Diagnostic> {
     Ok(builder.root.unwrap_or(Node { value: nothing, place }))
 }
 
-/// What the tree of a text does not tell.
+/// Comments and anchors, which the tree does not keep.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
-    /// Lines with nothing but a comment, from 0.
+    /// Zero-based numbers of the lines that contain only a comment.
     pub(crate) comment_lines: BTreeSet<usize>,
-    /// What the comments say, without `#`.
+    /// The text of the comments, without `#`.
     pub(crate) comments: Vec<String>,
-    /// Whether something is named, to be referred to later.
+    /// Whether the document defines an anchor.
     pub(crate) has_anchors: bool,
 }
 
-/// The marks of a text, as far as it is a document.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the library's other events say nothing")]
+/// Collects the comments and anchors up to the first syntax error.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other events carry no comments or anchors")]
 pub(crate) fn marks(text: &str) -> Marks {
     let lines: Vec<&str> = text.lines().collect();
     let mut marks = Marks::default();
@@ -176,7 +176,7 @@ pub(crate) fn marks(text: &str) -> Marks {
 
 fn malformed(text: &str, error: &ScanError) -> Diagnostic {
     let span = place(&yaml::Span::empty(*error.marker())).span;
-    let found = refusal(Code::Syntax, error.info(), span);
+    let found = error_at(Code::Syntax, error.info(), span);
     let line = text.lines().nth(span.line.saturating_sub(1) as usize).unwrap_or("");
     if matches!(
         error.kind(),
@@ -193,7 +193,7 @@ fn malformed(text: &str, error: &ScanError) -> Diagnostic {
     }
 }
 
-fn refusal(code: Code, message: impl Into<String>, span: Span) -> Diagnostic {
+fn error_at(code: Code, message: impl Into<String>, span: Span) -> Diagnostic {
     let found = Diagnostic::new(Severity::Error, code, message);
     if span == Span::default() { found } else { found.at(span, "") }
 }
@@ -213,7 +213,7 @@ fn place(span: &yaml::Span) -> Place {
     }
 }
 
-/// Where the tag of a node stands, if it has one.
+/// Returns the position of a node's tag, if it has one.
 fn tag_place(span: &yaml::Span) -> Place {
     place(&span.tag_span().unwrap_or(*span))
 }
@@ -229,7 +229,7 @@ struct Builder<'t> {
     aliased_bytes: usize,
 }
 
-/// A list or mapping whose end has not come yet.
+/// A list or mapping that is still being read.
 #[derive(Debug)]
 struct Open<'t> {
     place: Place,
@@ -244,14 +244,17 @@ enum Content<'t> {
 }
 
 impl<'t> Builder<'t> {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the library's other events say nothing")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other events carry no comments or anchors"
+    )]
     fn take(&mut self, event: Event<'t>, place: Place, at_tag: Place) -> Result<(), Diagnostic> {
         match event {
             Event::DocumentStart(..) => {
                 self.documents += 1;
                 if self.documents > 1 {
                     let message = "the file contains a second YAML document";
-                    return Err(refusal(Code::Syntax, message, place.span)
+                    return Err(error_at(Code::Syntax, message, place.span)
                         .with_help("put each workflow in its own file"));
                 }
                 Ok(())
@@ -285,10 +288,10 @@ impl<'t> Builder<'t> {
     fn open(&mut self, open: Open<'t>) -> Result<(), Diagnostic> {
         if self.open.len() >= DEPTH_MAX {
             let message = format!("the document is nested more than {DEPTH_MAX} levels deep");
-            return Err(refusal(Code::Limit, message, open.place.span));
+            return Err(error_at(Code::Limit, message, open.place.span));
         }
         if let Some(Open { content: Content::Map(_, None), .. }) = self.open.last() {
-            return Err(refusal(Code::Syntax, "a key must be a string", open.place.span));
+            return Err(error_at(Code::Syntax, "a key must be a string", open.place.span));
         }
         self.open.push(open);
         Ok(())
@@ -300,7 +303,7 @@ impl<'t> Builder<'t> {
             Content::List(items) => items.last(),
             Content::Map(entries, _) => entries.last().map(|(_, node)| node),
         };
-        // A block ends with its last value; the event comes where the next token begins.
+        // A block ends with its last value, but the end event is located at the next token.
         let end = if end.from == end.to { last.map_or(place, |node| node.place) } else { end };
         place.to = end.to.max(place.to);
         (place.span.end_line, place.span.end_column) = (end.span.end_line, end.span.end_column);
@@ -311,21 +314,21 @@ impl<'t> Builder<'t> {
         self.add(Node { value, place }, anchor)
     }
 
-    /// Puts a copy of what the alias stands for in its place.
+    /// Inserts the node that an alias refers to.
     fn alias(&mut self, anchor: usize, place: Place) -> Result<(), Diagnostic> {
         let Some(found) = self.anchors.get(&anchor) else {
-            return Err(refusal(
+            return Err(error_at(
                 Code::Syntax,
                 "an alias cannot be used inside its own anchor",
                 place.span,
             ));
         };
         let node = Node { value: found.value.clone(), place };
-        weigh(&node, self.open.len(), &mut self.nodes, &mut self.aliased_bytes, place.span)?;
+        count_alias(&node, self.open.len(), &mut self.nodes, &mut self.aliased_bytes, place.span)?;
         self.add(node, 0)
     }
 
-    /// Adds a complete node to what is open.
+    /// Adds a complete node to the enclosing list or mapping.
     fn add(&mut self, node: Node<'t>, anchor: usize) -> Result<(), Diagnostic> {
         self.nodes += 1;
         if self.nodes > NODES_MAX {
@@ -342,11 +345,11 @@ impl<'t> Builder<'t> {
             }
             Some(Content::Map(_, key @ None)) => {
                 let Node { value: Value::Scalar(Scalar { text, style }), place } = node else {
-                    return Err(refusal(Code::Syntax, "a key must be a string", node.place.span));
+                    return Err(error_at(Code::Syntax, "a key must be a string", node.place.span));
                 };
                 if text == "<<" && style == Style::Plain {
                     let message = "merge keys are not part of YAML 1.2";
-                    return Err(refusal(Code::Syntax, message, place.span)
+                    return Err(error_at(Code::Syntax, message, place.span)
                         .with_help("repeat the keys, or set them for all tasks under `defaults`"));
                 }
                 *key = Some(Key { text, place });
@@ -356,8 +359,8 @@ impl<'t> Builder<'t> {
     }
 }
 
-/// Counts what an alias adds, and stops when it is too much.
-fn weigh(
+/// Counts the size that an alias adds, and fails if a limit is exceeded.
+fn count_alias(
     node: &Node<'_>,
     depth: usize,
     nodes: &mut usize,
@@ -373,32 +376,32 @@ fn weigh(
         Value::List(_) | Value::Map(_) if depth >= ALIASED_DEPTH_MAX => {
             let message =
                 format!("aliases expand beyond the nesting limit of {ALIASED_DEPTH_MAX} levels");
-            return Err(refusal(Code::Limit, message, at));
+            return Err(error_at(Code::Limit, message, at));
         }
         Value::List(items) => {
-            items.iter().try_for_each(|item| weigh(item, depth + 1, nodes, bytes, at))?;
+            items.iter().try_for_each(|item| count_alias(item, depth + 1, nodes, bytes, at))?;
         }
         Value::Map(entries) => {
             for (key, value) in entries.iter() {
                 *nodes += 1;
                 *bytes += key.text.len();
-                weigh(value, depth + 1, nodes, bytes, at)?;
+                count_alias(value, depth + 1, nodes, bytes, at)?;
             }
         }
     }
     if *bytes > ALIASED_BYTES_MAX {
         let message = format!("aliases expand to more than {ALIASED_BYTES_MAX} bytes");
-        return Err(refusal(Code::Limit, message, at));
+        return Err(error_at(Code::Limit, message, at));
     }
     Ok(())
 }
 
 fn too_many_nodes(at: Span) -> Diagnostic {
     let message = format!("the document has more than {NODES_MAX} values after expanding aliases");
-    refusal(Code::Limit, message, at)
+    error_at(Code::Limit, message, at)
 }
 
-/// Whether a tag says that a scalar is a text. Of others, those that change nothing are taken.
+/// Whether a tag marks a scalar as a string. Other tags are accepted only if they have no effect.
 fn check_tag(tag: Option<&Tag>, place: Place) -> Result<bool, Diagnostic> {
     let Some(tag) = tag else { return Ok(false) };
     match (tag.handle(), tag.suffix()) {
@@ -406,7 +409,7 @@ fn check_tag(tag: Option<&Tag>, place: Place) -> Result<bool, Diagnostic> {
         ("tag:yaml.org,2002:", "map" | "seq" | "int" | "float" | "bool" | "null") => Ok(false),
         (handle, suffix) => {
             let message = format!("YAML tags such as {handle}{suffix} are not supported");
-            Err(refusal(Code::Syntax, message, place.span))
+            Err(error_at(Code::Syntax, message, place.span))
         }
     }
 }

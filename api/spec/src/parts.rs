@@ -17,12 +17,12 @@ pub(crate) struct Parts<'t> {
     pub(crate) filters: Vec<&'t str>,
     /// The formats it passes to the `date` filter.
     pub(crate) formats: Vec<&'t str>,
-    pub(crate) faults: Vec<SyntaxError<'t>>,
+    pub(crate) faults: Vec<ParseError<'t>>,
 }
 
 /// A syntax error.
 #[derive(Debug)]
-pub(crate) struct SyntaxError<'t> {
+pub(crate) struct ParseError<'t> {
     /// The `${{ }}` block with the error, or `None` if it applies to the whole text.
     pub(crate) block: Option<&'t str>,
     pub(crate) error: SyntaxError,
@@ -60,7 +60,7 @@ impl<'t> Parts<'t> {
                 }
                 Err(error) => {
                     let help = condition::signs(inner);
-                    parts.faults.push(SyntaxError { block: Some(block), error, help });
+                    parts.faults.push(ParseError { block: Some(block), error, help });
                 }
             }
         }
@@ -74,7 +74,7 @@ impl<'t> Parts<'t> {
                     .find(|help| !help.is_empty())
                     .unwrap_or_default()
             };
-            parts.faults.push(SyntaxError { block: None, error, help });
+            parts.faults.push(ParseError { block: None, error, help });
         }
         parts
     }

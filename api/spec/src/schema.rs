@@ -29,8 +29,8 @@ mod tests {
     use crate::section::Schema;
     use crate::{Code, Severity, name_of_file, parse, render_text};
     use crate::{
-        alerts, approval, branch, concurrency, hooks, look, nested, params, placement, retry,
-        schedule, task, trigger, wait, workflow,
+        alerts, approval, branch, concurrency, hooks, nested, params, placement, retry, schedule,
+        sensor, task, trigger, wait, workflow,
     };
 
     /// Each key table, with the JSON pointer of its definition in the schema.
@@ -50,7 +50,7 @@ mod tests {
         ("/$defs/for_each", &nested::EACH),
         ("/$defs/wait", &wait::WAIT),
         ("/$defs/term", &wait::TERM),
-        ("/$defs/arrival", &look::ARRIVAL),
+        ("/$defs/arrival", &sensor::ARRIVAL),
         ("/$defs/hooks", &hooks::HOOKS),
         ("/$defs/hook", &hooks::HOOK),
         ("/$defs/alert", &alerts::ALERT),

@@ -22,7 +22,7 @@ const HAS_ROWS: &str = "response.count > 0";
 const POLL_TIME_MAX: DurationMs = DurationMs(60_000);
 
 /// Maximum number of checks in one poll. They all run concurrently.
-pub(crate) const LOOKS_MAX: usize = 20;
+pub(crate) const SENSORS_MAX: usize = 20;
 
 pub(crate) const ARRIVAL: Schema = Schema {
     what: "`file`",

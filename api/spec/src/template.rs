@@ -1,4 +1,4 @@
-//! What templates refer to: checked before a run finds out.
+//! Checks the references in templates at compile time, so that they do not fail during a run.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,40 +12,40 @@ use crate::ancestors::Ancestors;
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::{Node, Style, Value};
 use crate::needs::Positions;
-use crate::parts::{Parts, SyntaxError};
+use crate::parts::{ParseError, Parts};
 use crate::reference::{Reference, references_in, references_of_condition};
 use crate::section::{Item, Reader};
 use crate::{condition, foreign_syntax, injection, name, nested, secret, state};
 
-/// What a template can look up in this release.
+/// The top-level names that a template can use in this release.
 pub(crate) const ROOTS: [&str; 7] =
     ["env", "params", "run", "secrets", "tasks", "vars", "workflow"];
 
-/// What a later release will offer.
+/// Top-level names that are reserved for a later release.
 pub(crate) const LATER_ROOTS: [&str; 1] = ["response"];
 
-/// What there is to know of a task.
+/// The fields of `tasks.ID`.
 const TASK_FIELDS: [&str; 4] = ["state", "outputs", "exit_code", "started_at"];
 
-/// What there is to know of a run.
+/// The fields of `run`.
 const RUN_FIELDS: [&str; 4] = ["id", "logical_time", "data_interval", "trigger"];
 
-/// The time of the run in the words of Airflow.
+/// Airflow's names for the logical date and the data interval.
 pub(crate) const AIRFLOW_WORDS: [&str; 4] =
     ["ds", "ds_nodash", "data_interval_start", "data_interval_end"];
 
-/// A text that is a template, to be checked once all tasks are known.
+/// A template that is checked once all tasks are known.
 #[derive(Debug)]
 pub(crate) struct Template<'n> {
     pub(crate) text: &'n str,
     node: &'n Node<'n>,
     pointer: String,
     pub(crate) role: Role,
-    /// What of it is no word of a shell; worked out when it is first asked.
+    /// The parts of the template that are not shell-quoted. Computed on first use.
     pub(crate) unquoted: OnceCell<String>,
 }
 
-/// Where a template stands; for those of a task, with its position.
+/// Where a template is used. Task-level variants hold the task's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The environment of all tasks.
@@ -56,20 +56,20 @@ pub(crate) enum Role {
     Script(usize),
     /// The command that runs its script.
     Shell(usize),
-    /// A condition of a task: all of it is an expression.
+    /// A condition of a task. The whole string is an expression.
     Condition(usize),
-    /// What a task is done for.
+    /// The `for_each` list of a task.
     Items(usize),
     /// An output of the run.
     Output,
     /// The default of a parameter.
     Default,
-    /// The key by which runs count against each other.
+    /// The concurrency key.
     ConcurrencyKey,
 }
 
 impl<'n> Reader<'n> {
-    /// Remembers a text, if it is a template.
+    /// Records a string for checking, if it is a template.
     pub(crate) fn template(&mut self, item: Item<'n, '_>, text: &'n str, role: Role) {
         foreign_syntax::check(self, item, text);
         if is_template(text) {
@@ -77,13 +77,13 @@ impl<'n> Reader<'n> {
         }
     }
 
-    /// Remembers a condition of the task at this position.
+    /// Records a condition of the task at this index for checking.
     pub(crate) fn condition(&mut self, item: Item<'n, '_>, text: &'n str, task: usize) {
         self.templates.push(Template::new(&item, text, Role::Condition(task)));
     }
 }
 
-/// What there is to refer to.
+/// The names that templates can refer to.
 #[derive(Debug)]
 pub(crate) struct Scope<'s> {
     pub(crate) params: &'s BTreeMap<Name, Param>,
@@ -91,18 +91,18 @@ pub(crate) struct Scope<'s> {
     pub(crate) env: &'s BTreeMap<String, String>,
     pub(crate) positions: &'s Positions<'s>,
     pub(crate) tasks: &'s [TaskDefinition],
-    /// `None` if the tasks wait for each other, and nothing comes before anything. Worked out when
-    /// it is first asked: most refer to what they need.
+    /// `None` if the tasks form a cycle. Computed on first use, because most templates refer only
+    /// to direct dependencies.
     pub(crate) ancestors: OnceCell<Option<Ancestors>>,
 }
 
 impl Scope<'_> {
-    /// Whether one task may know what another has come to.
-    fn comes_after(&self, task: usize, before: usize) -> bool {
+    /// Whether `task` may read the result of `before`.
+    fn depends_on(&self, task: usize, before: usize) -> bool {
         let needs = &self.tasks[task].needs;
         let is_needed =
             u32::try_from(before).is_ok_and(|before| needs.binary_search(&before).is_ok());
-        // What stands beside the DAG comes when it is over, or asks for what is there.
+        // A hook is outside the DAG: it runs afterwards, or reads whatever is available.
         is_needed || self.tasks[task].hook.is_some() || {
             let ancestors = self.ancestors.get_or_init(|| Ancestors::new(self.tasks));
             ancestors.as_ref().is_none_or(|ancestors| ancestors.contains(task, before))
@@ -122,10 +122,10 @@ pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
         let parts = Parts::of(template.text, template.is_condition());
         for reference in template.all(parts.names) {
             check_one(reader, scope, &template, &reference);
-            note_judged(reader, scope, template.role, &reference);
+            record_state_read(reader, scope, template.role, &reference);
             check_disabled(reader, scope, &template, &reference);
         }
-        check_question(reader, scope, &template);
+        check_bare_param(reader, scope, &template);
         check_filters(reader, &template, &parts.filters);
         check_formats(reader, &template, &parts.formats);
         check_states(reader, &template);
@@ -135,7 +135,7 @@ pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
     }
 }
 
-fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &SyntaxError<'_>) {
+fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &ParseError<'_>) {
     let what = if template.is_condition() { "condition" } else { "template" };
     let message = format!("invalid {what}: {}", fault.error.reason);
     let place = template.node.place;
@@ -148,7 +148,7 @@ fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &Syntax
     reader.report.add(found.at(span, template.pointer.clone()));
 }
 
-/// Reports formats of dates that come to nothing, and warns of those that mean something else.
+/// Rejects invalid date formats, and warns about those that are probably mistakes.
 fn check_formats(reader: &mut Reader<'_>, template: &Template<'_>, formats: &[&str]) {
     for format in formats {
         let found = match check_format(format) {
@@ -164,7 +164,7 @@ fn check_formats(reader: &mut Reader<'_>, template: &Template<'_>, formats: &[&s
     }
 }
 
-/// Warns of outputs of a task that is left out. Whoever says what to take instead knows of it.
+/// Warns about reading the outputs of a disabled task, unless the template has a fallback.
 fn check_disabled(
     reader: &mut Reader<'_>,
     scope: &Scope<'_>,
@@ -184,14 +184,14 @@ fn check_disabled(
     }
 }
 
-/// Reports a condition that is a parameter alone, and one that is neither true nor false.
-fn check_question(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Template<'_>) {
+/// Rejects a condition that consists only of a non-boolean parameter.
+fn check_bare_param(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Template<'_>) {
     let text = template.text.trim();
     let inner = text.strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
     let text = inner.unwrap_or(text).trim();
     let Some(param) = text.strip_prefix("params.") else { return };
     let kind = scope.kind_of(param).filter(|_| template.is_condition());
-    if let Some(question) = kind.and_then(|kind| condition::question(param, kind)) {
+    if let Some(question) = kind.and_then(|kind| condition::comparison_for(param, kind)) {
         let message = format!("`{text}` is not a boolean");
         let found = Diagnostic::new(Severity::Error, Code::WrongType, message);
         template.report(
@@ -202,8 +202,13 @@ fn check_question(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Templat
     }
 }
 
-/// Notes that a condition looks at the state of a task.
-fn note_judged(reader: &mut Reader<'_>, scope: &Scope<'_>, role: Role, reference: &Reference) {
+/// Records that a condition reads the state of a task.
+fn record_state_read(
+    reader: &mut Reader<'_>,
+    scope: &Scope<'_>,
+    role: Role,
+    reference: &Reference,
+) {
     let (Role::Condition(task), "tasks", [id, field, ..]) =
         (role, reference.root.as_str(), reference.fields.as_slice())
     else {
@@ -214,7 +219,7 @@ fn note_judged(reader: &mut Reader<'_>, scope: &Scope<'_>, role: Role, reference
     }
 }
 
-/// Reports conditions that ask for a state that no task is ever in.
+/// Rejects comparisons with a task state that does not exist.
 fn check_states(reader: &mut Reader<'_>, template: &Template<'_>) {
     for (text, meant) in state::unknown(template.text) {
         let message = format!("unknown task state {text:?}");
@@ -233,13 +238,13 @@ fn check_filters(reader: &mut Reader<'_>, template: &Template<'_>, filters: &[&s
     }
 }
 
-/// The line of the mistake, where the lines of the template are lines of the document.
+/// Returns the line of the error in a literal block, or else the span of the whole template.
 fn span_of_error(reader: &Reader<'_>, template: &Template<'_>, error: &SyntaxError) -> Span {
     let span = template.node.place.span;
     let is_literal =
         matches!(&template.node.value, Value::Scalar(scalar) if scalar.style == Style::Literal);
     let lines = u32::try_from(error.line).unwrap_or(u32::MAX);
-    // The scalar begins where its first word stands, behind any blank lines.
+    // The scalar's span starts at its first word, after any blank lines.
     let blank = template.text.chars().take_while(|&char| char == '\n').count();
     let line = span.line.saturating_add(lines).saturating_sub(1);
     let line = line.saturating_sub(u32::try_from(blank).unwrap_or(0));
@@ -256,9 +261,9 @@ impl<'n> Template<'n> {
         matches!(self.role, Role::Condition(_))
     }
 
-    /// Adds a finding about a word in it.
+    /// Adds a diagnostic located at `word` within the template.
     pub(crate) fn report(&self, reader: &mut Reader<'_>, found: Diagnostic, word: &str) {
-        // To find the place takes as long as the text is.
+        // Locating the word takes linear time, so skip it if the diagnostic will not be shown.
         let span = if reader.report.shows_more(found.severity) {
             reader.report.locate_looked_up(self.node.place, word)
         } else {
@@ -267,7 +272,7 @@ impl<'n> Template<'n> {
         reader.report.add(found.at(span, self.pointer.clone()));
     }
 
-    /// What it looks up, with that which the engine does not tell.
+    /// Returns all references, including those that the template engine does not report.
     fn all(&self, names: BTreeSet<String>) -> BTreeSet<Reference> {
         if self.is_condition() {
             references_of_condition(names, self.text)
@@ -292,13 +297,13 @@ fn check_one(
             let message =
                 "`vars` is not available in the outputs of a run, which are evaluated later";
             let help = "write the value to a task output".to_owned();
-            Err(Wrong::new(message.to_owned(), Some(help)))
+            Err(BadReference::new(message.to_owned(), Some(help)))
         }
         ("env" | "params" | "tasks", []) | ("vars", _) => Ok(()),
         ("run", ["data_interval", rest @ ..]) => {
             check_fields("run.data_interval", rest, &["start", "end"])
         }
-        ("run", ["state"]) if comes_last(scope, template.role) => Ok(()),
+        ("run", ["state"]) if runs_after_result(scope, template.role) => Ok(()),
         ("run", fields) => check_fields("run", fields, &RUN_FIELDS),
         ("workflow", fields) if matches!(template.role, Role::Default | Role::ConcurrencyKey) => {
             check_fields("workflow", fields, &["name", "labels"])
@@ -309,19 +314,22 @@ fn check_one(
         ("secrets", _) => {
             let message = "a secret cannot be used in an expression: only the worker has its value";
             let help = "use the secret on its own: `${{ secrets.NAME }}`".to_owned();
-            Err(Wrong::new(message.to_owned(), Some(help)))
+            Err(BadReference::new(message.to_owned(), Some(help)))
         }
         ("needs" | "steps", [_, ..]) => {
             let message = format!("task results are under `tasks`, not `{}`", reference.root);
-            Err(Wrong::new(message, Some(format!("use `{}`", foreign_syntax::of_task(&fields)))))
+            Err(BadReference::new(
+                message,
+                Some(format!("use `{}`", foreign_syntax::of_task(&fields))),
+            ))
         }
         ("inputs", [_, ..]) => {
             let message = "run parameters are under `params`, not `inputs`".to_owned();
-            Err(Wrong::new(message, Some(format!("use `params.{}`", fields.join(".")))))
+            Err(BadReference::new(message, Some(format!("use `params.{}`", fields.join(".")))))
         }
         (root, _) => check_root(scope, template, root),
     };
-    if let Err(Wrong { code, message, help }) = wrong {
+    if let Err(BadReference { code, message, help }) = wrong {
         if reader.report.is_full() {
             reader.report.add(Diagnostic::new(Severity::Error, code, message));
             return;
@@ -334,14 +342,14 @@ fn check_one(
     }
 }
 
-/// Whether a template is evaluated when its run has come to something.
-fn comes_last(scope: &Scope<'_>, role: Role) -> bool {
+/// Whether the template is evaluated after the run has a result.
+fn runs_after_result(scope: &Scope<'_>, role: Role) -> bool {
     let (Role::Env(task) | Role::Script(task) | Role::Shell(task)) = role else { return false };
     let hook = scope.tasks.get(task).and_then(|task| task.hook);
     hook.is_some_and(|hook| hook != Hook::Start)
 }
 
-/// Whether a name is that of the item that a task is done for, or of its position.
+/// Whether `root` names the `for_each` item or its index.
 fn is_of_item(scope: &Scope<'_>, role: Role, root: &str) -> bool {
     match role {
         Role::Env(task) | Role::Script(task) | Role::Shell(task) => {
@@ -356,20 +364,20 @@ fn is_of_item(scope: &Scope<'_>, role: Role, root: &str) -> bool {
     }
 }
 
-/// Why a reference leads nowhere.
-struct Wrong {
+/// Why a reference is invalid.
+struct BadReference {
     code: Code,
     message: String,
     help: Option<String>,
 }
 
-impl Wrong {
+impl BadReference {
     fn new(message: String, help: Option<String>) -> Self {
         Self { code: Code::UnknownReference, message, help }
     }
 }
 
-fn check_param(scope: &Scope<'_>, param: &str) -> Result<(), Wrong> {
+fn check_param(scope: &Scope<'_>, param: &str) -> Result<(), BadReference> {
     if scope.params.contains_key(param) {
         return Ok(());
     }
@@ -378,20 +386,23 @@ fn check_param(scope: &Scope<'_>, param: &str) -> Result<(), Wrong> {
         Some(near) => format!("did you mean `params.{near}`?"),
         None => format!("declare it: `params: {{{param}: ...}}` at the top of the file"),
     };
-    Err(Wrong::new(format!("`params.{param}` is not declared"), Some(help)))
+    Err(BadReference::new(format!("`params.{param}` is not declared"), Some(help)))
 }
 
-fn check_variable(scope: &Scope<'_>, role: Role, variable: &str) -> Result<(), Wrong> {
+fn check_variable(scope: &Scope<'_>, role: Role, variable: &str) -> Result<(), BadReference> {
     if matches!(role, Role::WorkflowEnv | Role::Default) {
         let message = format!("`env.{variable}` is not available here yet");
-        return Err(Wrong::new(message, Some("put the shared value under `params`".to_owned())));
+        return Err(BadReference::new(
+            message,
+            Some("put the shared value under `params`".to_owned()),
+        ));
     }
     if let Some(text) = scope.env.get(variable) {
         if quorate_expression::secrets(text).next().is_none() {
             return Ok(());
         }
         let message = format!("`env.{variable}` contains a secret, so a template cannot read it");
-        return Err(Wrong::new(
+        return Err(BadReference::new(
             message,
             Some("read it from the environment of the task".to_owned()),
         ));
@@ -400,12 +411,15 @@ fn check_variable(scope: &Scope<'_>, role: Role, variable: &str) -> Result<(), W
         Some(near) => format!("did you mean `env.{near}`?"),
         None => format!("add `env: {{{variable}: ...}}` at the top of the file"),
     };
-    Err(Wrong::new(format!("`env.{variable}` is not set in the workflow's `env`"), Some(help)))
+    Err(BadReference::new(
+        format!("`env.{variable}` is not set in the workflow's `env`"),
+        Some(help),
+    ))
 }
 
-fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<(), Wrong> {
+fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<(), BadReference> {
     let Some(&position) = scope.positions.get(id) else {
-        return Err(Wrong::new(format!("unknown task `{id}`"), Some(near_task(scope, id))));
+        return Err(BadReference::new(format!("unknown task `{id}`"), Some(near_task(scope, id))));
     };
     if let [field, ..] = rest {
         check_fields("tasks.ID", &[field], &TASK_FIELDS)?;
@@ -417,14 +431,14 @@ fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<
         Role::Output => return Ok(()),
         Role::WorkflowEnv => {
             let message = format!("`tasks.{id}` is not available in the workflow's `env`");
-            return Err(Wrong::new(
+            return Err(BadReference::new(
                 message,
                 Some("set the variable in the `env` of a task".to_owned()),
             ));
         }
         Role::Default => {
             let message = format!("`tasks.{id}` is not available when the run starts");
-            return Err(Wrong::new(
+            return Err(BadReference::new(
                 message,
                 Some("defaults are evaluated before any task runs".to_owned()),
             ));
@@ -432,7 +446,7 @@ fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<
         Role::ConcurrencyKey => {
             let message = format!("`tasks.{id}` is not available before the run starts");
             let help = "the key is evaluated when the run is submitted; use `params`".to_owned();
-            return Err(Wrong::new(message, Some(help)));
+            return Err(BadReference::new(message, Some(help)));
         }
         Role::Env(task)
         | Role::Script(task)
@@ -440,16 +454,16 @@ fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<
         | Role::Condition(task)
         | Role::Items(task) => task,
     };
-    if scope.comes_after(reader, position) {
+    if scope.depends_on(reader, position) {
         return Ok(());
     }
     let of = scope.tasks[reader].id.as_str();
     let message = format!("`{of}` refers to `{id}`, but does not depend on it");
-    Err(Wrong::new(message, Some(format!("add `{id}` to its `needs`"))))
+    Err(BadReference::new(message, Some(format!("add `{id}` to its `needs`"))))
 }
 
-/// Of some tasks the file itself says what they put out.
-fn check_output(task: &TaskDefinition, output: Option<&str>) -> Result<(), Wrong> {
+/// Checks an output name, for the kinds of task whose outputs the file determines.
+fn check_output(task: &TaskDefinition, output: Option<&str>) -> Result<(), BadReference> {
     let known: Vec<String> = match &task.action {
         _ if task.for_each.is_some() => {
             let is_name = |output: &&str| !output.starts_with(|c: char| c.is_ascii_digit());
@@ -458,25 +472,25 @@ fn check_output(task: &TaskDefinition, output: Option<&str>) -> Result<(), Wrong
             let help = format!(
                 "use `outputs[0].{output}` or `outputs | map(attribute=\"{output}\") | list`"
             );
-            return Err(Wrong::new(message, Some(help)));
+            return Err(BadReference::new(message, Some(help)));
         }
         Action::Approval(approval) => approval.inputs.keys().map(Name::to_string).collect(),
         Action::Work { kind, params } if matches!(kind.as_str(), "http" | "sql") => {
             let params = params.value();
             let outputs = params.pointer("/response/outputs").and_then(Json::as_object);
-            // Without a word, a query puts out the columns of its row.
+            // By default, a query outputs the columns of its row.
             if outputs.is_none() && kind.as_str() == "sql" {
                 return Ok(());
             }
             outputs.into_iter().flatten().map(|(name, _)| name.clone()).collect()
         }
         Action::Work { .. } | Action::Workflow(_) => return Ok(()),
-        // What it has found.
+        // A sensor outputs what it found.
         Action::Wait(_) if task.poll.is_some() => return Ok(()),
         Action::Noop | Action::Switch(_) | Action::Wait(_) => Vec::new(),
     };
     if known.is_empty() {
-        return Err(Wrong::new(format!("`{}` has no outputs", task.id), None));
+        return Err(BadReference::new(format!("`{}` has no outputs", task.id), None));
     }
     let is_known = |output: &&str| known.iter().any(|name| name == output);
     let Some(output) = output.filter(|output| !is_known(output)) else { return Ok(()) };
@@ -484,7 +498,7 @@ fn check_output(task: &TaskDefinition, output: Option<&str>) -> Result<(), Wrong
         Some(near) => format!("did you mean `{near}`?"),
         None => format!("available outputs: {}", known.join(", ")),
     };
-    Err(Wrong::new(format!("`{}` has no output `{output}`", task.id), Some(help)))
+    Err(BadReference::new(format!("`{}` has no output `{output}`", task.id), Some(help)))
 }
 
 fn near_task(scope: &Scope<'_>, id: &str) -> String {
@@ -501,26 +515,26 @@ fn near_task(scope: &Scope<'_>, id: &str) -> String {
     }
 }
 
-fn check_fields(of: &str, fields: &[&str], known: &[&'static str]) -> Result<(), Wrong> {
+fn check_fields(of: &str, fields: &[&str], known: &[&'static str]) -> Result<(), BadReference> {
     match fields {
         [field, ..] if !known.contains(field) => {
             let message = format!("`{of}` has no field `{field}`");
-            Err(Wrong::new(message, Some(format!("available fields: {}", known.join(", ")))))
+            Err(BadReference::new(message, Some(format!("available fields: {}", known.join(", ")))))
         }
         _ => Ok(()),
     }
 }
 
-fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<(), Wrong> {
+fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<(), BadReference> {
     let text = template.text;
-    // What is left of `tasks.my-task`, which is reported as `my`.
+    // `tasks.my-task` is parsed as a subtraction. Its first half is already reported.
     let tail = format!("-{root}");
     if text.contains(&tail) && scope.positions.keys().any(|id| id.ends_with(&tail)) {
         return Ok(());
     }
     if LATER_ROOTS.contains(&root) {
         let message = format!("not supported yet: `{root}` in a template");
-        return Err(Wrong { code: Code::NotSupportedYet, message, help: None });
+        return Err(BadReference { code: Code::NotSupportedYet, message, help: None });
     }
     if let Role::Condition(task) = template.role
         && scope.tasks.get(task).is_some_and(|task| nested::is_of_item(task, root))
@@ -530,12 +544,12 @@ fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<
         );
         let help =
             "filter the list instead: `for_each: \"${{ params.list | reject('eq', 'b') }}\"`";
-        return Err(Wrong::new(message, Some(help.to_owned())));
+        return Err(BadReference::new(message, Some(help.to_owned())));
     }
     if root == "item" || root == nested::INDEX {
         let message = format!("`{root}` is only available in a task with `for_each`");
         let help = "add `for_each: [a, b]` to the task; `as` renames the item";
-        return Err(Wrong::new(message, Some(help.to_owned())));
+        return Err(BadReference::new(message, Some(help.to_owned())));
     }
     let mut unquoted = condition::unquoted(text);
     let unquoted = unquoted.find(|word| word.split('-').any(|part| part == root));
@@ -549,5 +563,5 @@ fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<
             [&ROOTS[..], &AIRFLOW_WORDS].concat().join(", ")
         ),
     };
-    Err(Wrong::new(format!("unknown name `{root}` in a template"), Some(help)))
+    Err(BadReference::new(format!("unknown name `{root}` in a template"), Some(help)))
 }

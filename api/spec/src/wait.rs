@@ -1,7 +1,7 @@
-//! The key `wait`: what a task waits for that does no work of its own.
+//! The `wait` key: a task that waits for a time, another run or a sensor.
 //!
-//! One thing that a worker looks for is work of its kind, done again until it succeeds. Joined with
-//! others by `all` and `any` it is a part of a condition.
+//! A single sensor compiles to a task of its kind that is repeated until it succeeds. A sensor
+//! inside `all` or `any` compiles to a term of the wait condition.
 
 use quorate_expression::{WINDOWS, Window, Zone};
 use quorate_model::workflow::{
@@ -13,16 +13,16 @@ use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader, Schema};
-use crate::sensor::{self, LOOKS_MAX};
+use crate::sensor::{self, SENSORS_MAX};
 use crate::task::Draft;
 use crate::template::Role;
 use crate::{duration, name};
 
-/// How long a task waits that does not say, for what may never come.
+/// Default timeout for a condition that may never hold.
 const TIMEOUT_DEFAULT: DurationMs = DurationMs(7 * 24 * 3_600_000);
 
-/// In the middle of a week and of a month, in milliseconds since 1970.
-const SOME_NOON: u64 = 1_795_005_000_000;
+/// A sample time in the middle of a week and of a month, as Unix milliseconds.
+const SAMPLE_TIME: u64 = 1_795_005_000_000;
 
 pub(crate) const WAIT: Schema = Schema {
     what: "`wait`",
@@ -87,11 +87,11 @@ pub(crate) const TERM: Schema = Schema {
     )],
 };
 
-/// What there may be one of, in the order in which it is asked for.
+/// The mutually exclusive condition keys, in lookup order.
 const KINDS: [&str; 8] = ["for", "until", "workflow", "all", "any", "file", "http", "sql"];
 
-/// Reads the keys of a task that waits: `wait: 10m`, `wait: 06:00` or a mapping. Where a worker
-/// looks for something, also how.
+/// Reads a wait task: `wait: 10m`, `wait: 06:00` or a mapping. Also returns the polling settings if
+/// the condition has a sensor.
 pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     task: &Fields<'n, '_>,
@@ -127,8 +127,8 @@ pub(crate) fn read<'n>(
         wait.on_timeout = reader.one_of(item, &CHOICES, "value for `on_timeout`");
     }
     let outputs = task.get("outputs");
-    let looked_for = kind.filter(|kind| matches!(*kind, "file" | "http" | "sql"));
-    let action = match looked_for.and_then(|kind| Some((kind, fields.get(kind)?))) {
+    let sensor_kind = kind.filter(|kind| matches!(*kind, "file" | "http" | "sql"));
+    let action = match sensor_kind.and_then(|kind| Some((kind, fields.get(kind)?))) {
         Some((kind, found)) => {
             refuse(reader, &fields, "on_failure", "`workflow`");
             sensor::read(reader, found, outputs, index, kind)
@@ -155,7 +155,7 @@ pub(crate) fn read<'n>(
     (action, Some(poll))
 }
 
-/// What is said of the whole condition.
+/// Checks the limits and reads the options that apply to the whole condition.
 fn check<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -167,8 +167,8 @@ fn check<'n>(
         reader.bad_value(item, Code::Limit, message);
     }
     let looks = wait.looks();
-    if looks > LOOKS_MAX {
-        let message = format!("too many sensors in one wait (limit {LOOKS_MAX})");
+    if looks > SENSORS_MAX {
+        let message = format!("too many sensors in one wait (limit {SENSORS_MAX})");
         reader.bad_value(item, Code::Limit, message);
     }
     if let Some(item) = fields.get("poll").filter(|_| looks == 0) {
@@ -191,7 +191,7 @@ fn check<'n>(
         patience.is_some_and(|item| reader.one_of(item, &CHOICES, "value for `on_failure`"));
 }
 
-/// The key that says what is waited for: there must be one.
+/// Returns the key that selects the condition. Exactly one is required.
 fn kind_of(
     reader: &mut Reader<'_>,
     item: Item<'_, '_>,
@@ -218,7 +218,7 @@ fn kind_of(
     first
 }
 
-/// Reports a key that says something of another that is not there.
+/// Rejects `key` if it is present, because it requires the missing key `of`.
 fn refuse(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, key: &str, of: &str) {
     if let Some(item) = fields.get(key) {
         let message = format!("`{key}` requires {of}");
@@ -226,7 +226,7 @@ fn refuse(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, key: &str, of: &str)
     }
 }
 
-/// Adds a part of a condition behind what it is made of.
+/// Appends a condition to `nodes` in postfix order.
 fn condition<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
@@ -273,7 +273,7 @@ fn part<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize, nodes: &m
     condition(reader, item, &fields, kind, index, nodes);
 }
 
-/// `10m`, or a point in time.
+/// Reads a duration such as `10m`, or a point in time.
 fn time<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<Term> {
     match duration::parse(reader.text(item)?) {
         Ok(span) => Some(Term::For(span)),
@@ -296,7 +296,7 @@ fn until<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Optio
     Some(Term::Until(text.to_owned()))
 }
 
-/// Runs of another workflow, or a task of them.
+/// Reads a dependency on the runs of another workflow, or on one of their tasks.
 fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>) -> Option<Term> {
     let text = reader.fixed(item)?;
     let workflow = reader.name(name::workflow(text), item.node.place, &item.path)?;
@@ -314,7 +314,7 @@ fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>
     Some(Term::Runs(Dependency { workflow, task, wanted, window }))
 }
 
-/// What a run or a task is to come to.
+/// Reads the state that the run or task must reach.
 pub(crate) fn state<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Wanted {
     const STATES: [(&str, Wanted); 3] =
         [("succeeded", Wanted::Succeeded), ("failed", Wanted::Failed), ("ended", Wanted::Ended)];
@@ -337,7 +337,7 @@ fn window<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
     None
 }
 
-/// `last3Hours`, as DolphinScheduler has it, is `last_3_hours`.
+/// Converts DolphinScheduler's `last3Hours` to `last_3_hours`.
 fn to_snake_case(text: &str) -> String {
     let mut words = String::new();
     let mut before = '_';
@@ -352,7 +352,7 @@ fn to_snake_case(text: &str) -> String {
     words
 }
 
-/// Refuses what waits for the run that it is a part of: of its own day, that is the latest.
+/// Rejects a task that waits for its own run, which is the latest run of its own day.
 pub(crate) fn check_own(
     reader: &mut Reader<'_>,
     workflow: &str,
@@ -361,9 +361,9 @@ pub(crate) fn check_own(
 ) {
     let zone = Zone::default();
     let has_itself = |window: &str| {
-        let stretches = Window::read(window).map(|window| window.stretches(SOME_NOON, &zone));
+        let stretches = Window::read(window).map(|window| window.stretches(SAMPLE_TIME, &zone));
         let mut stretches = stretches.into_iter().flatten();
-        stretches.any(|(from, to)| (from..to).contains(&SOME_NOON))
+        stretches.any(|(from, to)| (from..to).contains(&SAMPLE_TIME))
     };
     for (at, (draft, task)) in drafts.iter().zip(tasks).enumerate() {
         let Action::Wait(wait) = &task.action else { continue };

@@ -5,7 +5,7 @@ use quorate_model::TokenDigest;
 /// The authentication mode of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthMode {
-    /// No authentication: every caller is an admin. For a node that nobody else can reach.
+    /// No authentication: every caller is an admin. Use only on an isolated network.
     Open,
     /// Like `Open`, on a loopback address. Requests for a non-local host name are rejected, to
     /// prevent DNS rebinding.

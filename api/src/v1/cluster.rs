@@ -1,7 +1,7 @@
 //! The cluster and its members.
 //!
-//! Answered by the node that is asked, as it sees things: what is to be looked at when there
-//! is no leader must not wait for one.
+//! The node that receives a read answers from its own view, because operators need the cluster
+//! status most when there is no leader.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::server::response::ApiResult;
 /// The longest address of a member, in bytes: a host name and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
 
-/// Into how many whiles at most the last half day is divided: as many as a screen has room for.
+/// Maximum number of samples returned for the last 12 hours: as many as a chart can show.
 const SAMPLES_MAX: usize = 120;
 
 /// `GET /v1/cluster`: get the cluster status as seen by the responding node.
@@ -40,7 +40,7 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
     context.app.with_state(|state| {
         let LogIndex(applied) = state.applied();
         view.applied_index = applied;
-        // Those that have ended stay for a while.
+        // Finished runs stay in the state for a while.
         view.runs_live = state.runs().values().filter(|run| run.end().is_none()).count();
         view.tasks_queued = state.ready_count();
         view.workers_live = state.workers().values().filter(|worker| worker.is_live()).count();
@@ -107,7 +107,7 @@ pub(super) async fn remove(Path(member): Path<u64>, write: WriteRequest) -> ApiR
     write.context.query(&[])?;
     let known = is_member(&write, member);
     let is_gone = known.is_err();
-    // Before it is done: who cannot be named does not do it.
+    // Write the audit record first, so that no removal goes unrecorded.
     let gist = Gist::new("remove", "member", &member);
     let noted = write.commit(known.map(|()| Command::NoteDeed(NoteDeed { gist }))).await?;
     if !is_gone {
@@ -151,7 +151,7 @@ fn is_member(write: &WriteRequest, id: u64) -> Result<(), ApiError> {
     }
 }
 
-/// What came of a change of the membership: it cannot be made as things stand, or may be later.
+/// Classifies a membership change's result: a rejection is final, other errors may be retried.
 fn outcome(changed: Result<Reply, ProposeError>) -> Outcome {
     match changed {
         Ok(reply) => Ok(Ok(reply)),

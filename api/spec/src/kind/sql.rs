@@ -138,12 +138,12 @@ fn check_names(
 ) {
     let known = |name: &str| values.is_some_and(|(_, values)| values.contains_key(name));
     let names = || statements.iter().flat_map(|pieces| pieces.iter().skip(1).step_by(2));
-    let mut told = Vec::new();
+    let mut bound = Vec::new();
     for unknown in names().filter(|name| !known(name) && !BUILT_IN.contains(&name.as_str())) {
-        if told.contains(&unknown) {
+        if bound.contains(&unknown) {
             continue;
         }
-        told.push(unknown);
+        bound.push(unknown);
         let given = values.iter().flat_map(|(_, values)| values.keys()).map(String::as_str);
         let help = match name::nearest(unknown, given) {
             Some(near) => format!("did you mean `:{near}`?"),

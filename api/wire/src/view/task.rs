@@ -272,9 +272,9 @@ pub struct TaskView {
 /// such an attempt gets a reason that explains it.
 fn tries(task: &Task, spec: &TaskDefinition) -> Vec<AttemptView> {
     let mut tries = AttemptView::all(task);
-    let looks = tries.iter_mut().filter(|_| spec.poll.is_some());
-    for look in looks.filter(|look| look.exit_code == Some(FOUND_NOTHING)) {
-        look.reason.get_or_insert_with(|| NOT_THERE.to_owned());
+    let polls = tries.iter_mut().filter(|_| spec.poll.is_some());
+    for poll in polls.filter(|poll| poll.exit_code == Some(FOUND_NOTHING)) {
+        poll.reason.get_or_insert_with(|| NOT_THERE.to_owned());
     }
     tries
 }

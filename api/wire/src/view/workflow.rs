@@ -452,7 +452,7 @@ fn params(action: &Action, workflow: &Definition) -> Value {
     match action {
         Action::Work { params, .. } => params.value(),
         Action::Noop => json!({}),
-        Action::Wait(wait) => super::wait::told(wait),
+        Action::Wait(wait) => super::wait::render(wait),
         Action::Workflow(Call { workflow, version, params, is_awaited }) => json!({
             "name": workflow,
             "version": version.map_or_else(|| json!("latest"), Value::from),
