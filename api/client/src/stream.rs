@@ -238,7 +238,7 @@ impl<R: Resume> Reconnecting<R> {
 
     async fn connect(&mut self) -> Result<(), Error> {
         let request = self.resume.request(&self.client).header(ACCEPT, "application/x-ndjson");
-        let response = self.client.line.open(request, self.client.deadline).await?;
+        let response = self.client.endpoints.open(request, self.client.deadline).await?;
         self.resume.begin(&response);
         self.open.clear();
         self.body = Some(response.bytes_stream().boxed());

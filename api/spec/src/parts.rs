@@ -59,7 +59,7 @@ impl<'t> Parts<'t> {
                     parts.add(inner);
                 }
                 Err(error) => {
-                    let help = condition::signs(inner);
+                    let help = condition::operator_hints(inner);
                     parts.faults.push(ParseError { block: Some(block), error, help });
                 }
             }
@@ -70,7 +70,7 @@ impl<'t> Parts<'t> {
             } else {
                 blocks
                     .iter()
-                    .map(|(_, inner)| condition::signs(inner))
+                    .map(|(_, inner)| condition::operator_hints(inner))
                     .find(|help| !help.is_empty())
                     .unwrap_or_default()
             };

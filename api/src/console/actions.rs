@@ -8,7 +8,7 @@ use axum::http::Method;
 use quorate_model::{Name, RunId};
 use serde_json::{Map, Value, json};
 
-use super::context::{PageContext, remember};
+use super::context::{PageContext, set_cookie};
 use super::form::{Form, back_to};
 use super::render::PageResult;
 
@@ -104,7 +104,7 @@ pub(crate) async fn forward_form(context: &PageContext, form: &Form) -> PageResu
     let started = started.map(|run| format!("/runs/{run}"));
     let mut response = back_to(started.as_deref().unwrap_or_else(|| form.one(BACK)));
     if !form.one("by").is_empty() {
-        remember(&mut response, "by", form.one("by"));
+        set_cookie(&mut response, "by", form.one("by"));
     }
     Ok(response)
 }

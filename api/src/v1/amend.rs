@@ -1,7 +1,5 @@
 //! Updating runs and workflows, and deleting runs.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::http::{StatusCode, header};
 use quorate_model::command::{AmendRun, DeleteRun, PauseWorkflow, ResumeWorkflow};

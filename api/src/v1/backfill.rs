@@ -228,7 +228,7 @@ fn check(
         trigger: "backfill".to_owned(),
         logical_time_ms: first.at.0,
         data_since_ms: first.since.0,
-        zone: definition.timezone.as_deref().and_then(Zone::parse_times).unwrap_or_default(),
+        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
     };
     let given = params.as_object().cloned().unwrap_or_default();
     let of_all = app.with_state(|state| state.settings(SettingKind::Variable));

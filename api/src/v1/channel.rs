@@ -1,6 +1,5 @@
 //! Notification channels.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 

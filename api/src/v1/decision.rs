@@ -7,7 +7,7 @@ use quorate_model::{Command, Json, RunId, TaskId, Verdict};
 use quorate_wire::request::{Empty, TaskActionRequest, TaskOutputs};
 use quorate_wire::view::Accepted;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::{approval, run, task};
 use crate::server::error::ApiError;
@@ -59,7 +59,7 @@ async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
         if let Action::Approval(approval) = &spec.action
             && matches!(verdict, Verdict::Succeeded | Verdict::Skipped | Verdict::Failed)
         {
-            approval::is_asked(approval, &write.context.caller)?;
+            approval::check_approver(approval, &write.context.caller)?;
         }
         Ok(task)
     });

@@ -8,7 +8,6 @@ use quorate_model::workflow::{Definition, TaskDefinition};
 use quorate_model::{Json, Name, Retired, Run, RunId, TaskEnd, Trigger};
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::{Attribution, RetryRunRequest, RetryScope};
-use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::approval::read;

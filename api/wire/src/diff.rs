@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     fn view(text: &str) -> WorkflowView {
-        WorkflowView::draft(&spec::parse(text, Some("w")).expect("the workflow is valid"))
+        WorkflowView::draft(&quorate_spec::parse(text, Some("w")).expect("the workflow is valid"))
     }
 
     const OLD: &str = "\

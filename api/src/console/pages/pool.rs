@@ -14,7 +14,7 @@ use crate::console::form::{Form, back_to};
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::chart::Chart;
-use crate::console::widgets::metrics::{self, MetricsSample};
+use crate::console::widgets::metrics::{self, Metric};
 use crate::server::error::ApiError;
 use crate::server::request::Path;
 
@@ -38,7 +38,7 @@ pub(crate) async fn list(context: PageContext) -> PageResult {
     let pools = context.get_page("/v1/pools", &[]).await?;
     let queued: Page<QueuedView> = context.get("/v1/queue", &[("limit", QUEUED)]).await?;
     let runs = context.get("/v1/runs", &[("state", "queued"), ("limit", QUEUED)]).await?;
-    let chart = metrics::picture(&context, MetricsSample::Queue).await?;
+    let chart = metrics::picture(&context, Metric::Queue).await?;
     render(&PoolsPage { context: &context, pools, queued: queued.items, runs, chart })
 }
 

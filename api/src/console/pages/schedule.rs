@@ -13,7 +13,7 @@ use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::chart::{Chart, Column};
-use crate::console::widgets::metrics::{self, MetricsSample};
+use crate::console::widgets::metrics::{self, Metric};
 use crate::server::request::Path;
 
 /// Upcoming times shown: enough for a week of daily runs and a daylight saving change.
@@ -43,7 +43,7 @@ struct SchedulesPage<'a> {
 /// `GET /schedules`.
 pub(crate) async fn list(context: PageContext) -> PageResult {
     let schedules = context.get_page("/v1/schedules", &[]).await?;
-    let chart = metrics::picture(&context, MetricsSample::Schedules).await?;
+    let chart = metrics::picture(&context, Metric::Schedules).await?;
     render(&SchedulesPage { context: &context, schedules, chart })
 }
 
@@ -57,7 +57,7 @@ struct SchedulePage<'a> {
     past: Vec<ScheduleOutcomeView>,
     chart: Option<Chart>,
     /// The catch-up preview: for the current pause if there is one, else for an assumed outage.
-    simulate_catch_up: Vec<ScheduleOutcomeView>,
+    catch_up: Vec<ScheduleOutcomeView>,
     /// Number of preview entries that are not shown.
     more: usize,
 }
@@ -135,11 +135,11 @@ pub(crate) async fn page(Path(id): Path<ScheduleId>, context: PageContext) -> Pa
     let since = [("since", since.as_str())];
     // For a paused schedule, the API computes the catch-up from the start of the pause.
     let since = if schedule.pause.is_some() { &since[..0] } else { &since[..] };
-    let simulate_catch_up: Page<ScheduleOutcomeView> =
+    let catch_up: Page<ScheduleOutcomeView> =
         context.get(&format!("{path}/backlog"), since).await?;
-    let mut simulate_catch_up = simulate_catch_up.items;
-    let more = simulate_catch_up.len().saturating_sub(CATCH_UP_MAX);
-    simulate_catch_up.truncate(CATCH_UP_MAX);
+    let mut catch_up = catch_up.items;
+    let more = catch_up.len().saturating_sub(CATCH_UP_MAX);
+    catch_up.truncate(CATCH_UP_MAX);
     render(&SchedulePage {
         context: &context,
         chart: lateness(&past.items),
@@ -147,7 +147,7 @@ pub(crate) async fn page(Path(id): Path<ScheduleId>, context: PageContext) -> Pa
         schedule,
         coming: coming.items,
         past: past.items,
-        simulate_catch_up,
+        catch_up,
         more,
     })
 }

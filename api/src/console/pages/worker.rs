@@ -10,7 +10,7 @@ use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
 use crate::console::widgets::chart::Chart;
-use crate::console::widgets::metrics::{self, MetricsSample};
+use crate::console::widgets::metrics::{self, Metric};
 use crate::server::request::Path;
 
 #[derive(Template)]
@@ -26,7 +26,7 @@ struct WorkersPage<'a> {
 pub(crate) async fn list(context: PageContext) -> PageResult {
     let all: Page<WorkerView> = context.get("/v1/workers", &[("limit", "1000")]).await?;
     let (live, gone) = all.items.into_iter().partition(|worker| worker.state == WorkerState::Live);
-    let chart = metrics::picture(&context, MetricsSample::Leases).await?;
+    let chart = metrics::picture(&context, Metric::Leases).await?;
     render(&WorkersPage { context: &context, live, gone, chart })
 }
 

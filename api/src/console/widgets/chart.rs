@@ -3,7 +3,7 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 
-use super;
+use crate::console::widgets;
 
 /// The height of the chart, in pixels.
 const HEIGHT: u64 = 72;

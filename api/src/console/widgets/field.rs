@@ -10,7 +10,7 @@ use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::ParamView;
 use serde_json::Value;
 
-use super;
+use crate::console::widgets;
 
 /// The form field of a parameter.
 #[derive(Clone, Debug, Template)]

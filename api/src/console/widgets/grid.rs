@@ -4,7 +4,7 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_wire::view::{RunView, TaskDefinitionView, TaskState, decile};
 
-use super;
+use crate::console::widgets;
 
 /// Maximum cells. A workflow with many tasks shows fewer runs.
 const CELLS_MAX: usize = 2_000;

@@ -3,10 +3,10 @@
 use quorate_wire::page::Page;
 use quorate_wire::view::MetricsSampleView;
 
-use super;
 use super::chart::{Chart, Column};
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
+use crate::console::widgets;
 
 /// The metric to chart.
 #[derive(Clone, Copy, Debug)]

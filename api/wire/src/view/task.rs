@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::attempt::AttemptView;
 use super::child::ChildView;
 use super::wait;
-use super::workflow::{ParamView, is_nothing};
+use super::workflow::{ParamView, is_unset};
 use crate::time::Time;
 
 /// Maximum number of upstream tasks named in `waits_for`.
@@ -196,7 +196,7 @@ pub struct TaskView {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub runs_on: BTreeMap<Name, String>,
     /// Worker resources reserved while the task runs.
-    #[serde(default, skip_serializing_if = "is_nothing")]
+    #[serde(default, skip_serializing_if = "is_unset")]
     pub resources: Resources,
     /// Number of attempts started, including a running one.
     pub attempts_begun: u32,

@@ -131,7 +131,7 @@ impl TransitionView {
             let state = Some(RunState::from(&**run).to_string());
             all.push(Self { state, ..Self::new(mark, Transition::RunEnded) });
         }
-        all.sort_by_key(Self::place);
+        all.sort_by_key(Self::sort_key);
         all
     }
 
