@@ -2,17 +2,24 @@
 //! Raft, and tests implement it on a plain state machine.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    Answer, Attempt, Course, Deed, DurationMs, Entry, Event, FormatVersion, KeyId, LogIndex, Name,
-    Request, Retired, RunEnd, RunId, Sealed, State, TaskId, UnixMs, WorkerId,
+    Answer, Attempt, Course, Deed, DurationMs, Event, KeyId, LogIndex, Name, Request, Retired,
+    RunEnd, RunId, Sealed, State, TaskId, UnixMs, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
+
+pub use quorate_wire::cluster::{
+    Cluster, CommittedEntry, ConsistencyCheck, Member, MemberVersion, MetricsSample, Storage,
+    WorkerLiveness,
+};
+
+#[doc(hidden)]
+pub use crate::compat::backend::*;
 
 /// The operations that the API server needs. Methods may be called concurrently.
 #[async_trait]
@@ -95,11 +102,14 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Streams a backup of everything committed before the call, or of the state after entry `at`.
     /// An error ends the stream.
-    async fn backup(&self, at: Option<LogIndex>) -> Result<Pieces, PastError>;
+    async fn backup(&self, at: Option<LogIndex>) -> Result<ByteStream, LogReadError>;
 
     /// Lists up to `limit` applied log entries, starting at `from`, or else the latest.
-    async fn entries(&self, from: Option<LogIndex>, limit: usize)
-    -> Result<Vec<Logged>, PastError>;
+    async fn entries(
+        &self,
+        from: Option<LogIndex>,
+        limit: usize,
+    ) -> Result<Vec<CommittedEntry>, LogReadError>;
 
     /// Reads part of an attempt's log or artifact from a worker that has it.
     async fn read(&self, read: Read) -> Result<Chunk, ReadError>;
@@ -140,62 +150,15 @@ pub trait Backend: Send + Sync + 'static {
     fn metrics(&self) -> String;
 
     /// Returns this node's retained metrics samples, oldest first.
-    fn vitals(&self) -> Vec<Vital>;
+    fn vitals(&self) -> Vec<MetricsSample>;
 
     /// Returns the workers connected to this node. On the leader, these are all connected workers.
-    fn attendance(&self) -> BTreeMap<WorkerId, Attendance>;
-}
-
-/// Worker liveness that only the leader knows. It is not in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attendance {
-    /// Time until the worker's lease expires, unless it is renewed.
-    pub lease_left: Duration,
-    /// Whether the worker reports that it cannot start tasks.
-    pub is_lacking: bool,
-}
-
-/// A sample of a node's health over an interval.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Vital {
-    /// The start of the interval.
-    pub at: UnixMs,
-    /// The known leader at the end of the interval.
-    pub leader: Option<u64>,
-    /// The term at the end of the interval.
-    pub term: u64,
-    /// Whether a quorum was reachable at every check.
-    pub quorate: bool,
-    /// The slowest fsync of the log.
-    pub sync_max: DurationMs,
-    /// The longest time that a task had waited for a worker.
-    pub wait_max: DurationMs,
-    /// The longest time that a schedule was overdue.
-    pub late_max: DurationMs,
-    /// The shortest remaining lease. Only the leader reports it.
-    pub lease_min: Option<DurationMs>,
-}
-
-impl Vital {
-    /// Merges this sample with the next one.
-    #[must_use]
-    pub fn and(self, next: Self) -> Self {
-        Self {
-            at: self.at,
-            leader: next.leader,
-            term: next.term,
-            quorate: self.quorate && next.quorate,
-            sync_max: self.sync_max.max(next.sync_max),
-            wait_max: self.wait_max.max(next.wait_max),
-            late_max: self.late_max.max(next.late_max),
-            lease_min: self.lease_min.into_iter().chain(next.lease_min).min(),
-        }
-    }
+    fn attendance(&self) -> BTreeMap<WorkerId, WorkerLiveness>;
 }
 
 /// An error from reading past entries or state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PastError {
+pub enum LogReadError {
     /// The entry was compacted or does not exist yet. The message gives the available range.
     #[error("{0}")]
     NotKept(String),
@@ -207,21 +170,8 @@ pub enum PastError {
     Store(#[from] StoreError),
 }
 
-/// An entry of the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Logged {
-    /// The log index.
-    pub index: LogIndex,
-    /// The term of the leader that wrote it.
-    pub term: u64,
-    /// The ID of that leader.
-    pub leader: u64,
-    /// The payload. `None` for a leader's initial entry and for membership changes.
-    pub entry: Option<Entry>,
-}
-
 /// A file streamed in chunks.
-pub type Pieces = mpsc::Receiver<std::io::Result<Bytes>>;
+pub type ByteStream = mpsc::Receiver<std::io::Result<Bytes>>;
 
 /// A node lacks an encryption key for secrets. The message explains the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -291,81 +241,6 @@ pub struct FinishedQuery {
     pub children: bool,
     /// The maximum number of runs.
     pub limit: usize,
-}
-
-/// The cluster as one node sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cluster {
-    /// The cluster ID.
-    pub id: String,
-    /// The ID of this node.
-    pub node: u64,
-    /// The leader, if this node knows one.
-    pub leader: Option<u64>,
-    /// The term of this node.
-    pub term: u64,
-    /// The last entry in this node's log.
-    pub last_index: u64,
-    /// The last entry known to be committed.
-    pub committed_index: u64,
-    /// The last entry applied.
-    pub applied_index: u64,
-    /// The last entry that the newest snapshot covers.
-    pub snapshot_index: u64,
-    /// When this node wrote that snapshot.
-    pub snapshot_at: Option<UnixMs>,
-    /// Milliseconds since this node heard from the leader or, on the leader, from a quorum.
-    pub last_contact_ms: Option<u64>,
-    /// Whether a quorum is reachable, as far as this node knows.
-    pub quorate: bool,
-    /// All members, sorted by ID.
-    pub members: Vec<Member>,
-    /// This node's disk status.
-    pub storage: Storage,
-    /// Whether the other voters have the same state as this node.
-    pub agreement: Agreement,
-}
-
-/// The result of comparing state hashes between voters.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Agreement {
-    /// The last log index at which a quorum had the same state as this node; 0 if there is none
-    /// yet.
-    pub index: u64,
-    /// The ids of the nodes whose state differed in the last comparison.
-    pub different: Vec<u64>,
-    /// The log index at which their state differed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub different_at: Option<u64>,
-}
-
-/// The disk status of a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Storage {
-    /// `ok`, `low` (new work is refused), `full` (writes are refused), or `failed` (the
-    /// node stops).
-    pub state: String,
-    /// The size of the file system that is available to the node, in bytes.
-    pub bytes_total: u64,
-    /// The free space, in bytes.
-    pub bytes_free: u64,
-    /// The slowest fsync of the log in the last one to two minutes, in milliseconds.
-    pub sync_max_ms: u64,
-}
-
-/// A node of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    /// The node ID. It is never reused.
-    pub id: u64,
-    /// The address for both clients and other nodes.
-    pub address: String,
-    /// Whether the node is a voter.
-    pub voter: bool,
-    /// The last entry known to be replicated to the node. Only the leader knows this.
-    pub matched_index: Option<u64>,
-    /// Milliseconds since the node last responded. Only the leader knows this.
-    pub last_contact_ms: Option<u64>,
 }
 
 /// A request to join the cluster.
@@ -444,13 +319,13 @@ pub enum ReadError {
     Unavailable(String),
 }
 
-/// A member and the release that it runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberVersion {
-    /// The node id.
-    pub id: u64,
-    /// Where the node listens.
-    pub address: String,
-    /// Its package version and the newest format that it supports; `None` if it did not respond.
-    pub release: Option<(String, FormatVersion)>,
+/// Runs a closure on a backend's applied state.
+pub(crate) fn read_state<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T {
+    let (mut read, mut result) = (Some(read), None);
+    backend.with_state(&mut |state| {
+        if let Some(read) = read.take() {
+            result = Some(read(state));
+        }
+    });
+    result.expect("with_state calls its closure")
 }

@@ -3,18 +3,18 @@
 
 use quorate_fuzz::Fuzz;
 use quorate_model::workflow::Definition;
+use quorate_spec::render_text;
 
 use super::{corpus, documents};
-use crate::spec::{self, render_text};
 
 /// Parses the input as a workflow file, replacing invalid UTF-8.
 fn read_document(input: &[u8]) -> String {
     let text = String::from_utf8_lossy(input);
-    match spec::parse(&text, Some("w")) {
+    match quorate_spec::parse(&text, Some("w")) {
         Ok(parsed) => {
             parsed.definition.validate().expect("a parsed workflow is valid");
             let _shown = render_text(&parsed.warnings, "w.yaml", &text);
-            let again = spec::parse(&text, Some("w")).expect("the second parse succeeds");
+            let again = quorate_spec::parse(&text, Some("w")).expect("the second parse succeeds");
             assert_eq!(again, parsed, "parsing is not deterministic");
             let written = serde_json::to_string(&parsed.definition).expect("serialize");
             let decoded: Definition = serde_json::from_str(&written).expect("deserialize");

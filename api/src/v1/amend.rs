@@ -1,97 +1,67 @@
 //! Updating runs and workflows, and deleting runs.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::http::{StatusCode, header};
 use quorate_model::command::{AmendRun, DeleteRun, PauseWorkflow, ResumeWorkflow};
 use quorate_model::{Amendment, Command, Name, Retired, RunId};
-use serde::Deserialize;
+use quorate_wire::request::{Attribution, UpdateRunRequest, UpdateWorkflowRequest};
+use quorate_wire::view::{Accepted, WorkflowAccepted};
 
 use super::precondition::Precondition;
-use super::run::{find, of_finished};
+use super::run::{explain_not_found, find};
 use super::start::{check_labels, check_priority};
-use crate::answer::{Answered, At};
-use crate::error::Failure;
-use crate::request::{BY_BYTES_MAX, REASON_BYTES_MAX, Write, at_most, bad_header};
-use crate::view::{Accepted, WorkflowAccepted};
-use crate::wish::Words;
+use crate::server::error::ApiError;
+use crate::server::request::{Path, WriteRequest, bad_header};
+use crate::server::response::ApiResult;
 
-/// Changes to a run's note, labels or priority.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct RunChange {
-    /// Note to add to the run.
-    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
-    note: String,
-    /// Labels to set. A null value removes the label. Other labels are unchanged.
-    labels: BTreeMap<Name, Option<String>>,
-    /// New priority. Tasks of runs with a higher priority are dispatched first. The priority of a
-    /// finished run cannot be changed.
-    priority: Option<i32>,
-    /// Name of the requester. It is not verified.
-    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
-    by: String,
-}
-
-impl RunChange {
-    /// Validates the change against the run.
-    fn of(self, found: &Retired) -> Result<AmendRun, Failure> {
-        let Self { note, labels, priority, by } = self;
-        let mut all = found.run.labels.clone();
-        for (name, value) in &labels {
-            match value {
-                Some(value) => drop(all.insert(name.clone(), value.clone())),
-                None => drop(all.remove(name)),
-            }
+/// Validates the change against the run.
+fn plan_update(body: UpdateRunRequest, found: &Retired) -> Result<AmendRun, ApiError> {
+    let UpdateRunRequest { note, labels, priority, by } = body;
+    let mut all = found.run.labels.clone();
+    for (name, value) in &labels {
+        match value {
+            Some(value) => drop(all.insert(name.clone(), value.clone())),
+            None => drop(all.remove(name)),
         }
-        check_labels(&all)?;
-        check_priority(priority)?;
-        let amendment = Amendment { note, labels, priority, by };
-        Ok(AmendRun { run: found.id, workflow: found.run.workflow.clone(), amendment })
     }
+    check_labels(&all)?;
+    check_priority(priority)?;
+    let amendment = Amendment { note, labels, priority, by };
+    Ok(AmendRun { run: found.id, workflow: found.run.workflow.clone(), amendment })
 }
 
 /// `PATCH /v1/runs/{run}`: update the note, labels or priority of a run.
-pub(super) async fn run(At(run): At<RunId>, write: Write) -> Answered {
-    let change: RunChange = write.read()?;
-    write.call.edge.backend.catch_up().await?;
-    let amend = find(&write.call.edge, run).and_then(|found| change.of(&found));
+pub(super) async fn run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
+    let change: UpdateRunRequest = write.read()?;
+    write.context.app.backend.catch_up().await?;
+    let amend = find(&write.context.app, run).and_then(|found| plan_update(change, &found));
     let committed = write.commit(amend.map(Command::AmendRun)).await;
-    let done = committed.map_err(|failure| of_finished(&write.call.edge, run, failure))?;
+    let done = committed.map_err(|failure| explain_not_found(&write.context.app, run, failure))?;
     Ok(done.on(Json(Accepted { id: run })))
 }
 
 /// `DELETE /v1/runs/{run}`: delete a finished run. This also deletes the child runs that it waited
 /// for. Logs and artifacts become unavailable at once and are removed from disk later.
-pub(super) async fn delete_run(At(run): At<RunId>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    write.call.edge.backend.catch_up().await?;
-    let found = find(&write.call.edge, run);
+pub(super) async fn delete_run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    write.context.app.backend.catch_up().await?;
+    let found = find(&write.context.app, run);
     let workflow = found.map(|found| found.run.workflow.clone());
     let delete = workflow.map(|workflow| Command::DeleteRun(DeleteRun { run, workflow }));
     let done = write.commit(delete).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// Changes to a workflow's status. The definition is not affected.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct WorkflowChange {
-    /// Whether the workflow is paused. While it is paused, its current and future runs start no
-    /// tasks.
-    paused: bool,
-}
-
 /// `PATCH /v1/workflows/{name}`: pause or resume a workflow.
-pub(super) async fn workflow(At(name): At<Name>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    if Precondition::of(&write.call)? != Precondition::None {
+pub(super) async fn workflow(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    if Precondition::of(&write.context)? != Precondition::None {
         return Err(bad_header(
             &header::IF_MATCH,
             "not supported here, because pausing does not depend on a version",
         ));
     }
-    let (WorkflowChange { paused }, Words { by, reason }) = write.fields()?;
+    let (UpdateWorkflowRequest { paused }, Attribution { by, reason }) = write.fields()?;
     let workflow = name.clone();
     let command = if paused {
         Command::PauseWorkflow(PauseWorkflow { workflow, by, reason })

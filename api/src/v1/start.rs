@@ -7,29 +7,30 @@ use axum::Json as Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{Given, StartRun, WorkflowSource};
-use quorate_model::plan::Variables;
+use quorate_model::plan::{self, Variables};
 use quorate_model::workflow::{Definition, PRIORITY_MAX};
 use quorate_model::{
     Command, HeadStart, Json, Name, Reply, RunId, ScheduleId, SettingKind, State, Trigger, UnixMs,
-    Word, plan,
+    Word,
 };
-use serde::Deserialize;
+use quorate_spec::Diagnostic;
+use quorate_wire::error::{Code, ValidationIssue};
+use quorate_wire::request::{InlineWorkflow, StartRunRequest, VersionSelector};
+use quorate_wire::time::now;
+use quorate_wire::view::Started;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::document::{Document, refused};
-use super::named;
 use super::preview::preview;
+use super::references;
 use super::schedule::no_such_schedule;
-use super::workflow::no_such_workflow;
-use crate::answer::{Answered, At};
-use crate::body::invalid;
-use crate::edge::Edge;
-use crate::error::{Code, Failure, Fault};
-use crate::request::{BY_BYTES_MAX, Format, REASON_BYTES_MAX, Write, at_most, nearest};
-use crate::spec::{self, Diagnostic};
-use crate::time::now;
-use crate::view::Started;
+use crate::server::body::invalid;
+use crate::server::context::AppState;
+use crate::server::error::{ApiError, no_such_workflow};
+use crate::server::request::{Format, Path, WriteRequest};
+use crate::server::response::ApiResult;
+use crate::suggest::nearest;
 
 /// Maximum labels per run.
 const LABELS_MAX: usize = 64;
@@ -41,17 +42,17 @@ const LABEL_BYTES_MAX: usize = 256;
 const INLINE_NAME: &str = "inline";
 
 /// `POST /v1/workflows/{name}/runs`: start a run of a stored workflow.
-pub(super) async fn stored(At(name): At<Name>, write: Write) -> Answered {
-    write.call.query(&[])?;
-    let (wish, OfVersion { version }): (RunWish, _) = write.fields()?;
-    wish.check()?;
+pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let (body, VersionSelector { version }): (StartRunRequest, _) = write.fields()?;
+    check_request(&body)?;
     // The name must resolve to the current version, even if this node is behind.
-    write.call.edge.backend.catch_up().await?;
-    let is_dry = wish.dry_run;
+    write.context.app.backend.catch_up().await?;
+    let is_dry = body.dry_run;
     let start = match find(&write, &name, version) {
         Ok((version, definition)) => {
             let source = WorkflowSource::Stored { name: name.clone(), version };
-            wish.start(&write, source, &definition).await
+            plan_run(body, &write, source, &definition).await
         }
         Err(failure) => Err(failure),
     };
@@ -59,39 +60,39 @@ pub(super) async fn stored(At(name): At<Name>, write: Write) -> Answered {
 }
 
 pub(super) fn find(
-    write: &Write,
+    write: &WriteRequest,
     name: &Name,
     version: Option<u32>,
-) -> Result<(u32, Arc<Definition>), Failure> {
-    write.call.edge.look(|state: &State| {
+) -> Result<(u32, Arc<Definition>), ApiError> {
+    write.context.app.with_state(|state: &State| {
         let workflow = state.workflows().get(name).ok_or_else(|| no_such_workflow(name))?;
         let number = version.unwrap_or_else(|| workflow.latest().0);
         let found = workflow.versions.get(&number).ok_or_else(|| {
             let detail = format!("workflow {name} has no version {number}");
-            Failure::new(Code::NoSuchVersion, detail)
+            ApiError::new(Code::NoSuchVersion, detail)
         })?;
         Ok((number, Arc::clone(state.definition(found.definition))))
     })
 }
 
 /// `POST /v1/schedules/{schedule}/trigger`: start a run now with the parameters of a schedule.
-pub(super) async fn of_schedule(At(id): At<ScheduleId>, write: Write) -> Answered {
-    let mut wish: RunWish = write.read()?;
-    wish.check()?;
-    write.call.edge.backend.catch_up().await?;
+pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
+    let mut body: StartRunRequest = write.read()?;
+    check_request(&body)?;
+    write.context.app.backend.catch_up().await?;
     let name = id.workflow.clone();
-    let said = |definition: &Definition| {
-        let said = definition.schedules.iter().find(|said| said.name == id.name)?;
-        said.params.value().as_object().cloned()
+    let spec = |definition: &Definition| {
+        let spec = definition.schedules.iter().find(|spec| spec.name == id.name)?;
+        spec.params.value().as_object().cloned()
     };
-    let is_dry = wish.dry_run;
+    let is_dry = body.dry_run;
     let start = match find(&write, &name, None) {
-        Ok((version, definition)) => match said(&definition) {
+        Ok((version, definition)) => match spec(&definition) {
             Some(mut params) => {
-                params.append(&mut wish.params);
-                wish.params = params;
+                params.append(&mut body.params);
+                body.params = params;
                 let source = WorkflowSource::Stored { name: name.clone(), version };
-                wish.start(&write, source, &definition).await
+                plan_run(body, &write, source, &definition).await
             }
             None => Err(no_such_schedule(&id)),
         },
@@ -101,33 +102,35 @@ pub(super) async fn of_schedule(At(id): At<ScheduleId>, write: Write) -> Answere
 }
 
 /// `POST /v1/runs`: store an inline workflow and start a run of it.
-pub(super) async fn inline(write: Write) -> Answered {
-    let query = write.call.query(&["name"])?;
+pub(super) async fn inline(write: WriteRequest) -> ApiResult {
+    let query = write.context.query(&["name"])?;
     let name = query.one("name")?.map(str::to_owned);
-    let (document, wish) = match write.format()? {
-        Format::Yaml => (Document::of(&write, Some(or_inline(name))).await?, RunWish::default()),
+    let (document, body) = match write.format()? {
+        Format::Yaml => {
+            (Document::of(&write, Some(or_inline(name))).await?, StartRunRequest::default())
+        }
         Format::Json => {
-            let (wish, inline): (RunWish, Inline) = write.fields()?;
-            wish.check()?;
+            let (body, inline): (StartRunRequest, InlineWorkflow) = write.fields()?;
+            check_request(&body)?;
             let tree = inline.workflow;
             if let Some(stored) = tree.as_str().and_then(|text| text.parse::<Name>().ok()) {
                 let detail = format!(
                     "`workflow` must contain a workflow file, not a name; to run the stored \
                      workflow {stored}, use POST /v1/workflows/{stored}/runs"
                 );
-                return Err(Failure::new(Code::Validation, detail));
+                return Err(ApiError::new(Code::Validation, detail));
             }
             let text = tree.as_str().map_or_else(|| tree.to_string(), str::to_owned);
             let read = Document::read(text, Some(or_inline(inline.name.or(name)))).await?;
-            (read.map_err(refused)?, wish)
+            (read.map_err(refused)?, body)
         }
     };
     let Document { name, definition, warnings } = document;
     let definition = Arc::new(definition);
-    let said = Definition::clone(&definition);
-    let source = WorkflowSource::Inline { name: name.clone(), definition: said };
-    let is_dry = wish.dry_run;
-    let start = wish.start(&write, source, &definition).await;
+    let spec = Definition::clone(&definition);
+    let source = WorkflowSource::Inline { name: name.clone(), definition: spec };
+    let is_dry = body.dry_run;
+    let start = plan_run(body, &write, source, &definition).await;
     begin(&write, start, is_dry, name, warnings).await
 }
 
@@ -135,56 +138,8 @@ fn or_inline(name: Option<String>) -> String {
     name.unwrap_or_else(|| INLINE_NAME.to_owned())
 }
 
-/// Options for starting a run.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct RunWish {
-    /// Values for the workflow's parameters.
-    params: Map<String, Value>,
-    /// Variables to override for this run.
-    vars: BTreeMap<Name, Value>,
-    /// Labels to add to those of the workflow.
-    labels: BTreeMap<Name, String>,
-    /// Priority. Tasks of runs with a higher priority are dispatched first. Default: the workflow's
-    /// priority.
-    priority: Option<i32>,
-    /// Note to add to the run.
-    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
-    note: String,
-    /// Name of the requester. It is not verified.
-    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
-    by: String,
-    /// Logical date of the run, such as `2026-11-20`, `2026-11-20T09:30` or `2026-11-20T09:30:00Z`.
-    /// A value without an offset is in the workflow's time zone. Default: now.
-    logical_time: Option<String>,
-    /// ID for the new run. It must be an unused UUID. By default, one is generated.
-    run_id: Option<RunId>,
-    /// Run only this task and the tasks downstream of it.
-    from: Option<String>,
-    /// Run only this task and the tasks upstream of it.
-    until: Option<String>,
-    /// Preview the run without starting it.
-    dry_run: bool,
-}
-
-/// The workflow version to run.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct OfVersion {
-    /// Version number, starting at 1. Default: the latest version.
-    version: Option<u32>,
-}
-
-/// A workflow sent with the request.
-#[derive(Clone, Debug, Deserialize)]
-pub(super) struct Inline {
-    /// The workflow file, as a string or as a JSON object.
-    workflow: Value,
-    /// Workflow name to use if the file does not set one.
-    name: Option<String>,
-}
-
 /// Checks the number and length of a run's labels.
-pub(super) fn check_labels(labels: &BTreeMap<Name, String>) -> Result<(), Failure> {
+pub(super) fn check_labels(labels: &BTreeMap<Name, String>) -> Result<(), ApiError> {
     if labels.len() > LABELS_MAX {
         return Err(invalid("labels", format!("at most {LABELS_MAX} labels are allowed")));
     }
@@ -198,7 +153,7 @@ pub(super) fn check_labels(labels: &BTreeMap<Name, String>) -> Result<(), Failur
 }
 
 /// Checks that a priority is in range.
-pub(super) fn check_priority(priority: Option<i32>) -> Result<(), Failure> {
+pub(super) fn check_priority(priority: Option<i32>) -> Result<(), ApiError> {
     if priority.is_some_and(|one| !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&one)) {
         return Err(invalid(
             "priority",
@@ -208,67 +163,63 @@ pub(super) fn check_priority(priority: Option<i32>) -> Result<(), Failure> {
     Ok(())
 }
 
-impl RunWish {
-    fn check(&self) -> Result<(), Failure> {
-        check_labels(&self.labels)?;
-        check_priority(self.priority)
-    }
+fn check_request(body: &StartRunRequest) -> Result<(), ApiError> {
+    check_labels(&body.labels)?;
+    check_priority(body.priority)
+}
 
-    /// Validates the request against the workflow and the cluster, and builds the command.
-    async fn start(
-        self,
-        write: &Write,
-        source: WorkflowSource,
-        definition: &Definition,
-    ) -> Result<StartRun, Failure> {
-        let Self { params, vars, labels, priority, note, by, logical_time, .. } = self;
-        let edge = &write.call.edge;
-        let mut named = named::pools(definition);
-        if matches!(source, WorkflowSource::Inline { .. }) {
-            named.append(&mut named::channels(definition));
-            named.append(&mut named::calendars(definition));
-        }
-        let mut found = named::missing(edge, &named).await?;
-        found.extend(named::ahead_of_workers(definition));
-        let head_start = part(definition, self.from.as_deref(), self.until.as_deref())?;
-        if let Some(run) = self.run_id {
-            // The state machine checks only live runs, so the history must be checked here.
-            edge.backend.catch_up().await?;
-            if edge.run(run)?.is_some() {
-                let detail = format!("run {run} already exists");
-                return Err(Failure::new(Code::RunExists, detail).of_run(run));
-            }
-        }
-        let mut all = definition.labels.clone();
-        all.extend(labels);
-        let (run, trigger) =
-            (self.run_id.unwrap_or_else(|| RunId(Uuid::now_v7())), Trigger::Manual);
-        let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-        let logical_time = match logical_time {
-            Some(text) => zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
-                let wanted =
-                    "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
-                invalid("logical_time", format!("invalid time {text:?}; {wanted}"))
-            })?,
-            None => now(),
-        };
-        let about = StartRun { note: Word { by, reason: note }, ..StartRun::new(run, source) };
-        let vars = vars.iter().map(|(name, value)| (name.clone(), Json::new(value))).collect();
-        let start =
-            StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
-        match with_params(edge, start, definition, &params) {
-            Ok(start) if found.is_empty() => return Ok(start),
-            Ok(_) => {}
-            Err(more) => found.extend(more),
-        }
-        Err(refused(found))
+/// Validates the request against the workflow and the cluster, and builds the command.
+async fn plan_run(
+    body: StartRunRequest,
+    write: &WriteRequest,
+    source: WorkflowSource,
+    definition: &Definition,
+) -> Result<StartRun, ApiError> {
+    let StartRunRequest { params, vars, labels, priority, note, by, logical_time, .. } = body;
+    let app = &write.context.app;
+    let mut named = references::pools(definition);
+    if matches!(source, WorkflowSource::Inline { .. }) {
+        named.append(&mut references::channels(definition));
+        named.append(&mut references::calendars(definition));
     }
+    let mut found = references::missing(app, &named).await?;
+    found.extend(references::ahead_of_workers(definition));
+    let head_start = part(definition, body.from.as_deref(), body.until.as_deref())?;
+    if let Some(run) = body.run_id {
+        // The state machine checks only live runs, so the history must be checked here.
+        app.backend.catch_up().await?;
+        if app.run(run)?.is_some() {
+            let detail = format!("run {run} already exists");
+            return Err(ApiError::new(Code::RunExists, detail).of_run(run));
+        }
+    }
+    let mut all = definition.labels.clone();
+    all.extend(labels);
+    let (run, trigger) = (body.run_id.unwrap_or_else(|| RunId(Uuid::now_v7())), Trigger::Manual);
+    let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+    let logical_time = match logical_time {
+        Some(text) => zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
+            let wanted = "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
+            invalid("logical_time", format!("invalid time {text:?}; {wanted}"))
+        })?,
+        None => now(),
+    };
+    let about = StartRun { note: Word { by, reason: note }, ..StartRun::new(run, source) };
+    let vars = vars.iter().map(|(name, value)| (name.clone(), Json::new(value))).collect();
+    let start =
+        StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
+    match with_params(app, start, definition, &params) {
+        Ok(start) if found.is_empty() => return Ok(start),
+        Ok(_) => {}
+        Err(more) => found.extend(more),
+    }
+    Err(refused(found))
 }
 
 /// Resolves a run's parameters, with their defaults, and its concurrency key. Returns all
 /// diagnostics on failure.
 pub(super) fn with_params(
-    edge: &Edge,
+    app: &AppState,
     start: StartRun,
     definition: &Definition,
     given: &Map<String, Value>,
@@ -280,10 +231,10 @@ pub(super) fn with_params(
         data_since_ms: start.trigger.since(start.logical_time).0,
         zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
     };
-    let of_all = edge.look(|state| state.settings(SettingKind::Variable));
+    let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
     let vars = Variables::new(of_all, definition, &start.vars);
     let Given { params, concurrency_key } =
-        spec::given_to_run(start.source.name(), definition, given, &facts, vars)?;
+        quorate_spec::given_to_run(start.source.name(), definition, given, &facts, vars)?;
     Ok(StartRun { params, concurrency_key, ..start })
 }
 
@@ -292,7 +243,7 @@ fn part(
     definition: &Definition,
     from: Option<&str>,
     until: Option<&str>,
-) -> Result<HeadStart, Failure> {
+) -> Result<HeadStart, ApiError> {
     let find = |field, id: Option<&str>| id.map(|id| position(definition, field, id)).transpose();
     let (first, last) = (find("from", from)?, find("until", until)?);
     plan::part(definition, first, last).ok_or_else(|| {
@@ -302,16 +253,16 @@ fn part(
 }
 
 /// Returns the position of a task that a run may start or end at.
-pub(super) fn position(definition: &Definition, field: &str, id: &str) -> Result<u32, Failure> {
+pub(super) fn position(definition: &Definition, field: &str, id: &str) -> Result<u32, ApiError> {
     let found = definition.position(id);
     match found.and_then(|at| Some((u32::try_from(at).ok()?, definition.tasks.get(at)?))) {
-        Some((at, said)) if said.hook.is_none() => Ok(at),
+        Some((at, spec)) if spec.hook.is_none() => Ok(at),
         Some(_) => Err(invalid(
             field,
             format!("{id} is a hook and cannot be selected; hooks are part of every run"),
         )),
         None => {
-            let known: Vec<&str> = definition.tasks.iter().map(|said| said.id.as_str()).collect();
+            let known: Vec<&str> = definition.tasks.iter().map(|spec| spec.id.as_str()).collect();
             Err(invalid(field, format!("unknown task {id:?}{}", nearest(id, &known))))
         }
     }
@@ -319,14 +270,14 @@ pub(super) fn position(definition: &Definition, field: &str, id: &str) -> Result
 
 /// Starts a run, or previews it if `is_dry` is set.
 pub(super) async fn begin(
-    write: &Write,
-    start: Result<StartRun, Failure>,
+    write: &WriteRequest,
+    start: Result<StartRun, ApiError>,
     is_dry: bool,
     workflow: Name,
-    warnings: Vec<Fault>,
-) -> Answered {
+    warnings: Vec<ValidationIssue>,
+) -> ApiResult {
     if is_dry {
-        return preview(&write.call.edge, start?, warnings);
+        return preview(&write.context.app, start?, warnings);
     }
     let done = write.commit(start.map(|start| Command::StartRun(Box::new(start)))).await?;
     let Reply::RunStarted { run, version } = done.reply else {

@@ -1,0 +1,71 @@
+//! Backfills.
+
+use quorate_model::BackfillId;
+use quorate_wire::page::Page;
+use quorate_wire::request::{Attribution, CreateBackfillRequest};
+use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView};
+use reqwest::Method;
+
+use crate::Client;
+use crate::error::Error;
+use crate::request::Request;
+
+impl Client {
+    /// Starts a backfill.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn backfill(
+        &self,
+        options: &CreateBackfillRequest,
+    ) -> Result<BackfillAccepted, Error> {
+        self.view(Request::write(Method::POST, "/v1/backfills").json(options)).await
+    }
+
+    /// Lists the scheduled times that a backfill would run, without starting it.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn plan_backfill(
+        &self,
+        options: &CreateBackfillRequest,
+    ) -> Result<Page<ScheduledTimeView>, Error> {
+        let request = Request::write(Method::POST, "/v1/backfills").query("dry_run", &true);
+        self.view(request.json(options)).await
+    }
+
+    /// Lists all retained backfills, newest first.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn backfills(&self) -> Result<Page<BackfillView>, Error> {
+        self.all(self.read("/v1/backfills")).await.map(Page::whole)
+    }
+
+    /// Gets a backfill.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn backfill_of(&self, id: BackfillId) -> Result<BackfillView, Error> {
+        self.view(self.read(format!("/v1/backfills/{}", id.0))).await
+    }
+
+    /// Pauses, resumes or cancels a backfill. `verb` is `pause`, `resume` or `cancel`.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `conflict` if the backfill has finished.
+    pub async fn steer_backfill(
+        &self,
+        id: BackfillId,
+        verb: &str,
+        attribution: &Attribution,
+    ) -> Result<BackfillAccepted, Error> {
+        let request = Request::write(Method::POST, format!("/v1/backfills/{}/{verb}", id.0));
+        self.view(request.json(attribution)).await
+    }
+}

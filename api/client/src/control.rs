@@ -1,0 +1,104 @@
+//! Operator actions on runs and workflows.
+
+use quorate_model::{Amendment, RunId};
+use quorate_wire::request::{Attribution, CancelOptions, Empty};
+use quorate_wire::time::Span;
+use quorate_wire::view::{Accepted, WorkflowAccepted};
+use reqwest::Method;
+
+use crate::error::Error;
+use crate::request::Request;
+use crate::run::path;
+use crate::{Client, workflow};
+
+impl Client {
+    /// Cancels a run. It becomes cancelled once all its tasks have stopped. Running tasks get
+    /// `grace` to exit, or their worker's default grace period.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `run-ended` if the run has finished.
+    pub async fn cancel(
+        &self,
+        id: RunId,
+        attribution: &Attribution,
+        grace: Option<Span>,
+    ) -> Result<Accepted, Error> {
+        let options = CancelOptions { force: false, grace: grace.map(|grace| grace.to_string()) };
+        let request = Request::write(Method::POST, format!("{}/cancel", path(id)));
+        self.view(request.fields(attribution, &options)).await
+    }
+
+    /// Adds a note to a run, or changes its labels or priority.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `run-ended` when changing the priority of a finished run.
+    pub async fn amend(&self, id: RunId, amendment: &Amendment) -> Result<Accepted, Error> {
+        self.view(Request::write(Method::PATCH, path(id)).json(amendment)).await
+    }
+
+    /// Deletes a finished run.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `run-goes-on` if the run is still active.
+    pub async fn delete_run(&self, id: RunId) -> Result<(), Error> {
+        self.endpoints
+            .bytes(Request::write(Method::DELETE, path(id)), self.deadline)
+            .await
+            .map(drop)
+    }
+
+    /// Pauses a run: no new tasks start, and running tasks continue.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `run-ended` if the run has finished.
+    pub async fn pause(&self, id: RunId, attribution: &Attribution) -> Result<Accepted, Error> {
+        self.run_action(id, "pause", attribution).await
+    }
+
+    /// Resumes a paused run.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `run-ended` if the run has finished.
+    pub async fn resume(&self, id: RunId, attribution: &Attribution) -> Result<Accepted, Error> {
+        self.run_action(id, "resume", attribution).await
+    }
+
+    /// Pauses a workflow: its current and future runs start no new tasks.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn pause_workflow(
+        &self,
+        name: &str,
+        attribution: &Attribution,
+    ) -> Result<WorkflowAccepted, Error> {
+        let request = Request::write(Method::POST, format!("{}/pause", workflow::path(name)));
+        self.view(request.json(attribution)).await
+    }
+
+    /// Resumes a paused workflow.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn resume_workflow(&self, name: &str) -> Result<WorkflowAccepted, Error> {
+        let request = Request::write(Method::POST, format!("{}/resume", workflow::path(name)));
+        self.view(request.json(&Empty {})).await
+    }
+
+    async fn run_action(
+        &self,
+        id: RunId,
+        verb: &str,
+        attribution: &Attribution,
+    ) -> Result<Accepted, Error> {
+        let request = Request::write(Method::POST, format!("{}/{verb}", path(id)));
+        self.view(request.json(attribution)).await
+    }
+}

@@ -1,0 +1,484 @@
+//! Sends a request, with retries, backoff and failover between addresses.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt as _};
+use quorate_wire::error::Problem;
+use quorate_wire::header::IDEMPOTENCY_KEY;
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use reqwest::{Method, Response, StatusCode, Url};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use crate::error::Error;
+
+/// Timeout of one try, on top of any long-poll wait. It is a second longer than the server's own
+/// timeout, so that the server gets to report the outcome.
+const TRY_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Connect timeout. This is ample on a data center network.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Initial backoff after every address has been tried. It doubles each round.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+
+/// Maximum backoff: about the duration of an election.
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// Maximum size of a buffered response, in bytes: enough for 1,000 tasks with full outputs.
+const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// The server addresses and the HTTP client. Shared by the clones of a client.
+#[derive(Debug)]
+pub(crate) struct Endpoints {
+    http: reqwest::Client,
+    pub(crate) addresses: Vec<String>,
+    urls: Vec<Url>,
+    /// Index of the address that last responded successfully.
+    preferred: AtomicUsize,
+}
+
+/// A request.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    method: Method,
+    path: String,
+    query: Vec<(Cow<'static, str>, String)>,
+    headers: Vec<(HeaderName, String)>,
+    body: Option<Bytes>,
+    /// How long the server is asked to hold the request in a long poll.
+    long_poll: Duration,
+    /// Whether it is safe to retry when the outcome of a try is unknown.
+    is_repeatable: bool,
+}
+
+impl Request {
+    fn new(method: Method, path: String) -> Self {
+        Self {
+            method,
+            path,
+            query: Vec::new(),
+            headers: Vec::new(),
+            body: None,
+            long_poll: Duration::ZERO,
+            is_repeatable: true,
+        }
+    }
+
+    /// Creates a read request.
+    pub(crate) fn get(path: impl Into<String>) -> Self {
+        Self::new(Method::GET, path.into())
+    }
+
+    /// Creates a write request with a fresh idempotency key, so that it can be retried.
+    pub(crate) fn write(method: Method, path: impl Into<String>) -> Self {
+        Self::new(method, path.into()).key(Uuid::now_v7().to_string())
+    }
+
+    /// Creates a request from a path and query, such as `/v1/runs?limit=2`.
+    pub(crate) fn raw(method: Method, target: &str) -> Self {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let request =
+            if method == Method::GET { Self::get(path) } else { Self::write(method, path) };
+        let query = form_urlencoded::parse(query.as_bytes()).into_owned();
+        Self { query: query.map(|(name, value)| (name.into(), value)).collect(), ..request }
+    }
+
+    /// Replaces the idempotency key.
+    pub(crate) fn key(mut self, key: String) -> Self {
+        self.headers.retain(|(name, _)| *name != IDEMPOTENCY_KEY);
+        self.header(IDEMPOTENCY_KEY, key)
+    }
+
+    /// Marks a write that the server does not deduplicate by its key.
+    pub(crate) fn once(self) -> Self {
+        Self { is_repeatable: false, ..self }
+    }
+
+    /// Adds a query parameter.
+    pub(crate) fn query(mut self, name: &'static str, value: &impl ToString) -> Self {
+        self.query.push((name.into(), value.to_string()));
+        self
+    }
+
+    /// Adds a query parameter if it has a value.
+    pub(crate) fn query_if(self, name: &'static str, value: Option<impl ToString>) -> Self {
+        match value {
+            Some(value) => self.query(name, &value),
+            None => self,
+        }
+    }
+
+    /// Adds a header.
+    pub(crate) fn header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    /// Sets a JSON body.
+    pub(crate) fn json(self, body: &impl Serialize) -> Self {
+        let body = serde_json::to_vec(body).expect("bodies have string keys only");
+        self.body("application/json", body)
+    }
+
+    /// Sets a JSON body that combines the fields of two structs, sorted by name. The order must not
+    /// change, because the server binds an idempotency key to the bytes of the body.
+    pub(crate) fn fields(self, first: &impl Serialize, second: &impl Serialize) -> Self {
+        self.json(&merge([serde_json::to_value(first), serde_json::to_value(second)]))
+    }
+
+    /// Sets a body of the given media type.
+    pub(crate) fn body(self, media: &str, body: impl Into<Bytes>) -> Self {
+        Self { body: Some(body.into()), ..self.header(CONTENT_TYPE, media) }
+    }
+
+    /// Returns the path and query for logging. Headers and body may contain secrets.
+    fn target(&self) -> String {
+        let query = self.query.iter().map(|(name, value)| format!("{name}={value}"));
+        let query: Vec<String> = query.collect();
+        format!("{}{}{}", self.path, if query.is_empty() { "" } else { "?" }, query.join("&"))
+    }
+
+    /// Extends the timeouts by the time that the server is asked to wait.
+    pub(crate) fn long_poll(self, long_poll: Duration) -> Self {
+        Self { long_poll, ..self }
+    }
+}
+
+/// How much of a response a try reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReadMode {
+    /// The whole body. A try that is interrupted in the body fails.
+    Whole,
+    /// Only the status and headers.
+    Head,
+}
+
+/// A successful response.
+enum Received {
+    Whole(Bytes),
+    Head(Response),
+}
+
+/// The outcome of one try.
+enum TryOutcome {
+    Done(Received),
+    /// The request did not reach the server.
+    Unheard(String),
+    /// The request may have reached the server.
+    Lost(String),
+    /// The server returned an error.
+    Refused(Box<Problem>),
+    /// The request could not be built, or the response did not come from Quorate.
+    Odd(String),
+}
+
+impl fmt::Display for TryOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Done(Received::Whole(bytes)) => write!(f, "{} bytes", bytes.len()),
+            Self::Done(Received::Head(_)) => f.write_str("response started"),
+            Self::Refused(problem) => write!(f, "{} {}", problem.status, problem.code),
+            Self::Unheard(reason) | Self::Lost(reason) | Self::Odd(reason) => f.write_str(reason),
+        }
+    }
+}
+
+impl Endpoints {
+    /// Creates an HTTP client for these addresses that authenticates with `token`.
+    pub(crate) fn new(addresses: Vec<String>, token: Option<&str>) -> Result<Arc<Self>, Error> {
+        let urls: Result<Vec<Url>, Error> = addresses.iter().map(|address| url(address)).collect();
+        let urls = urls?;
+        let bad = |reason: String| Error::BadAddress { address: addresses.join(","), reason };
+        if urls.is_empty() {
+            return Err(bad("at least one address is required".to_owned()));
+        }
+        let mut headers = HeaderMap::new();
+        if let Some(token) = token {
+            let bearer = HeaderValue::from_str(&format!("Bearer {token}"));
+            let mut bearer = bearer.map_err(|_| Error::BadToken)?;
+            bearer.set_sensitive(true);
+            headers.insert(AUTHORIZATION, bearer);
+        }
+        // Connect to nodes directly: a proxy could not reach a loopback address.
+        let http = reqwest::Client::builder()
+            .default_headers(headers)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .build()
+            .map_err(|error| bad(error.to_string()))?;
+        let preferred = AtomicUsize::new(0);
+        Ok(Arc::new(Self { http, addresses, urls, preferred }))
+    }
+
+    /// Sends a request with retries and parses the response as JSON.
+    pub(crate) async fn view<T: DeserializeOwned>(
+        &self,
+        request: Request,
+        deadline: Duration,
+    ) -> Result<T, Error> {
+        let bytes = self.bytes(request, deadline).await?;
+        let unexpected = |error: serde_json::Error| Error::Unexpected { reason: error.to_string() };
+        serde_json::from_slice(&bytes).map_err(unexpected)
+    }
+
+    /// Sends a request with retries and returns the whole body.
+    pub(crate) async fn bytes(&self, request: Request, deadline: Duration) -> Result<Bytes, Error> {
+        match self.retry(request, deadline, ReadMode::Whole).await? {
+            Received::Whole(bytes) => Ok(bytes),
+            Received::Head(_) => unreachable!("the whole body was requested"),
+        }
+    }
+
+    /// Sends a request with retries and returns the response with its body unread.
+    pub(crate) async fn open(
+        &self,
+        request: Request,
+        deadline: Duration,
+    ) -> Result<Response, Error> {
+        match self.retry(request, deadline, ReadMode::Head).await? {
+            Received::Head(response) => Ok(response),
+            Received::Whole(_) => unreachable!("only the head was requested"),
+        }
+    }
+
+    /// Sends a request with retries and streams the body. An error in the body ends the stream
+    /// and is not retried.
+    pub(crate) async fn chunks(
+        &self,
+        request: Request,
+        deadline: Duration,
+    ) -> Result<impl Stream<Item = Result<Bytes, Error>> + Send + use<>, Error> {
+        let response = self.open(request, deadline).await?;
+        let broken = |error: reqwest::Error| Error::Unexpected { reason: root_cause(&error) };
+        Ok(response.bytes_stream().map_err(broken))
+    }
+
+    async fn retry(
+        &self,
+        request: Request,
+        deadline: Duration,
+        take: ReadMode,
+    ) -> Result<Received, Error> {
+        let deadline = Instant::now() + deadline + request.long_poll;
+        let (mut backoff, mut tries, mut in_doubt) = (BACKOFF_MIN, 0, false);
+        let mut at = self.preferred.load(Ordering::Relaxed);
+        // The most severe error so far, and the longest time a server took to return an error.
+        let (mut worst, mut refusal) = (None, Duration::ZERO);
+        loop {
+            let now = Instant::now();
+            let time =
+                (TRY_TIMEOUT + request.long_poll).min(deadline.saturating_duration_since(now));
+            tracing::trace!(
+                "sending {} {}{}",
+                request.method,
+                self.addresses[at],
+                request.target()
+            );
+            let outcome = timeout(time, self.try_once(&request, at, take)).await;
+            let lost =
+                |_| TryOutcome::Lost(format!("{} did not respond in time", self.addresses[at]));
+            let outcome = outcome.unwrap_or_else(lost);
+            let node = &self.addresses[at];
+            tracing::debug!(
+                "{} {node}{}: {outcome} in {:.1?}",
+                request.method,
+                request.target(),
+                now.elapsed()
+            );
+            let error = match outcome {
+                TryOutcome::Done(done) => {
+                    self.preferred.store(at, Ordering::Relaxed);
+                    return Ok(done);
+                }
+                TryOutcome::Odd(reason) => return Err(Error::Unexpected { reason }),
+                TryOutcome::Refused(problem) => {
+                    in_doubt |= problem.status == StatusCode::GATEWAY_TIMEOUT.as_u16();
+                    if !problem.retryable || (in_doubt && !request.is_repeatable) {
+                        return Err(Error::Problem(problem));
+                    }
+                    refusal = refusal.max(now.elapsed());
+                    Error::Problem(problem)
+                }
+                TryOutcome::Unheard(reason) => self.connection_error(in_doubt, reason),
+                TryOutcome::Lost(reason) => {
+                    in_doubt |= request.method != Method::GET;
+                    if in_doubt && !request.is_repeatable {
+                        return Err(Error::Unknown { reason });
+                    }
+                    self.connection_error(in_doubt, reason)
+                }
+            };
+            let error = more_severe(worst, error);
+            tries += 1;
+            at = (at + 1) % self.urls.len();
+            if tries % self.urls.len() == 0 {
+                // Do not start a round that cannot finish: it would leave a write in doubt.
+                if Instant::now() + backoff + refusal >= deadline {
+                    return Err(error);
+                }
+                sleep(backoff).await;
+                backoff = (2 * backoff).min(BACKOFF_MAX);
+            } else if Instant::now() >= deadline {
+                return Err(error);
+            }
+            worst = Some(error);
+        }
+    }
+
+    fn connection_error(&self, in_doubt: bool, reason: String) -> Error {
+        if in_doubt {
+            return Error::Unknown { reason };
+        }
+        Error::Unreachable { addresses: self.addresses.join(", "), reason }
+    }
+
+    async fn try_once(&self, ask: &Request, at: usize, take: ReadMode) -> TryOutcome {
+        let mut url = self.urls[at].clone();
+        url.set_path(&ask.path);
+        let mut request = self.http.request(ask.method.clone(), url).query(&ask.query);
+        for (name, value) in &ask.headers {
+            request = request.header(name, value);
+        }
+        if let Some(body) = &ask.body {
+            request = request.body(body.clone());
+        }
+        let response = match request.send().await {
+            Ok(response) => response,
+            Err(error) if error.is_builder() => return TryOutcome::Odd(root_cause(&error)),
+            Err(error) if error.is_connect() => return TryOutcome::Unheard(root_cause(&error)),
+            Err(error) => return TryOutcome::Lost(root_cause(&error)),
+        };
+        match take {
+            _ if !response.status().is_success() => read_error(response).await,
+            ReadMode::Head => TryOutcome::Done(Received::Head(response)),
+            ReadMode::Whole => match read(response).await {
+                Ok(bytes) => TryOutcome::Done(Received::Whole(bytes)),
+                Err(reason) => TryOutcome::Lost(reason),
+            },
+        }
+    }
+}
+
+/// Picks the error to report. An unknown write outcome ranks above a server error, which ranks
+/// above an unreachable server. On a tie, the later error wins.
+fn more_severe(before: Option<Error>, now: Error) -> Error {
+    let rank = |error: &Error| match error {
+        Error::Unknown { .. } => 2,
+        Error::Problem(problem) if problem.status == StatusCode::GATEWAY_TIMEOUT.as_u16() => 2,
+        Error::Problem(_) => 1,
+        Error::Unreachable { .. }
+        | Error::Unexpected { .. }
+        | Error::BadAddress { .. }
+        | Error::BadToken
+        | Error::NoSuchRun(_)
+        | Error::Ambiguous { .. } => 0,
+    };
+    before.filter(|before| rank(before) > rank(&now)).unwrap_or(now)
+}
+
+async fn read(mut response: Response) -> Result<Bytes, String> {
+    let mut read = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
+        if read.len() + chunk.len() > RESPONSE_BYTES_MAX {
+            return Err(format!("the response exceeds {RESPONSE_BYTES_MAX} bytes"));
+        }
+        read.extend_from_slice(&chunk);
+    }
+    Ok(read.into())
+}
+
+async fn read_error(response: Response) -> TryOutcome {
+    let status = response.status();
+    match read(response).await {
+        Ok(body) => match serde_json::from_slice(&body) {
+            Ok(problem) => TryOutcome::Refused(Box::new(problem)),
+            Err(_) => TryOutcome::Odd(format!("HTTP status {status} without a Quorate error body")),
+        },
+        Err(reason) => TryOutcome::Lost(reason),
+    }
+}
+
+/// Returns the root cause of an HTTP error. The outer errors only repeat the address.
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut error = error;
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}
+
+fn url(address: &str) -> Result<Url, Error> {
+    let bad = |reason: String| Error::BadAddress { address: address.to_owned(), reason };
+    let text = match address.split_once("://") {
+        Some(("http", _)) => address.to_owned(),
+        Some((scheme, _)) => return Err(bad(format!("unsupported scheme {scheme}; use http"))),
+        None => format!("http://{address}"),
+    };
+    let url: Url = text.parse().map_err(|error| bad(format!("{error}")))?;
+    if url.path() != "/" || url.query().is_some() {
+        return Err(bad("an address must not have a path or query".to_owned()));
+    }
+    Ok(url)
+}
+
+fn merge(parts: [serde_json::Result<Value>; 2]) -> Map<String, Value> {
+    let fields = |part| match part {
+        Ok(Value::Object(fields)) => fields,
+        Ok(_) | Err(_) => unreachable!("request bodies are structs with string keys"),
+    };
+    parts.into_iter().flat_map(fields).collect()
+}
+
+/// Percent-encodes a path segment.
+pub(crate) fn segment(text: &str) -> String {
+    let mut encoded = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            encoded.push(char::from(byte));
+        } else {
+            encoded.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    encoded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_addresses_with_or_without_scheme() {
+        assert!(url("127.0.0.1:7117").is_ok());
+        assert!(url("http://node-1:7117/").is_ok());
+        assert!(url("[::1]:7117").is_ok());
+        for bad in ["", "https://node-1", "http://node-1/v1", "a b"] {
+            assert!(matches!(url(bad), Err(Error::BadAddress { .. })), "{bad}");
+        }
+    }
+
+    #[test]
+    fn raw_request_splits_query_and_adds_key_to_writes() {
+        let request = Request::raw(Method::GET, "/v1/runs?label=a%3Db&limit=2");
+        assert_eq!(request.path, "/v1/runs");
+        assert_eq!(request.query, [("label".into(), "a=b".into()), ("limit".into(), "2".into())]);
+        assert!(request.headers.is_empty());
+        let write = Request::raw(Method::POST, "/v1/runs");
+        assert!(write.headers.iter().any(|(name, _)| *name == IDEMPOTENCY_KEY));
+    }
+
+    #[test]
+    fn segment_encodes_reserved_characters() {
+        assert_eq!(segment("etl.v2_x-1"), "etl.v2_x-1");
+        assert_eq!(segment("a/b?c é"), "a%2Fb%3Fc%20%C3%A9");
+    }
+}

@@ -1,0 +1,77 @@
+//! Reruns of finished runs.
+
+use quorate_model::RunId;
+use quorate_wire::request::{Attribution, RetryRunRequest, RetryScope};
+use quorate_wire::view::{Preview, Started};
+use reqwest::Method;
+use serde_json::{Map, Value};
+
+use crate::Client;
+use crate::error::Error;
+use crate::request::Request;
+use crate::run::path;
+
+/// A request to rerun all or part of a run.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Retry {
+    /// The tasks to rerun.
+    pub part: Part,
+    /// Parameter overrides. Strings are parsed as the parameter's type.
+    pub params: Map<String, Value>,
+    /// The requester and the reason.
+    pub words: Attribution,
+    /// The idempotency key. Generated if `None`.
+    pub key: Option<String>,
+}
+
+/// The tasks to rerun.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Part {
+    /// Failed and cancelled tasks, and all tasks downstream of them.
+    #[default]
+    Failed,
+    /// All tasks.
+    All,
+    /// This task, regardless of upstream results, and all tasks downstream of it.
+    From(String),
+    /// Only this task, regardless of upstream results.
+    Only(String),
+}
+
+impl Client {
+    /// Starts a new run that reruns tasks of a finished run.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `conflict` if the run is still active or there is nothing to rerun.
+    pub async fn retry(&self, id: RunId, retry: &Retry) -> Result<Started, Error> {
+        self.view(retry_request(id, retry, false)).await
+    }
+
+    /// Previews a rerun without starting it.
+    ///
+    /// # Errors
+    ///
+    /// As [`retry`](Self::retry).
+    pub async fn preview_retry(&self, id: RunId, retry: &Retry) -> Result<Preview, Error> {
+        self.view(retry_request(id, retry, true)).await
+    }
+}
+
+fn retry_request(id: RunId, retry: &Retry, dry_run: bool) -> Request {
+    let Retry { part, params, words: attribution, key } = retry;
+    let mut body =
+        RetryRunRequest { params: params.clone(), dry_run, ..RetryRunRequest::default() };
+    match part {
+        Part::Failed => body.scope = Some(RetryScope::Failed),
+        Part::All => body.scope = Some(RetryScope::All),
+        Part::From(task) => body.from = Some(task.clone()),
+        Part::Only(task) => body.only = Some(task.clone()),
+    }
+    let request =
+        Request::write(Method::POST, format!("{}/retry", path(id))).fields(&body, attribution);
+    match key {
+        Some(key) => request.key(key.clone()),
+        None => request,
+    }
+}

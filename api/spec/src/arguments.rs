@@ -1,0 +1,242 @@
+//! Validates the parameters of a run against the declarations in its workflow.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_expression::{Context, RunFacts, Zone, evaluate, with_task_fuel};
+use quorate_model::command::Given;
+use quorate_model::plan::{Variables, concurrency_key};
+use quorate_model::workflow::{Definition, Param, ParamKind};
+use quorate_model::{Json, Name};
+use serde_json::{Map, Value, json};
+
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::value::{broken, kind_name, of_kind, of_text};
+use crate::{default, name};
+
+/// The model's limit on the total size of a run's parameters.
+const PARAMS_BYTES_MAX: usize = quorate_model::command::PARAMS_BYTES_MAX;
+
+/// Resolves the parameters and the concurrency key of a new run.
+///
+/// # Errors
+///
+/// Fails like [`resolve_params`], or if the concurrency key cannot be evaluated.
+pub fn given_to_run(
+    workflow: &Name,
+    definition: &Definition,
+    given: &Map<String, Value>,
+    facts: &RunFacts,
+    vars: Variables,
+) -> Result<Given, Vec<Diagnostic>> {
+    let mut context = Context::default();
+    context.set_run(facts);
+    context.set_lookup("vars", Arc::new(vars));
+    // The version is left out: an inline workflow only gets its version from the log.
+    context.set("workflow", &json!({"name": workflow, "labels": definition.labels}));
+    let params = with_task_fuel(|| resolve_params(definition, given, context.clone()))?;
+    let concurrency_key = concurrency_key(definition, &params, context).map_err(|error| {
+        vec![Diagnostic::new(Severity::Error, Code::BadValue, error.to_string())]
+    })?;
+    Ok(Given { params, concurrency_key })
+}
+
+/// Fills in defaults and checks types and constraints. Defaults are evaluated in the run's context.
+/// Values passed by the caller are not evaluated.
+///
+/// # Errors
+///
+/// Returns every parameter that is missing, undeclared, of the wrong type or violates a constraint.
+pub fn resolve_params(
+    definition: &Definition,
+    given: &Map<String, Value>,
+    context: Context,
+) -> Result<Json, Vec<Diagnostic>> {
+    let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+    let (mut found, mut resolved, mut open) = (Vec::new(), Map::new(), Vec::new());
+    for (name, param) in &definition.params {
+        let value = match (given.get(name.as_str()), &param.default) {
+            (Some(value), _) => typed(name, param, value, &zone),
+            (None, Some(default)) => {
+                let default = default.value();
+                let waits_for = default::params_of(&default);
+                open.push(Open { name, param, default, waits_for });
+                continue;
+            }
+            (None, None) => Err(missing(name, param)),
+        };
+        match value {
+            Ok(value) => drop(resolved.insert(name.to_string(), value)),
+            Err(error) => found.push(error),
+        }
+    }
+    complete(open, &mut resolved, &mut found, context, &zone);
+    found.sort_by(|one, other| one.pointer.cmp(&other.pointer));
+    let extra = given.keys().filter(|key| !definition.params.contains_key(key.as_str()));
+    found.extend(extra.map(|key| unknown(definition, key)));
+    let params = Json::new(&Value::Object(resolved));
+    if params.as_str().len() > PARAMS_BYTES_MAX {
+        let bytes = params.as_str().len();
+        let message =
+            format!("the parameters total {bytes} bytes; the limit is {PARAMS_BYTES_MAX}");
+        found.push(Diagnostic::new(Severity::Error, Code::Limit, message));
+    }
+    if found.is_empty() { Ok(params) } else { Err(found) }
+}
+
+/// A parameter whose default still has to be evaluated.
+struct Open<'a> {
+    name: &'a Name,
+    param: &'a Param,
+    default: Value,
+    waits_for: BTreeSet<String>,
+}
+
+/// Evaluates the defaults in dependency order. A default that refers to an invalid parameter is
+/// skipped, so that the mistake is reported once.
+fn complete(
+    mut open: Vec<Open<'_>>,
+    resolved: &mut Map<String, Value>,
+    found: &mut Vec<Diagnostic>,
+    mut context: Context,
+    zone: &Zone,
+) {
+    while !open.is_empty() {
+        let waits =
+            |one: &Open<'_>| open.iter().any(|other| one.waits_for.contains(other.name.as_str()));
+        // If none is ready, the defaults form a cycle, which validation rejects.
+        let at = open.iter().position(|one| !waits(one)).unwrap_or(0);
+        let Open { name, param, mut default, .. } = open.remove(at);
+        if default::is_template(&default) {
+            context.set("params", &Value::Object(resolved.clone()));
+            let evaluated = default::evaluate(&mut default, &|text| evaluate(text, &context));
+            if let Err(error) = evaluated {
+                if found.is_empty() {
+                    let message =
+                        format!("cannot evaluate the default of parameter `{name}`: {error}");
+                    found.push(about(Code::BadValue, name.as_str(), message));
+                }
+                continue;
+            }
+        }
+        // A template may evaluate to a string even if the parameter has another type.
+        let text = default.as_str().filter(|_| param.kind != ParamKind::String);
+        let read = text.and_then(|text| of_text(param.kind, text, zone));
+        match typed(name, param, &read.unwrap_or(default), zone) {
+            Ok(value) => drop(resolved.insert(name.to_string(), value)),
+            Err(error) => found.push(error),
+        }
+    }
+}
+
+/// Parses the value of `-p key=text` as the declared type. Lists and maps are parsed as JSON.
+///
+/// # Errors
+///
+/// Fails if the parameter does not exist or the text is not valid for its type.
+pub fn coerce(definition: &Definition, key: &str, text: &str) -> Result<Value, Diagnostic> {
+    let Some((name, param)) = definition.params.get_key_value(key) else {
+        return Err(unknown(definition, key));
+    };
+    let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+    of_text(param.kind, text, &zone).ok_or_else(|| {
+        let message = format!("{text:?} is not a valid value for parameter `{name}`");
+        let help = format!("for example: {}", example(name, param));
+        about(Code::WrongType, name.as_str(), message).with_help(help)
+    })
+}
+
+/// Applies [`coerce`] to all parameters of a run. If a name is repeated, the last value wins.
+///
+/// # Errors
+///
+/// Returns every invalid value, including constraint violations. If there are any, missing
+/// parameters are reported too.
+pub fn coerce_all(
+    definition: &Definition,
+    given: &[(String, String)],
+) -> Result<Map<String, Value>, Vec<Diagnostic>> {
+    let (mut values, mut found) = (Map::new(), Vec::new());
+    let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+    for (key, text) in given {
+        let value = coerce(definition, key, text);
+        let value = value.and_then(|value| match definition.params.get_key_value(key.as_str()) {
+            Some((name, param)) => typed(name, param, &value, &zone),
+            None => Ok(value),
+        });
+        match value {
+            Ok(value) => drop(values.insert(key.clone(), value)),
+            Err(error) => found.push(error),
+        }
+    }
+    if found.is_empty() {
+        return Ok(values);
+    }
+    let is_missing = |(name, param): &(&Name, &Param)| {
+        param.default.is_none() && !given.iter().any(|(key, _)| key == name.as_str())
+    };
+    let lacking = definition.params.iter().filter(is_missing);
+    found.extend(lacking.map(|(name, param)| missing(name, param)));
+    Err(found)
+}
+
+fn missing(name: &Name, param: &Param) -> Diagnostic {
+    let message = format!("missing required parameter `{name}`");
+    let mut help = format!("add {}", example(name, param));
+    if !param.description.is_empty() {
+        help = format!("{help}: {}", param.description);
+    }
+    about(Code::MissingParam, name.as_str(), message).with_help(help)
+}
+
+pub(crate) fn typed(
+    name: &Name,
+    param: &Param,
+    value: &Value,
+    zone: &Zone,
+) -> Result<Value, Diagnostic> {
+    let Some(value) = of_kind(param.kind, value, zone) else {
+        let message = format!("parameter `{name}` must be of type {}", kind_name(param.kind));
+        let help = format!("for example: {}", example(name, param));
+        return Err(about(Code::WrongType, name.as_str(), message).with_help(help));
+    };
+    match broken(&param.rules, param.kind, &value, zone) {
+        None => Ok(value),
+        Some(rule) => {
+            let message = format!("parameter `{name}` must {rule}");
+            Err(about(Code::BadValue, name.as_str(), message))
+        }
+    }
+}
+
+fn unknown(definition: &Definition, key: &str) -> Diagnostic {
+    let message = format!("the workflow has no parameter `{key}`");
+    let names = || definition.params.keys().map(Name::as_str);
+    let help = match name::nearest(key, names()) {
+        Some(near) => format!("did you mean `{near}`?"),
+        None if definition.params.is_empty() => "the workflow declares no parameters".to_owned(),
+        None => format!("declared parameters: {}", names().collect::<Vec<_>>().join(", ")),
+    };
+    about(Code::UnknownParam, key, message).with_help(help)
+}
+
+fn about(code: Code, key: &str, message: String) -> Diagnostic {
+    let mut found = Diagnostic::new(Severity::Error, code, message);
+    found.pointer = format!("/params/{}", key.replace('~', "~0").replace('/', "~1"));
+    found
+}
+
+/// An example of passing the parameter on the command line.
+fn example(name: &Name, param: &Param) -> String {
+    match param.kind {
+        ParamKind::String => format!("-p {name}=..."),
+        ParamKind::Int => format!("-p {name}=3"),
+        ParamKind::Float => format!("-p {name}=0.5"),
+        ParamKind::Bool => format!("-p {name}=true"),
+        ParamKind::Date => format!("-p {name}=2026-02-28"),
+        ParamKind::Datetime => format!("-p {name}=2026-02-28T09:30"),
+        ParamKind::List => format!("-p {name}='[\"a\", \"b\"]'"),
+        ParamKind::Map => format!("-p {name}='{{\"a\": 1}}'"),
+        ParamKind::Secret => format!("-p {name}=PG_URL (the name of a secret)"),
+    }
+}

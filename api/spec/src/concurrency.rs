@@ -1,0 +1,84 @@
+//! The `concurrency` key: how many runs may be active at once.
+
+use quorate_model::workflow::{Concurrency, LIMIT_MAX, OnConflict};
+
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::Value;
+use crate::section::{Item, Reader, Schema};
+use crate::template::Role;
+
+pub(crate) const CONCURRENCY: Schema = Schema {
+    what: "`concurrency`",
+    keys: &["limit", "on_conflict", "key"],
+    spellings: &[("group", "key"), ("overlap_policy", "on_conflict")],
+    later: &[],
+    hints: &[("cancel-in-progress", "use `on_conflict: replace`")],
+};
+
+/// Conflict policy names from Argo, Kubernetes, DolphinScheduler and Temporal, with our
+/// equivalents.
+const SPELLINGS: [(&str, &str); 14] = [
+    ("queue", "queue"),
+    ("SERIAL_WAIT", "queue"),
+    ("BufferOne", "queue"),
+    ("BufferAll", "queue"),
+    ("skip", "skip"),
+    ("Forbid", "skip"),
+    ("SERIAL_DISCARD", "skip"),
+    ("replace", "replace"),
+    ("SERIAL_PRIORITY", "replace"),
+    ("CancelOther", "replace"),
+    ("TerminateOther", "replace"),
+    ("allow", "allow"),
+    ("PARALLEL", "allow"),
+    ("AllowAll", "allow"),
+];
+
+/// `concurrency: 1`, or a mapping.
+pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Concurrency> {
+    if let Value::Scalar(_) = item.node.value {
+        let limit = limit(reader, item)?;
+        return Some(Concurrency { limit, on_conflict: OnConflict::default(), key: None });
+    }
+    let fields = reader.fields(item.node, &item.path, &CONCURRENCY)?;
+    let limit = fields.get("limit").map_or(Some(1), |item| limit(reader, item));
+    let on_conflict = fields.get("on_conflict").map(|item| on_conflict(reader, item));
+    let key = fields.get("key").and_then(|item| {
+        let text = reader.text(item)?;
+        reader.template(item, text, Role::ConcurrencyKey);
+        Some(text.to_owned())
+    });
+    Some(Concurrency { limit: limit?, on_conflict: on_conflict.unwrap_or_default(), key })
+}
+
+fn limit<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<u32> {
+    let limit = reader.whole(item, LIMIT_MAX)?;
+    if limit == 0 {
+        let message = "the limit must be at least 1; to stop new runs, pause the workflow";
+        reader.bad_value(item, Code::BadValue, message.to_owned());
+        return None;
+    }
+    Some(limit)
+}
+
+fn on_conflict<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> OnConflict {
+    const CHOICES: [(&str, OnConflict); 4] = [
+        ("queue", OnConflict::Queue),
+        ("skip", OnConflict::Skip),
+        ("replace", OnConflict::Replace),
+        ("allow", OnConflict::Allow),
+    ];
+    let Some(text) = reader.text(item) else { return OnConflict::default() };
+    let other = SPELLINGS.iter().find(|(other, _)| other.eq_ignore_ascii_case(text));
+    let found =
+        other.and_then(|(_, canonical)| CHOICES.iter().find(|(known, _)| known == canonical));
+    let Some(&(canonical, choice)) = found else {
+        return reader.one_of(item, &CHOICES, "value for `on_conflict`");
+    };
+    if canonical != text {
+        let message = format!("`{text}` is treated as `{canonical}`");
+        let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
+        reader.report.add(found.at(item.node.place.span, item.path.to_string()));
+    }
+    choice
+}

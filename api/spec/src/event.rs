@@ -1,0 +1,87 @@
+//! Builds the run that an event triggers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_expression::{RunFacts, Zone};
+use quorate_model::command::{Given, StartRun, WorkflowSource};
+use quorate_model::plan::{FoundTrigger, Variables};
+use quorate_model::workflow::ParamKind;
+use quorate_model::{IdempotencyKey, RunId, Settings, Trigger, UnixMs};
+use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::arguments::{coerce, given_to_run};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+
+/// An event that matches a workflow's trigger.
+#[derive(Clone, Debug)]
+pub struct Event {
+    /// Identifies the run, file or request that caused the event.
+    pub id: String,
+    /// The value of `event` in the trigger's templates.
+    pub about: Value,
+    /// The logical date of the run.
+    pub logical_time: UnixMs,
+    /// The start of the run's data interval.
+    pub since: UnixMs,
+    /// The length of the chain of runs that triggered each other before this event.
+    pub depth: u32,
+}
+
+impl Event {
+    /// The idempotency key of the event. While the key is retained, the event starts one run of the
+    /// workflow, no matter how often or by which server it is reported.
+    #[must_use]
+    pub fn key(&self, found: &FoundTrigger) -> IdempotencyKey {
+        let FoundTrigger { workflow, name, .. } = found;
+        let known = xxh3_128(format!("{workflow}\n{name}\n{}", self.id).as_bytes());
+        IdempotencyKey { key: format!("event/{known:032x}"), request_hash: 0 }
+    }
+}
+
+/// Builds the command that starts a run of the trigger's workflow for an event.
+///
+/// # Errors
+///
+/// Returns diagnostics if the parameters derived from the event are invalid.
+pub fn run_of_event(
+    found: &FoundTrigger,
+    run: RunId,
+    event: Event,
+    vars: &Settings,
+) -> Result<StartRun, Vec<Diagnostic>> {
+    let FoundTrigger { workflow, version, definition, name } = found;
+    let Event { id, about, logical_time, since, depth } = event;
+    let params = found.params(&about).map_err(|error| {
+        vec![Diagnostic::new(Severity::Error, Code::BadValue, error.to_string())]
+    })?;
+    let mut given = params.as_object().cloned().unwrap_or_default();
+    for (name, value) in &mut given {
+        // The sender's types may differ from ours: a number may arrive as a string, and an order id
+        // may arrive as a number for a string parameter.
+        let param = definition.params.get(name.as_str());
+        let is_text = param.is_some_and(|param| param.kind == ParamKind::String);
+        if is_text && (value.is_number() || value.is_boolean()) {
+            *value = value.to_string().into();
+        }
+        let read = value.as_str().map(|text| coerce(definition, name, text));
+        if let Some(Ok(read)) = read {
+            *value = read;
+        }
+    }
+    let trigger = Trigger::Event { trigger: name.clone(), event: id, since, depth };
+    let facts = RunFacts {
+        id: run.to_string(),
+        trigger: trigger.to_string(),
+        logical_time_ms: logical_time.0,
+        data_since_ms: since.0,
+        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
+    };
+    let vars = Variables::new(Arc::clone(vars), definition, &BTreeMap::new());
+    let values = given_to_run(workflow, definition, &given, &facts, vars)?;
+    let Given { params, concurrency_key } = values;
+    let source = WorkflowSource::Stored { name: workflow.clone(), version: *version };
+    let (labels, new) = (definition.labels.clone(), StartRun::new(run, source));
+    Ok(StartRun { params, concurrency_key, labels, trigger, logical_time, ..new })
+}

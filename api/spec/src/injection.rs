@@ -1,0 +1,87 @@
+//! Warns about script injection: values that are interpolated into a script and could run as code.
+
+use quorate_expression::words;
+use quorate_model::workflow::{Action, ParamKind};
+use serde_json::Value;
+
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::reference::Reference;
+use crate::section::Reader;
+use crate::template::{Scope, Template};
+
+/// Warns about an untrusted value in a script, unless it is shell-quoted.
+pub(crate) fn check(
+    reader: &mut Reader<'_>,
+    scope: &Scope<'_>,
+    template: &Template<'_>,
+    reference: &Reference,
+    task: usize,
+) {
+    let (text, is_shell) = (&reference.text, is_given_to_a_shell(scope, task));
+    let is_others_word = can_inject(scope, reference) || is_open_item(scope, task, &reference.root);
+    let unquoted = || template.unquoted.get_or_init(|| words::without_quoted(template.text));
+    let is_quoted = || is_shell && !unquoted().contains(text.as_str());
+    if !is_others_word || is_quoted() {
+        return;
+    }
+    let field = reference.fields.last().map_or("value", String::as_str);
+    let variable = field.to_ascii_uppercase().replace('-', "_");
+    let message =
+        format!("the value of `{text}` is inserted into the script and could run as code");
+    let help = match (reference.root == "env", is_shell) {
+        (true, true) => format!("use \"${field}\""),
+        (true, false) => format!("read {field} from the environment"),
+        (false, true) => format!(
+            "pass it through `env: {{{variable}: ...}}` and use \"${variable}\", or write \
+                 `{text} | shell_quote` outside quotes"
+        ),
+        (false, false) => format!(
+            "pass it through `env: {{{variable}: ...}}` and read {variable} from the environment"
+        ),
+    };
+    let found = Diagnostic::new(Severity::Warning, Code::ScriptInjection, message);
+    template.report(reader, found.with_help(help), text);
+}
+
+/// Whether a shell runs the task's script, rather than Python or another interpreter.
+fn is_given_to_a_shell(scope: &Scope<'_>, task: usize) -> bool {
+    const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "ksh", "zsh"];
+    let Some(Action::Work { params, .. }) = scope.tasks.get(task).map(|task| &task.action) else {
+        return true;
+    };
+    let is_shell = |word: &Value| {
+        word.as_str()
+            .is_some_and(|path| path.rsplit('/').next().is_some_and(|name| SHELLS.contains(&name)))
+    };
+    match params.value().get("shell") {
+        None | Some(Value::Null) => true,
+        // The shell may be started through another program, such as `env`.
+        Some(Value::Array(words)) => words.iter().any(is_shell),
+        Some(program) => is_shell(program),
+    }
+}
+
+/// Whether `root` names a `for_each` item whose value comes from a template.
+fn is_open_item(scope: &Scope<'_>, task: usize, root: &str) -> bool {
+    let each = scope.tasks.get(task).and_then(|task| task.for_each.as_ref());
+    each.is_some_and(|each| {
+        root == each.name.as_str() && quorate_expression::is_template(each.items.as_str())
+    })
+}
+
+/// Whether the value is controlled from outside the file. A secret's name is a safe identifier.
+fn can_inject(scope: &Scope<'_>, reference: &Reference) -> bool {
+    let param = reference.fields.first().filter(|_| reference.root == "params");
+    if param.is_some_and(|param| scope.kind_of(param) == Some(ParamKind::Secret)) {
+        return false;
+    }
+    let is_state = reference.fields.get(1).is_some_and(|field| field != "outputs");
+    let is_label =
+        reference.root == "workflow" && reference.fields.first().is_some_and(|f| f == "labels");
+    let is_given = match reference.root.as_str() {
+        "vars" => true,
+        "env" | "params" | "tasks" => !is_state,
+        _ => false,
+    };
+    is_given || is_label
+}

@@ -1,0 +1,237 @@
+//! The `http` task kind.
+
+use quorate_expression::is_template;
+use serde_json::{Map, Value as Json, json};
+
+use super::{Response, template, templates, tree};
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::name;
+use crate::section::{Item, Reader, Schema};
+
+/// Maximum number of redirects. More than this indicates a loop.
+const REDIRECTS_MAX: u32 = 20;
+
+/// Maximum number of expected status codes.
+const STATUSES_MAX: usize = 50;
+
+const METHODS: [&str; 7] = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
+
+pub(crate) const HTTP: Schema = Schema {
+    what: "`http`",
+    keys: &[
+        "method",
+        "url",
+        "query",
+        "headers",
+        "body",
+        "json",
+        "form",
+        "expect",
+        "timeout",
+        "redirects",
+        "tls",
+        "job",
+    ],
+    spellings: &[("uri", "url"), ("data", "body"), ("params", "query")],
+    later: &[],
+    hints: &[(
+        "auth",
+        "set `authorization: Bearer ...` in `headers` and take the token from a secret",
+    )],
+};
+
+pub(crate) const EXPECT: Schema = Schema {
+    what: "`expect`",
+    keys: &["status", "condition"],
+    spellings: &[("when", "condition")],
+    later: &[],
+    hints: &[("body", "use `condition: response.text == \"ok\"`")],
+};
+
+pub(crate) const TLS: Schema = Schema {
+    what: "`tls`",
+    keys: &["ca", "verify", "cert", "key"],
+    spellings: &[],
+    later: &[],
+    hints: &[],
+};
+
+pub(crate) const JOB: Schema = Schema {
+    what: "`job`",
+    keys: &["poll", "every", "done", "failed"],
+    spellings: &[("url", "poll"), ("interval", "every")],
+    later: &["cancel"],
+    hints: &[],
+};
+
+/// Reads `http: URL`, or a mapping.
+pub(super) fn read<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    index: usize,
+    response: &mut Response,
+) -> Map<String, Json> {
+    let mut params = Map::new();
+    if let Value::Scalar(_) = item.node.value {
+        let url = address(reader, item, index);
+        params.extend(url.map(|url| ("url".to_owned(), json!(url))));
+        return params;
+    }
+    let Some(fields) = reader.fields(item.node, &item.path, &HTTP) else { return params };
+    let mut put = |key: &str, value: Option<Json>| {
+        params.extend(value.map(|value| (key.to_owned(), value)));
+    };
+    let get = |key| fields.get(key);
+    put("method", get("method").and_then(|item| method(reader, item)));
+    let url = reader.need(&fields, "url", "for example: `url: https://example.com`");
+    put("url", url.and_then(|item| address(reader, item, index)).map(Json::from));
+    put("query", get("query").map(|item| templates(reader, item, index).into()));
+    put("headers", get("headers").map(|item| headers(reader, item, index)));
+    let bodies = ["body", "json", "form"].map(|key| get(key).map(|item| (key, item)));
+    put("body", body(reader, &bodies, index));
+    put("timeout_ms", get("timeout").and_then(|item| reader.timeout(item)).map(|ms| json!(ms.0)));
+    put(
+        "redirects",
+        get("redirects").and_then(|item| reader.whole(item, REDIRECTS_MAX)).map(Json::from),
+    );
+    put("tls", get("tls").and_then(|item| tls(reader, item)));
+    if let Some(item) = get("expect") {
+        expect(reader, item, response);
+    }
+    put("job", get("job").and_then(|item| job(reader, item, index, response)));
+    params
+}
+
+/// Reads a URL, which must be a template or use HTTP or HTTPS.
+fn address<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<&'n str> {
+    let text = template(reader, item, index)?;
+    let scheme = text.split_once("://").map(|(scheme, _)| scheme.trim().to_ascii_lowercase());
+    let scheme = scheme.filter(|scheme| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let is_known = matches!(scheme.as_deref(), Some("http" | "https"));
+    if !is_known && !is_template(text) {
+        let message = format!("{text:?} must start with http:// or https://");
+        let help = match scheme {
+            Some(_) => format!("use `run: curl {text}`"),
+            None if text.starts_with(['/', ':']) || text.starts_with("http") => {
+                "use https://HOST/...".to_owned()
+            }
+            None => format!("use https://{text}"),
+        };
+        let place = item.node.place;
+        reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
+    }
+    Some(text)
+}
+
+fn method<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Json> {
+    let text = reader.fixed(item)?;
+    let method = text.to_ascii_uppercase();
+    if METHODS.contains(&method.as_str()) {
+        return Some(method.into());
+    }
+    let help = match name::nearest(text, METHODS) {
+        Some(near) => format!("did you mean {near}?"),
+        None => format!("valid methods: {}", METHODS.join(", ")),
+    };
+    let message = format!("{text:?} is not a supported HTTP method");
+    reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
+    None
+}
+
+fn headers<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Json {
+    let texts = templates(reader, item, index);
+    let is_token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
+    for header in texts.keys().filter(|name| name.is_empty() || !name.bytes().all(is_token)) {
+        let message = format!("{header:?} is not a valid header name");
+        reader.bad_value(item, Code::BadName, message);
+    }
+    texts.into()
+}
+
+/// Reads the request body from one of `body`, `json` and `form`.
+fn body<'n>(
+    reader: &mut Reader<'n>,
+    given: &[Option<(&str, Item<'n, '_>)>],
+    index: usize,
+) -> Option<Json> {
+    let mut given = given.iter().flatten();
+    let (key, item) = *given.next()?;
+    if let Some((other, item)) = given.next() {
+        let message = format!("`{key}` and `{other}` cannot be used together");
+        let place = item.key.map_or(item.node.place, |key| key.place);
+        reader.report.error(Code::Conflict, place, &item.path, message);
+    }
+    Some(match key {
+        "json" => json!({ "json": tree(reader, item, index) }),
+        "form" => json!({ "form": templates(reader, item, index) }),
+        _ => json!({ "text": template(reader, item, index)? }),
+    })
+}
+
+fn tls<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Json> {
+    let fields = reader.fields(item.node, &item.path, &TLS)?;
+    let mut tls = Map::new();
+    for key in ["ca", "cert", "key"] {
+        let file = fields.get(key).and_then(|item| reader.fixed(item));
+        tls.extend(file.map(|file| (key.to_owned(), json!(file))));
+    }
+    tls.insert(
+        "verify".to_owned(),
+        fields.get("verify").is_none_or(|item| reader.flag(item)).into(),
+    );
+    if fields.has("cert") != fields.has("key") {
+        let message = "`cert` and `key` must be set together".to_owned();
+        reader.report.error(Code::Conflict, fields.place, &item.path, message);
+    }
+    Some(tls.into())
+}
+
+fn expect<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, response: &mut Response) {
+    let Some(fields) = reader.fields(item.node, &item.path, &EXPECT) else { return };
+    if let Some(item) = fields.get("status") {
+        response.texts.insert("status".to_owned(), statuses(reader, item));
+    }
+    response.condition(reader, "condition", fields.get("condition"));
+}
+
+fn statuses<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Json {
+    let mut statuses = Vec::new();
+    reader.one_or_more(
+        item,
+        "a status code or a list of status codes",
+        |reader, item| match reader.whole(item, 599) {
+            Some(status) if status >= 200 => statuses.push(status),
+            Some(status) => {
+                let message = format!("{status} is not a valid response status; use 200 to 599");
+                reader.bad_value(item, Code::BadValue, message);
+            }
+            None => {}
+        },
+    );
+    if statuses.len() > STATUSES_MAX {
+        let message =
+            format!("too many statuses ({}); the limit is {STATUSES_MAX}", statuses.len());
+        reader.bad_value(item, Code::Limit, message);
+    }
+    json!(statuses)
+}
+
+fn job<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    index: usize,
+    response: &mut Response,
+) -> Option<Json> {
+    let fields = reader.fields(item.node, &item.path, &JOB)?;
+    let help = "set it to the URL of the job's status, which must be the same for every attempt";
+    let poll = reader.need(&fields, "poll", help);
+    let poll = poll.and_then(|item| template(reader, item, index));
+    let help =
+        "set it to a condition on the job's status, such as `response.json.state == \"done\"`";
+    let done = reader.need(&fields, "done", help);
+    response.condition(reader, "done", done);
+    response.condition(reader, "failed", fields.get("failed"));
+    let every = fields.get("every").and_then(|item| reader.timeout(item));
+    Some(json!({ "poll": poll, "every_ms": every.map(|every| every.0) }))
+}

@@ -1,0 +1,198 @@
+//! Parsers for the task kinds that workers execute, one module per kind.
+//!
+//! Each parser produces the JSON parameters that the worker receives. The worker's code documents
+//! how they are used.
+
+pub(super) mod docker;
+pub(super) mod http;
+pub(super) mod sql;
+mod statement;
+
+use std::collections::BTreeSet;
+
+use quorate_expression::SyntaxError;
+use quorate_model::plan::RESPONSE;
+use quorate_model::workflow::{Definition, TaskDefinition};
+use serde_json::{Map, Value as Json, json};
+
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::name;
+use crate::report::Path;
+use crate::section::{Item, Reader};
+use crate::template::Role;
+
+/// The task kinds besides scripts. To add a kind, add a module, a line here, and its key to the
+/// task key table.
+#[rustfmt::skip]
+pub(super) static KINDS: [Kind; 3] = [
+    Kind { key: "http", response: "status, headers, text, json, url", is_ahead: false, read: http::read },
+    Kind { key: "sql", response: "rows, count, affected", is_ahead: false, read: sql::read },
+    Kind { key: "docker", response: "", is_ahead: true, read: docker::read },
+];
+
+/// A task kind as it appears in workflow files.
+pub(super) struct Kind {
+    /// The key that selects this kind. Workers use the same name.
+    pub(super) key: &'static str,
+    /// The fields of its response, for hints. Empty if it has no response.
+    pub(super) response: &'static str,
+    /// Whether files may use the kind although no worker supports it yet.
+    is_ahead: bool,
+    read: for<'n> fn(&mut Reader<'n>, Item<'n, '_>, usize, &mut Response) -> Map<String, Json>,
+}
+
+impl Kind {
+    /// Finds a kind by its key.
+    pub(super) fn find(key: &str) -> Option<&'static Self> {
+        KINDS.iter().find(|kind| kind.key == key)
+    }
+
+    /// Reads the kind's settings and the task's `outputs`. Returns the parameters for the worker.
+    pub(super) fn read<'n>(
+        &self,
+        reader: &mut Reader<'n>,
+        item: Item<'n, '_>,
+        outputs: Option<Item<'n, '_>>,
+        index: usize,
+    ) -> Json {
+        let mut response = Response { texts: Map::new(), fields: self.response };
+        response.outputs(reader, outputs);
+        let mut params = (self.read)(reader, item, index, &mut response);
+        if !response.texts.is_empty() {
+            params.insert(RESPONSE.to_owned(), response.texts.into());
+        }
+        params.into()
+    }
+}
+
+/// The enabled tasks whose kind no worker of this release supports.
+pub fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = &TaskDefinition> {
+    let tasks = definition.tasks.iter().filter(|task| !task.disabled);
+    tasks.filter(|task| Kind::find(task.action.kind()).is_some_and(|kind| kind.is_ahead))
+}
+
+/// Maximum number of outputs taken from a response.
+const OUTPUTS_MAX: usize = 256;
+
+/// Expressions that the worker evaluates against the response.
+#[derive(Debug)]
+pub(super) struct Response {
+    texts: Map<String, Json>,
+    /// The fields of the response, for hints.
+    fields: &'static str,
+}
+
+impl Response {
+    /// A condition, without `${{ }}`.
+    fn condition<'n>(&mut self, reader: &mut Reader<'n>, key: &str, item: Option<Item<'n, '_>>) {
+        let Some(item) = item else { return };
+        let Some(text) = reader.fixed(item) else { return };
+        self.check(reader, item, quorate_expression::references_of_condition(text));
+        self.texts.insert(key.to_owned(), json!(text));
+    }
+
+    /// Reads the outputs that the task takes from the response.
+    fn outputs<'n>(&mut self, reader: &mut Reader<'n>, item: Option<Item<'n, '_>>) {
+        let Some(item) = item else { return };
+        let mut outputs = Map::new();
+        for (key, node) in
+            reader.entries_up_to(OUTPUTS_MAX, item, "a mapping of names to templates")
+        {
+            let path = Path::Key(&item.path, &key.text);
+            let item = Item { node, key: Some(key), path };
+            let Some(text) = reader.text(item) else { continue };
+            let names = quorate_expression::references(text).map(|mut names| {
+                names.extend(quorate_expression::secrets(text).map(|_| "secrets".to_owned()));
+                names
+            });
+            self.check(reader, item, names);
+            if let Some(name) = reader.name(name::any(&key.text), key.place, &path) {
+                outputs.insert(name.to_string(), json!(text));
+            }
+        }
+        self.texts.insert("outputs".to_owned(), outputs.into());
+    }
+
+    /// Reports an expression that is invalid or refers to anything but the response.
+    fn check(
+        &self,
+        reader: &mut Reader<'_>,
+        item: Item<'_, '_>,
+        names: Result<BTreeSet<String>, SyntaxError>,
+    ) {
+        let names = match names {
+            Ok(names) => names,
+            Err(error) => {
+                let message = format!("invalid template: {}", error.reason);
+                reader.bad_value(item, Code::TemplateSyntax, message);
+                return;
+            }
+        };
+        let root = |name: &String| name.split('.').next().unwrap_or_default().to_owned();
+        let unknown: BTreeSet<String> =
+            names.iter().map(root).filter(|name| name != RESPONSE).collect();
+        for name in unknown {
+            let message = format!(
+                "`{name}` is not available here, because the worker evaluates this expression"
+            );
+            let help = format!("only `response` is available, with the fields {}", self.fields);
+            let place = item.node.place;
+            reader.report.error_with_help(Code::UnknownReference, place, &item.path, message, help);
+        }
+    }
+}
+
+/// Reads a template that the leader evaluates before it dispatches the task.
+fn template<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<&'n str> {
+    let text = reader.text(item)?;
+    reader.template(item, text, Role::Env(index));
+    Some(text)
+}
+
+/// Reads a mapping of names to such templates.
+fn templates<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Map<String, Json> {
+    let mut texts = Map::new();
+    for (key, node) in reader.entries(item, "a mapping of names to strings").unwrap_or_default() {
+        let path = Path::Key(&item.path, &key.text);
+        if let Some(text) = template(reader, Item { node, key: Some(key), path }, index) {
+            texts.insert(key.text.clone().into_owned(), json!(text));
+        }
+    }
+    texts
+}
+
+/// Reads any value. The leader evaluates the strings in it.
+fn tree<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Json {
+    value(reader, item, Role::Env(index))
+}
+
+/// Like [`tree`], for templates in another role.
+pub(super) fn value<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, role: Role) -> Json {
+    match &item.node.value {
+        Value::Scalar(scalar) => {
+            if scalar.json().is_string()
+                && let Some(text) = reader.text(item)
+            {
+                reader.template(item, text, role);
+            }
+            scalar.json()
+        }
+        Value::List(items) => {
+            let items = items.iter().enumerate().map(|(at, node)| {
+                let path = Path::Index(&item.path, at);
+                value(reader, Item { node, key: None, path }, role)
+            });
+            items.collect()
+        }
+        Value::Map(_) => {
+            let mut values = Map::new();
+            for (key, node) in reader.entries(item, "a mapping").unwrap_or_default() {
+                let path = Path::Key(&item.path, &key.text);
+                let found = value(reader, Item { node, key: Some(key), path }, role);
+                values.insert(key.text.clone().into_owned(), found);
+            }
+            values.into()
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The workflow file compiler. Turns YAML or JSON into a [`Definition`], or into diagnostics with
+//! positions and suggested fixes.
+//!
+//! This crate defines the file syntax of this release. Keys reserved for later releases are
+//! rejected by name, never ignored. Every definition that [`parse`] returns has passed the model's
+//! validation. The crate reads no files and does not know the cluster, so the server checks that
+//! referenced pools, channels and calendars exist. The model defines what a definition means, and
+//! the worker runs the scripts.
+//!
+//! # Example
+//!
+//! ```
+//! let file = "
+//! tasks:
+//!   - id: extract
+//!     run: ./extract.sh
+//!   - id: load
+//!     needs: [extract]
+//!     run: ./load.sh
+//! ";
+//! let parsed = quorate_spec::parse(file, Some("etl")).expect("the file is valid");
+//! assert_eq!(parsed.name.as_str(), "etl");
+//! assert_eq!(parsed.definition.tasks.len(), 2);
+//!
+//! // An invalid file yields diagnostics, which can be rendered with source excerpts.
+//! let typo = file.replace("[extract]", "[extrakt]");
+//! let errors = quorate_spec::parse(&typo, Some("etl")).expect_err("no task has this id");
+//! assert!(quorate_spec::render_text(&errors, "etl.yaml", &typo).contains("extrakt"));
+//! ```
+
+mod alerts;
+mod ancestors;
+mod approval;
+mod arguments;
+mod branch;
+mod concurrency;
+mod condition;
+mod cron_hash;
+mod default;
+mod diagnostic;
+mod document;
+mod duration;
+mod event;
+mod foreign_syntax;
+mod format;
+mod hooks;
+mod injection;
+mod kind;
+mod name;
+mod needs;
+mod nested;
+mod params;
+mod parts;
+mod placement;
+mod reference;
+mod render;
+mod report;
+mod retry;
+mod schedule;
+mod schema;
+mod script;
+mod secret;
+mod section;
+mod sensor;
+mod state;
+mod task;
+mod template;
+mod trigger;
+mod value;
+mod variable;
+mod wait;
+mod worker_loss;
+mod workflow;
+
+use quorate_model::Name;
+use quorate_model::workflow::Definition;
+
+pub use arguments::{coerce, coerce_all, given_to_run, resolve_params};
+pub use diagnostic::{Code, Diagnostic, Label, Severity, Span, one_line};
+pub use document::{ALIASED_DEPTH_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};
+pub use duration::DURATION_MAX;
+pub use event::{Event, run_of_event};
+pub use format::format;
+pub use kind::ahead_of_workers;
+pub use name::name_of_file;
+pub use name::{param as check_identifier, variable as check_variable};
+pub use render::{render_ansi, render_text};
+pub use schema::JSON_SCHEMA;
+
+use section::Reader;
+
+/// A valid workflow file, ready to be stored and run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Parsed {
+    /// The workflow's name.
+    pub name: Name,
+    /// The compiled definition. It has passed the model's validation.
+    pub definition: Definition,
+    /// Warnings and notes, in source order.
+    pub warnings: Vec<Diagnostic>,
+}
+
+/// Parses a workflow file. `default_name` is used if the file has no `name`; see [`name_of_file`].
+///
+/// # Errors
+///
+/// Returns all errors, warnings and notes in source order if there is at least one error.
+pub fn parse(text: &str, default_name: Option<&str>) -> Result<Parsed, Vec<Diagnostic>> {
+    let root = document::read(text).map_err(|found| vec![found])?;
+    let mut reader = Reader::new(text);
+    let read = workflow::read(&mut reader, &root, text, default_name);
+    let is_refused = reader.report.has_errors();
+    let mut found = reader.report.finish();
+    let (name, definition) = match read {
+        Some(read) if !is_refused => read,
+        Some(_) | None => return Err(found),
+    };
+    // The same rules were checked above with positions, but the model is authoritative.
+    if let Err(error) = definition.validate() {
+        found.push(Diagnostic::new(Severity::Error, Code::BadValue, error.to_string()));
+        return Err(found);
+    }
+    Ok(Parsed { name, definition, warnings: found })
+}

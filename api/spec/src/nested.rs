@@ -1,0 +1,167 @@
+//! Tasks that start child runs: sub-workflows (`workflow`) and mapped tasks (`for_each`).
+
+use quorate_model::workflow::{Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition};
+use quorate_model::{Json, Name};
+use serde_json::{Map, Value as Tree};
+
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::report::Path;
+use crate::section::{Item, Reader, Schema};
+use crate::template::{AIRFLOW_WORDS, LATER_ROOTS, ROOTS, Role};
+use crate::{kind, name};
+
+pub(crate) const CALL: Schema = Schema {
+    what: "`workflow`",
+    keys: &["name", "version", "params", "wait"],
+    spellings: &[("with", "params"), ("inputs", "params"), ("arguments", "params")],
+    later: &[],
+    hints: &[("tasks", "define the sub-workflow in its own file and refer to it by `name`")],
+};
+
+pub(crate) const EACH: Schema = Schema {
+    what: "`for_each`",
+    keys: &["items", "as", "max_parallel", "fail_fast"],
+    spellings: &[
+        ("in", "items"),
+        ("list", "items"),
+        ("max-parallel", "max_parallel"),
+        ("max_concurrent", "max_parallel"),
+        ("fail-fast", "fail_fast"),
+    ],
+    later: &[],
+    hints: &[("run", "put `run` on the task, next to `for_each`")],
+};
+
+/// The default template names of the item and its index.
+const ITEM: &str = "item";
+pub(crate) const INDEX: &str = "index";
+
+/// `workflow: bulk-load`, or a mapping.
+pub(crate) fn call<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Action {
+    let mut call = Call {
+        workflow: super::task::placeholder(),
+        version: None,
+        params: Json::new(&Tree::Object(Map::new())),
+        is_awaited: true,
+    };
+    if let Value::Scalar(_) = item.node.value {
+        call.workflow = named(reader, item).unwrap_or(call.workflow);
+        return Action::Workflow(call);
+    }
+    let Some(fields) = reader.fields(item.node, &item.path, &CALL) else {
+        return Action::Workflow(call);
+    };
+    if let Some(item) = reader.need(&fields, "name", "for example, add `name: bulk-load`") {
+        call.workflow = named(reader, item).unwrap_or(call.workflow);
+    }
+    call.version = fields.get("version").and_then(|item| version(reader, item));
+    if let Some(item) = fields.get("params") {
+        let mut params = Map::new();
+        for (key, node) in reader.entries(item, "a mapping of names to values").unwrap_or_default()
+        {
+            let path = Path::Key(&item.path, &key.text);
+            let value = kind::value(reader, Item { node, key: Some(key), path }, Role::Env(index));
+            if let Some(name) = reader.name(name::param(&key.text), key.place, &path) {
+                params.insert(name.to_string(), value);
+            }
+        }
+        call.params = Json::new(&Tree::Object(params));
+    }
+    call.is_awaited = fields.get("wait").is_none_or(|item| reader.flag(item));
+    Action::Workflow(call)
+}
+
+fn named<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Name> {
+    let text = reader.fixed(item)?;
+    reader.name(name::workflow(text), item.node.place, &item.path)
+}
+
+/// `latest`, or a number.
+fn version<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<u32> {
+    let what = "`latest` or a positive integer";
+    let value = reader.scalar(item, what)?.json();
+    if value == "latest" {
+        return None;
+    }
+    let number = value.as_u64().and_then(|number| u32::try_from(number).ok());
+    let number = number.filter(|&number| number > 0);
+    if number.is_none() {
+        reader.wrong_type(item, what);
+    }
+    number
+}
+
+/// Reads `for_each: [a, b]`, `for_each: "${{ params.regions }}"` or the mapping form.
+pub(crate) fn for_each<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    index: usize,
+) -> Option<ForEach> {
+    let mut each = ForEach {
+        items: Json::list([]),
+        name: ITEM.parse().expect("the name is valid"),
+        parallel: None,
+        fail_fast: false,
+    };
+    let Value::Map(_) = item.node.value else {
+        each.items = items(reader, item, index)?;
+        return Some(each);
+    };
+    let fields = reader.fields(item.node, &item.path, &EACH)?;
+    let help = "for example, add `items: [eu, us]` or `items: \"${{ params.regions }}\"`";
+    if let Some(item) = reader.need(&fields, "items", help) {
+        each.items = items(reader, item, index)?;
+    }
+    if let Some(item) = fields.get("as") {
+        each.name = variable(reader, item).unwrap_or(each.name);
+    }
+    each.fail_fast = fields.get("fail_fast").is_some_and(|item| reader.flag(item));
+    if let Some(item) = fields.get("max_parallel") {
+        each.parallel = reader.whole(item, u32::try_from(ITEMS_MAX).unwrap_or(u32::MAX));
+        if each.parallel == Some(0) {
+            let message = "`max_parallel` must be at least 1".to_owned();
+            reader.bad_value(item, Code::BadValue, message);
+        }
+    }
+    Some(each)
+}
+
+/// Reads a list, or a template that evaluates to a list.
+fn items<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<Json> {
+    let value = kind::value(reader, item, Role::Items(index));
+    let is_template = value.as_str().is_some_and(|text| text.contains("${{"));
+    if !is_template && !value.is_array() {
+        reader.wrong_type(item, "a list, or a template such as \"${{ params.regions }}\"");
+        return None;
+    }
+    let count = value.as_array().map_or(0, Vec::len);
+    let items = Json::new(&value);
+    let bytes = items.as_str().len();
+    if count > ITEMS_MAX {
+        let message =
+            format!("too many items ({count}); the limit is {ITEMS_MAX}, so group them in batches");
+        reader.bad_value(item, Code::Limit, message);
+    } else if bytes > ITEMS_BYTES_MAX {
+        let message = format!("the items total {bytes} bytes; the limit is {ITEMS_BYTES_MAX}");
+        reader.bad_value(item, Code::Limit, message);
+    }
+    Some(items)
+}
+
+/// Reads `as`, the name of the item in templates.
+fn variable<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Name> {
+    let text = reader.fixed(item)?;
+    let mut taken = ROOTS.iter().chain(&AIRFLOW_WORDS).chain(&LATER_ROOTS);
+    if text == INDEX || text != ITEM && taken.any(|taken| *taken == text) {
+        let message = format!("`{text}` is reserved in templates; choose another name");
+        reader.bad_value(item, Code::Conflict, message);
+        return None;
+    }
+    reader.name(name::param(text), item.node.place, &item.path)
+}
+
+/// Whether `root` is the name of the task's `for_each` item or index.
+pub(crate) fn is_of_item(task: &TaskDefinition, root: &str) -> bool {
+    task.for_each.as_ref().is_some_and(|each| root == INDEX || root == each.name.as_str())
+}

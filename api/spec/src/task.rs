@@ -1,0 +1,566 @@
+//! The keys of one task.
+
+use std::borrow::Cow;
+
+use quorate_model::workflow::{
+    Action, Demand, OnLost, OnMasterLoss, Retry, TaskDefinition, TriggerRule,
+};
+use quorate_model::{DurationMs, Json, Name};
+use serde_json::json;
+
+use crate::branch::{self, Targets};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::{Key, Node, Place, Value};
+use crate::kind::{KINDS, Kind};
+use crate::report::Path;
+use crate::section::{Fields, Item, Reader, Respelling, Schema};
+use crate::template::Role;
+use crate::{approval, name, needs, nested, placement, retry, sensor, variable, wait, worker_loss};
+
+/// Maximum number of artifact paths in a task.
+const ARTIFACTS_MAX: usize = 100;
+
+/// Maximum size of an artifact path.
+const ARTIFACT_BYTES_MAX: usize = 512;
+
+/// The action keys besides those in [`KINDS`]. Each task has exactly one action key.
+const ACTIONS: [&str; 6] = ["run", "noop", "switch", "approval", "workflow", "wait"];
+
+/// Keys for tasks that run on a worker. On a sub-workflow task they apply to the child's tasks.
+const WORKER_KEYS: [&str; 3] = ["env", "runs_on", "group"];
+
+/// Keys that only apply to tasks that run on a worker.
+const WORK_KEYS: [&str; 12] = [
+    "shell",
+    "capture",
+    "outputs",
+    "environment",
+    "secrets",
+    "on_lost",
+    "on_master_loss",
+    "resources",
+    "pool",
+    "priority",
+    "dispatch_timeout",
+    "artifacts",
+];
+
+/// Keys for tasks that can be retried: worker tasks and sub-workflows.
+const ATTEMPT_KEYS: [&str; 3] = ["retry", "timeout", "deadline"];
+
+pub(crate) const TASK: Schema = Schema {
+    what: "a task",
+    keys: &[
+        "id",
+        "name",
+        "needs",
+        "trigger_rule",
+        "when",
+        "disabled",
+        "run",
+        "http",
+        "sql",
+        "docker",
+        "noop",
+        "switch",
+        "approval",
+        "workflow",
+        "wait",
+        "for_each",
+        "outputs",
+        "shell",
+        "capture",
+        "environment",
+        "secrets",
+        "env",
+        "delay",
+        "retry",
+        "continue_on_failure",
+        "on_lost",
+        "on_master_loss",
+        "timeout",
+        "deadline",
+        "runs_on",
+        "group",
+        "resources",
+        "pool",
+        "priority",
+        "dispatch_timeout",
+        "artifacts",
+    ],
+    spellings: &[
+        ("depends", "needs"),
+        ("depends_on", "needs"),
+        ("deps", "needs"),
+        ("dependencies", "needs"),
+        ("if", "when"),
+        ("preconditions", "when"),
+        ("continue-on-error", "continue_on_failure"),
+        ("continue_on", "continue_on_failure"),
+        ("call", "workflow"),
+        ("parallel", "for_each"),
+        ("withItems", "for_each"),
+        ("withParam", "for_each"),
+        ("task_id", "id"),
+        ("bash_command", "run"),
+        ("execution_timeout", "timeout"),
+        ("activeDeadlineSeconds", "timeout"),
+        ("priority_weight", "priority"),
+        ("sla", "deadline"),
+        ("nodeSelector", "runs_on"),
+        ("fail_retry_times", "retry"),
+    ],
+    later: &["ssh", "email", "uses", "with", "hooks"],
+    hints: &[
+        ("params", "parameters are declared for the whole workflow, at the top of the file"),
+        ("inputs", "parameters are declared under `params`, at the top of the file"),
+        ("working-directory", "start the script with `cd DIR`"),
+        ("working_dir", "start the script with `cd DIR`"),
+        ("parameters", "parameters are declared under `params`, at the top of the file"),
+        ("description", "use `name` for a display name, or write a comment"),
+        ("max_parallel", "use `for_each: {items: [a, b], max_parallel: 2}`"),
+        ("output", "use `capture: stdout` and read `tasks.ID.outputs.stdout`"),
+        ("start_date", "set `start` in `schedule`, at the top of the file"),
+        ("tags", "use `labels` at the top of the file"),
+        ("retry_delay", "use `retry: {limit: 3, delay: 5m}`"),
+        ("fail_retry_interval", "use `retry: {limit: 3, delay: 5m}`"),
+        ("pool_slots", "use `pool: {name: reports, slots: 2}`"),
+        ("task_type", "the task kind is set by its key, such as `run`, `http` or `sql`"),
+        ("delay_time", "use `delay: 5m`"),
+        ("flag", "use `disabled: true`"),
+        ("task_priority", "use `priority: 10`; higher values run first"),
+        ("strategy", "use `for_each: [a, b]`, and `${{ item }}` in the task"),
+        ("matrix", "use `for_each: [a, b]`, and `${{ item }}` in the task"),
+        ("retryStrategy", "use `retry: 3`, or `retry: {limit: 3, delay: 10s, backoff: 2}`"),
+        ("steps", "a task has one action; make each step a task or a line of `run`"),
+        ("type", "the task kind is set by its key, such as `run`, `http` or `sql`"),
+        ("executor", "the task kind is set by its key, such as `run`, `http` or `sql`"),
+        ("interpreter", "use `shell: python3`"),
+        ("cwd", "start the script with `cd DIR`"),
+        ("container", "use `run: docker run --rm IMAGE COMMAND`"),
+        ("image", "use `run: docker run --rm IMAGE COMMAND`"),
+        ("args", "put the arguments after the program: `run: ./load --all`"),
+        ("concurrency", "use `pool`, or `for_each: {items: [a, b], max_parallel: 2}`"),
+        ("max_attempts", "use `retry: 2`, the number of retries after the first attempt"),
+        ("on_failure", "use `continue_on_failure: true`, or add a task with `when: failure()`"),
+        ("suspend", "use `approval: Continue?` or `wait: 10m`"),
+        ("router", "use `switch: [{when: CONDITION, then: a}, {else: b}]`"),
+    ],
+};
+
+/// The workflow's defaults for its tasks.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Defaults {
+    /// `None` if unset. The rule then depends on the task's conditions.
+    pub(crate) trigger_rule: Option<TriggerRule>,
+    pub(crate) retry: Retry,
+    pub(crate) on_lost: OnLost,
+    pub(crate) on_master_loss: OnMasterLoss,
+    pub(crate) timeout: Option<DurationMs>,
+    pub(crate) demand: Demand,
+    pub(crate) priority: i32,
+    pub(crate) dispatch_timeout: Option<DurationMs>,
+    pub(crate) shell: serde_json::Value,
+}
+
+/// A task's id and dependencies as written, before they are resolved.
+#[derive(Debug)]
+pub(crate) struct Draft<'n> {
+    /// The id as written or derived from the name. Empty if there is neither.
+    pub(crate) id: Cow<'n, str>,
+    /// The position of the id.
+    pub(crate) place: Place,
+    pub(crate) needs: Vec<Need<'n>>,
+    /// The branch targets, if the task is a switch.
+    pub(crate) targets: Targets<'n>,
+    /// Whether the task sets `needs`, even to an empty list.
+    pub(crate) says_needs: bool,
+    /// Whether the task or `defaults` sets a trigger rule.
+    pub(crate) says_rule: bool,
+}
+
+/// One entry of a task's `needs`.
+#[derive(Clone, Debug)]
+pub(crate) struct Need<'n> {
+    pub(crate) id: Cow<'n, str>,
+    pub(crate) place: Place,
+    pub(crate) pointer: String,
+}
+
+/// Reads an item of `tasks`. Its dependencies are resolved later.
+pub(crate) fn read<'n>(
+    reader: &mut Reader<'n>,
+    (key, node): (Option<&'n Key<'n>>, &'n Node<'n>),
+    path: &Path<'_>,
+    index: usize,
+    defaults: &Defaults,
+) -> Option<(Draft<'n>, TaskDefinition)> {
+    let fields = reader.fields(node, path, &TASK)?;
+    let (text, place, id) = match key {
+        Some(key) => id_of_key(reader, &fields, key, path),
+        None => id(reader, &fields, path),
+    };
+    // A name that serves as the id is not also a title.
+    let title = fields.get("name").and_then(|item| reader.short(item));
+    let title = title.filter(|title| *title != text).unwrap_or("");
+    let (task, targets) = body(reader, &fields, path, index, defaults);
+    let when = fields.get("when").map(|item| branch::condition(reader, item, index));
+    let declared = fields.get("trigger_rule").map(|item| trigger_rule(reader, item));
+    let declared = declared.or(defaults.trigger_rule);
+    let says_rule = declared.is_some();
+    let task = TaskDefinition {
+        id,
+        title: title.to_owned(),
+        trigger_rule: declared
+            .unwrap_or_else(|| branch::trigger_rule(when.as_deref(), &task.action, &targets)),
+        when,
+        delay: fields.get("delay").and_then(|item| reader.duration(item)).unwrap_or_default(),
+        disabled: fields.get("disabled").is_some_and(|item| reader.flag(item)),
+        continue_on_failure: fields
+            .get("continue_on_failure")
+            .is_some_and(|item| continue_on_failure(reader, item)),
+        for_each: fields.get("for_each").and_then(|item| nested::for_each(reader, item, index)),
+        env: variable::env(reader, &fields, Role::Env(index)),
+        ..task
+    };
+    if let (Some(item), Action::Switch(_)) = (fields.get("for_each"), &task.action) {
+        reader.bad_value(item, Code::Conflict, "a `switch` cannot have `for_each`".to_owned());
+    }
+    let needs = fields.get("needs").map(|item| needs::ids(reader, item));
+    let says_needs = needs.is_some();
+    let needs = needs.unwrap_or_default();
+    Some((Draft { id: text, place, needs, targets, says_needs, says_rule }, task))
+}
+
+/// Like [`id`], for a task whose id is its key in a mapping.
+fn id_of_key<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    key: &'n Key<'n>,
+    path: &Path<'_>,
+) -> (Cow<'n, str>, Place, Name) {
+    if let Some(item) = fields.get("id") {
+        let message = format!("the task's id is already its key `{}`; remove `id`", key.text);
+        reader.bad_value(item, Code::Conflict, message);
+    }
+    let name = reader.name(name::task(&key.text), key.place, path);
+    (Cow::Borrowed(&key.text), key.place, name.unwrap_or_else(placeholder))
+}
+
+/// Returns the id as written, its position, and the id as a name. An invalid id is replaced by a
+/// placeholder, so that the other errors in the file are still reported.
+fn id<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    path: &Path<'_>,
+) -> (Cow<'n, str>, Place, Name) {
+    let named = fields.get("name").filter(|_| fields.get("id").is_none());
+    let Some(item) = fields.get("id").or(named) else {
+        if !fields.is_refused {
+            let message = "a task needs an `id`".to_owned();
+            let help = "for example, add `id: load`";
+            let place = fields.place;
+            reader.report.error_with_help(Code::MissingKey, place, path, message, help);
+        }
+        return ("".into(), fields.place, placeholder());
+    };
+    let text = reader.fixed(item).unwrap_or("");
+    let place = item.node.place;
+    let read = name::task(text);
+    if let Some(key) = named.and_then(|named| named.key) {
+        let made = slug(text);
+        let found = match (&read, name::task(&made)) {
+            (Ok(_), _) => {
+                reader.respellings.push(Respelling { key: key.place, ours: "id", unit: None });
+                let message = "the task has no `id`, so its `name` is used as the id";
+                Diagnostic::new(Severity::Note, Code::OtherSpelling, message)
+            }
+            (Err(_), Ok(name)) => {
+                let message =
+                    format!("the task has no `id`, so `{made}` is derived from its `name`");
+                let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
+                let found = found.with_help(format!("add `id: {made}`"));
+                reader.report.add(found.at(place.span, item.path.to_string()));
+                return (made.into(), place, name);
+            }
+            (Err(_), Err(_)) => {
+                Diagnostic::new(Severity::Error, Code::MissingKey, "a task needs an `id`")
+            }
+        };
+        let help = format!("add `id: {made}`");
+        reader.report.add(found.with_help(help).at(place.span, item.path.to_string()));
+        return (text.into(), place, read.unwrap_or_else(|_| placeholder()));
+    }
+    if text.is_empty() {
+        return (text.into(), place, placeholder());
+    }
+    (text.into(), place, reader.name(read, place, &item.path).unwrap_or_else(placeholder))
+}
+
+pub(crate) fn placeholder() -> Name {
+    "unnamed".parse().expect("the name is valid")
+}
+
+/// An id made from a title.
+fn slug(title: &str) -> String {
+    let keep = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
+    title.trim().chars().take(32).map(keep).collect()
+}
+
+/// Reads a task's action and its settings. In a single-task workflow these keys are at the top of
+/// the file.
+pub(crate) fn body<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    path: &Path<'_>,
+    index: usize,
+    defaults: &Defaults,
+) -> (TaskDefinition, Targets<'n>) {
+    let mut targets = Vec::new();
+    let (action, poll) = match action_key(reader, fields, path) {
+        Some("wait") => wait::read(reader, fields, index),
+        key => (action(reader, fields, path, (key, index), defaults, &mut targets), None),
+    };
+    let task = TaskDefinition { poll, ..TaskDefinition::new(placeholder(), action) };
+    // This includes a wait that combines a sensor with a time or with other runs.
+    let works = matches!(task.action, Action::Work { .. }) || task.poll.is_some();
+    if !works {
+        refuse_keys(reader, fields, task.action.kind(), &WORK_KEYS);
+    }
+    if matches!(task.action, Action::Wait(_)) && !works {
+        refuse_keys(reader, fields, task.action.kind(), &WORKER_KEYS);
+        return (task, targets);
+    }
+    if !works && !matches!(task.action, Action::Workflow(_)) {
+        refuse_keys(
+            reader,
+            fields,
+            task.action.kind(),
+            &[&WORKER_KEYS[..], &ATTEMPT_KEYS].concat(),
+        );
+        return (task, targets);
+    }
+    let task = TaskDefinition {
+        retry: fields
+            .get("retry")
+            .map_or_else(|| defaults.retry.clone(), |item| retry::read(reader, item)),
+        // At the top of the file, `timeout` and `deadline` apply to the run.
+        timeout: match fields.get("timeout").filter(|_| !matches!(path, Path::Root)) {
+            Some(item) => reader.timeout(item),
+            None => defaults.timeout,
+        },
+        deadline: fields
+            .get("deadline")
+            .filter(|_| !matches!(path, Path::Root))
+            .and_then(|item| reader.duration(item)),
+        ..task
+    };
+    if !works {
+        // Defaults apply to this file's tasks, not to those of a sub-workflow.
+        let demand = placement::demand(reader, fields, &Demand::default());
+        return (TaskDefinition { demand, ..task }, targets);
+    }
+    let task = TaskDefinition {
+        // At the top of the file, `environment` applies to the workflow.
+        environment: fields
+            .get("environment")
+            .filter(|_| !matches!(path, Path::Root))
+            .and_then(|item| variable::environment(reader, item, Role::Env(index))),
+        on_lost: fields
+            .get("on_lost")
+            .map_or(defaults.on_lost, |item| worker_loss::on_lost(reader, item)),
+        on_master_loss: fields
+            .get("on_master_loss")
+            .map_or(defaults.on_master_loss, |item| worker_loss::on_master_loss(reader, item)),
+        demand: placement::demand(reader, fields, &defaults.demand),
+        // At the top of the file, `priority` applies to the run.
+        priority: match fields.get("priority").filter(|_| !matches!(path, Path::Root)) {
+            Some(item) => placement::priority(reader, item),
+            None => defaults.priority,
+        },
+        dispatch_timeout: match fields.get("dispatch_timeout") {
+            Some(item) => reader.timeout(item),
+            None => defaults.dispatch_timeout,
+        },
+        artifacts: fields.get("artifacts").map(|item| artifacts(reader, item)).unwrap_or_default(),
+        ..task
+    };
+    (if task.poll.is_some() { sensor::as_sensor(task) } else { task }, targets)
+}
+
+/// Reads any action except `wait`.
+fn action<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    path: &Path<'_>,
+    (key, index): (Option<&str>, usize),
+    defaults: &Defaults,
+    targets: &mut Targets<'n>,
+) -> Action {
+    let declared = key.and_then(|key| fields.get(key));
+    match (key, declared) {
+        (Some("switch"), Some(item)) => {
+            let (switch, found) = branch::switch(reader, item, index);
+            *targets = found;
+            Action::Switch(switch)
+        }
+        (Some("approval"), Some(item)) => Action::Approval(approval::read(reader, item, index)),
+        (Some("workflow"), Some(item)) => nested::call(reader, item, index),
+        (Some("noop" | "switch" | "approval" | "workflow"), _) => Action::Noop,
+        (key, item) => match key.and_then(Kind::find) {
+            Some(kind) => request(reader, fields, kind, item, index),
+            None => script(reader, fields, path, index, defaults),
+        },
+    }
+}
+
+/// Finds the task's action key and reports if there is not exactly one.
+fn action_key(
+    reader: &mut Reader<'_>,
+    fields: &Fields<'_, '_>,
+    path: &Path<'_>,
+) -> Option<&'static str> {
+    let all = ACTIONS.into_iter().chain(KINDS.iter().map(|kind| kind.key));
+    let mut found = all.filter(|key| fields.has(key));
+    let (first, second) = (found.next(), found.next());
+    if let (Some(first), Some(second)) = (first, second) {
+        let message = format!("`{first}` and `{second}` cannot be used together");
+        let help = "a task has one action; split it into two tasks";
+        reader.report.error_with_help(Code::Conflict, fields.place, path, message, help);
+    }
+    if first.is_none() && !fields.is_refused {
+        let message = "the task has no action".to_owned();
+        let help = "add `run:` with a shell command";
+        reader.report.error_with_help(Code::MissingKey, fields.place, path, message, help);
+    }
+    if let Some(key) = first.filter(|key| !matches!(*key, "run" | "noop"))
+        && fields.get(key).is_none()
+    {
+        let message = format!("`{key}` is empty");
+        reader.report.error(Code::MissingKey, fields.place, path, message);
+    }
+    first
+}
+
+/// Reports worker keys on a task that does not run on a worker.
+fn refuse_keys(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, kind: &str, keys: &[&str]) {
+    for key in keys {
+        if let Some(item) = fields.get(key) {
+            let message =
+                format!("`{key}` does not apply to `{kind}` tasks, which do not run on a worker");
+            reader.bad_value(item, Code::Conflict, message);
+        }
+    }
+}
+
+/// Reports a key that does not apply to this kind of task.
+fn refuse(reader: &mut Reader<'_>, item: Option<Item<'_, '_>>, only: &str, help: &str) {
+    let Some(item) = item else { return };
+    let message = format!("`{}` only applies to a task with {only}", item.path.label());
+    let place = item.key.map_or(item.node.place, |key| key.place);
+    reader.report.error_with_help(Code::Conflict, place, &item.path, message, help);
+}
+
+/// Reads a task of one of the [`KINDS`], with the outputs it takes from the response.
+fn request<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    kind: &Kind,
+    item: Option<Item<'n, '_>>,
+    index: usize,
+) -> Action {
+    let outputs = fields.get("outputs").filter(|_| !kind.response.is_empty());
+    let instead = if kind.response.is_empty() { "remove it" } else { "use `outputs`" };
+    refuse(reader, fields.get("shell"), "`run`", "remove it");
+    refuse(reader, fields.get("capture"), "`run`", instead);
+    if outputs.is_none() {
+        refuse(reader, fields.get("outputs"), "`run`", instead);
+    }
+    let params = item.map(|item| kind.read(reader, item, outputs, index));
+    work(kind.key, &params.unwrap_or_default())
+}
+
+/// An action that runs on a worker.
+fn work(kind: &str, params: &serde_json::Value) -> Action {
+    Action::Work { kind: kind.parse().expect("the name is valid"), params: Json::new(params) }
+}
+
+fn script<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    path: &Path<'_>,
+    index: usize,
+    defaults: &Defaults,
+) -> Action {
+    // At the top of the file, `outputs` belongs to the run.
+    let outputs = fields.get("outputs").filter(|_| !matches!(path, Path::Root));
+    refuse(
+        reader,
+        outputs,
+        "`http` or `sql`",
+        "a script writes its outputs to the file $QUORATE_OUTPUT",
+    );
+    let run = fields.get("run").map_or("", |item| reader.script(item, index));
+    let shell = match fields.get("shell") {
+        Some(item) => reader.shell(item, Role::Shell(index)),
+        None => defaults.shell.clone(),
+    };
+    if let Some(item) = fields.get("run").filter(|_| shell.is_null()) {
+        reader.check_first_line(item, run);
+    }
+    let mut params = json!({"run": run, "shell": shell});
+    if let Some(item) = fields.get("capture") {
+        const CHOICES: [(&str, &str); 2] = [("stdout", "stdout"), ("json", "json")];
+        params["capture"] = reader.one_of(item, &CHOICES, "value for `capture`").into();
+    }
+    work("run", &params)
+}
+
+/// `continue_on_failure: true`.
+fn continue_on_failure<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> bool {
+    if matches!(item.node.value, Value::Map(_)) {
+        let (message, help) =
+            ("the value must be true or false", "use `continue_on_failure: true`");
+        let place = item.node.place;
+        reader.report.error_with_help(Code::WrongType, place, &item.path, message.to_owned(), help);
+        return false;
+    }
+    reader.flag(item)
+}
+
+/// `trigger_rule: all_done`.
+pub(crate) fn trigger_rule<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> TriggerRule {
+    const RULES: [(&str, TriggerRule); 8] = [
+        ("all_success", TriggerRule::AllSuccess),
+        ("all_done", TriggerRule::AllDone),
+        ("one_success", TriggerRule::OneSuccess),
+        ("one_failed", TriggerRule::OneFailed),
+        ("all_failed", TriggerRule::AllFailed),
+        ("none_failed", TriggerRule::NoneFailed),
+        ("none_failed_min_one_success", TriggerRule::NoneFailedMinOneSuccess),
+        ("always", TriggerRule::Always),
+    ];
+    reader.one_of(item, &RULES, "trigger rule")
+}
+
+fn artifacts<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<String> {
+    let mut paths = Vec::new();
+    reader.one_or_more(item, "a path or a list of paths", |reader, item| {
+        let Some(path) = reader.fixed(item) else { return };
+        let inside = path.split('/').all(|part| !matches!(part, "" | "." | ".."));
+        if !inside || path.len() > ARTIFACT_BYTES_MAX {
+            let message = format!(
+                "{path:?} must be a path inside the task's working directory, such as \
+                     out/a.csv, and at most {ARTIFACT_BYTES_MAX} bytes"
+            );
+            reader.bad_value(item, Code::BadValue, message);
+        } else {
+            paths.push(path.to_owned());
+        }
+    });
+    if paths.len() > ARTIFACTS_MAX {
+        let message = format!("too many artifacts ({}); the limit is {ARTIFACTS_MAX}", paths.len());
+        reader.bad_value(item, Code::Limit, message);
+    }
+    paths
+}

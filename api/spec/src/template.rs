@@ -1,0 +1,567 @@
+//! Checks the references in templates at compile time, so that they do not fail during a run.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_expression::{FILTERS, SyntaxError, check_format, is_template};
+use quorate_model::Name;
+use quorate_model::workflow::{Action, Hook, Param, ParamKind, TaskDefinition};
+use serde_json::Value as Json;
+
+use crate::ancestors::Ancestors;
+use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::document::{Node, Style, Value};
+use crate::needs::Positions;
+use crate::parts::{ParseError, Parts};
+use crate::reference::{Reference, references_in, references_of_condition};
+use crate::section::{Item, Reader};
+use crate::{condition, foreign_syntax, injection, name, nested, secret, state};
+
+/// The top-level names that a template can use in this release.
+pub(crate) const ROOTS: [&str; 7] =
+    ["env", "params", "run", "secrets", "tasks", "vars", "workflow"];
+
+/// Top-level names that are reserved for a later release.
+pub(crate) const LATER_ROOTS: [&str; 1] = ["response"];
+
+/// The fields of `tasks.ID`.
+const TASK_FIELDS: [&str; 4] = ["state", "outputs", "exit_code", "started_at"];
+
+/// The fields of `run`.
+const RUN_FIELDS: [&str; 4] = ["id", "logical_time", "data_interval", "trigger"];
+
+/// Airflow's names for the logical date and the data interval.
+pub(crate) const AIRFLOW_WORDS: [&str; 4] =
+    ["ds", "ds_nodash", "data_interval_start", "data_interval_end"];
+
+/// A template that is checked once all tasks are known.
+#[derive(Debug)]
+pub(crate) struct Template<'n> {
+    pub(crate) text: &'n str,
+    node: &'n Node<'n>,
+    pointer: String,
+    pub(crate) role: Role,
+    /// The parts of the template that are not shell-quoted. Computed on first use.
+    pub(crate) unquoted: OnceCell<String>,
+}
+
+/// Where a template is used. Task-level variants hold the task's index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The environment of all tasks.
+    WorkflowEnv,
+    /// The environment of a task.
+    Env(usize),
+    /// The script of a task.
+    Script(usize),
+    /// The command that runs its script.
+    Shell(usize),
+    /// A condition of a task. The whole string is an expression.
+    Condition(usize),
+    /// The `for_each` list of a task.
+    Items(usize),
+    /// An output of the run.
+    Output,
+    /// The default of a parameter.
+    Default,
+    /// The concurrency key.
+    ConcurrencyKey,
+}
+
+impl<'n> Reader<'n> {
+    /// Records a string for checking, if it is a template.
+    pub(crate) fn template(&mut self, item: Item<'n, '_>, text: &'n str, role: Role) {
+        foreign_syntax::check(self, item, text);
+        if is_template(text) {
+            self.templates.push(Template::new(&item, text, role));
+        }
+    }
+
+    /// Records a condition of the task at this index for checking.
+    pub(crate) fn condition(&mut self, item: Item<'n, '_>, text: &'n str, task: usize) {
+        self.templates.push(Template::new(&item, text, Role::Condition(task)));
+    }
+}
+
+/// The names that templates can refer to.
+#[derive(Debug)]
+pub(crate) struct Scope<'s> {
+    pub(crate) params: &'s BTreeMap<Name, Param>,
+    /// The environment of all tasks.
+    pub(crate) env: &'s BTreeMap<String, String>,
+    pub(crate) positions: &'s Positions<'s>,
+    pub(crate) tasks: &'s [TaskDefinition],
+    /// `None` if the tasks form a cycle. Computed on first use, because most templates refer only
+    /// to direct dependencies.
+    pub(crate) ancestors: OnceCell<Option<Ancestors>>,
+}
+
+impl Scope<'_> {
+    /// Whether `task` may read the result of `before`.
+    fn depends_on(&self, task: usize, before: usize) -> bool {
+        let needs = &self.tasks[task].needs;
+        let is_needed =
+            u32::try_from(before).is_ok_and(|before| needs.binary_search(&before).is_ok());
+        // A hook is outside the DAG: it runs afterwards, or reads whatever is available.
+        is_needed || self.tasks[task].hook.is_some() || {
+            let ancestors = self.ancestors.get_or_init(|| Ancestors::new(self.tasks));
+            ancestors.as_ref().is_none_or(|ancestors| ancestors.contains(task, before))
+        }
+    }
+
+    /// The type of a parameter, if there is one.
+    pub(crate) fn kind_of(&self, param: &str) -> Option<ParamKind> {
+        self.params.get(param).map(|param| param.kind)
+    }
+}
+
+/// Checks every template of the document.
+pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
+    for template in std::mem::take(&mut reader.templates) {
+        secret::check(reader, scope, &template);
+        let parts = Parts::of(template.text, template.is_condition());
+        for reference in template.all(parts.names) {
+            check_one(reader, scope, &template, &reference);
+            record_state_read(reader, scope, template.role, &reference);
+            check_disabled(reader, scope, &template, &reference);
+        }
+        check_bare_param(reader, scope, &template);
+        check_filters(reader, &template, &parts.filters);
+        check_formats(reader, &template, &parts.formats);
+        check_states(reader, &template);
+        for fault in &parts.faults {
+            report_fault(reader, &template, fault);
+        }
+    }
+}
+
+fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &ParseError<'_>) {
+    let what = if template.is_condition() { "condition" } else { "template" };
+    let message = format!("invalid {what}: {}", fault.error.reason);
+    let place = template.node.place;
+    let first = fault.block.and_then(|block| block.lines().next());
+    let span = first.map(|line| reader.report.locate(place, line));
+    let span = span.filter(|span| *span != place.span);
+    let span = span.unwrap_or_else(|| span_of_error(reader, template, &fault.error));
+    let mut found = Diagnostic::new(Severity::Error, Code::TemplateSyntax, message);
+    found.help = (!fault.help.is_empty()).then(|| fault.help.join("; "));
+    reader.report.add(found.at(span, template.pointer.clone()));
+}
+
+/// Rejects invalid date formats, and warns about those that are probably mistakes.
+fn check_formats(reader: &mut Reader<'_>, template: &Template<'_>, formats: &[&str]) {
+    for format in formats {
+        let found = match check_format(format) {
+            Ok(None) => continue,
+            Ok(Some(meant)) => {
+                let message = "`YYYY` is the week-based year, and `DD` is the day of the year";
+                let help = format!("use {meant:?}");
+                Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help)
+            }
+            Err(reason) => Diagnostic::new(Severity::Error, Code::TemplateSyntax, reason),
+        };
+        template.report(reader, found, format);
+    }
+}
+
+/// Warns about reading the outputs of a disabled task, unless the template has a fallback.
+fn check_disabled(
+    reader: &mut Reader<'_>,
+    scope: &Scope<'_>,
+    template: &Template<'_>,
+    reference: &Reference,
+) {
+    let ("tasks", [id, field, ..]) = (reference.root.as_str(), reference.fields.as_slice()) else {
+        return;
+    };
+    let task = scope.positions.get(id.as_str()).map(|&at| &scope.tasks[at]);
+    let is_disabled = task.is_some_and(|task| task.disabled) && field == "outputs";
+    let is_provided_for = |word: &&str| template.text.contains(*word);
+    if is_disabled && !["default", "defined", ".state"].iter().any(is_provided_for) {
+        let message = format!("`{id}` is disabled, so it has no outputs");
+        let found = Diagnostic::new(Severity::Warning, Code::UnknownReference, message);
+        template.report(reader, found.with_help("add `| default(\"\")`"), &reference.text);
+    }
+}
+
+/// Rejects a condition that consists only of a non-boolean parameter.
+fn check_bare_param(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Template<'_>) {
+    let text = template.text.trim();
+    let inner = text.strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
+    let text = inner.unwrap_or(text).trim();
+    let Some(param) = text.strip_prefix("params.") else { return };
+    let kind = scope.kind_of(param).filter(|_| template.is_condition());
+    if let Some(question) = kind.and_then(|kind| condition::comparison_for(param, kind)) {
+        let message = format!("`{text}` is not a boolean");
+        let found = Diagnostic::new(Severity::Error, Code::WrongType, message);
+        template.report(
+            reader,
+            found.with_help(format!("use a comparison such as `{question}`")),
+            text,
+        );
+    }
+}
+
+/// Records that a condition reads the state of a task.
+fn record_state_read(
+    reader: &mut Reader<'_>,
+    scope: &Scope<'_>,
+    role: Role,
+    reference: &Reference,
+) {
+    let (Role::Condition(task), "tasks", [id, field, ..]) =
+        (role, reference.root.as_str(), reference.fields.as_slice())
+    else {
+        return;
+    };
+    if let Some(&before) = scope.positions.get(id.as_str()).filter(|_| field == "state") {
+        reader.judged.push((task, before));
+    }
+}
+
+/// Rejects comparisons with a task state that does not exist.
+fn check_states(reader: &mut Reader<'_>, template: &Template<'_>) {
+    for (text, meant) in state::unknown(template.text) {
+        let message = format!("unknown task state {text:?}");
+        let found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
+        template.report(reader, found.with_help(meant), text);
+    }
+}
+
+fn check_filters(reader: &mut Reader<'_>, template: &Template<'_>, filters: &[&str]) {
+    for filter in filters.iter().copied().filter(|filter| !FILTERS.contains(filter)) {
+        let message = format!("unknown filter `{filter}`");
+        let mut found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
+        found.help = name::nearest(filter, FILTERS.iter().copied())
+            .map(|near| format!("did you mean `{near}`?"));
+        template.report(reader, found, filter);
+    }
+}
+
+/// Returns the line of the error in a literal block, or else the span of the whole template.
+fn span_of_error(reader: &Reader<'_>, template: &Template<'_>, error: &SyntaxError) -> Span {
+    let span = template.node.place.span;
+    let is_literal =
+        matches!(&template.node.value, Value::Scalar(scalar) if scalar.style == Style::Literal);
+    let lines = u32::try_from(error.line).unwrap_or(u32::MAX);
+    // The scalar's span starts at its first word, after any blank lines.
+    let blank = template.text.chars().take_while(|&char| char == '\n').count();
+    let line = span.line.saturating_add(lines).saturating_sub(1);
+    let line = line.saturating_sub(u32::try_from(blank).unwrap_or(0));
+    if is_literal && line <= span.end_line { reader.report.line(line) } else { span }
+}
+
+impl<'n> Template<'n> {
+    fn new(item: &Item<'n, '_>, text: &'n str, role: Role) -> Self {
+        let (node, pointer) = (item.node, item.path.to_string());
+        Self { text, node, pointer, role, unquoted: OnceCell::new() }
+    }
+
+    fn is_condition(&self) -> bool {
+        matches!(self.role, Role::Condition(_))
+    }
+
+    /// Adds a diagnostic located at `word` within the template.
+    pub(crate) fn report(&self, reader: &mut Reader<'_>, found: Diagnostic, word: &str) {
+        // Locating the word takes linear time, so skip it if the diagnostic will not be shown.
+        let span = if reader.report.shows_more(found.severity) {
+            reader.report.locate_looked_up(self.node.place, word)
+        } else {
+            self.node.place.span
+        };
+        reader.report.add(found.at(span, self.pointer.clone()));
+    }
+
+    /// Returns all references, including those that the template engine does not report.
+    fn all(&self, names: BTreeSet<String>) -> BTreeSet<Reference> {
+        if self.is_condition() {
+            references_of_condition(names, self.text)
+        } else {
+            references_in(names, self.text)
+        }
+    }
+}
+
+fn check_one(
+    reader: &mut Reader<'_>,
+    scope: &Scope<'_>,
+    template: &Template<'_>,
+    reference: &Reference,
+) {
+    let fields: Vec<&str> = reference.fields.iter().map(String::as_str).collect();
+    let wrong = match (reference.root.as_str(), fields.as_slice()) {
+        ("params", [param, ..]) => check_param(scope, param),
+        ("tasks", [id, rest @ ..]) => check_task(scope, template.role, id, rest),
+        ("env", [variable, ..]) => check_variable(scope, template.role, variable),
+        ("vars", _) if template.role == Role::Output => {
+            let message =
+                "`vars` is not available in the outputs of a run, which are evaluated later";
+            let help = "write the value to a task output".to_owned();
+            Err(BadReference::new(message.to_owned(), Some(help)))
+        }
+        ("env" | "params" | "tasks", []) | ("vars", _) => Ok(()),
+        ("run", ["data_interval", rest @ ..]) => {
+            check_fields("run.data_interval", rest, &["start", "end"])
+        }
+        ("run", ["state"]) if runs_after_result(scope, template.role) => Ok(()),
+        ("run", fields) => check_fields("run", fields, &RUN_FIELDS),
+        ("workflow", fields) if matches!(template.role, Role::Default | Role::ConcurrencyKey) => {
+            check_fields("workflow", fields, &["name", "labels"])
+        }
+        ("workflow", fields) => check_fields("workflow", fields, &["name", "version", "labels"]),
+        (root, _) if AIRFLOW_WORDS.contains(&root) => Ok(()),
+        (root, _) if is_of_item(scope, template.role, root) => Ok(()),
+        ("secrets", _) => {
+            let message = "a secret cannot be used in an expression: only the worker has its value";
+            let help = "use the secret on its own: `${{ secrets.NAME }}`".to_owned();
+            Err(BadReference::new(message.to_owned(), Some(help)))
+        }
+        ("needs" | "steps", [_, ..]) => {
+            let message = format!("task results are under `tasks`, not `{}`", reference.root);
+            Err(BadReference::new(
+                message,
+                Some(format!("use `{}`", foreign_syntax::of_task(&fields))),
+            ))
+        }
+        ("inputs", [_, ..]) => {
+            let message = "run parameters are under `params`, not `inputs`".to_owned();
+            Err(BadReference::new(message, Some(format!("use `params.{}`", fields.join(".")))))
+        }
+        (root, _) => check_root(scope, template, root),
+    };
+    if let Err(BadReference { code, message, help }) = wrong {
+        if reader.report.is_full() {
+            reader.report.add(Diagnostic::new(Severity::Error, code, message));
+            return;
+        }
+        let mut found = Diagnostic::new(Severity::Error, code, message);
+        found.help = help;
+        template.report(reader, found, &reference.text);
+    } else if let Role::Script(task) = template.role {
+        injection::check(reader, scope, template, reference, task);
+    }
+}
+
+/// Whether the template is evaluated after the run has a result.
+fn runs_after_result(scope: &Scope<'_>, role: Role) -> bool {
+    let (Role::Env(task) | Role::Script(task) | Role::Shell(task)) = role else { return false };
+    let hook = scope.tasks.get(task).and_then(|task| task.hook);
+    hook.is_some_and(|hook| hook != Hook::Start)
+}
+
+/// Whether `root` names the `for_each` item or its index.
+fn is_of_item(scope: &Scope<'_>, role: Role, root: &str) -> bool {
+    match role {
+        Role::Env(task) | Role::Script(task) | Role::Shell(task) => {
+            scope.tasks.get(task).is_some_and(|task| nested::is_of_item(task, root))
+        }
+        Role::WorkflowEnv
+        | Role::Condition(_)
+        | Role::Items(_)
+        | Role::Output
+        | Role::ConcurrencyKey
+        | Role::Default => false,
+    }
+}
+
+/// Why a reference is invalid.
+struct BadReference {
+    code: Code,
+    message: String,
+    help: Option<String>,
+}
+
+impl BadReference {
+    fn new(message: String, help: Option<String>) -> Self {
+        Self { code: Code::UnknownReference, message, help }
+    }
+}
+
+fn check_param(scope: &Scope<'_>, param: &str) -> Result<(), BadReference> {
+    if scope.params.contains_key(param) {
+        return Ok(());
+    }
+    let near = name::nearest(param, scope.params.keys().map(Name::as_str));
+    let help = match near {
+        Some(near) => format!("did you mean `params.{near}`?"),
+        None => format!("declare it: `params: {{{param}: ...}}` at the top of the file"),
+    };
+    Err(BadReference::new(format!("`params.{param}` is not declared"), Some(help)))
+}
+
+fn check_variable(scope: &Scope<'_>, role: Role, variable: &str) -> Result<(), BadReference> {
+    if matches!(role, Role::WorkflowEnv | Role::Default) {
+        let message = format!("`env.{variable}` is not available here yet");
+        return Err(BadReference::new(
+            message,
+            Some("put the shared value under `params`".to_owned()),
+        ));
+    }
+    if let Some(text) = scope.env.get(variable) {
+        if quorate_expression::secrets(text).next().is_none() {
+            return Ok(());
+        }
+        let message = format!("`env.{variable}` contains a secret, so a template cannot read it");
+        return Err(BadReference::new(
+            message,
+            Some("read it from the environment of the task".to_owned()),
+        ));
+    }
+    let help = match name::nearest(variable, scope.env.keys().map(String::as_str)) {
+        Some(near) => format!("did you mean `env.{near}`?"),
+        None => format!("add `env: {{{variable}: ...}}` at the top of the file"),
+    };
+    Err(BadReference::new(
+        format!("`env.{variable}` is not set in the workflow's `env`"),
+        Some(help),
+    ))
+}
+
+fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<(), BadReference> {
+    let Some(&position) = scope.positions.get(id) else {
+        return Err(BadReference::new(format!("unknown task `{id}`"), Some(near_task(scope, id))));
+    };
+    if let [field, ..] = rest {
+        check_fields("tasks.ID", &[field], &TASK_FIELDS)?;
+    }
+    if let ["outputs", output @ ..] = rest {
+        check_output(&scope.tasks[position], output.first().copied())?;
+    }
+    let reader = match role {
+        Role::Output => return Ok(()),
+        Role::WorkflowEnv => {
+            let message = format!("`tasks.{id}` is not available in the workflow's `env`");
+            return Err(BadReference::new(
+                message,
+                Some("set the variable in the `env` of a task".to_owned()),
+            ));
+        }
+        Role::Default => {
+            let message = format!("`tasks.{id}` is not available when the run starts");
+            return Err(BadReference::new(
+                message,
+                Some("defaults are evaluated before any task runs".to_owned()),
+            ));
+        }
+        Role::ConcurrencyKey => {
+            let message = format!("`tasks.{id}` is not available before the run starts");
+            let help = "the key is evaluated when the run is submitted; use `params`".to_owned();
+            return Err(BadReference::new(message, Some(help)));
+        }
+        Role::Env(task)
+        | Role::Script(task)
+        | Role::Shell(task)
+        | Role::Condition(task)
+        | Role::Items(task) => task,
+    };
+    if scope.depends_on(reader, position) {
+        return Ok(());
+    }
+    let of = scope.tasks[reader].id.as_str();
+    let message = format!("`{of}` refers to `{id}`, but does not depend on it");
+    Err(BadReference::new(message, Some(format!("add `{id}` to its `needs`"))))
+}
+
+/// Checks an output name, for the kinds of task whose outputs the file determines.
+fn check_output(task: &TaskDefinition, output: Option<&str>) -> Result<(), BadReference> {
+    let known: Vec<String> = match &task.action {
+        _ if task.for_each.is_some() => {
+            let is_name = |output: &&str| !output.starts_with(|c: char| c.is_ascii_digit());
+            let Some(output) = output.filter(is_name) else { return Ok(()) };
+            let message = format!("`{}` uses `for_each`, so its outputs are a list", task.id);
+            let help = format!(
+                "use `outputs[0].{output}` or `outputs | map(attribute=\"{output}\") | list`"
+            );
+            return Err(BadReference::new(message, Some(help)));
+        }
+        Action::Approval(approval) => approval.inputs.keys().map(Name::to_string).collect(),
+        Action::Work { kind, params } if matches!(kind.as_str(), "http" | "sql") => {
+            let params = params.value();
+            let outputs = params.pointer("/response/outputs").and_then(Json::as_object);
+            // By default, a query outputs the columns of its row.
+            if outputs.is_none() && kind.as_str() == "sql" {
+                return Ok(());
+            }
+            outputs.into_iter().flatten().map(|(name, _)| name.clone()).collect()
+        }
+        Action::Work { .. } | Action::Workflow(_) => return Ok(()),
+        // A sensor outputs what it found.
+        Action::Wait(_) if task.poll.is_some() => return Ok(()),
+        Action::Noop | Action::Switch(_) | Action::Wait(_) => Vec::new(),
+    };
+    if known.is_empty() {
+        return Err(BadReference::new(format!("`{}` has no outputs", task.id), None));
+    }
+    let is_known = |output: &&str| known.iter().any(|name| name == output);
+    let Some(output) = output.filter(|output| !is_known(output)) else { return Ok(()) };
+    let help = match name::nearest(output, known.iter().map(String::as_str)) {
+        Some(near) => format!("did you mean `{near}`?"),
+        None => format!("available outputs: {}", known.join(", ")),
+    };
+    Err(BadReference::new(format!("`{}` has no output `{output}`", task.id), Some(help)))
+}
+
+fn near_task(scope: &Scope<'_>, id: &str) -> String {
+    let mut ids = scope.positions.keys().copied();
+    // A dash is a minus in an expression.
+    if let Some(dashed) =
+        ids.clone().find(|other| other.strip_prefix(id).is_some_and(|rest| rest.starts_with('-')))
+    {
+        return format!("write an id with a dash as `tasks[\"{dashed}\"]`");
+    }
+    match name::nearest(id, ids.by_ref()) {
+        Some(near) => format!("did you mean `{near}`?"),
+        None => "refer to a task by its `id`".to_owned(),
+    }
+}
+
+fn check_fields(of: &str, fields: &[&str], known: &[&'static str]) -> Result<(), BadReference> {
+    match fields {
+        [field, ..] if !known.contains(field) => {
+            let message = format!("`{of}` has no field `{field}`");
+            Err(BadReference::new(message, Some(format!("available fields: {}", known.join(", ")))))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<(), BadReference> {
+    let text = template.text;
+    // `tasks.my-task` is parsed as a subtraction. Its first half is already reported.
+    let tail = format!("-{root}");
+    if text.contains(&tail) && scope.positions.keys().any(|id| id.ends_with(&tail)) {
+        return Ok(());
+    }
+    if LATER_ROOTS.contains(&root) {
+        let message = format!("not supported yet: `{root}` in a template");
+        return Err(BadReference { code: Code::NotSupportedYet, message, help: None });
+    }
+    if let Role::Condition(task) = template.role
+        && scope.tasks.get(task).is_some_and(|task| nested::is_of_item(task, root))
+    {
+        let message = format!(
+            "`{root}` is not available here: the condition is evaluated once for all items"
+        );
+        let help =
+            "filter the list instead: `for_each: \"${{ params.list | reject('eq', 'b') }}\"`";
+        return Err(BadReference::new(message, Some(help.to_owned())));
+    }
+    if root == "item" || root == nested::INDEX {
+        let message = format!("`{root}` is only available in a task with `for_each`");
+        let help = "add `for_each: [a, b]` to the task; `as` renames the item";
+        return Err(BadReference::new(message, Some(help.to_owned())));
+    }
+    let mut unquoted = condition::unquoted(text);
+    let unquoted = unquoted.find(|word| word.split('-').any(|part| part == root));
+    let known = ROOTS.into_iter().chain(AIRFLOW_WORDS);
+    let help = match (foreign_syntax::ours(root), unquoted, name::nearest(root, known)) {
+        (Some(help), ..) => help.to_owned(),
+        (None, Some(text), _) => condition::quote(text),
+        (None, None, Some(near)) => format!("did you mean `{near}`?"),
+        (None, None, None) => format!(
+            "available names: {}; with `for_each` also item and index",
+            [&ROOTS[..], &AIRFLOW_WORDS].concat().join(", ")
+        ),
+    };
+    Err(BadReference::new(format!("unknown name `{root}` in a template"), Some(help)))
+}

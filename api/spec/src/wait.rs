@@ -1,0 +1,383 @@
+//! The `wait` key: a task that waits for a time, another run or a sensor.
+//!
+//! A single sensor compiles to a task of its kind that is repeated until it succeeds. A sensor
+//! inside `all` or `any` compiles to a term of the wait condition.
+
+use quorate_expression::{WINDOWS, Window, Zone};
+use quorate_model::workflow::{
+    Action, Dependency, Node, OnOverdue, Poll, TERMS_MAX, TaskDefinition, Term, Wait, Wanted,
+};
+use quorate_model::{DurationMs, Name};
+
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::Value;
+use crate::report::Path;
+use crate::section::{Fields, Item, Reader, Schema};
+use crate::sensor::{self, SENSORS_MAX};
+use crate::task::Draft;
+use crate::template::Role;
+use crate::{duration, name};
+
+/// Default timeout for a condition that may never hold.
+const TIMEOUT_DEFAULT: DurationMs = DurationMs(7 * 24 * 3_600_000);
+
+/// A sample time in the middle of a week and of a month, as Unix milliseconds.
+const SAMPLE_TIME: u64 = 1_795_005_000_000;
+
+pub(crate) const WAIT: Schema = Schema {
+    what: "`wait`",
+    keys: &[
+        "for",
+        "until",
+        "workflow",
+        "task",
+        "logical_time",
+        "state",
+        "all",
+        "any",
+        "file",
+        "http",
+        "sql",
+        "poll",
+        "timeout",
+        "on_timeout",
+        "on_failure",
+    ],
+    spellings: &[
+        ("duration", "for"),
+        ("path", "file"),
+        ("url", "http"),
+        ("interval", "poll"),
+        ("poke_interval", "poll"),
+        ("external_dag_id", "workflow"),
+        ("external_task_id", "task"),
+        ("and", "all"),
+        ("or", "any"),
+    ],
+    later: &[],
+    hints: &[("params", "a `wait` does not take parameters")],
+};
+
+pub(crate) const TERM: Schema = Schema {
+    what: "a `wait` condition",
+    keys: &[
+        "for",
+        "until",
+        "workflow",
+        "task",
+        "logical_time",
+        "state",
+        "all",
+        "any",
+        "file",
+        "http",
+        "sql",
+    ],
+    spellings: &[
+        ("duration", "for"),
+        ("path", "file"),
+        ("url", "http"),
+        ("and", "all"),
+        ("or", "any"),
+    ],
+    later: &[],
+    hints: &[(
+        "timeout",
+        "set `timeout` next to the outermost `all` or `any`; it covers the whole wait",
+    )],
+};
+
+/// The mutually exclusive condition keys, in lookup order.
+const KINDS: [&str; 8] = ["for", "until", "workflow", "all", "any", "file", "http", "sql"];
+
+/// Reads a wait task: `wait: 10m`, `wait: 06:00` or a mapping. Also returns the polling settings if
+/// the condition has a sensor.
+pub(crate) fn read<'n>(
+    reader: &mut Reader<'n>,
+    task: &Fields<'n, '_>,
+    index: usize,
+) -> (Action, Option<Poll>) {
+    for key in ["retry", "timeout", "deadline", "on_lost", "on_master_loss", "shell", "capture"] {
+        if let Some(item) = task.get(key) {
+            let message = format!("`{key}` does not apply to a `wait`");
+            let help = "to limit how long the task waits, use `wait: {timeout: 3h, ...}`";
+            let place = item.key.map_or(item.node.place, |key| key.place);
+            reader.report.error_with_help(Code::Conflict, place, &item.path, message, help);
+        }
+    }
+    let mut wait = Wait {
+        condition: Vec::new(),
+        timeout: None,
+        on_timeout: OnOverdue::default(),
+        is_patient: false,
+    };
+    let Some(item) = task.get("wait") else { return (Action::Wait(wait), None) };
+    if let Value::Scalar(_) = item.node.value {
+        wait.condition.extend(time(reader, item, index).map(Node::Term));
+        return (Action::Wait(wait), None);
+    }
+    let Some(fields) = reader.fields(item.node, &item.path, &WAIT) else {
+        return (Action::Wait(wait), None);
+    };
+    let kind = kind_of(reader, item, &fields);
+    wait.timeout = fields.get("timeout").and_then(|item| reader.timeout(item));
+    if let Some(item) = fields.get("on_timeout") {
+        const CHOICES: [(&str, OnOverdue); 2] =
+            [("fail", OnOverdue::Fail), ("skip", OnOverdue::Skip)];
+        wait.on_timeout = reader.one_of(item, &CHOICES, "value for `on_timeout`");
+    }
+    let outputs = task.get("outputs");
+    let sensor_kind = kind.filter(|kind| matches!(*kind, "file" | "http" | "sql"));
+    let action = match sensor_kind.and_then(|kind| Some((kind, fields.get(kind)?))) {
+        Some((kind, found)) => {
+            refuse(reader, &fields, "on_failure", "`workflow`");
+            sensor::read(reader, found, outputs, index, kind)
+        }
+        None => {
+            condition(reader, item, &fields, kind, index, &mut wait.condition);
+            check(reader, item, &fields, &mut wait);
+            if wait.looks() == 0 {
+                return (Action::Wait(wait), None);
+            }
+            if let Some(item) = outputs {
+                let message =
+                    "remove `outputs`: combined sensors output their results automatically";
+                reader.bad_value(item, Code::Conflict, message.to_owned());
+            }
+            Action::Wait(wait.clone())
+        }
+    };
+    let poll = Poll {
+        every: sensor::every(reader, fields.get("poll")),
+        timeout: wait.timeout.unwrap_or(TIMEOUT_DEFAULT),
+        on_timeout: wait.on_timeout,
+    };
+    (action, Some(poll))
+}
+
+/// Checks the limits and reads the options that apply to the whole condition.
+fn check<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    fields: &Fields<'n, '_>,
+    wait: &mut Wait,
+) {
+    if wait.terms().count() > TERMS_MAX {
+        let message = format!("too many wait conditions (limit {TERMS_MAX})");
+        reader.bad_value(item, Code::Limit, message);
+    }
+    let looks = wait.looks();
+    if looks > SENSORS_MAX {
+        let message = format!("too many sensors in one wait (limit {SENSORS_MAX})");
+        reader.bad_value(item, Code::Limit, message);
+    }
+    if let Some(item) = fields.get("poll").filter(|_| looks == 0) {
+        let message =
+            "`poll` has no effect here: the cluster detects this condition without polling";
+        let found = Diagnostic::new(Severity::Note, Code::Conflict, message);
+        reader.report.add(found.at(item.node.place.span, item.path.to_string()));
+    }
+    let has_runs = wait.dependencies().next().is_some();
+    if has_runs || looks > 0 {
+        wait.timeout.get_or_insert(TIMEOUT_DEFAULT);
+    }
+    if !has_runs {
+        refuse(reader, fields, "on_failure", "`workflow`");
+        return;
+    }
+    const CHOICES: [(&str, bool); 2] = [("fail", false), ("wait", true)];
+    let patience = fields.get("on_failure");
+    wait.is_patient =
+        patience.is_some_and(|item| reader.one_of(item, &CHOICES, "value for `on_failure`"));
+}
+
+/// Returns the key that selects the condition. Exactly one is required.
+fn kind_of(
+    reader: &mut Reader<'_>,
+    item: Item<'_, '_>,
+    fields: &Fields<'_, '_>,
+) -> Option<&'static str> {
+    let mut found = KINDS.into_iter().filter(|key| fields.get(key).is_some());
+    let (first, second) = (found.next(), found.next());
+    let (place, path) = (fields.place, &item.path);
+    if let (Some(first), Some(second)) = (first, second) {
+        let message = format!("`{first}` and `{second}` cannot be used together");
+        let help = "to wait for both, use `all: [{...}, {...}]`; for either, use `any`";
+        reader.report.error_with_help(Code::Conflict, place, path, message, help);
+    }
+    if first.is_none() && !fields.is_refused {
+        let message = "the wait has no condition".to_owned();
+        let help = format!("add one of: {}", KINDS.join(", "));
+        reader.report.error_with_help(Code::MissingKey, place, path, message, help);
+    }
+    if first != Some("workflow") {
+        for key in ["task", "logical_time", "state"] {
+            refuse(reader, fields, key, "`workflow`");
+        }
+    }
+    first
+}
+
+/// Rejects `key` if it is present, because it requires the missing key `of`.
+fn refuse(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, key: &str, of: &str) {
+    if let Some(item) = fields.get(key) {
+        let message = format!("`{key}` requires {of}");
+        reader.bad_value(item, Code::Conflict, message);
+    }
+}
+
+/// Appends a condition to `nodes` in postfix order.
+fn condition<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    fields: &Fields<'n, '_>,
+    kind: Option<&str>,
+    index: usize,
+    nodes: &mut Vec<Node>,
+) {
+    let Some((kind, found)) = kind.and_then(|kind| Some((kind, fields.get(kind)?))) else { return };
+    match kind {
+        "for" => {
+            let span = reader.duration(found);
+            nodes.extend(span.map(|span| Node::Term(Term::For(span))));
+        }
+        "until" => nodes.extend(until(reader, found, index).map(Node::Term)),
+        "workflow" => nodes.extend(runs(reader, found, fields).map(Node::Term)),
+        "file" | "http" | "sql" => nodes.push(Node::Term(sensor::term(reader, found, index, kind))),
+        _ => {
+            let Some(parts) = reader.list(found, "a list of conditions") else { return };
+            let mut count = 0;
+            for (at, node) in parts.iter().enumerate() {
+                let part = Item { node, key: None, path: Path::Index(&found.path, at) };
+                let before = nodes.len();
+                self::part(reader, part, index, nodes);
+                count += u32::from(nodes.len() > before);
+            }
+            if count == 0 {
+                let message = format!("`{kind}` has no conditions");
+                reader.bad_value(item, Code::BadValue, message);
+                return;
+            }
+            nodes.push(if kind == "all" { Node::All(count) } else { Node::Any(count) });
+        }
+    }
+}
+
+fn part<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize, nodes: &mut Vec<Node>) {
+    if let Value::Scalar(_) = item.node.value {
+        nodes.extend(time(reader, item, index).map(Node::Term));
+        return;
+    }
+    let Some(fields) = reader.fields(item.node, &item.path, &TERM) else { return };
+    let kind = kind_of(reader, item, &fields);
+    condition(reader, item, &fields, kind, index, nodes);
+}
+
+/// Reads a duration such as `10m`, or a point in time.
+fn time<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<Term> {
+    match duration::parse(reader.text(item)?) {
+        Ok(span) => Some(Term::For(span)),
+        Err(_) => until(reader, item, index),
+    }
+}
+
+fn until<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<Term> {
+    let text = reader.text(item)?;
+    reader.template(item, text, Role::Env(index));
+    let zone = Zone::default();
+    let is_time = || zone.time_of_day(text, 0).or_else(|| zone.unix_ms(text)).is_some();
+    if !text.contains("${{") && !is_time() {
+        let message = format!("{text:?} is not a duration or a time");
+        let help = "use 10m, 06:00, 2026-11-20 or 2026-11-20T09:30";
+        let place = item.node.place;
+        reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
+        return None;
+    }
+    Some(Term::Until(text.to_owned()))
+}
+
+/// Reads a dependency on the runs of another workflow, or on one of their tasks.
+fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>) -> Option<Term> {
+    let text = reader.fixed(item)?;
+    let workflow = reader.name(name::workflow(text), item.node.place, &item.path)?;
+    let mut task: Option<Name> = None;
+    if let Some(item) = fields.get("task") {
+        let text = reader.fixed(item)?;
+        task = reader.name(name::task(text), item.node.place, &item.path);
+    }
+    let wanted = fields.get("state").map(|item| state(reader, item));
+    let window = match fields.get("logical_time") {
+        Some(item) => window(reader, item)?,
+        None => "same_day",
+    };
+    let (wanted, window) = (wanted.unwrap_or_default(), window.to_owned());
+    Some(Term::Runs(Dependency { workflow, task, wanted, window }))
+}
+
+/// Reads the state that the run or task must reach.
+pub(crate) fn state<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Wanted {
+    const STATES: [(&str, Wanted); 3] =
+        [("succeeded", Wanted::Succeeded), ("failed", Wanted::Failed), ("ended", Wanted::Ended)];
+    reader.one_of(item, &STATES, "state to wait for")
+}
+
+fn window<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
+    let text = reader.fixed(item)?;
+    if Window::read(text).is_some() {
+        return Some(text);
+    }
+    let canonical = to_snake_case(text);
+    let known = Window::read(&canonical).map(|_| canonical.as_str());
+    let help = match known.or_else(|| name::nearest(text, WINDOWS)) {
+        Some(near) => format!("did you mean `{near}`?"),
+        None => format!("valid values: {}", WINDOWS.join(", ")),
+    };
+    let message = format!("unknown time window {text:?}");
+    reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
+    None
+}
+
+/// Converts DolphinScheduler's `last3Hours` to `last_3_hours`.
+fn to_snake_case(text: &str) -> String {
+    let mut words = String::new();
+    let mut before = '_';
+    for next in text.chars() {
+        let begins = next.is_ascii_uppercase() || next.is_ascii_digit() != before.is_ascii_digit();
+        if begins && before != '_' && next != '_' {
+            words.push('_');
+        }
+        words.push(next.to_ascii_lowercase());
+        before = next;
+    }
+    words
+}
+
+/// Rejects a task that waits for its own run, which is the latest run of its own day.
+pub(crate) fn check_own(
+    reader: &mut Reader<'_>,
+    workflow: &str,
+    drafts: &[Draft<'_>],
+    tasks: &[TaskDefinition],
+) {
+    let zone = Zone::default();
+    let has_itself = |window: &str| {
+        let stretches = Window::read(window).map(|window| window.stretches(SAMPLE_TIME, &zone));
+        let mut stretches = stretches.into_iter().flatten();
+        stretches.any(|(from, to)| (from..to).contains(&SAMPLE_TIME))
+    };
+    for (at, (draft, task)) in drafts.iter().zip(tasks).enumerate() {
+        let Action::Wait(wait) = &task.action else { continue };
+        let mut dependencies = wait.dependencies();
+        let is_own = |of: &Dependency| {
+            of.workflow.as_str() == workflow && of.task.is_none() && has_itself(&of.window)
+        };
+        if dependencies.any(is_own) {
+            let message = format!("task `{}` waits for its own run", draft.id);
+            let help =
+                "select an earlier run (`logical_time: yesterday`), or use `needs` in one run";
+            let found = Diagnostic::new(Severity::Error, Code::Conflict, message);
+            let found = found.at(draft.place.span, format!("/tasks/{at}/wait"));
+            reader.report.add(found.with_help(help));
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The context of a page request: the user, the cluster status, the query and the navigation.
+
+use axum::extract::FromRequestParts;
+use axum::http::header;
+use axum::http::request::Parts;
+use axum::response::Response;
+use quorate_model::{Role, UnixMs};
+use quorate_wire::page::Page;
+use quorate_wire::time::{Time, now};
+use quorate_wire::view::{CallerView, ClusterView, MemberView};
+use serde::de::DeserializeOwned;
+
+use super::Console;
+use super::api::PageError;
+use super::form::{Form, back_to};
+use crate::server::middleware::csrf::cookie;
+
+/// A navigation entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NavItem {
+    pub(crate) path: &'static str,
+    pub(crate) name: &'static str,
+    /// A symbol of `symbols.html`.
+    pub(crate) icon: &'static str,
+    /// The keyboard shortcut, pressed after `g`.
+    pub(crate) key: char,
+    /// The minimum role. The entry is hidden from other users.
+    pub(crate) role: Role,
+}
+
+const fn place(path: &'static str, name: &'static str, icon: &'static str, key: char) -> NavItem {
+    NavItem { path, name, icon, key, role: Role::Viewer }
+}
+
+const fn admin_place(
+    path: &'static str,
+    name: &'static str,
+    icon: &'static str,
+    key: char,
+) -> NavItem {
+    NavItem { path, name, icon, key, role: Role::Admin }
+}
+
+/// The navigation, in two groups: daily work and infrastructure.
+const PLACES: [&[NavItem]; 2] = [
+    &[
+        place("/", "Home", "home", 'h'),
+        place("/runs", "Runs", "runs", 'r'),
+        place("/workflows", "Workflows", "workflows", 'w'),
+        place("/schedules", "Schedules", "schedules", 's'),
+        place("/backfills", "Backfills", "rewind", 'b'),
+        place("/approvals", "Approvals", "approvals", 'a'),
+    ],
+    &[
+        place("/workers", "Workers", "workers", 'k'),
+        place("/pools", "Queue and pools", "pools", 'p'),
+        place("/settings", "Settings", "settings", 'v'),
+        place("/channels", "Alerts", "channels", 'l'),
+        place("/cluster", "Cluster", "cluster", 'c'),
+        place("/docs", "API docs", "api", 'd'),
+        admin_place("/tokens", "Tokens", "tokens", 't'),
+        admin_place("/audit", "Audit", "audit", 'u'),
+    ],
+];
+
+/// Cookie lifetime in seconds: one year.
+const COOKIE_MAX_AGE: u32 = 365 * 24 * 3_600;
+
+/// The context of a page request.
+#[derive(Clone, Debug)]
+pub(crate) struct PageContext {
+    /// The console, with an API client that acts as this user.
+    pub(crate) console: Console,
+    /// The user's identity and permissions.
+    pub(crate) me: CallerView,
+    /// This node's view of the cluster.
+    pub(crate) cluster: ClusterView,
+    /// The current time on this node.
+    pub(crate) now: Time,
+    /// `light` or `dark`. `None` follows the system preference.
+    pub(crate) theme: Option<&'static str>,
+    /// The name that the user last entered in a form.
+    pub(crate) by: String,
+    pub(crate) path: String,
+    pairs: Vec<(String, String)>,
+}
+
+impl FromRequestParts<Console> for PageContext {
+    type Rejection = PageError;
+
+    async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, PageError> {
+        Self::of(console, parts).await
+    }
+}
+
+impl PageContext {
+    pub(crate) async fn of(console: &Console, parts: &Parts) -> Result<Self, PageError> {
+        let Parts { headers, uri, .. } = parts;
+        let theme = cookie(headers, "theme");
+        let query = uri.query().unwrap_or_default();
+        let api = console.api.on_behalf_of(parts);
+        let me: CallerView = api.get("/v1/auth/me", &[]).await?;
+        Ok(Self {
+            cluster: api.get("/v1/cluster", &[]).await?,
+            console: Console { api, ..console.clone() },
+            now: Time(now()),
+            theme: ["light", "dark"].into_iter().find(|known| theme.as_deref() == Some(known)),
+            by: cookie(headers, "by").unwrap_or_else(|| me.name.clone()),
+            me,
+            path: uri.path().to_owned(),
+            pairs: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
+        })
+    }
+
+    /// Performs a stale read. A page must not wait for a leader; it shows a warning if there is
+    /// none.
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<T, PageError> {
+        let mut all = vec![("stale", "true")];
+        all.extend_from_slice(query);
+        self.console.api.get(path, &all).await
+    }
+
+    /// Reads the page of a list that the request's `page_token` selects.
+    pub(crate) async fn get_page<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<Page<T>, PageError> {
+        let token = self.param("page_token");
+        let next = (!token.is_empty()).then_some(("page_token", token));
+        let query: Vec<_> = next.into_iter().chain(query.iter().copied()).collect();
+        self.get(path, &query).await
+    }
+
+    /// Returns a query parameter, or an empty string if it is missing.
+    pub(crate) fn param(&self, name: &str) -> &str {
+        let pair = self.pairs.iter().find(|pair| pair.0 == name);
+        pair.map_or("", |pair| pair.1.as_str())
+    }
+
+    /// Returns this page's URL with one query parameter replaced and pagination reset.
+    pub(crate) fn with(&self, name: &str, value: &str) -> String {
+        let kept = self.pairs.iter().filter(|(known, _)| known != name && known != "page_token");
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        query.extend_pairs(kept.filter(|(_, value)| !value.is_empty()));
+        if !value.is_empty() {
+            query.append_pair(name, value);
+        }
+        match query.finish() {
+            query if query.is_empty() => self.path.clone(),
+            query => format!("{}?{query}", self.path),
+        }
+    }
+
+    pub(crate) fn places() -> &'static [&'static [NavItem]] {
+        &PLACES
+    }
+
+    pub(crate) fn is_at(&self, place: &NavItem) -> bool {
+        let below = self.path.strip_prefix(place.path);
+        below.is_some_and(|rest| rest.is_empty() || (place.path != "/" && rest.starts_with('/')))
+    }
+
+    /// Whether a change can be committed, as far as this node knows.
+    pub(crate) fn can_change(&self) -> bool {
+        self.cluster.quorate && self.cluster.leader.is_some()
+    }
+
+    /// Returns the `disabled` attribute for buttons if the user cannot make changes now.
+    pub(crate) fn lock(&self) -> &'static str {
+        if self.can_change() && self.me.role > Role::Viewer { "" } else { "disabled" }
+    }
+
+    /// Returns the other members, for failover.
+    pub(crate) fn others(&self) -> impl Iterator<Item = &MemberView> {
+        self.cluster.members.iter().filter(|member| member.id != self.cluster.node)
+    }
+
+    /// Returns the themes to offer. Until the user chooses, both are returned, and the stylesheet
+    /// hides the one that matches the system preference.
+    pub(crate) fn other_themes(&self) -> &'static [&'static str] {
+        match self.theme {
+            Some("dark") => &["light"],
+            Some(_) => &["dark"],
+            None => &["dark", "light"],
+        }
+    }
+
+    /// Returns when this node last heard from a leader with a quorum.
+    pub(crate) fn last_contact_at(&self) -> Option<Time> {
+        let silence_ms = self.cluster.last_contact_ms?;
+        Some(Time(UnixMs(self.now.0.0.saturating_sub(silence_ms))))
+    }
+}
+
+/// Sets a cookie. An empty value deletes it.
+pub(crate) fn set_cookie(response: &mut Response, name: &str, value: &str) {
+    let pair = form_urlencoded::Serializer::new(String::new()).append_pair(name, value).finish();
+    let seconds = if value.is_empty() { 0 } else { COOKIE_MAX_AGE };
+    let cookie = format!("{pair}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax");
+    if let Ok(cookie) = cookie.parse() {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+}
+
+/// `POST /theme`.
+pub(crate) async fn set_theme(form: Form) -> Response {
+    let mut response = back_to(form.one("back"));
+    set_cookie(&mut response, "theme", form.one("theme"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_place_has_a_symbol() {
+        let symbols = include_str!("../../ui/symbols.html");
+        for NavItem { name, icon, .. } in PLACES.into_iter().flatten() {
+            assert!(symbols.contains(&format!("<symbol id=\"{icon}\"")), "{name} lacks {icon}");
+        }
+    }
+}

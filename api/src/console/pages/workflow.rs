@@ -1,0 +1,116 @@
+//! The workflow list with recent results, and the page of one workflow.
+
+use askama::Template;
+use futures_util::future::try_join_all;
+use quorate_model::Name;
+use quorate_wire::page::Page;
+use quorate_wire::view::{RunView, ScheduleView, ScheduledTimeView, WorkflowSummary, WorkflowView};
+
+use super::runs::Bars;
+use crate::console::actions::Action;
+use crate::console::api::PageError;
+use crate::console::context::PageContext;
+use crate::console::render::{PageResult, render};
+use crate::console::widgets;
+use crate::console::widgets::grid::{Grid, RUNS_MAX};
+use crate::console::widgets::picture::{self, Picture};
+use crate::server::request::Path;
+
+/// Workflows per page. Each costs a query for its runs.
+const LIMIT: &str = "25";
+
+/// Maximum schedules fetched for the page, to find each workflow's next scheduled time.
+const SCHEDULES: &str = "1000";
+
+/// Recent runs shown per workflow.
+const LATEST: &str = "14";
+
+#[derive(Template)]
+#[template(path = "workflows.html")]
+struct WorkflowsPage<'a> {
+    context: &'a PageContext,
+    workflows: Vec<Listed>,
+    next: Option<String>,
+}
+
+/// A workflow in the list.
+struct Listed {
+    workflow: WorkflowSummary,
+    newest: Option<RunView>,
+    /// The most recent runs.
+    bars: Bars,
+    /// The next scheduled time.
+    coming: Option<ScheduledTimeView>,
+}
+
+impl Listed {
+    async fn of(
+        context: &PageContext,
+        schedules: &[ScheduleView],
+        workflow: WorkflowSummary,
+    ) -> Result<Self, PageError> {
+        let path = format!("/v1/workflows/{}/runs", workflow.name);
+        let runs: Page<RunView> = context.get(&path, &[("limit", LATEST)]).await?;
+        let own = schedules.iter().filter(|schedule| schedule.workflow == workflow.name);
+        let coming = own.filter_map(|schedule| schedule.next.clone()).min_by_key(|next| next.at);
+        let newest = runs.items.first().cloned();
+        Ok(Self { workflow, newest, bars: Bars::of(runs.items), coming })
+    }
+
+    /// Returns the label of the pause or resume button.
+    fn switch(&self) -> &'static str {
+        if self.workflow.pause.is_some() { "Resume" } else { "Pause" }
+    }
+}
+
+/// `GET /workflows`. `q` filters by part of the name, and `label` by label.
+pub(crate) async fn list(context: PageContext) -> PageResult {
+    let pairs = ["q", "label", "page_token"].map(|name| (name, context.param(name)));
+    let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
+    let query: Vec<_> = pairs.chain([("limit", LIMIT)]).collect();
+    let found: Page<WorkflowSummary> = context.get("/v1/workflows", &query).await?;
+    let names = found.items.iter().map(|workflow| ("workflow", workflow.name.as_str()));
+    let query: Vec<_> = names.chain([("limit", SCHEDULES)]).collect();
+    let schedules: Page<ScheduleView> = context.get("/v1/schedules", &query).await?;
+    let (context, schedules) = (&context, &schedules.items);
+    let listed = found.items.into_iter().map(|workflow| Listed::of(context, schedules, workflow));
+    let workflows = try_join_all(listed).await?;
+    render(&WorkflowsPage { context, workflows, next: found.next_page_token })
+}
+
+#[derive(Template)]
+#[template(path = "workflow.html")]
+struct WorkflowPage<'a> {
+    context: &'a PageContext,
+    workflow: &'a WorkflowView,
+    picture: Option<Picture>,
+    grid: Grid,
+    runs: Vec<RunView>,
+    schedules: Vec<ScheduleView>,
+}
+
+/// Runs in the list below the grid.
+const LISTED: usize = 8;
+
+/// `GET /workflows/{name}`.
+pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
+    let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
+    let limit = RUNS_MAX.to_string();
+    let path = format!("/v1/workflows/{name}/runs");
+    let runs: Page<RunView> = context.get(&path, &[("tasks", "true"), ("limit", &limit)]).await?;
+    let schedules: Page<ScheduleView> =
+        context.get("/v1/schedules", &[("workflow", name.as_str())]).await?;
+    let mut schedules = schedules.items;
+    // The list omits the pending catch-up, so fetch each paused schedule separately.
+    for one in schedules.iter_mut().filter(|one| one.pause.is_some()) {
+        *one = context.get(&format!("/v1/schedules/{}", one.id), &[]).await?;
+    }
+    render(&WorkflowPage {
+        context: &context,
+        schedules,
+        picture: picture::of_workflow(&context.console.pictures, &workflow.tasks).await?,
+        workflow: &workflow,
+        runs: runs.items.iter().take(LISTED).cloned().collect(),
+        grid: Grid::of(&workflow.tasks, runs.items),
+    })
+}

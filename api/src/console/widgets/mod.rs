@@ -1,0 +1,390 @@
+//! Reusable page elements. This module has the small ones (badges, times and sizes), and the
+//! submodules have charts, graphs and form fields.
+
+pub(crate) mod ansi;
+pub(crate) mod calendar;
+pub(crate) mod chart;
+pub(crate) mod field;
+pub(crate) mod grid;
+pub(crate) mod metrics;
+pub(crate) mod picture;
+pub(crate) mod timeline;
+
+use std::fmt;
+
+use askama::filters::HtmlSafe;
+use jiff::civil::DateTime;
+use quorate_model::{Containment, DurationMs};
+use quorate_wire::time::{Time, brief};
+use quorate_wire::view::{
+    AlertView, AttemptView, Backlog, RunState, RunView, ScheduledTimeView, TaskView,
+    TransitionView, UsageView, WorkerState, WorkerView,
+};
+use serde_json::Value;
+
+use ansi::Style;
+
+/// Trusted HTML. The code that creates it must escape any user input.
+#[derive(Clone, Debug)]
+pub(crate) struct Markup(pub(crate) String);
+
+impl HtmlSafe for Markup {}
+
+impl fmt::Display for Markup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Renders a state badge with a color, icon and label. The arguments must never be user input.
+pub(crate) fn state(name: &str, word: &str) -> Markup {
+    Markup(format!(
+        "<span class=\"state\" data-state=\"{name}\"><svg aria-hidden=\"true\">\
+         <use href=\"#{name}\"/></svg>{word}</span>"
+    ))
+}
+
+/// Renders a state icon. Its label is shown only on hover and to screen readers.
+pub(crate) fn dot(name: &str) -> Markup {
+    let word = name.replace('_', " ");
+    Markup(format!(
+        "<span class=\"state\" data-state=\"{name}\"><svg role=\"img\"><title>{word}</title>\
+         <use href=\"#{name}\"/></svg></span>"
+    ))
+}
+
+pub(crate) fn run(run: &RunView) -> Markup {
+    match (run.stopping, run.ending) {
+        (true, _) => state(run.state.text(), "stopping"),
+        (false, Some(end)) => state(end.text(), &format!("{}, running hooks", words(end.text()))),
+        (false, None) => run_state(&run.state),
+    }
+}
+
+pub(crate) fn run_state(found: &RunState) -> Markup {
+    state(found.text(), &words(found.text()))
+}
+
+pub(crate) fn task(task: &TaskView) -> Markup {
+    let name = task.state.text();
+    if task.held {
+        state("asking", "lost, held")
+    } else if task.stopping {
+        state(name, "stopping")
+    } else if task.is_handled {
+        state("skipped", &format!("{}, handled", words(name)))
+    } else {
+        state(name, &words(name))
+    }
+}
+
+pub(crate) fn attempt(attempt: &AttemptView) -> Markup {
+    let name = attempt.state.text();
+    // States without their own icon use the closest one.
+    let like = match name {
+        "stopped" | "returned" | "preempted" => "cancelled",
+        name => name,
+    };
+    state(like, name)
+}
+
+/// Describes how an attempt ended, such as `exit code 3` or `signal 9`.
+pub(crate) fn ending(attempt: &AttemptView) -> String {
+    if let Some(reason) = &attempt.reason {
+        return reason.clone();
+    }
+    match (attempt.exit_code.filter(|&code| code != 0), attempt.signal) {
+        (Some(code), _) => format!("exit code {code}"),
+        (None, Some(signal)) => format!("signal {signal}"),
+        (None, None) => String::new(),
+    }
+}
+
+/// Describes the catch-up that a paused schedule performs when it is resumed.
+pub(crate) fn backlog(backlog: &Backlog) -> String {
+    if *backlog == Backlog::default() {
+        return "starts no catch-up runs".to_owned();
+    }
+    let Backlog { starts, leaves_out, more } = *backlog;
+    let least = if more { "at least " } else { "" };
+    let many = |count: u64, what: &str| match count {
+        1 => format!("1 {what}"),
+        count => format!("{count} {what}s"),
+    };
+    let (runs, instants) = (many(starts, "run"), many(leaves_out, "scheduled time"));
+    format!("starts {least}{runs} immediately and skips {least}{instants}")
+}
+
+/// Names the mechanism that keeps a task's processes from outliving it.
+pub(crate) fn isolation(found: &Containment) -> &'static str {
+    match found {
+        Containment::Pidns => "PID namespace",
+        Containment::Cgroup => "cgroup",
+        Containment::Pgroup => "process group",
+    }
+}
+
+/// Renders a worker's state.
+pub(crate) fn worker(worker: &WorkerView) -> Markup {
+    match (worker.state, worker.eligible) {
+        (WorkerState::Gone, _) => state("cancelled", "gone"),
+        (WorkerState::Live, false) => state("paused", "ineligible"),
+        (WorkerState::Live, true) => state("succeeded", "live"),
+    }
+}
+
+/// Renders a schedule's state: `active`, `paused` or `over`.
+pub(crate) fn schedule(found: &str) -> Markup {
+    match found {
+        "active" => state("succeeded", "active"),
+        "paused" => state("paused", "paused"),
+        _ => state("cancelled", "ended"),
+    }
+}
+
+/// Renders a backfill's state.
+pub(crate) fn backfill(found: &str) -> Markup {
+    match found {
+        "stopping" => state("cancelled", "stopping"),
+        "waiting" => state("queued", "waiting"),
+        "running" => state("running", "running"),
+        "paused" => state("paused", "paused"),
+        "succeeded" => state("succeeded", "succeeded"),
+        "failed" => state("failed", "failed"),
+        _ => state("cancelled", "cancelled"),
+    }
+}
+
+/// Renders a scheduled time's outcome: `fired`, `skipped`, `missed`, or `coming` in a preview.
+pub(crate) fn tick(found: &str) -> Markup {
+    match found {
+        "fired" => state("succeeded", "fired"),
+        "coming" => state("queued", "would start"),
+        "missed" => state("lost", "missed"),
+        _ => state("skipped", "skipped"),
+    }
+}
+
+/// Describes an event, such as `attempt assigned #2`.
+pub(crate) fn event(event: &TransitionView) -> String {
+    let name = serde_json::to_value(event.event).unwrap_or_default();
+    let name = value(&name).replace('.', " ");
+    event.attempt.map_or_else(|| name.clone(), |attempt| format!("{name} #{attempt}"))
+}
+
+/// Returns `taken` as a percentage of `of`, capped at 100.
+pub(crate) fn percent(taken: &u32, of: &u32) -> u32 {
+    (taken.saturating_mul(100) / (*of).max(1)).min(100)
+}
+
+/// Formats a worker's remaining lease, capped to hide the leader's extra safety margin.
+pub(crate) fn lease_left(worker: &WorkerView) -> Option<String> {
+    worker.lease_left_ms.map(|left| brief(left.min(worker.lease_ms)))
+}
+
+/// Returns the percentages of successful, failed and running tasks, for a progress bar.
+pub(crate) fn progress(run: &RunView) -> [u32; 3] {
+    let counts = &run.tasks;
+    let bad = counts.failed + counts.timed_out + counts.lost + counts.upstream_failed;
+    parts([counts.ended().saturating_sub(bad), bad, counts.running], counts.total)
+}
+
+/// Converts counts to percentages. Rounding errors carry over to the next count, so that counts
+/// that add up to the whole give 100.
+fn parts(counts: [u32; 3], whole: u32) -> [u32; 3] {
+    let (mut sum, mut begin) = (0, 0);
+    counts.map(|count| {
+        sum += count;
+        let end = sum.saturating_mul(100) / whole.max(1);
+        end - std::mem::replace(&mut begin, end)
+    })
+}
+
+fn words(name: &str) -> String {
+    name.replace('_', " ")
+}
+
+/// Renders a relative time, with the exact time on hover. A script keeps it up to date.
+pub(crate) fn ago(at: &Time, now: &Time) -> Markup {
+    let text = match (now.since(*at).0, at.since(*now).0) {
+        (DurationMs(0), DurationMs(0)) => "now".to_owned(),
+        // Times within the next day are shown to the minute.
+        (DurationMs(0), DurationMs(ms @ 3_600_000..86_400_000)) => format!("in {}", brief(ms)),
+        (DurationMs(0), DurationMs(ms)) => format!("in {}", age(ms)),
+        (DurationMs(ms), _) => format!("{} ago", age(ms)),
+    };
+    let exactly = exact(*at);
+    Markup(format!("<time class=\"ago\" datetime=\"{at}\" title=\"{exactly}\">{text}</time>"))
+}
+
+/// Renders a message from the API with readable timestamps. A timestamp after the word `at`
+/// becomes a relative time, and any other becomes an exact time.
+pub(crate) fn message(text: &str, now: &Time) -> Markup {
+    let mut words: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match word.parse::<Time>() {
+            Ok(at) if words.last().is_some_and(|last| last == "at") => {
+                words.pop();
+                words.push(ago(&at, now).0);
+            }
+            Ok(at) => words.push(exact(at)),
+            Err(_) => words.push(ansi::html(word, &mut Style::default())),
+        }
+    }
+    Markup(words.join(" "))
+}
+
+/// Renders the time elapsed since `since`. A script keeps it up to date.
+pub(crate) fn elapsed(since: &Time, now: &Time) -> Markup {
+    let text = span(&now.since(*since).0.0);
+    Markup(format!("<time class=\"lasting\" datetime=\"{since}\">{text}</time>"))
+}
+
+/// Groups a run's alerts, so that channels notified of the same event are listed together.
+pub(crate) fn alert_groups(alerts: &[AlertView]) -> Vec<&[AlertView]> {
+    alerts.chunk_by(|one, next| (one.event, one.at) == (next.event, next.at)).collect()
+}
+
+/// Formats the time from `begin` to `at`.
+pub(crate) fn after(at: &Time, begin: &Time) -> String {
+    brief(at.since(*begin).0.0)
+}
+
+pub(crate) fn span(ms: &u64) -> String {
+    brief(*ms)
+}
+
+/// Formats the total CPU time.
+pub(crate) fn cpu(usage: &UsageView) -> String {
+    brief((usage.user_us + usage.system_us) / 1_000)
+}
+
+pub(crate) fn memory(usage: &UsageView) -> String {
+    bytes(&usage.memory_kib_max.saturating_mul(1_024))
+}
+
+/// Formats a time as `2026-11-20 09:30:00 UTC`.
+pub(crate) fn exact(at: Time) -> String {
+    let text = at.to_string();
+    let (day, time) = text.split_once('T').unwrap_or((&text, ""));
+    format!("{day} {} UTC", time.split('.').next().unwrap_or_default())
+}
+
+/// Renders a scheduled time in its schedule's time zone, such as `Fri 20 Nov 2026, 09:30`. The UTC
+/// offset follows, which makes daylight saving changes visible.
+pub(crate) fn local(instant: &ScheduledTimeView) -> Markup {
+    let (wall, offset) =
+        instant.local.split_at_checked("2026-11-20T09:30:00".len()).unwrap_or_default();
+    let formatted = wall.parse::<DateTime>().map(|wall| {
+        let seconds = if wall.second() == 0 { "" } else { ":%S" };
+        wall.strftime(&format!("%a %-d %b %Y, %H:%M{seconds}")).to_string()
+    });
+    let formatted = formatted.unwrap_or_else(|_| instant.local.clone());
+    let offset = if offset == "Z" { "UTC" } else { offset };
+    Markup(format!("<time datetime=\"{}\">{formatted}</time> <small>{offset}</small>", instant.at))
+}
+
+/// Formats a duration in its largest unit.
+fn age(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ 0..=59 => format!("{seconds}s"),
+        seconds @ 60..=3_599 => format!("{}m", seconds / 60),
+        seconds @ 3_600..=172_799 => format!("{}h", seconds / 3_600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
+/// Returns the last digits of an ID. They distinguish runs, whose IDs start with a timestamp.
+pub(crate) fn short(id: &impl fmt::Display) -> String {
+    let id = id.to_string();
+    id.get(id.len().saturating_sub(8)..).unwrap_or_default().to_owned()
+}
+
+/// Formats a byte count in a suitable binary unit.
+pub(crate) fn bytes(count: &u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut unit = 0;
+    let mut tenths = count.saturating_mul(10);
+    while tenths >= 10_240 && unit + 1 < UNITS.len() {
+        tenths /= 1_024;
+        unit += 1;
+    }
+    match (unit, tenths / 10, tenths % 10) {
+        (0, whole, _) | (_, whole @ 10.., _) | (_, whole, 0) => format!("{whole} {}", UNITS[unit]),
+        (_, whole, tenth) => format!("{whole}.{tenth} {}", UNITS[unit]),
+    }
+}
+
+/// Formats one side of a diff.
+pub(crate) fn side(value: &Option<Value>) -> String {
+    match value {
+        None => String::new(),
+        Some(Value::String(text)) => text.clone(),
+        Some(value) => serde_json::to_string_pretty(value).unwrap_or_default(),
+    }
+}
+
+/// Formats a value: strings without quotes, and everything else as JSON.
+pub(crate) fn value(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::UnixMs;
+
+    use super::*;
+
+    #[test]
+    fn formats_relative_and_exact_times() {
+        let (now, text) = (Time(UnixMs(1_795_167_000_000)), |at| {
+            let shown = ago(&Time(UnixMs(at)), &Time(UnixMs(1_795_167_000_000))).0;
+            shown.split(['<', '>']).nth(2).unwrap_or_default().to_owned()
+        });
+        assert_eq!(text(now.0.0), "now");
+        assert_eq!(text(now.0.0 - 61_000), "1m ago");
+        assert_eq!(text(now.0.0 - 3 * 86_400_000), "3d ago");
+        assert_eq!(text(now.0.0 + 7_200_000), "in 2h");
+        assert_eq!(text(now.0.0 + 5_045_000), "in 1h24m");
+        assert_eq!(text(now.0.0 + 50 * 3_600_000), "in 2d");
+        assert_eq!(exact(now), "2026-11-20 09:30:00 UTC");
+    }
+
+    #[test]
+    fn scheduled_time_is_shown_in_local_time() {
+        let formatted = |local: &str| {
+            let instant =
+                ScheduledTimeView { at: Time(UnixMs(0)), local: local.to_owned(), schedule: None };
+            let shown = super::local(&instant).0;
+            shown.split(['<', '>']).nth(2).unwrap_or_default().to_owned()
+        };
+        assert_eq!(formatted("2026-11-20T09:30:00+01:00"), "Fri 20 Nov 2026, 09:30");
+        assert_eq!(formatted("2026-11-20T09:30:15Z"), "Fri 20 Nov 2026, 09:30:15");
+    }
+
+    #[test]
+    fn timestamps_in_messages_become_readable() {
+        let now = Time(UnixMs(1_795_167_000_000));
+        let shown = |text: &str| message(text, &now).0;
+        let next = shown("its next try at 2026-11-20T09:30:20.000Z");
+        assert!(
+            next.starts_with("its next try <time") && next.ends_with(">in 20s</time>"),
+            "{next}"
+        );
+        let until = shown("<b> to approve it until 2026-11-21T09:30:00.000Z");
+        assert_eq!(until, "&lt;b&gt; to approve it until 2026-11-21 09:30:00 UTC");
+    }
+
+    #[test]
+    fn percentages_carry_rounding_errors_over() {
+        assert_eq!(parts([2, 1, 0], 3), [66, 34, 0]);
+        assert_eq!(parts([1, 1, 1], 7), [14, 14, 14]);
+        assert_eq!(parts([0, 0, 0], 0), [0, 0, 0]);
+    }
+
+    #[test]
+    fn bytes_have_few_digits() {
+        let shown = [0, 1_023, 1_024, 1_536, 10 * 1_024 * 1_024].map(|count| bytes(&count));
+        assert_eq!(shown, ["0 B", "1023 B", "1 KiB", "1.5 KiB", "10 MiB"]);
+    }
+}

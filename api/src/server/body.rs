@@ -1,0 +1,138 @@
+//! Deserializes the fields of a JSON request body.
+//!
+//! Each error names its field. Unknown fields are rejected, so that a typo is never ignored.
+
+use std::fmt::{self, Display};
+
+use quorate_wire::error::{Code, ValidationIssue};
+use serde::de::value::{MapAccessDeserializer, StrDeserializer};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor};
+use serde::forward_to_deserialize_any;
+use serde_json::{Map, Value};
+
+use super::error::ApiError;
+use crate::suggest::nearest;
+
+/// Deserializes two types that share a body. A null field is treated as absent.
+pub(crate) fn read<A, B>(mut fields: Map<String, Value>) -> Result<(A, B), ApiError>
+where
+    A: DeserializeOwned,
+    B: DeserializeOwned,
+{
+    let (of_a, of_b) = (names::<A>(), names::<B>());
+    refuse_unknown(&fields, &[of_a, of_b].concat())?;
+    fields.retain(|_, value| !value.is_null());
+    let (a, b) = fields.into_iter().partition(|(name, _)| of_a.contains(&name.as_str()));
+    Ok((part(a)?, part(b)?))
+}
+
+fn refuse_unknown(fields: &Map<String, Value>, known: &[&str]) -> Result<(), ApiError> {
+    let unknown = fields.keys().filter(|name| !known.contains(&name.as_str()));
+    let fault = |name: &String| {
+        let message = format!("unknown field {name:?}{}", nearest(name, known));
+        ValidationIssue::at(pointer(name), message)
+    };
+    let faults: Vec<ValidationIssue> = unknown.map(fault).collect();
+    match faults.first() {
+        None => Ok(()),
+        Some(first) => {
+            let detail = first.message.clone();
+            Err(ApiError::new(Code::UnknownField, detail).with_errors(faults))
+        }
+    }
+}
+
+/// Builds the error for an invalid field.
+pub(crate) fn invalid(name: &str, why: impl Display) -> ApiError {
+    let fault = ValidationIssue::at(pointer(name), why.to_string());
+    ApiError::new(Code::Validation, format!("field {name}: {why}")).with_errors(vec![fault])
+}
+
+/// Returns the JSON pointer to a field of the body.
+fn pointer(name: &str) -> String {
+    format!("/{}", name.replace('~', "~0").replace('/', "~1"))
+}
+
+fn part<T: DeserializeOwned>(fields: Map<String, Value>) -> Result<T, ApiError> {
+    let entries = Entries { rest: fields.into_iter(), value: None };
+    T::deserialize(MapAccessDeserializer::new(entries)).map_err(|Refused(failure)| failure)
+}
+
+/// Deserializes the entries of an object, and adds the field name to each error.
+struct Entries {
+    rest: serde_json::map::IntoIter,
+    value: Option<(String, Value)>,
+}
+
+impl<'de> MapAccess<'de> for Entries {
+    type Error = Refused;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Refused> {
+        self.value = self.rest.next();
+        let name = self.value.as_ref().map(|(name, _)| StrDeserializer::new(name));
+        name.map(|name| seed.deserialize(name)).transpose()
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Refused> {
+        let (name, value) = self.value.take().unwrap_or_default();
+        seed.deserialize(value).map_err(|error| Refused(invalid(&name, error)))
+    }
+}
+
+/// Wraps a failure as a serde error.
+#[derive(Debug)]
+struct Refused(ApiError);
+
+impl Display for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.detail)
+    }
+}
+
+impl std::error::Error for Refused {}
+
+impl de::Error for Refused {
+    fn custom<T: Display>(why: T) -> Self {
+        Self(ApiError::new(Code::Validation, why.to_string()))
+    }
+
+    fn missing_field(name: &'static str) -> Self {
+        Self(invalid(name, "a value is required"))
+    }
+}
+
+/// Returns the field names of a struct.
+fn names<T: DeserializeOwned>() -> &'static [&'static str] {
+    let mut names: &'static [&'static str] = &[];
+    // The type passes its field names to `deserialize_struct`, which records them and fails.
+    let _none = T::deserialize(Listener(&mut names));
+    names
+}
+
+struct Listener<'a>(&'a mut &'static [&'static str]);
+
+impl<'de> Deserializer<'de> for Listener<'_> {
+    type Error = de::value::Error;
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Self::Error> {
+        *self.0 = fields;
+        self.deserialize_any(visitor)
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, _visitor: V) -> Result<V::Value, Self::Error> {
+        Err(de::Error::custom("it only listens"))
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
+        unit unit_struct newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+    }
+}

@@ -1,0 +1,77 @@
+//! Commits a request's command to the log and returns the result.
+
+use axum::http::HeaderValue;
+use axum::response::{IntoResponse, Response};
+use quorate_model::{Answer, Command, LogIndex, Reply, Request};
+use quorate_wire::error::Code;
+use quorate_wire::header::INDEX;
+
+use super::error::{ApiError, mark_replayed};
+use super::request::WriteRequest;
+use crate::backend::Committed;
+
+/// A command that was applied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Applied {
+    /// Log index of the command. `None` if the result came from the idempotency cache.
+    pub(crate) index: Option<LogIndex>,
+    pub(crate) reply: Reply,
+    /// Whether the result is replayed from an earlier request with the same idempotency key.
+    pub(crate) replayed: bool,
+}
+
+impl Applied {
+    pub(crate) fn new(index: Option<LogIndex>, answer: Answer) -> Result<Self, ApiError> {
+        let Answer { reply, replayed } = answer;
+        match reply {
+            Ok(reply) => Ok(Self { index, reply, replayed }),
+            Err(rejection) => Err(ApiError { replayed, ..rejection.into() }),
+        }
+    }
+
+    /// Adds the log index and the replay marker to a response's headers.
+    pub(crate) fn on(&self, answer: impl IntoResponse) -> Response {
+        let mut response = answer.into_response();
+        if let Some(LogIndex(index)) = self.index {
+            response.headers_mut().insert(INDEX, HeaderValue::from(index));
+        }
+        if self.replayed {
+            mark_replayed(response.headers_mut());
+        }
+        response
+    }
+
+    /// Returns the error for a reply that does not match the command. This should be unreachable,
+    /// because an idempotency key covers the method, path and body.
+    pub(crate) fn unexpected(&self) -> ApiError {
+        ApiError::new(Code::Internal, format!("unexpected reply {:?}", self.reply))
+    }
+}
+
+impl WriteRequest {
+    /// Commits a command. If `command` is a validation error but the same request was accepted
+    /// earlier, returns the original result instead of the error.
+    pub(crate) async fn commit(
+        &self,
+        command: Result<Command, ApiError>,
+    ) -> Result<Applied, ApiError> {
+        let (backend, caller) = (&self.context.app.backend, &self.context.caller);
+        match command {
+            Ok(command) => {
+                caller.check_scope(&self.context.app, &command).await?;
+                let asker = Some(caller.asker.clone());
+                let request = Request { key: self.key.clone(), asker, command };
+                let Committed { index, answer } = backend.propose(request).await?;
+                Applied::new(Some(index), answer)
+            }
+            Err(failure) => {
+                let Some(key) = &self.key else { return Err(failure) };
+                backend.catch_up().await?;
+                match self.context.app.with_state(|state| state.answered(key)) {
+                    Some(answer) => Applied::new(None, answer),
+                    None => Err(failure),
+                }
+            }
+        }
+    }
+}

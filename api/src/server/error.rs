@@ -1,0 +1,219 @@
+//! The error type of handlers, and its conversion to a response.
+//!
+//! A handler returns a `ApiError`. The outermost layer adds the request's path and ID and renders it
+//! as a [`Problem`] (RFC 9457).
+
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use quorate_model::{Name, Rejection, RunId};
+use quorate_wire::error::{Code, Problem, ValidationIssue};
+use quorate_wire::header::REPLAYED;
+
+use crate::backend::{KeyError, LogReadError, ProposeError, ReadError, StoreError};
+
+/// Value of `Retry-After`, in seconds: about the duration of an election.
+const RETRY_AFTER_SECONDS: &str = "1";
+
+/// Value of `Retry-After` while a disk is full. It is longer, because an operator must free space.
+const RETRY_AFTER_FULL_SECONDS: &str = "10";
+
+/// The error type of handlers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ApiError {
+    pub(crate) code: Code,
+    pub(crate) detail: String,
+    pub(crate) run: Option<RunId>,
+    pub(crate) errors: Vec<ValidationIssue>,
+    /// Whether this is the replayed response to an earlier request with the same idempotency key.
+    pub(crate) replayed: bool,
+}
+
+impl ApiError {
+    pub(crate) fn new(code: Code, detail: impl Into<String>) -> Self {
+        Self { code, detail: detail.into(), run: None, errors: Vec::new(), replayed: false }
+    }
+
+    pub(crate) fn of_run(self, run: RunId) -> Self {
+        Self { run: Some(run), ..self }
+    }
+
+    pub(crate) fn with_errors(self, errors: Vec<ValidationIssue>) -> Self {
+        Self { errors, ..self }
+    }
+
+    pub(crate) fn no_such_run(run: RunId) -> Self {
+        Self::new(Code::NoSuchRun, format!("run {run} not found")).of_run(run)
+    }
+
+    /// Converts to a problem. The caller fills in the request's path and ID.
+    pub(crate) fn problem(self) -> Problem {
+        let Self { code, detail, run, errors, replayed: _ } = self;
+        Problem {
+            kind: format!("urn:quorate:problem:{}", code.text()),
+            title: code.title().to_owned(),
+            status: code.status().as_u16(),
+            detail,
+            code: code.text().to_owned(),
+            retryable: code.is_retryable(),
+            instance: String::new(),
+            request_id: String::new(),
+            run,
+            errors,
+        }
+    }
+}
+
+/// Returns the error for a workflow that does not exist.
+pub(crate) fn no_such_workflow(name: &Name) -> ApiError {
+    ApiError::new(Code::NoSuchWorkflow, format!("workflow {name} not found"))
+}
+
+/// Marks a response as replayed from an earlier request with the same idempotency key.
+pub(crate) fn mark_replayed(headers: &mut HeaderMap) {
+    headers.insert(REPLAYED, HeaderValue::from_static("true"));
+}
+
+/// Leaves the body empty. The outermost layer takes the failure from the extensions and renders it.
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let mut response = self.code.status().into_response();
+        if self.code.is_retryable() {
+            let is_full = self.code == Code::DiskFull;
+            let seconds = if is_full { RETRY_AFTER_FULL_SECONDS } else { RETRY_AFTER_SECONDS };
+            let seconds = HeaderValue::from_static(seconds);
+            response.headers_mut().insert(header::RETRY_AFTER, seconds);
+        }
+        if self.code.status() == StatusCode::UNAUTHORIZED {
+            let scheme = HeaderValue::from_static("Bearer");
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, scheme);
+        }
+        if self.replayed {
+            mark_replayed(response.headers_mut());
+        }
+        response.extensions_mut().insert(self);
+        response
+    }
+}
+
+impl From<Rejection> for ApiError {
+    fn from(rejection: Rejection) -> Self {
+        let detail = rejection.to_string();
+        let (code, run) = match rejection {
+            Rejection::NoSuchWorkflow { .. } => (Code::NoSuchWorkflow, None),
+            Rejection::NoSuchVersion { .. } => (Code::NoSuchVersion, None),
+            Rejection::VersionMismatch { .. }
+            | Rejection::SettingMismatch { .. }
+            | Rejection::PoolMismatch { .. } => (Code::VersionMismatch, None),
+            Rejection::BadDefinition(_)
+            | Rejection::BadSlots { .. }
+            | Rejection::BadHeadStart { .. }
+            | Rejection::BadPool { .. }
+            | Rejection::BadScope { .. }
+            | Rejection::BadBackfill { .. } => (Code::Validation, None),
+            Rejection::NoSuchPool { .. } => (Code::NoSuchPool, None),
+            Rejection::NoSuchToken { .. } => (Code::NoSuchToken, None),
+            Rejection::TokenExists { .. } => (Code::TokenExists, None),
+            Rejection::PoolInUse { .. } => (Code::PoolInUse, None),
+            Rejection::OtherKey { .. } => (Code::NoKey, None),
+            Rejection::SettingInUse { .. } => (Code::SettingInUse, None),
+            Rejection::NoSuchSetting { .. } => (Code::NoSuchSetting, None),
+            Rejection::ParamsTooLarge { .. }
+            | Rejection::OutputsTooLarge { .. }
+            | Rejection::SettingTooLarge { .. } => (Code::BodyTooLarge, None),
+            Rejection::RunExists { run } => (Code::RunExists, Some(run)),
+            Rejection::NoSuchRun { run } => (Code::NoSuchRun, Some(run)),
+            Rejection::RunGoesOn { run } => (Code::RunGoesOn, Some(run)),
+            Rejection::RunEnded { run } => (Code::RunEnded, Some(run)),
+            Rejection::RunSkipped { run, .. } => (Code::RunSkipped, Some(run)),
+            Rejection::EventRepeated { .. } => (Code::EventRepeated, None),
+            Rejection::RunStopping { run } | Rejection::RunPaused { run } => {
+                (Code::Conflict, Some(run))
+            }
+            Rejection::NoSuchTask { task } => (Code::NoSuchTask, Some(task.run)),
+            Rejection::NotReady { task, .. }
+            | Rejection::NotHeld { task, .. }
+            | Rejection::TaskEnded { task, .. }
+            | Rejection::NotDeciding { task, .. }
+            | Rejection::NoSuchBranch { task }
+            | Rejection::NestedTooDeep { task }
+            | Rejection::TooManyItems { task }
+            | Rejection::StaleAttempt { task, .. }
+            | Rejection::TokenNotNewer { task }
+            | Rejection::LabelsDiffer { task, .. }
+            | Rejection::ResourcesTaken { task, .. }
+            | Rejection::PoolTaken { task, .. } => (Code::Conflict, Some(task.run)),
+            Rejection::NoSuchWorker { .. } => (Code::NoSuchWorker, None),
+            Rejection::QueueFull { .. }
+            | Rejection::CalendarNeeded { .. }
+            | Rejection::StaleEpoch { .. }
+            | Rejection::NoFreeSlot { .. }
+            | Rejection::TooManySettings { .. }
+            | Rejection::TooManyTokens
+            | Rejection::SecretsChanged
+            | Rejection::Ineligible { .. }
+            | Rejection::ScheduleMovedOn { .. }
+            | Rejection::RunsMovedOn { .. }
+            | Rejection::NotTriggered { .. }
+            | Rejection::BackfillOver { .. }
+            | Rejection::BackfillMovedOn { .. }
+            | Rejection::NoSuchMessage { .. }
+            | Rejection::WorkerLive { .. }
+            | Rejection::TooManyBackfills => (Code::Conflict, None),
+            Rejection::MembershipRefused { .. } => (Code::Membership, None),
+            Rejection::ChannelRefused { .. } => (Code::ChannelFailed, None),
+            Rejection::KeyReused { .. } => (Code::KeyReused, None),
+            Rejection::BadKey { .. } => (Code::BadKey, None),
+            Rejection::NoSuchBackfill { .. } => (Code::NoSuchBackfill, None),
+            Rejection::NoSuchSchedule { .. } => (Code::NoSuchSchedule, None),
+        };
+        Self { run, ..Self::new(code, detail) }
+    }
+}
+
+impl From<ProposeError> for ApiError {
+    fn from(error: ProposeError) -> Self {
+        let detail = error.to_string();
+        let code = match error {
+            ProposeError::NoLeader => Code::NoLeader,
+            ProposeError::Unknown => Code::CommitUnknown,
+            ProposeError::Overloaded => Code::Overloaded,
+            ProposeError::TooLarge { .. } => Code::BodyTooLarge,
+            ProposeError::Membership(_) => Code::Membership,
+            ProposeError::Stopping => Code::Stopping,
+            ProposeError::DiskFull(_) => Code::DiskFull,
+            ProposeError::UpgradeRequired(_) => Code::UpgradeRequired,
+        };
+        Self::new(code, detail)
+    }
+}
+
+impl From<StoreError> for ApiError {
+    fn from(error: StoreError) -> Self {
+        Self::new(Code::HistoryUnreadable, error.to_string())
+    }
+}
+
+impl From<LogReadError> for ApiError {
+    fn from(error: LogReadError) -> Self {
+        match error {
+            LogReadError::NotKept(detail) => Self::new(Code::NoSuchEntry, detail),
+            LogReadError::Propose(error) => error.into(),
+            LogReadError::Store(error) => error.into(),
+        }
+    }
+}
+
+impl From<KeyError> for ApiError {
+    fn from(error: KeyError) -> Self {
+        Self::new(Code::NoKey, error.to_string())
+    }
+}
+
+impl From<ReadError> for ApiError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::NotFound(detail) => Self::new(Code::NoSuchFile, detail),
+            ReadError::Unavailable(detail) => Self::new(Code::WorkerUnreachable, detail),
+        }
+    }
+}

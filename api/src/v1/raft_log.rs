@@ -1,0 +1,41 @@
+//! Backups and Raft log reads.
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::HeaderValue;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::IntoResponse;
+use futures_util::stream;
+use quorate_model::LogIndex;
+use quorate_wire::page::Page;
+use quorate_wire::view::EntryView;
+
+use crate::server::request::RequestContext;
+use crate::server::response::ApiResult;
+
+/// `GET /v1/cluster/snapshot`: download a backup. If the backup cannot be completed, the download
+/// is aborted. The end of the file shows whether it is complete.
+pub(super) async fn snapshot(context: RequestContext) -> ApiResult {
+    let at: Option<u64> = context.query(&["at"])?.parsed("at")?;
+    let permit = context.app.open_stream()?;
+    let pieces = context.app.backend.backup(at.map(LogIndex)).await?;
+    let pieces = stream::unfold((pieces, permit), |(mut pieces, permit)| async {
+        Some((pieces.recv().await?, (pieces, permit)))
+    });
+    let name = HeaderValue::from_static("attachment; filename=\"quorate.snapshot\"");
+    let headers = [
+        (CONTENT_TYPE, HeaderValue::from_static("application/octet-stream")),
+        (CONTENT_DISPOSITION, name),
+    ];
+    Ok((headers, Body::from_stream(pieces)).into_response())
+}
+
+/// `GET /v1/cluster/log`: list Raft log entries. There is no page token. To continue, set `from` to
+/// the last index plus one.
+pub(super) async fn log(context: RequestContext) -> ApiResult {
+    let query = context.query(&["from", "limit"])?;
+    let from: Option<u64> = query.parsed("from")?;
+    let entries = context.app.backend.entries(from.map(LogIndex), query.limit()?).await?;
+    let entries = entries.into_iter().map(EntryView::from).collect();
+    Ok(Json(Page::whole(entries)).into_response())
+}

@@ -1,0 +1,89 @@
+//! Checks that the channels, calendars and pools that a workflow refers to exist.
+
+use std::collections::BTreeSet;
+
+use quorate_model::workflow::Definition;
+use quorate_model::{Name, SettingKind, State};
+use quorate_spec::{Code, Diagnostic, Severity};
+
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
+
+/// A reference from a workflow to a cluster resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reference<'a> {
+    /// A notification channel.
+    Channel(&'a Name),
+    /// A calendar used by a schedule.
+    Calendar(&'a Name),
+    /// A pool used by a task.
+    Pool(&'a Name),
+}
+
+impl Reference<'_> {
+    fn is_in(self, state: &State) -> bool {
+        match self {
+            Self::Channel(name) => state.settings(SettingKind::Channel).contains_key(name),
+            Self::Calendar(name) => state.settings(SettingKind::Calendar).contains_key(name),
+            Self::Pool(name) => state.pools().contains_key(name),
+        }
+    }
+
+    fn is_missing(self) -> Diagnostic {
+        let (kind, name, options) = match self {
+            Self::Channel(name) => ("channel", name, "KIND"),
+            Self::Calendar(name) => ("calendar", name, "--include MON-FRI"),
+            Self::Pool(name) => ("pool", name, "SLOTS"),
+        };
+        let help = format!("create it with `quorate {kind} set {name} {options}`");
+        let message = format!("{kind} {name} not found; {help}");
+        Diagnostic::new(Severity::Error, Code::UnknownName, message)
+    }
+}
+
+/// Returns the channels used by the workflow's alerts.
+pub(super) fn channels(definition: &Definition) -> BTreeSet<Reference<'_>> {
+    let rules = definition.alerts.iter().flatten();
+    rules.flat_map(|rule| &rule.to).map(Reference::Channel).collect()
+}
+
+/// Returns the calendars used by the workflow's schedules.
+pub(super) fn calendars(definition: &Definition) -> BTreeSet<Reference<'_>> {
+    let named = definition.schedules.iter().filter_map(|spec| spec.calendar.as_ref());
+    named.map(Reference::Calendar).collect()
+}
+
+/// Returns the pools used by the workflow's tasks.
+pub(super) fn pools(definition: &Definition) -> BTreeSet<Reference<'_>> {
+    let shares = definition.tasks.iter().filter_map(|task| task.demand.pool.as_ref());
+    shares.map(|share| Reference::Pool(&share.name)).collect()
+}
+
+/// Returns a diagnostic for each missing resource.
+pub(super) async fn missing(
+    app: &AppState,
+    named: &BTreeSet<Reference<'_>>,
+) -> Result<Vec<Diagnostic>, ApiError> {
+    let missing = |state: &State| {
+        let missing = named.iter().filter(|one| !one.is_in(state));
+        missing.map(|one| one.is_missing()).collect::<Vec<_>>()
+    };
+    if app.with_state(missing).is_empty() {
+        return Ok(Vec::new());
+    }
+    // The resource may exist but not be applied on this node yet.
+    app.backend.catch_up().await?;
+    Ok(app.with_state(missing))
+}
+
+/// Reports task kinds that the parser accepts but no worker supports, so that the run is rejected
+/// at submission and does not fail later.
+pub(super) fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = Diagnostic> {
+    quorate_spec::ahead_of_workers(definition).map(|task| {
+        let (id, kind) = (&task.id, task.action.kind());
+        let help = "set `disabled: true` to skip it";
+        let message =
+            format!("task {id} has kind `{kind}`, which workers do not support yet; {help}");
+        Diagnostic::new(Severity::Error, Code::NotSupportedYet, message)
+    })
+}

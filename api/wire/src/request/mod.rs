@@ -1,0 +1,122 @@
+//! Request bodies, shared by the client and the server. Their doc comments become the OpenAPI
+//! descriptions.
+//!
+//! Some routes combine two of these types in one JSON object. The server rejects unknown fields and
+//! treats null as absent. An idempotency key is bound to the exact bytes of the body, so a change
+//! in how a request is serialized breaks retries across client versions.
+
+mod admin;
+mod run;
+mod task;
+
+use std::time::Duration;
+
+use quorate_model::{BackfillId, Name, Role, ScheduleId, WorkflowPattern};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
+
+pub use admin::{
+    Actor, AddMemberRequest, PutChannelRequest, PutPoolRequest, SecretValue,
+    TransferLeadershipRequest, UpdateWorkflowRequest,
+};
+pub use run::{
+    CancelOptions, InlineWorkflow, RetryRunRequest, RetryScope, StartRunRequest, UpdateRunRequest,
+    VersionSelector,
+};
+use serde::de::Error as _;
+pub use task::{ApprovalInputs, ApprovalResponse, TaskActionRequest, TaskOutputs};
+
+/// Maximum wait time of a blocking query, as in Nomad.
+pub const WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// Default wait time of a blocking query. It is below common proxy timeouts.
+pub const WAIT_DEFAULT: Duration = Duration::from_secs(30);
+
+/// Maximum length of a reason or comment, in bytes. It is stored with the object it describes.
+const REASON_BYTES_MAX: usize = 1_024;
+
+/// Maximum length of a `by` name, in bytes.
+const BY_BYTES_MAX: usize = 128;
+
+/// An empty body.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Empty {}
+
+/// Who requests an action, and why.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Attribution {
+    /// Name of the requester. It is not verified.
+    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
+    pub by: String,
+    /// Reason for the action.
+    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    pub reason: String,
+}
+
+/// A request to create runs for past scheduled times.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CreateBackfillRequest {
+    /// Schedule to backfill. Required unless `failed_of` is set.
+    pub schedule: Option<ScheduleId>,
+    /// Start of the range, such as `2026-11-01` or `2026-11-01T09:30`.
+    pub from: Option<String>,
+    /// End of the range, inclusive. A date includes the whole day. Default: now.
+    pub to: Option<String>,
+    /// Specific scheduled times to use instead of a range. A date selects all scheduled times on
+    /// that day.
+    pub instants: Vec<String>,
+    /// ID of an earlier backfill. Selects the scheduled times whose runs did not succeed in it.
+    pub failed_of: Option<BackfillId>,
+    /// Order in which the runs start.
+    pub order: Order,
+    /// Maximum number of concurrent runs. Default: 1.
+    pub parallel: Option<u32>,
+    /// Also backfill the workflows that depend on this one, directly or indirectly, for the same
+    /// range. If specific times are selected, each covers the period up to the next scheduled time.
+    pub dependents: bool,
+    /// Parameters for the runs. They override those of the schedule.
+    pub params: Map<String, Value>,
+    /// Name of the requester. It is not verified.
+    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
+    pub by: String,
+    /// Reason for the backfill.
+    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    pub reason: String,
+}
+
+/// The order in which a backfill starts its runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Order {
+    /// Oldest first.
+    #[default]
+    Ascending,
+    /// Newest first.
+    Descending,
+}
+
+/// A request to create an API token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateTokenRequest {
+    /// Unique name of the token.
+    pub name: Name,
+    /// Role that the token grants.
+    pub role: Role,
+    /// Workflows that the token may change, as names or patterns such as `sales-*`. Empty means
+    /// all.
+    #[serde(default)]
+    pub workflows: Vec<WorkflowPattern>,
+    /// Lifetime of the token, such as `90d` or `12h`. By default, the token never expires.
+    pub expires_in: Option<String>,
+}
+
+/// Deserializes a string of at most `BYTES_MAX` bytes.
+fn at_most<'de, const BYTES_MAX: usize, D: Deserializer<'de>>(text: D) -> Result<String, D::Error> {
+    let text = String::deserialize(text)?;
+    if text.len() > BYTES_MAX {
+        return Err(D::Error::custom(format!("must be at most {BYTES_MAX} bytes")));
+    }
+    Ok(text)
+}

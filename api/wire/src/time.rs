@@ -1,0 +1,186 @@
+//! Wire formats for time: RFC 3339 timestamps, and durations with units.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use jiff::{SpanRelativeTo, Timestamp};
+use quorate_model::{DurationMs, UnixMs};
+use serde::{Deserialize, Serialize};
+
+/// Returns the current time on this node.
+pub fn now() -> UnixMs {
+    UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0))
+}
+
+/// A UTC timestamp with millisecond precision, such as `2026-11-20T09:30:00.123Z`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Time(pub UnixMs);
+
+impl Time {
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Span {
+        Span(self.0.since(earlier.0))
+    }
+}
+
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ms = i64::try_from(self.0.0).unwrap_or(i64::MAX);
+        let instant = Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX);
+        write!(f, "{instant:.3}")
+    }
+}
+
+/// Error from parsing a [`Time`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid timestamp {0:?}; use a format like 2026-11-20T09:30:00Z")]
+pub struct TimeError(String);
+
+impl FromStr for Time {
+    type Err = TimeError;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let error = || TimeError(text.to_owned());
+        let instant: Timestamp = text.parse().map_err(|_| error())?;
+        let ms = u64::try_from(instant.as_millisecond()).map_err(|_| error())?;
+        Ok(Self(UnixMs(ms)))
+    }
+}
+
+impl TryFrom<String> for Time {
+    type Error = TimeError;
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl From<Time> for String {
+    fn from(time: Time) -> Self {
+        time.to_string()
+    }
+}
+
+/// A duration with units, such as `90ms`, `1.5s`, `2m30s` or `1h`. Parsing also accepts days and
+/// weeks (`2d`, `1w`), where a day is 24 hours.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Span(pub DurationMs);
+
+impl Span {
+    /// Converts to a [`Duration`].
+    #[must_use]
+    pub fn duration(self) -> Duration {
+        Duration::from_millis(self.0.0)
+    }
+}
+
+impl From<Duration> for Span {
+    fn from(duration: Duration) -> Self {
+        Self(DurationMs(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+    }
+}
+
+impl fmt::Display for Span {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ms = self.0.0;
+        if ms < 1_000 {
+            return write!(f, "{ms}ms");
+        }
+        let (hours, minutes, ms) = (ms / 3_600_000, ms / 60_000 % 60, ms % 60_000);
+        if hours > 0 {
+            write!(f, "{hours}h")?;
+        }
+        if minutes > 0 {
+            write!(f, "{minutes}m")?;
+        }
+        match (ms / 1_000, ms % 1_000) {
+            (0, 0) => Ok(()),
+            (seconds, 0) => write!(f, "{seconds}s"),
+            (seconds, rest) => {
+                let rest = format!("{rest:03}");
+                write!(f, "{seconds}.{}s", rest.trim_end_matches('0'))
+            }
+        }
+    }
+}
+
+/// Error from parsing a [`Span`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid duration {0:?}; use a number with a unit, such as 500ms, 30s, 1h30m or 2d")]
+pub struct SpanError(String);
+
+impl FromStr for Span {
+    type Err = SpanError;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let error = || SpanError(text.to_owned());
+        let span: jiff::Span = text.parse().map_err(|_| error())?;
+        // Months are rejected because their length varies.
+        let span = span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| error())?;
+        let ms = u64::try_from(span.as_millis()).map_err(|_| error())?;
+        Ok(Self(DurationMs(ms)))
+    }
+}
+
+/// Formats a duration in at most two units and seven characters, for easy comparison.
+#[must_use]
+pub fn brief(span_ms: u64) -> String {
+    let seconds = span_ms / 1_000;
+    match seconds {
+        0 => format!("{span_ms}ms"),
+        1..=9 => format!("{}.{}s", seconds, span_ms % 1_000 / 100),
+        10..=59 => format!("{seconds}s"),
+        60..=3_599 => two(seconds / 60, 'm', seconds % 60, 's'),
+        3_600..=86_399 => two(seconds / 3_600, 'h', seconds / 60 % 60, 'm'),
+        86_400.. => two(seconds / 86_400, 'd', seconds / 3_600 % 24, 'h'),
+    }
+}
+
+fn two(great: u64, great_unit: char, small: u64, small_unit: char) -> String {
+    if small == 0 {
+        format!("{great}{great_unit}")
+    } else {
+        format!("{great}{great_unit}{small}{small_unit}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamp_has_millisecond_precision() {
+        let time = Time(UnixMs(1_795_167_000_000));
+        assert_eq!(time.to_string(), "2026-11-20T09:30:00.000Z");
+        assert_eq!("2026-11-20T10:30:00+01:00".parse(), Ok(time));
+        assert_eq!(Time(UnixMs(u64::MAX)).to_string(), "9999-12-30T22:00:00.999Z");
+        assert!("yesterday".parse::<Time>().is_err());
+        assert!("1969-12-31T23:59:59Z".parse::<Time>().is_err());
+    }
+
+    #[test]
+    fn duration_round_trips() {
+        let shown = |ms| Span(DurationMs(ms)).to_string();
+        assert_eq!(shown(0), "0ms");
+        assert_eq!(shown(90), "90ms");
+        assert_eq!(shown(1_050), "1.05s");
+        assert_eq!(shown(60_000), "1m");
+        assert_eq!(shown(5_430_000), "1h30m30s");
+        for ms in [0, 1, 999, 1_000, 1_001, 59_999, 61_234, 3_600_000, 86_400_001] {
+            assert_eq!(shown(ms).parse(), Ok(Span(DurationMs(ms))));
+        }
+        for (text, days) in [("1d", 1), ("1w", 7), ("2d 24h", 3)] {
+            assert_eq!(text.parse(), Ok(Span(DurationMs(days * 86_400_000))));
+        }
+        assert!("30".parse::<Span>().is_err());
+        assert!("1mo".parse::<Span>().is_err());
+        assert!("-30s".parse::<Span>().is_err());
+    }
+
+    #[test]
+    fn brief_duration_has_at_most_two_units() {
+        let shown = [0, 999, 1_000, 9_990, 12_345, 60_000, 61_000, 3_600_000, 100_000_000];
+        let shown: Vec<_> = shown.into_iter().map(brief).collect();
+        assert_eq!(shown, ["0ms", "999ms", "1.0s", "9.9s", "12s", "1m", "1m1s", "1h", "1d3h"]);
+    }
+}

@@ -1,0 +1,60 @@
+//! The API token format: `qr_`, 64 random hexadecimal digits, and an 8-digit checksum.
+//!
+//! The prefix helps secret scanners find leaked tokens. The checksum distinguishes a truncated or
+//! mistyped token from a revoked one.
+
+use std::fmt::Write as _;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+const PREFIX: &str = "qr_";
+
+/// 256 random bits cannot be guessed.
+const RANDOM_BYTES: usize = 32;
+
+/// Length of the checksum.
+const CHECK_DIGITS: usize = 8;
+
+/// Generates a new token.
+///
+/// # Panics
+///
+/// If the system random number generator fails.
+#[must_use]
+pub fn mint() -> String {
+    let mut random = [0; RANDOM_BYTES];
+    getrandom::fill(&mut random).expect("the system random number generator works");
+    let mut text = PREFIX.to_owned();
+    for byte in random {
+        // Writing to a `String` cannot fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    let check = check(&text);
+    text + &check
+}
+
+/// Whether `text` has the token prefix and a valid checksum.
+pub fn is_well_formed(text: &str) -> bool {
+    let parts = text.len().checked_sub(CHECK_DIGITS).and_then(|at| text.split_at_checked(at));
+    parts.is_some_and(|(rest, digits)| rest.starts_with(PREFIX) && check(rest) == digits)
+}
+
+fn check(text: &str) -> String {
+    format!("{:08x}", xxh3_64(text.as_bytes()) >> 32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn detects_truncated_and_mistyped_tokens() {
+        let (one, other) = (mint(), mint());
+        assert_ne!(one, other);
+        assert!(is_well_formed(&one) && one.len() == 75);
+        let wrong = if one.ends_with('0') { '1' } else { '0' };
+        for broken in [&one[1..], &one[..74], &format!("{}{wrong}", &one[..74]), "", "qr_", "é"] {
+            assert!(!is_well_formed(broken), "{broken:?}");
+        }
+    }
+}

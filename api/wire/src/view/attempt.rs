@@ -1,0 +1,192 @@
+//! Wire types for task attempts.
+
+use std::fmt;
+
+use quorate_model::{
+    AttemptRecord, DurationMs, Flight, Mark, Outcome, StopReason, Task, Usage, WorkerId,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::time::{Span, Time};
+
+/// The state of an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AttemptState {
+    /// The attempt is assigned to a worker.
+    Running,
+    /// The attempt succeeded.
+    Succeeded,
+    /// The process failed or could not be started.
+    Failed,
+    /// The worker stopped the attempt on request.
+    Stopped,
+    /// The worker returned the attempt without starting it.
+    Returned,
+    /// The worker was lost.
+    Lost,
+    /// The attempt was preempted by higher-priority work.
+    Preempted,
+}
+
+impl AttemptState {
+    /// The state on the wire.
+    #[must_use]
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Stopped => "stopped",
+            Self::Returned => "returned",
+            Self::Lost => "lost",
+            Self::Preempted => "preempted",
+        }
+    }
+}
+
+impl fmt::Display for AttemptState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.text())
+    }
+}
+
+/// Why an attempt was asked to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StopCause {
+    /// The run was cancelled or timed out, or a user ended the task.
+    Cancelled,
+    /// The attempt exceeded the task's timeout.
+    TimedOut,
+    /// Higher-priority work preempted the attempt. The task restarts later.
+    Preempted,
+}
+
+impl From<StopReason> for StopCause {
+    fn from(reason: StopReason) -> Self {
+        match reason {
+            StopReason::Cancelled | StopReason::CancelledWithin(_) => Self::Cancelled,
+            StopReason::TimedOut => Self::TimedOut,
+            StopReason::Preempted => Self::Preempted,
+        }
+    }
+}
+
+/// One attempt to execute a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptView {
+    /// Attempt number, starting at 1.
+    pub attempt: u32,
+    /// State of the attempt.
+    pub state: AttemptState,
+    /// Why the running attempt was asked to stop: `cancelled`, `timed_out` or `preempted`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop: Option<StopCause>,
+    /// ID of the assigned worker.
+    pub worker: WorkerId,
+    /// Fencing token: the log index of the assignment. It increases with every attempt.
+    pub token: u64,
+    /// When the attempt was assigned.
+    pub assigned_at: Time,
+    /// When the end of the attempt was recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Time>,
+    /// Log index at which the end was recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_index: Option<u64>,
+    /// Whether the worker reported the result after the attempt had been declared lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub late: bool,
+    /// Exit code of the process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<i32>,
+    /// Number of the signal that ended the process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<i32>,
+    /// Human-readable reason why the attempt could not start or its result was not used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Resource usage, if the worker reported it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<UsageView>,
+}
+
+impl AttemptView {
+    /// Returns the retained attempts, followed by the running one.
+    pub fn all(task: &Task) -> Vec<Self> {
+        let ended = task.attempts.iter().map(Self::ended);
+        ended.chain(task.flight().map(Self::in_flight)).collect()
+    }
+
+    fn in_flight(flight: &Flight) -> Self {
+        Self {
+            attempt: flight.attempt.0,
+            state: AttemptState::Running,
+            stop: flight.stop.map(StopCause::from),
+            worker: flight.worker,
+            token: flight.token.0,
+            assigned_at: Time(flight.assigned_at),
+            ended_at: None,
+            ended_index: None,
+            late: false,
+            exit_code: None,
+            signal: None,
+            reason: None,
+            usage: None,
+        }
+    }
+
+    pub(super) fn ended(record: &AttemptRecord) -> Self {
+        let Mark { index, at } = record.ended;
+        let (state, exit_code, signal, reason) = match &record.outcome {
+            Outcome::Succeeded { .. } => (AttemptState::Succeeded, Some(0), None, None),
+            Outcome::Exited { code } => (AttemptState::Failed, Some(*code), None, None),
+            Outcome::Signalled { signal } => (AttemptState::Failed, None, Some(*signal), None),
+            Outcome::Broken { reason } => (AttemptState::Failed, None, None, Some(reason.clone())),
+            Outcome::Stopped => (AttemptState::Stopped, None, None, None),
+            Outcome::Returned => (AttemptState::Returned, None, None, None),
+            Outcome::Lost => (AttemptState::Lost, None, None, None),
+            Outcome::Preempted => (AttemptState::Preempted, None, None, None),
+        };
+        let usage = (record.usage != Usage::default()).then(|| UsageView::from(record.usage));
+        Self {
+            attempt: record.attempt.0,
+            state,
+            stop: None,
+            worker: record.worker,
+            token: record.token.0,
+            assigned_at: Time(record.assigned_at),
+            ended_at: Some(Time(at)),
+            ended_index: Some(index.0),
+            late: record.late,
+            exit_code,
+            signal,
+            reason,
+            usage,
+        }
+    }
+}
+
+/// Resource usage of an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageView {
+    /// Wall-clock time from start to exit.
+    pub wall: String,
+    /// `wall` in milliseconds.
+    pub wall_ms: u64,
+    /// User CPU time in microseconds.
+    pub user_us: u64,
+    /// System CPU time in microseconds.
+    pub system_us: u64,
+    /// Peak resident memory in KiB.
+    pub memory_kib_max: u64,
+}
+
+impl From<Usage> for UsageView {
+    fn from(usage: Usage) -> Self {
+        let Usage { wall: DurationMs(wall_ms), user_us, system_us, memory_kib_max } = usage;
+        let wall = Span(usage.wall).to_string();
+        Self { wall, wall_ms, user_us, system_us, memory_kib_max }
+    }
+}

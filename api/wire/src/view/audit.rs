@@ -1,0 +1,37 @@
+//! Wire type for audit records.
+
+use quorate_model::{Asker, Deed, Gist, Name};
+use serde::{Deserialize, Serialize};
+
+use crate::time::Time;
+
+/// An audit record of one action.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditRecordView {
+    /// Sequence number of the record.
+    pub number: u64,
+    /// When the action was performed.
+    pub at: Time,
+    /// Log index of the action.
+    pub index: u64,
+    /// Name of the caller's token. Empty if authentication was off.
+    pub who: String,
+    /// IP address of the caller. Empty if unknown.
+    pub from: String,
+    /// The action, such as `cancel`.
+    pub verb: String,
+    /// Target of the action, such as `run/ID`.
+    pub subject: String,
+    /// The affected workflow, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workflow: Option<Name>,
+}
+
+impl From<Deed> for AuditRecordView {
+    fn from(record: Deed) -> Self {
+        let Deed { number, mark, asker: Asker { who, from }, gist } = record;
+        let Gist { verb, subject, workflow } = gist;
+        let (at, index) = (Time(mark.at), mark.index.0);
+        Self { number, at, index, who, from, verb, subject, workflow }
+    }
+}

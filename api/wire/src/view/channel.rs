@@ -1,0 +1,108 @@
+//! Wire types for notification channels and alerts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::{Alert, AlertKind, Mailbox, Name, Setting, SettingKind, SettingValue, State};
+use serde::{Deserialize, Serialize};
+
+use super::setting::{Content, SettingView};
+use super::text_and_ms;
+use crate::time::Time;
+
+/// The configuration of a notification channel.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Channel {
+    /// Channel kind, such as `slack` or `email`.
+    pub kind: Name,
+    /// Options for this kind of channel. Secrets appear as references, never as values.
+    pub options: BTreeMap<String, String>,
+    /// Events to send, for the cluster and for workflows without `alerts`.
+    pub when: BTreeSet<AlertKind>,
+    /// Minimum interval between messages.
+    pub every: String,
+    /// `every` in milliseconds.
+    pub every_ms: u64,
+}
+
+impl Content for Channel {
+    const KIND: SettingKind = SettingKind::Channel;
+    const PATH: &'static str = "channels";
+
+    fn of(value: &SettingValue) -> Option<Self> {
+        let SettingValue::Channel(channel) = value else { return None };
+        let quorate_model::Channel { kind, options, when, pace, notices_max: _ } = channel.clone();
+        let (every, every_ms) = text_and_ms(Some(pace));
+        let (every, every_ms) = (every.unwrap_or_default(), every_ms.unwrap_or_default());
+        Some(Self { kind, options, when, every, every_ms })
+    }
+}
+
+/// A notification channel and its delivery status.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChannelView {
+    /// The channel's configuration.
+    #[serde(flatten)]
+    pub channel: SettingView<Channel>,
+    /// Number of alerts not yet delivered.
+    pub pending: u64,
+    /// Number of messages delivered.
+    pub sent: u64,
+    /// Number of failed delivery attempts.
+    pub failed: u64,
+    /// When the last message was delivered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_sent_at: Option<Time>,
+    /// Error of the last delivery attempt, if it failed. The message is retried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<String>,
+    /// When that delivery attempt failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble_at: Option<Time>,
+}
+
+impl ChannelView {
+    /// Builds the view from the stored state.
+    pub fn of(name: &Name, setting: &Setting, mailbox: Option<&Mailbox>) -> Option<Self> {
+        let trouble = mailbox.and_then(|found| found.trouble.as_ref());
+        let last_sent = mailbox.and_then(|found| found.last_sent);
+        Some(Self {
+            channel: SettingView::of(name, setting)?,
+            pending: mailbox.map_or(0, |found| found.messages().map(|one| one.count).sum()),
+            sent: mailbox.map_or(0, |found| found.sent),
+            failed: mailbox.map_or(0, |found| found.failed),
+            last_sent_at: last_sent.map(|mark| Time(mark.at)),
+            trouble: trouble.map(|trouble| trouble.reason.clone()),
+            trouble_at: trouble.map(|trouble| Time(trouble.mark.at)),
+        })
+    }
+}
+
+/// An alert raised for a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AlertView {
+    /// Event that caused the alert.
+    pub event: AlertKind,
+    /// When the event occurred.
+    pub at: Time,
+    /// Name of the notification channel.
+    pub channel: Name,
+    /// Whether the alert is still waiting for delivery.
+    pub pending: bool,
+}
+
+impl AlertView {
+    /// Builds the view from the stored state.
+    pub fn of(alert: &Alert, state: &State) -> Self {
+        let Alert { kind, at, channel, message } = alert;
+        let mailbox = state.mailboxes().get(channel);
+        let pending = mailbox.is_some_and(|found| found.message(*message).is_some());
+        Self { event: *kind, at: Time(*at), channel: channel.clone(), pending }
+    }
+}
+
+/// Confirms that the test notification was delivered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChannelTested {
+    /// Name of the notification channel.
+    pub channel: Name,
+}

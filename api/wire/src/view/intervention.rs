@@ -1,0 +1,52 @@
+//! Wire types for manual actions on runs and workflows.
+
+use quorate_model::{Act, Intervention, Pause, PauseScope};
+use serde::{Deserialize, Serialize};
+
+use crate::time::Time;
+
+/// Who paused a run, workflow or schedule, when and why.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PauseView {
+    /// The object that was paused, such as the `run` or its `workflow`.
+    pub scope: PauseScope,
+    /// Name given by the requester. It is not verified.
+    pub by: String,
+    /// Reason for the pause.
+    pub reason: String,
+    /// When the pause began.
+    pub at: Time,
+    /// Log index of the pause.
+    pub index: u64,
+}
+
+impl PauseView {
+    /// Builds the view from the stored state.
+    pub fn of(pause: &Pause) -> Self {
+        let Pause { scope, by, reason, mark } = pause.clone();
+        Self { scope, by, reason, at: Time(mark.at), index: mark.index.0 }
+    }
+}
+
+/// A manual action on a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InterventionView {
+    /// The action: `pause`, `resume`, `cancel` or `amend`.
+    pub act: Act,
+    /// Name given by the requester. It is not verified.
+    pub by: String,
+    /// Reason for the action.
+    pub reason: String,
+    /// When the action was performed.
+    pub at: Time,
+    /// Log index of the action.
+    pub index: u64,
+}
+
+impl InterventionView {
+    /// Builds the view from the stored state.
+    pub fn of(made: &Intervention) -> Self {
+        let Intervention { act, by, reason, mark } = made.clone();
+        Self { act, by, reason, at: Time(mark.at), index: mark.index.0 }
+    }
+}

@@ -1,0 +1,81 @@
+//! Response bodies, shared by the server and the client. Their doc comments become the
+//! OpenAPI descriptions.
+//!
+//! Fields and values are only ever added, and clients ignore those they do not know. Times are RFC
+//! 3339. A duration is a string with a unit, with a second field in milliseconds.
+
+mod attempt;
+mod audit;
+mod backfill;
+mod change;
+mod channel;
+mod child;
+mod cluster;
+mod entry;
+mod graph;
+mod intervention;
+mod metrics;
+mod pool;
+mod queued;
+mod run;
+mod schedule;
+mod search;
+mod setting;
+mod task;
+mod token;
+mod transition;
+mod trend;
+mod trigger;
+mod upgrade;
+mod wait;
+mod worker;
+mod workflow;
+
+pub use attempt::{AttemptState, AttemptView, StopCause, UsageView};
+pub use audit::AuditRecordView;
+pub use backfill::{BackfillAccepted, BackfillView, BackfilledView};
+pub use change::ChangeView;
+pub use channel::{AlertView, Channel, ChannelTested, ChannelView};
+pub use child::{ChildView, ParentView};
+pub use cluster::{ClusterView, JoinedView, MemberView, SecretKeyView, VersionView};
+pub use entry::EntryView;
+pub use graph::{EdgeView, GraphView, NodeView};
+pub use intervention::{InterventionView, PauseView};
+pub use metrics::MetricsSampleView;
+pub use pool::{HolderView, PoolAccepted, PoolView};
+pub use queued::QueuedView;
+pub use run::{
+    Accepted, Preview, RetryOfView, RunState, RunStateError, RunView, Started, TaskCounts,
+};
+pub use schedule::{
+    Backlog, Forecast, ScheduleAccepted, ScheduleDefinitionView, ScheduleOutcomeView, ScheduleView,
+    ScheduledTimeView, forecast, next_instants, next_of, simulate_catch_up, zone_of,
+};
+pub use search::{HitView, SearchKind};
+pub use setting::{Calendar, Content, Environment, Secret, SettingView, Variable};
+pub use task::{
+    ArtifactView, DecisionView, LogLine, LogStream, TaskState, TaskStateError, TaskView,
+};
+pub use token::{CallerView, NewToken, TokenView};
+pub use transition::{Transition, TransitionKey, TransitionView};
+pub use trend::{DayView, TrendBucketView, TrendView, decile};
+pub use trigger::{EventView, TriggerView};
+pub use upgrade::{MemberVersionView, UpgradeView};
+pub use wait::PollView;
+pub use worker::{DrainView, QuarantineView, WorkerAccepted, WorkerState, WorkerView};
+pub use workflow::{
+    ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, ValidationResult,
+    VersionSummary, WorkflowAccepted, WorkflowSummary, WorkflowView,
+};
+
+#[doc(hidden)]
+pub use crate::compat::view::*;
+
+use quorate_model::DurationMs;
+
+use crate::time::Span;
+
+/// Returns a duration as a string and in milliseconds.
+fn text_and_ms(span: Option<DurationMs>) -> (Option<String>, Option<u64>) {
+    (span.map(|span| Span(span).to_string()), span.map(|span| span.0))
+}

@@ -1,0 +1,146 @@
+//! Variables, environments, secrets and calendars on the wire.
+
+use std::collections::BTreeMap;
+
+use quorate_model::{Name, Setting, SettingKind, SettingValue, Shift};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::time::Time;
+
+/// A named, cluster-wide setting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingView<T> {
+    /// Name, unique among settings of this kind.
+    pub name: Name,
+    /// The setting's content.
+    #[serde(flatten)]
+    pub content: T,
+    /// Version, starting at 1 and incremented by every change.
+    pub version: u32,
+    /// When the setting was last changed.
+    pub updated_at: Time,
+    /// Log index of the last change.
+    pub index: u64,
+}
+
+/// The content of one kind of setting.
+pub trait Content: Clone + Serialize + DeserializeOwned + Send + 'static {
+    /// The kind of setting.
+    const KIND: SettingKind;
+    /// The API path segment, such as `variables` in `/v1/variables`.
+    const PATH: &'static str;
+
+    /// Converts a stored value. Returns `None` for a setting of another kind.
+    fn of(value: &SettingValue) -> Option<Self>;
+}
+
+/// A variable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Variable {
+    /// Value of `vars.NAME`. It can be any JSON value.
+    pub value: Value,
+}
+
+impl Content for Variable {
+    const KIND: SettingKind = SettingKind::Variable;
+    const PATH: &'static str = "variables";
+
+    fn of(value: &SettingValue) -> Option<Self> {
+        match value {
+            SettingValue::Variable(value) => Some(Self { value: value.value() }),
+            SettingValue::Environment(_)
+            | SettingValue::Secret(_)
+            | SettingValue::Channel(_)
+            | SettingValue::Calendar(_) => None,
+        }
+    }
+}
+
+/// A named environment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Environment {
+    /// Environment variables for the tasks that use this environment. Values may be templates.
+    pub env: BTreeMap<String, String>,
+}
+
+impl Content for Environment {
+    const KIND: SettingKind = SettingKind::Environment;
+    const PATH: &'static str = "environments";
+
+    fn of(value: &SettingValue) -> Option<Self> {
+        match value {
+            SettingValue::Environment(env) => Some(Self { env: env.clone() }),
+            SettingValue::Variable(_)
+            | SettingValue::Secret(_)
+            | SettingValue::Channel(_)
+            | SettingValue::Calendar(_) => None,
+        }
+    }
+}
+
+/// A secret. Its value is never returned.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secret {
+    /// ID of the key that encrypts the secret.
+    pub key: String,
+}
+
+impl Content for Secret {
+    const KIND: SettingKind = SettingKind::Secret;
+    const PATH: &'static str = "secrets";
+
+    fn of(value: &SettingValue) -> Option<Self> {
+        match value {
+            SettingValue::Secret(sealed) => Some(Self { key: sealed.key.to_string() }),
+            SettingValue::Variable(_)
+            | SettingValue::Environment(_)
+            | SettingValue::Channel(_)
+            | SettingValue::Calendar(_) => None,
+        }
+    }
+}
+
+/// A calendar that restricts the days on which schedules run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Calendar {
+    /// Days to include, such as `MON-FRI` or `2026-12-24`. Empty means all days.
+    pub include: Vec<String>,
+    /// Days to exclude from the included days.
+    pub exclude: Vec<String>,
+    /// How to handle a scheduled time on a day that is not in the calendar.
+    pub shift: Shift,
+}
+
+impl Content for Calendar {
+    const KIND: SettingKind = SettingKind::Calendar;
+    const PATH: &'static str = "calendars";
+
+    fn of(value: &SettingValue) -> Option<Self> {
+        match value {
+            SettingValue::Calendar(spec) => {
+                let quorate_model::Calendar { include, exclude, shift } = spec.clone();
+                Some(Self { include, exclude, shift })
+            }
+            SettingValue::Variable(_)
+            | SettingValue::Environment(_)
+            | SettingValue::Secret(_)
+            | SettingValue::Channel(_) => None,
+        }
+    }
+}
+
+impl<T: Content> SettingView<T> {
+    /// Builds the view from the stored state.
+    pub fn of(name: &Name, setting: &Setting) -> Option<Self> {
+        Some(Self {
+            name: name.clone(),
+            content: T::of(&setting.value)?,
+            version: setting.version,
+            updated_at: Time(setting.changed.at),
+            index: setting.changed.index.0,
+        })
+    }
+}

@@ -1,0 +1,555 @@
+//! Wire types for tasks, artifacts and log lines.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use quorate_model::workflow::{
+    Action, Definition, Hook, OnLost, OnMasterLoss, Resources, TaskDefinition, TriggerRule,
+};
+use quorate_model::{
+    Attempt, Decision, Json, Name, Obstacle, Pause, PauseScope, Retired, Run, RunEnd, RunId,
+    RunStatus, State, Task, TaskEnd, TaskId, TaskStatus, UnixMs, Verdict, WorkerId,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::attempt::AttemptView;
+use super::child::ChildView;
+use super::wait;
+use super::workflow::{ParamView, is_unset};
+use crate::time::Time;
+
+/// Maximum number of upstream tasks named in `waits_for`.
+const WAITS_FOR_MAX: usize = 3;
+
+/// Exit code of a sensor poll that found nothing: `EX_TEMPFAIL` from sysexits.h.
+const FOUND_NOTHING: i32 = 75;
+
+/// The `reason` of such a poll.
+const NOT_THERE: &str = "the condition is not met yet";
+
+/// The state of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskState {
+    /// The task is waiting for upstream tasks, a delay or a wait condition.
+    Waiting,
+    /// The task is ready and waiting for a worker.
+    Queued,
+    /// The task is waiting for approval.
+    Asking,
+    /// The task is running.
+    Running,
+    /// An attempt failed, and the task is waiting for a retry.
+    Retrying,
+    /// The task succeeded.
+    Succeeded,
+    /// The last attempt failed, or the task could not be started.
+    Failed,
+    /// The last attempt exceeded its timeout.
+    TimedOut,
+    /// The trigger rule or condition was not met, or the task is disabled.
+    Skipped,
+    /// An upstream task failed.
+    UpstreamFailed,
+    /// The run was cancelled or timed out.
+    Cancelled,
+    /// The worker was lost and the outcome is unknown. This state is final unless the task is held.
+    Lost,
+}
+
+impl TaskState {
+    /// All states.
+    pub const ALL: [Self; 12] = [
+        Self::Waiting,
+        Self::Queued,
+        Self::Asking,
+        Self::Running,
+        Self::Retrying,
+        Self::Succeeded,
+        Self::Failed,
+        Self::TimedOut,
+        Self::Skipped,
+        Self::UpstreamFailed,
+        Self::Cancelled,
+        Self::Lost,
+    ];
+
+    /// The state on the wire.
+    #[must_use]
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Queued => "queued",
+            Self::Asking => "asking",
+            Self::Running => "running",
+            Self::Retrying => "retrying",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::TimedOut => "timed_out",
+            Self::Skipped => "skipped",
+            Self::UpstreamFailed => "upstream_failed",
+            Self::Cancelled => "cancelled",
+            Self::Lost => "lost",
+        }
+    }
+
+    /// Whether the task itself did not succeed. An upstream failure does not count.
+    #[must_use]
+    pub fn is_failure(self) -> bool {
+        [Self::Failed, Self::TimedOut, Self::Cancelled, Self::Lost].contains(&self)
+    }
+
+    /// Whether the task has finished, unless it is held.
+    #[must_use]
+    pub fn is_final(self) -> bool {
+        let open = [Self::Waiting, Self::Queued, Self::Asking, Self::Running, Self::Retrying];
+        !open.contains(&self)
+    }
+}
+
+/// Error from parsing a [`TaskState`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid task state {0:?}; valid values: {known}",
+    known = TaskState::ALL.map(TaskState::text).join(", ")
+)]
+pub struct TaskStateError(String);
+
+impl FromStr for TaskState {
+    type Err = TaskStateError;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let found = Self::ALL.into_iter().find(|state| state.text() == text);
+        found.ok_or_else(|| TaskStateError(text.to_owned()))
+    }
+}
+
+impl From<&TaskStatus> for TaskState {
+    fn from(status: &TaskStatus) -> Self {
+        match status {
+            TaskStatus::Waiting(_) | TaskStatus::Delayed { .. } | TaskStatus::Awaiting => {
+                Self::Waiting
+            }
+            TaskStatus::Deciding | TaskStatus::Ready => Self::Queued,
+            TaskStatus::Asking { .. } => Self::Asking,
+            TaskStatus::Running(_) | TaskStatus::Nested => Self::Running,
+            TaskStatus::Retrying { .. } => Self::Retrying,
+            TaskStatus::Held => Self::Lost,
+            TaskStatus::Ended(end) => Self::from(*end),
+        }
+    }
+}
+
+impl From<TaskEnd> for TaskState {
+    fn from(end: TaskEnd) -> Self {
+        match end {
+            TaskEnd::Succeeded => Self::Succeeded,
+            TaskEnd::Failed => Self::Failed,
+            TaskEnd::TimedOut => Self::TimedOut,
+            TaskEnd::Skipped | TaskEnd::Disabled => Self::Skipped,
+            TaskEnd::UpstreamFailed => Self::UpstreamFailed,
+            TaskEnd::Cancelled => Self::Cancelled,
+            TaskEnd::Lost => Self::Lost,
+        }
+    }
+}
+
+impl fmt::Display for TaskState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.text())
+    }
+}
+
+/// A task of a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskView {
+    /// Task ID, unique within the run.
+    pub id: Name,
+    /// Position in the workflow, starting at 0.
+    pub position: u32,
+    /// Display name. Default: the task ID.
+    pub title: String,
+    /// Task kind, such as `run`.
+    pub kind: String,
+    /// State of the task.
+    pub state: TaskState,
+    /// Whether the running attempt has been asked to stop.
+    pub stopping: bool,
+    /// Whether the task is lost and held for a manual decision.
+    #[serde(default)]
+    pub held: bool,
+    /// Human-readable description of what the task is waiting for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<String>,
+    /// Whether the task is queued and cannot start without operator action.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stuck: bool,
+    /// For a hook, the point in the run at which it executes. Hooks are not part of the DAG.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hook: Option<Hook>,
+    /// IDs of the upstream tasks.
+    pub needs: Vec<Name>,
+    /// Which upstream results allow the task to run.
+    pub trigger_rule: TriggerRule,
+    /// Labels that the worker must have.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub runs_on: BTreeMap<Name, String>,
+    /// Worker resources reserved while the task runs.
+    #[serde(default, skip_serializing_if = "is_unset")]
+    pub resources: Resources,
+    /// Number of attempts started, including a running one.
+    pub attempts_begun: u32,
+    /// Number of attempts that failed or timed out.
+    pub failures: u32,
+    /// Number of attempts whose worker was lost.
+    pub losses: u32,
+    /// Maximum number of retries after the first attempt.
+    pub retries_max: u32,
+    /// Action when the worker is lost: `retry`, `fail` or `hold`.
+    #[serde(default)]
+    pub on_lost: OnLost,
+    /// Action when the worker cannot reach a leader for longer than its lease: `stop` or
+    /// `continue`.
+    #[serde(default)]
+    pub on_master_loss: OnMasterLoss,
+    /// For an approval task, the message shown to the approver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub question: Option<String>,
+    /// Input fields of a pending approval.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub inputs: BTreeMap<Name, ParamView>,
+    /// The latest manual action or approval response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decision: Option<DecisionView>,
+    /// For a reused task, the run that executed it. That run has the attempts, logs and artifacts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub done_by: Option<RunId>,
+    /// ID of the worker that is running the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker: Option<WorkerId>,
+    /// When the task last became ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queued_at: Option<Time>,
+    /// When the first attempt was assigned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Time>,
+    /// When an attempt missed the task's deadline, if one did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub late_at: Option<Time>,
+    /// When the task reached its final state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Time>,
+    /// Time from the first assignment to the final state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration: Option<String>,
+    /// `duration` in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<u64>,
+    /// For a retrying task, when it will be queued again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_at: Option<Time>,
+    /// Human-readable explanation of the result, if no attempt provides one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+    /// Whether the task failed but the failure was handled, so the run succeeded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_handled: bool,
+    /// Outputs of the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outputs: Option<Value>,
+    /// Retained attempts, oldest first. A running attempt is last.
+    pub attempts: Vec<AttemptView>,
+    /// Child runs of a sub-workflow or `for_each` task, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub runs: Vec<ChildView>,
+    /// In the child run of a `for_each` task, the item that this task processes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub item: Option<Value>,
+}
+
+/// Returns a task's attempts. A worker reports a sensor poll that found nothing as a failure, so
+/// such an attempt gets a reason that explains it.
+fn tries(task: &Task, spec: &TaskDefinition) -> Vec<AttemptView> {
+    let mut tries = AttemptView::all(task);
+    let polls = tries.iter_mut().filter(|_| spec.poll.is_some());
+    for poll in polls.filter(|poll| poll.exit_code == Some(FOUND_NOTHING)) {
+        poll.reason.get_or_insert_with(|| NOT_THERE.to_owned());
+    }
+    tries
+}
+
+impl AttemptView {
+    /// Whether this is a sensor poll that found nothing, which is not a failure.
+    pub fn is_empty_poll(&self) -> bool {
+        self.reason.as_deref() == Some(NOT_THERE)
+    }
+}
+
+impl TaskView {
+    /// The task at a position, which must be within the run.
+    pub fn of(found: &Retired, position: usize) -> Option<Self> {
+        let Retired { run, definition, .. } = found;
+        let (task, spec) = (run.tasks.get(position)?, definition.tasks.get(position)?);
+        let id = |&need: &u32| definition.tasks.get(need as usize).map(|need| need.id.clone());
+        let first_look = task.ready.filter(|_| spec.poll.is_some() && !task.attempts.is_empty());
+        let started_at = first_look.map(|mark| mark.at).or_else(|| first_assigned_at(task));
+        let started_at = started_at.map(Time);
+        let ended_at = task.ended.map(|mark| Time(mark.at));
+        let span = started_at.zip(ended_at).map(|(from, to)| to.since(from));
+        Some(Self {
+            id: spec.id.clone(),
+            position: u32::try_from(position).unwrap_or(u32::MAX),
+            title: if spec.title.is_empty() { spec.id.to_string() } else { spec.title.clone() },
+            kind: spec.action.kind().to_owned(),
+            state: TaskState::from(&task.status),
+            stopping: task.flight().is_some_and(|flight| flight.stop.is_some()),
+            held: task.status == TaskStatus::Held,
+            waits_for: waits_for(run, definition, task, spec),
+            stuck: false,
+            hook: spec.hook,
+            needs: spec.needs.iter().filter_map(id).collect(),
+            trigger_rule: spec.trigger_rule,
+            runs_on: spec.demand.labels.clone(),
+            resources: spec.demand.resources,
+            attempts_begun: task.attempts_begun.0,
+            failures: task.failures,
+            losses: task.losses,
+            retries_max: spec.retry.limit,
+            on_lost: spec.on_lost,
+            on_master_loss: spec.on_master_loss,
+            question: task.question.clone(),
+            inputs: inputs(task, spec),
+            decision: task.decision.as_ref().map(DecisionView::of),
+            done_by: task.done_by().map(|origin| origin.run),
+            worker: task.flight().map(|flight| flight.worker),
+            queued_at: task.ready.map(|mark| Time(mark.at)),
+            started_at,
+            late_at: task.late.map(|mark| Time(mark.at)),
+            ended_at,
+            duration: span.map(|span| span.to_string()),
+            duration_ms: span.map(|span| span.0.0),
+            retry_at: retry_at(&task.status),
+            note: task.note.clone().or_else(|| default_note(task, spec, definition)),
+            is_handled: run.end() == Some(RunEnd::Succeeded)
+                && task.end().is_some_and(TaskEnd::is_failure),
+            outputs: task.outputs.as_ref().map(Json::value),
+            attempts: tries(task, spec),
+            runs: task.children.iter().map(ChildView::of).collect(),
+            item: run.items().and_then(|items| items.values.get(position)).map(Json::value),
+        })
+    }
+}
+
+/// Returns the input fields of a pending approval.
+fn inputs(task: &Task, spec: &TaskDefinition) -> BTreeMap<Name, ParamView> {
+    match (&task.status, &spec.action) {
+        (TaskStatus::Asking { .. }, Action::Approval(approval)) => {
+            approval.inputs.iter().map(|(name, param)| (name.clone(), param.into())).collect()
+        }
+        _ => BTreeMap::new(),
+    }
+}
+
+impl TaskView {
+    /// Adds what blocks a ready task, or a task that is running on an unreachable worker.
+    pub fn within(self, state: &State, run: RunId) -> Self {
+        let id = TaskId { run, index: self.position };
+        let status = state.task(id).map(|task| &task.status);
+        let may_begin = matches!(status, Ok(TaskStatus::Ready)) && !state.is_held(run);
+        if !may_begin && !matches!(status, Ok(TaskStatus::Running(_))) {
+            return self;
+        }
+        let Some(obstacle) = state.obstacle(id) else { return self };
+        Self { waits_for: Some(obstacle.to_string()), stuck: obstacle.is_lasting(), ..self }
+    }
+}
+
+/// A manual action on a task, or a response to an approval.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DecisionView {
+    /// The action taken.
+    pub verdict: Verdict,
+    /// Name given by the requester. It is not verified.
+    pub by: String,
+    /// Comment on the action.
+    pub comment: String,
+    /// When the action was taken.
+    pub at: Time,
+    /// Log index of the action.
+    pub index: u64,
+}
+
+impl DecisionView {
+    fn of(made: &Decision) -> Self {
+        let Decision { verdict, by, comment, mark } = made.clone();
+        Self { verdict, by, comment, at: Time(mark.at), index: mark.index.0 }
+    }
+}
+
+/// Explains the result of a task that has no note of its own.
+fn default_note(task: &Task, spec: &TaskDefinition, definition: &Definition) -> Option<String> {
+    if let Some(origin) = task.done_by() {
+        return Some(format!("reused from run {}", origin.run));
+    }
+    if task.end() == Some(TaskEnd::Disabled) {
+        return Some(if spec.disabled { "disabled" } else { "not selected" }.to_owned());
+    }
+    if let Some(made) = task.decision.as_ref().filter(|made| took_effect(made.verdict, task)) {
+        let by = if made.by.is_empty() { "hand" } else { &made.by };
+        let comment = if made.comment.is_empty() { "" } else { ": " };
+        return Some(format!("by {by}{comment}{}", made.comment));
+    }
+    let (switch, arm) = spec.action.switch().zip(task.branch)?;
+    let targets = switch.targets(arm);
+    if targets.is_empty() {
+        return Some("selected no branch".to_owned());
+    }
+    let shown = targets.iter().take(WAITS_FOR_MAX);
+    let names = shown.filter_map(|&at| Some(definition.tasks.get(at as usize)?.id.as_str()));
+    let names = names.collect::<Vec<_>>().join(", ");
+    Some(match targets.len().saturating_sub(WAITS_FOR_MAX) {
+        0 => format!("selected {names}"),
+        more => format!("selected {names} and {more} more"),
+    })
+}
+
+/// Whether the task ended as the manual action requested. A running attempt may finish first.
+fn took_effect(verdict: Verdict, task: &Task) -> bool {
+    match verdict {
+        Verdict::Retry => false,
+        Verdict::Succeeded => task.end() == Some(TaskEnd::Succeeded),
+        Verdict::Failed => task.end() == Some(TaskEnd::Failed),
+        Verdict::Skipped => task.end() == Some(TaskEnd::Skipped),
+        Verdict::Killed => task.end() == Some(TaskEnd::Cancelled),
+    }
+}
+
+fn retry_at(status: &TaskStatus) -> Option<Time> {
+    match status {
+        TaskStatus::Retrying { at } => Some(Time(*at)),
+        TaskStatus::Waiting(_)
+        | TaskStatus::Deciding
+        | TaskStatus::Delayed { .. }
+        | TaskStatus::Asking { .. }
+        | TaskStatus::Ready
+        | TaskStatus::Running(_)
+        | TaskStatus::Held
+        | TaskStatus::Nested
+        | TaskStatus::Awaiting
+        | TaskStatus::Ended(_) => None,
+    }
+}
+
+fn waits_for(
+    run: &Run,
+    definition: &Definition,
+    task: &Task,
+    spec: &TaskDefinition,
+) -> Option<String> {
+    match &task.status {
+        TaskStatus::Waiting(_) if run.status == RunStatus::Queued => {
+            Some("its run to start".to_owned())
+        }
+        TaskStatus::Waiting(_) if spec.hook.is_some() => Some("the run to finish".to_owned()),
+        TaskStatus::Waiting(_) if run.items().is_some() => {
+            Some("a free slot under max_parallel".to_owned())
+        }
+        TaskStatus::Waiting(_) => Some(open_needs(run, definition, spec)),
+        TaskStatus::Ready | TaskStatus::Deciding if run.pause.is_some() => {
+            run.pause.as_ref().map(waits_for_resume)
+        }
+        TaskStatus::Ready | TaskStatus::Deciding if run.preemption().is_some() => {
+            Some("its preempted run to continue".to_owned())
+        }
+        TaskStatus::Deciding => Some("its condition to be evaluated".to_owned()),
+        TaskStatus::Ready => Some(Obstacle::full(&spec.demand).to_string()),
+        TaskStatus::Delayed { at } if task.attempts_begun > Attempt(0) => {
+            Some(format!("its sensor condition; next poll at {}", Time(*at)))
+        }
+        TaskStatus::Awaiting => wait::open(spec, task.awaited.as_deref()?),
+        TaskStatus::Delayed { at } => Some(format!("its delay to end at {}", Time(*at))),
+        TaskStatus::Retrying { at } => Some(format!("its next attempt at {}", Time(*at))),
+        TaskStatus::Asking { until } => Some(match until {
+            Some(until) => format!("approval until {}", Time(*until)),
+            None => "approval".to_owned(),
+        }),
+        TaskStatus::Held => Some("a manual decision".to_owned()),
+        TaskStatus::Nested => task.child().map(|child| format!("child run {}", child.run)),
+        TaskStatus::Running(_) | TaskStatus::Ended(_) => None,
+    }
+}
+
+/// What a task of a paused run waits for.
+fn waits_for_resume(pause: &Pause) -> String {
+    let what = match pause.scope {
+        PauseScope::Run => "its run",
+        PauseScope::Workflow => "its workflow",
+        PauseScope::Schedule => "its schedule",
+        PauseScope::Parent => "its parent run",
+    };
+    if pause.by.is_empty() {
+        format!("{what} to be resumed")
+    } else {
+        format!("{what} to be resumed (paused by {})", pause.by)
+    }
+}
+
+fn open_needs(run: &Run, definition: &Definition, spec: &TaskDefinition) -> String {
+    let open = spec.needs.iter().map(|&need| need as usize);
+    let open = open.filter(|&need| run.tasks.get(need).is_some_and(|task| task.end().is_none()));
+    let mut names: Vec<&str> =
+        open.filter_map(|need| Some(definition.tasks.get(need)?.id.as_str())).collect();
+    if names.len() <= WAITS_FOR_MAX {
+        return names.join(", ");
+    }
+    let more = names.split_off(WAITS_FOR_MAX).len();
+    format!("{} and {more} more", names.join(", "))
+}
+
+/// Returns when the oldest retained attempt was assigned, or when the first child run started.
+pub(super) fn first_assigned_at(task: &Task) -> Option<UnixMs> {
+    let ended = task.attempts.first().map(|record| record.assigned_at);
+    let begun = || task.children.first().map(|child| child.begun.at);
+    ended.or_else(|| task.flight().map(|flight| flight.assigned_at)).or_else(begun)
+}
+
+/// A file that a task produced and that is stored with the run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArtifactView {
+    /// Path relative to the task's working directory.
+    pub path: String,
+    /// ID of the task that produced the file.
+    pub task: Name,
+    /// Number of the attempt that produced the file.
+    pub attempt: u32,
+    /// Size in bytes. Absent if the worker is unreachable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<u64>,
+}
+
+/// The output stream of a log line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LogStream {
+    /// Standard output.
+    Stdout,
+    /// Standard error.
+    Stderr,
+}
+
+/// A line of a task log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogLine {
+    /// When the line was written (RFC 3339), by the worker's clock. Empty if not recorded.
+    pub ts: String,
+    /// Output stream.
+    pub stream: LogStream,
+    /// Text of the line, without the line feed.
+    pub line: String,
+    /// Whether the text continues in the next line of the same stream.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+    /// Byte offset of the next line. Pass it as `offset` to continue reading.
+    pub next: u64,
+}

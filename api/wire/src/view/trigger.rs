@@ -1,0 +1,86 @@
+//! Wire types for event triggers.
+
+use quorate_model::workflow::{EventSource, TriggerDefinition, Workflow};
+use quorate_model::{Name, Trigger};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::time::{Span, Time};
+
+/// An event trigger of a workflow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TriggerView {
+    /// Trigger name, unique within the workflow.
+    pub name: Name,
+    /// Human-readable description of the event.
+    pub when: String,
+    /// Parameters for the runs. Strings may be templates that refer to `event`.
+    #[serde(default)]
+    pub params: Value,
+    /// When the trigger was created. Earlier events start no runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
+    /// The most recent reason why an event could not start a run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+    /// When that event was rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_at: Option<Time>,
+}
+
+impl TriggerView {
+    /// Combines a trigger's definition with its status in the latest version.
+    pub(super) fn of(spec: &TriggerDefinition, workflow: &Workflow) -> Self {
+        let TriggerDefinition { name, source, params } = spec;
+        let state = workflow.triggers.get(name);
+        let refusal = state.and_then(|state| state.refusal.as_ref());
+        Self {
+            name: name.clone(),
+            when: when(source),
+            params: params.value(),
+            since: state.map(|state| Time(state.since.at)),
+            refusal: refusal.map(|refusal| refusal.reason.clone()),
+            refused_at: refusal.map(|refusal| Time(refusal.mark.at)),
+        }
+    }
+}
+
+fn when(source: &EventSource) -> String {
+    match source {
+        EventSource::Webhook { secret } => format!("a webhook signed with {secret}"),
+        EventSource::Runs { workflow, wanted } => {
+            format!("a run of {workflow} (expected to {})", wanted.verb())
+        }
+        EventSource::File { path, unchanged_for, every } => {
+            let left = match unchanged_for.0 {
+                0 => String::new(),
+                _ => format!(" unchanged for {}", Span(*unchanged_for)),
+            };
+            format!("a file {path}{left}, polled every {}", Span(*every))
+        }
+    }
+}
+
+/// The event that started a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventView {
+    /// Name of the trigger.
+    pub trigger: Name,
+    /// ID of the event. It identifies a run, a file or a webhook request.
+    pub id: String,
+}
+
+impl EventView {
+    pub(super) fn of(trigger: &Trigger) -> Option<Self> {
+        match trigger {
+            Trigger::Event { trigger, event, .. } => {
+                Some(Self { trigger: trigger.clone(), id: event.clone() })
+            }
+            Trigger::Manual
+            | Trigger::Retry { .. }
+            | Trigger::Schedule { .. }
+            | Trigger::Backfill { .. }
+            | Trigger::Task { .. } => None,
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Wire types and descriptions for wait conditions and sensors.
+
+use quorate_model::workflow::{Action, Dependency, OnOverdue, Poll, TaskDefinition, Term, Wait};
+use quorate_model::{Awaited, DurationMs, Progress, Stretch};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::time::{Span, Time};
+
+/// The polling settings of a sensor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PollView {
+    /// Interval between polls.
+    pub every: String,
+    /// Maximum total time to poll.
+    pub timeout: String,
+    /// Action when the timeout is reached.
+    pub on_timeout: OnOverdue,
+}
+
+impl PollView {
+    pub(super) fn of(poll: Poll) -> Self {
+        let Poll { every, timeout, on_timeout } = poll;
+        Self { every: text(every), timeout: text(timeout), on_timeout }
+    }
+}
+
+fn text(span: DurationMs) -> String {
+    Span(span).to_string()
+}
+
+/// Renders a wait condition in the syntax of the workflow file.
+pub(super) fn render(wait: &Wait) -> Value {
+    let join = |needs_all, parts: Vec<Value>| {
+        let key = if needs_all { "all" } else { "any" };
+        json!({key: parts})
+    };
+    let mut rendered = wait.fold_shallow(wait.terms().map(term), join).unwrap_or_default();
+    if let Some(timeout) = wait.timeout {
+        rendered["timeout"] = json!(text(timeout));
+        rendered["on_timeout"] = json!(wait.on_timeout);
+    }
+    if wait.is_patient {
+        rendered["on_failure"] = json!("wait");
+    }
+    rendered
+}
+
+fn term(term: &Term) -> Value {
+    match term {
+        Term::For(span) => json!({"for": text(*span)}),
+        Term::Until(text) => json!({"until": text}),
+        Term::Runs(Dependency { workflow, task, wanted, window }) => {
+            let mut rendered =
+                json!({"workflow": workflow, "logical_time": window, "state": wanted});
+            if let Some(task) = task {
+                rendered["task"] = json!(task);
+            }
+            rendered
+        }
+        Term::Look { kind, params } => json!({kind.as_str(): params.value()}),
+    }
+}
+
+/// Describes the unmet parts of a wait condition.
+pub(super) fn open(spec: &TaskDefinition, awaited: &Awaited) -> Option<String> {
+    let Action::Wait(wait) = &spec.action else { return None };
+    let terms = wait.terms().zip(&awaited.terms).map(|(term, progress)| match progress {
+        // The task wakes at its next pending time, so earlier times have already passed.
+        Progress::Time(at) if awaited.wakes.is_some_and(|next| *at < next) => None,
+        Progress::Time(at) => Some(Time(*at).to_string()),
+        Progress::Runs(stretches) => runs(term, stretches),
+        Progress::Look => looked_for(term),
+    });
+    let join = |needs_all, parts: Vec<Option<String>>| {
+        let open: Vec<String> = parts.into_iter().flatten().collect();
+        (!open.is_empty()).then(|| open.join(if needs_all { " and " } else { " or " }))
+    };
+    let what = wait.fold(terms, join).flatten()?;
+    let until = awaited.until.map(|until| format!(", until {} at the latest", Time(until)));
+    Some(format!("{what}{}", until.unwrap_or_default()))
+}
+
+fn looked_for(term: &Term) -> Option<String> {
+    let Term::Look { kind, .. } = term else { return None };
+    let what = match kind.as_str() {
+        "file" => "a file",
+        "http" => "an HTTP response",
+        _ => "SQL rows",
+    };
+    Some(what.to_owned())
+}
+
+/// Describes an unmet dependency on runs, such as `dw-refresh to succeed`.
+fn runs(term: &Term, stretches: &[Stretch]) -> Option<String> {
+    let Term::Runs(Dependency { workflow, task, wanted, .. }) = term else { return None };
+    let holds = |stretch: &&Stretch| stretch.latest.is_some_and(|run| run.holds == Some(true));
+    let open = stretches.len() - stretches.iter().filter(holds).count();
+    let task = task.as_ref().map(|task| format!("{task} in ")).unwrap_or_default();
+    let verb = wanted.verb();
+    match (open, stretches.len()) {
+        (0, _) => None,
+        (_, 1) => Some(format!("{task}{workflow} to {verb}")),
+        (open, all) => Some(format!("{task}{workflow} to {verb} ({open} of {all} pending)")),
+    }
+}

@@ -1,0 +1,594 @@
+//! Wire types for workflows.
+
+use std::collections::BTreeMap;
+
+use quorate_expression::ZONE_DEFAULT;
+use quorate_model::workflow::{
+    Action, Call, Concurrency, Definition, DefinitionId, Demand, ForEach, Hook, OnConflict,
+    OnFailure, OnLost, OnMasterLoss, Param, ParamKind, PoolShare, Resources, Retry, RetryCause,
+    Switch, TaskDefinition, TriggerRule, Version, Workflow,
+};
+use quorate_model::{AlertKind, AlertRule, Json, LogIndex, Name, UnixMs};
+use quorate_spec::Parsed;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::graph::GraphView;
+use super::intervention::PauseView;
+use super::schedule::{Forecast, ScheduleDefinitionView};
+use super::text_and_ms;
+use super::trigger::TriggerView;
+use super::wait::PollView;
+use crate::error::ValidationIssue;
+use crate::time::{Span, Time};
+
+/// A summary of a workflow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkflowSummary {
+    /// Workflow name.
+    pub name: Name,
+    /// Latest version.
+    pub version: u32,
+    /// Description of the workflow.
+    pub description: String,
+    /// Labels, for filtering.
+    pub labels: BTreeMap<Name, String>,
+    /// Number of tasks.
+    pub tasks: usize,
+    /// Who paused the workflow, when and why. Its runs start no tasks until it is resumed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<PauseView>,
+    /// When the latest version was created.
+    pub updated_at: Time,
+    /// Log index at which the latest version was created.
+    pub index: u64,
+}
+
+impl WorkflowSummary {
+    /// Builds the view from the stored state.
+    pub fn of(name: &Name, workflow: &Workflow, spec: &Definition) -> Self {
+        let (number, version) = workflow.latest();
+        Self {
+            name: name.clone(),
+            version: number,
+            pause: workflow.pause.as_ref().map(PauseView::of),
+            description: spec.description.clone(),
+            labels: spec.labels.clone(),
+            tasks: spec.tasks.len(),
+            updated_at: Time(version.created_at),
+            index: version.created_index.0,
+        }
+    }
+}
+
+/// A summary of a workflow version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionSummary {
+    /// Version number, starting at 1.
+    pub version: u32,
+    /// When the version was created.
+    pub created_at: Time,
+    /// Log index at which the version was created.
+    pub index: u64,
+    /// Number of tasks.
+    pub tasks: usize,
+}
+
+/// A version of a workflow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkflowView {
+    /// Workflow name.
+    pub name: Name,
+    /// Version number.
+    pub version: u32,
+    /// Description of the workflow.
+    pub description: String,
+    /// Labels, for filtering.
+    pub labels: BTreeMap<Name, String>,
+    /// Parameters that a run accepts.
+    pub params: BTreeMap<Name, ParamView>,
+    /// Variables defined by the workflow.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub vars: BTreeMap<Name, Value>,
+    /// Named environment that applies to every task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
+    /// Environment variables for every task.
+    pub env: BTreeMap<String, String>,
+    /// IANA time zone for the dates of runs.
+    pub timezone: String,
+    /// Maximum duration of a run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<String>,
+    /// `timeout` in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+    /// Duration after which a run is reported as late.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<String>,
+    /// `deadline` in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_ms: Option<u64>,
+    /// What happens to unrelated tasks when a task fails.
+    #[serde(default)]
+    pub on_failure: OnFailure,
+    /// Concurrency limit for runs. Absent means unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<ConcurrencyView>,
+    /// Priority. Tasks of runs with a higher priority are dispatched first.
+    #[serde(default)]
+    pub priority: i32,
+    /// Schedules that start runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schedules: Vec<ScheduleDefinitionView>,
+    /// Event triggers that start runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub triggers: Vec<TriggerView>,
+    /// Alert rules, if the workflow defines any. A rule without channels notifies nobody.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<AlertRule>,
+    /// Tasks of the workflow.
+    pub tasks: Vec<TaskDefinitionView>,
+    /// Templates for the outputs of a run.
+    pub outputs: BTreeMap<Name, String>,
+    /// Who paused the workflow, when and why. Its runs start no tasks until it is resumed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<PauseView>,
+    /// When this version was created.
+    pub created_at: Time,
+    /// Log index at which this version was created.
+    pub index: u64,
+    /// The workflow file as submitted.
+    pub source: String,
+}
+
+impl WorkflowView {
+    /// Builds the view of a file that is not stored in a cluster, as version 0.
+    #[must_use]
+    pub fn draft(parsed: &Parsed) -> Self {
+        let Parsed { name, definition, warnings: _ } = parsed;
+        let version = Version {
+            definition: DefinitionId(0),
+            created_at: UnixMs(0),
+            created_index: LogIndex(0),
+        };
+        let (versions, schedules, triggers) = ([].into(), [].into(), [].into());
+        let left = LogIndex(0);
+        let workflow = Workflow { versions, pause: None, schedules, left, triggers };
+        Self::of(name.clone(), &workflow, (0, &version), definition)
+    }
+
+    /// Builds the view of a stored version.
+    pub fn of(
+        name: Name,
+        workflow: &Workflow,
+        (number, version): (u32, &Version),
+        spec: &Definition,
+    ) -> Self {
+        // Destructure every field, because a field missing from the view is also missing from
+        // diffs.
+        let Definition {
+            description,
+            labels,
+            params,
+            vars,
+            environment,
+            env,
+            timezone,
+            timeout,
+            deadline,
+            on_failure,
+            concurrency,
+            priority,
+            schedules,
+            alerts,
+            triggers,
+            tasks,
+            outputs,
+            source,
+        } = spec;
+        let ((timeout, timeout_ms), (deadline, deadline_ms)) =
+            (text_and_ms(*timeout), text_and_ms(*deadline));
+        Self {
+            name,
+            version: number,
+            description: description.clone(),
+            labels: labels.clone(),
+            params: params.iter().map(|(name, param)| (name.clone(), param.into())).collect(),
+            vars: vars.iter().map(|(name, value)| (name.clone(), value.value())).collect(),
+            environment: environment.clone(),
+            env: env.clone(),
+            timezone: timezone.as_deref().unwrap_or(ZONE_DEFAULT).to_owned(),
+            timeout,
+            timeout_ms,
+            deadline,
+            deadline_ms,
+            on_failure: *on_failure,
+            concurrency: concurrency.as_ref().map(ConcurrencyView::of),
+            priority: *priority,
+            schedules: schedules.iter().map(ScheduleDefinitionView::of).collect(),
+            triggers: triggers.iter().map(|spec| TriggerView::of(spec, workflow)).collect(),
+            alerts: alerts.as_deref().map(rules).unwrap_or_default(),
+            tasks: tasks.iter().map(|task| TaskDefinitionView::of(task, spec)).collect(),
+            outputs: outputs.clone(),
+            pause: workflow.pause.as_ref().map(PauseView::of),
+            created_at: Time(version.created_at),
+            index: version.created_index.0,
+            source: source.clone(),
+        }
+    }
+}
+
+/// Shows `alerts: []` as a rule without channels, to distinguish it from having no rules.
+fn rules(spec: &[AlertRule]) -> Vec<AlertRule> {
+    if !spec.is_empty() {
+        return spec.to_vec();
+    }
+    let all = AlertKind::ALL.into_iter().filter(|kind| !kind.is_of_cluster());
+    vec![AlertRule { when: all.collect(), to: [].into() }]
+}
+
+/// The concurrency limit of a workflow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConcurrencyView {
+    /// Maximum number of active runs.
+    pub limit: u32,
+    /// What happens to a new run when the limit is reached.
+    pub on_conflict: OnConflict,
+    /// Template for the concurrency key. The limit applies separately to each key value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+}
+
+impl ConcurrencyView {
+    fn of(spec: &Concurrency) -> Self {
+        let Concurrency { limit, on_conflict, key } = spec.clone();
+        Self { limit, on_conflict, key }
+    }
+}
+
+/// The workflow that was changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkflowAccepted {
+    /// Workflow name.
+    pub name: Name,
+}
+
+/// A parameter definition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ParamView {
+    /// Type of the value.
+    #[serde(rename = "type")]
+    pub kind: ParamKind,
+    /// Default value. A parameter without a default is required.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default: Option<Value>,
+    /// Allowed values, if they are restricted.
+    #[serde(default, rename = "enum", skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<Value>,
+    /// Regular expression that the whole string must match.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pattern: Option<String>,
+    /// Minimum number or earliest time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min: Option<Value>,
+    /// Maximum number or latest time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max: Option<Value>,
+    /// Minimum number of characters, items or entries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_length: Option<u32>,
+    /// Maximum number of characters, items or entries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_length: Option<u32>,
+    /// Description of the parameter.
+    pub description: String,
+}
+
+impl From<&Param> for ParamView {
+    fn from(param: &Param) -> Self {
+        let Param { kind, default, rules, description } = param;
+        let value = |json: &Option<Json>| json.as_ref().map(Json::value);
+        Self {
+            kind: *kind,
+            default: value(default),
+            choices: rules.choices.iter().map(Json::value).collect(),
+            pattern: rules.pattern.clone(),
+            min: value(&rules.min),
+            max: value(&rules.max),
+            min_length: rules.length_min,
+            max_length: rules.length_max,
+            description: description.clone(),
+        }
+    }
+}
+
+/// A task as defined in the workflow file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskDefinitionView {
+    /// Task ID, unique within the workflow.
+    pub id: Name,
+    /// Display name. Default: the task ID.
+    pub title: String,
+    /// Task kind, such as `run`.
+    pub kind: String,
+    /// Settings specific to the task kind. For a switch, these are its branches.
+    pub params: Value,
+    /// Present if the task runs once for each item of a list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub for_each: Option<ForEachView>,
+    /// Condition for running the task. If it is false, the task is skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub when: Option<String>,
+    /// Whether the task is disabled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disabled: bool,
+    /// Whether a failure of the task counts as a success.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub continue_on_failure: bool,
+    /// For a hook, the point in the run at which it executes. Hooks are not part of the DAG.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hook: Option<Hook>,
+    /// IDs of the upstream tasks.
+    pub needs: Vec<Name>,
+    /// Which upstream results allow the task to run.
+    pub trigger_rule: TriggerRule,
+    /// Named environment, applied in addition to the workflow's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
+    /// Environment variables, applied in addition to the workflow's.
+    pub env: BTreeMap<String, String>,
+    /// Delay between becoming ready and starting, in milliseconds.
+    #[serde(default)]
+    pub delay_ms: u64,
+    /// Retry policy.
+    pub retry: RetryView,
+    /// Action when the worker is lost: `retry`, `fail` or `hold`.
+    #[serde(default)]
+    pub on_lost: OnLost,
+    /// Action when the worker cannot reach a leader for longer than its lease: `stop` or
+    /// `continue`.
+    #[serde(default)]
+    pub on_master_loss: OnMasterLoss,
+    /// Maximum duration of one attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<String>,
+    /// `timeout` in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+    /// Duration of an attempt after which the task is reported as late, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_ms: Option<u64>,
+    /// Labels that the worker must have.
+    pub runs_on: BTreeMap<Name, String>,
+    /// Worker resources reserved while the task runs.
+    #[serde(default, skip_serializing_if = "is_unset")]
+    pub resources: Resources,
+    /// Pool slots held while the task runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<PoolShare>,
+    /// Priority. Ready tasks with a higher priority are dispatched first.
+    #[serde(default)]
+    pub priority: i32,
+    /// Maximum time to wait for a worker before the task fails, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dispatch_timeout_ms: Option<u64>,
+    /// Paths or patterns of the files to store with the run.
+    pub artifacts: Vec<String>,
+    /// Polling settings, if the task is a sensor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub poll: Option<PollView>,
+}
+
+impl TaskDefinitionView {
+    fn of(task: &TaskDefinition, workflow: &Definition) -> Self {
+        // Destructure every field, as above. `judges` is derived from the conditions.
+        let TaskDefinition {
+            id,
+            title,
+            hook,
+            needs,
+            trigger_rule,
+            action,
+            for_each,
+            when,
+            judges: _,
+            disabled,
+            continue_on_failure,
+            environment,
+            env,
+            delay,
+            retry,
+            on_lost,
+            on_master_loss,
+            timeout,
+            deadline,
+            demand: Demand { labels, resources, pool },
+            priority,
+            dispatch_timeout,
+            artifacts,
+            poll,
+        } = task;
+        let (timeout, timeout_ms) = text_and_ms(*timeout);
+        let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());
+        Self {
+            id: id.clone(),
+            title: if title.is_empty() { id.to_string() } else { title.clone() },
+            kind: action.kind().to_owned(),
+            params: params(action, workflow),
+            for_each: for_each.as_ref().map(ForEachView::of),
+            when: when.clone(),
+            disabled: *disabled,
+            continue_on_failure: *continue_on_failure,
+            hook: *hook,
+            needs: needs.iter().filter_map(name).collect(),
+            trigger_rule: *trigger_rule,
+            environment: environment.clone(),
+            env: env.clone(),
+            delay_ms: delay.0,
+            retry: retry.clone().into(),
+            on_lost: *on_lost,
+            on_master_loss: *on_master_loss,
+            timeout,
+            timeout_ms,
+            deadline_ms: deadline.map(|deadline| deadline.0),
+            runs_on: labels.clone(),
+            resources: *resources,
+            pool: pool.clone(),
+            priority: *priority,
+            dispatch_timeout_ms: dispatch_timeout.map(|timeout| timeout.0),
+            artifacts: artifacts.clone(),
+            poll: poll.map(PollView::of),
+        }
+    }
+}
+
+pub(super) fn is_unset(resources: &Resources) -> bool {
+    *resources == Resources::default()
+}
+
+/// Renders a task's kind-specific settings in the syntax of the workflow file.
+fn params(action: &Action, workflow: &Definition) -> Value {
+    match action {
+        Action::Work { params, .. } => params.value(),
+        Action::Noop => json!({}),
+        Action::Wait(wait) => super::wait::render(wait),
+        Action::Workflow(Call { workflow, version, params, is_awaited }) => json!({
+            "name": workflow,
+            "version": version.map_or_else(|| json!("latest"), Value::from),
+            "params": params.value(),
+            "wait": is_awaited,
+        }),
+        Action::Approval(approval) => {
+            let inputs = approval.inputs.iter();
+            let inputs: BTreeMap<&Name, ParamView> =
+                inputs.map(|(name, param)| (name, param.into())).collect();
+            json!({
+                "message": approval.message,
+                "approvers": approval.approvers,
+                "timeout": approval.timeout.map(|timeout| Span(timeout).to_string()),
+                "on_timeout": approval.on_timeout,
+                "inputs": inputs,
+            })
+        }
+        Action::Switch(Switch { arms, otherwise }) => {
+            let ids = |targets: &[u32]| -> Vec<&Name> {
+                let found = targets.iter().filter_map(|&at| workflow.tasks.get(at as usize));
+                found.map(|task| &task.id).collect()
+            };
+            let arms = arms.iter().map(|arm| json!({"when": arm.when, "then": ids(&arm.then)}));
+            let last = (!otherwise.is_empty()).then(|| json!({"else": ids(otherwise)}));
+            json!({"switch": arms.chain(last).collect::<Vec<_>>()})
+        }
+    }
+}
+
+/// The settings of a task that runs once for each item of a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForEachView {
+    /// A list, or a template that evaluates to a list.
+    pub items: Value,
+    /// Name of the current item in templates.
+    #[serde(rename = "as")]
+    pub name: Name,
+    /// Maximum number of items processed at once. Absent means unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_parallel: Option<u32>,
+    /// Whether the first failure stops the other items.
+    pub fail_fast: bool,
+}
+
+impl ForEachView {
+    fn of(each: &ForEach) -> Self {
+        let ForEach { items, name, parallel, fail_fast } = each;
+        let (items, name) = (items.value(), name.clone());
+        Self { items, name, max_parallel: *parallel, fail_fast: *fail_fast }
+    }
+}
+
+/// The retry policy of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetryView {
+    /// Maximum number of retries after the first attempt.
+    pub limit: u32,
+    /// Delay before the first retry.
+    pub delay: String,
+    /// `delay` in milliseconds.
+    pub delay_ms: u64,
+    /// Backoff factor applied to the delay after each retry, in thousandths.
+    pub backoff_permille: u32,
+    /// Maximum delay between retries.
+    pub max_delay: String,
+    /// `max_delay` in milliseconds.
+    pub max_delay_ms: u64,
+    /// Maximum jitter added to or subtracted from the delay, in thousandths of the delay.
+    #[serde(default)]
+    pub jitter_permille: u32,
+    /// Kinds of failure to retry, as written in the file. Empty means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on: Vec<String>,
+}
+
+/// Formats a retry cause as it is written in the workflow file.
+fn cause(cause: RetryCause) -> String {
+    match cause {
+        RetryCause::ExitCode(code) => format!("exit:{code}"),
+        RetryCause::Exit => "exit".to_owned(),
+        RetryCause::Signal => "signal".to_owned(),
+        RetryCause::Timeout => "timeout".to_owned(),
+        RetryCause::WorkerLost => "worker_lost".to_owned(),
+    }
+}
+
+impl From<Retry> for RetryView {
+    fn from(retry: Retry) -> Self {
+        let Retry { limit, delay, backoff_permille, max_delay, jitter_permille, on } = retry;
+        Self {
+            limit,
+            delay: Span(delay).to_string(),
+            delay_ms: delay.0,
+            backoff_permille,
+            max_delay: Span(max_delay).to_string(),
+            max_delay_ms: max_delay.0,
+            jitter_permille,
+            on: on.into_iter().map(cause).collect(),
+        }
+    }
+}
+
+/// The result of storing a workflow or setting. A repeated request gets the same response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Put {
+    /// Name of the workflow or setting.
+    pub name: Name,
+    /// Latest version after the request.
+    pub version: u32,
+    /// Whether the request created a new version.
+    pub changed: bool,
+    /// Validation warnings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<ValidationIssue>,
+}
+
+/// The result of validating a workflow file.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ValidationResult {
+    /// Whether the file is valid.
+    pub valid: bool,
+    /// Workflow name, if the file is valid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Name>,
+    /// Number of tasks, if the file is valid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tasks: Option<usize>,
+    /// Upcoming times of each schedule.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schedules: Vec<Forecast>,
+    /// Layout of the task graph. Present only with `graph=true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub graph: Option<GraphView>,
+    /// Validation errors.
+    pub errors: Vec<ValidationIssue>,
+    /// Validation warnings.
+    pub warnings: Vec<ValidationIssue>,
+}
