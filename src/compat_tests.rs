@@ -6,8 +6,8 @@ mod pinned;
 
 use quorate_api::backend::{Chunk, ReadError};
 
-use crate::copies::{Neighbour, Question, pack};
-use crate::protocol::{FromWorker, ToWorker};
+use crate::output::replicas::{Neighbour, Question, pack};
+use crate::protocol::messages::{FromWorker, ToWorker};
 use crate::worker::keeper::{Note, Order};
 use crate::worker::{attempt, outbox};
 

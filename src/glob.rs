@@ -6,7 +6,7 @@ use std::fs::{self, Metadata};
 use std::path::{Path, PathBuf};
 
 /// Whether a path stands for others.
-pub(super) fn is_pattern(path: &str) -> bool {
+pub(crate) fn is_pattern(path: &str) -> bool {
     path.contains(['*', '?'])
 }
 
@@ -15,7 +15,7 @@ pub(super) fn is_pattern(path: &str) -> bool {
 /// # Errors
 ///
 /// In words for people, if there are none, or more than `files_max`.
-pub(super) fn find(root: &Path, pattern: &str, files_max: usize) -> Result<Vec<String>, String> {
+pub(crate) fn find(root: &Path, pattern: &str, files_max: usize) -> Result<Vec<String>, String> {
     let parts: Vec<&str> = pattern.split('/').collect();
     let mut found = Vec::new();
     // A work list instead of recursion: a task can create directories thousands of levels deep.

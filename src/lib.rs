@@ -1,40 +1,34 @@
-//! Quorate: attended by a quorum, and so able to act.
+//! The implementation of the `quorate` executable: the CLI, the server and the worker.
+//!
+//! This library is internal. It exists for the executable, the simulation and the benchmarks, and
+//! makes no compatibility promise. Programs that talk to a cluster use `quorate-api`.
+//!
+//! Each layer imports only from the layers below it:
+//!
+//! | Layer | Role |
+//! |---|---|
+//! | `cli` | Commands and their output |
+//! | `daemon` | Configures and starts a server process, with its embedded worker |
+//! | `server`, `worker` | Scheduling and execution; neither imports the other |
+//! | `output` | Storage of task logs and artifacts |
+//! | `protocol`, `http`, `glob`, `logging` | Session messages and shared building blocks |
+//!
+//! The state machine is in `quorate-model`, replication in `quorate-raft`, and the HTTP API in
+//! `quorate-api`.
 
-mod arrivals;
-mod backend;
-mod capacity;
 mod cli;
-mod cluster_key;
 #[cfg(test)]
 mod compat_tests;
-mod config;
-mod copies;
-mod courier;
-mod failure;
-#[cfg(test)]
-mod fuzz;
+mod daemon;
+mod glob;
 mod http;
-mod keyring;
-mod leader;
-mod link;
-mod past;
+#[doc(hidden)]
+pub mod internal;
+mod logging;
+mod output;
 mod protocol;
-mod range;
-mod retention;
-mod secret;
-mod seeds;
 mod server;
-#[cfg(test)]
-mod simulation;
-mod tally;
-mod telemetry;
-mod tokens;
-mod vigil;
-mod vitals;
 mod worker;
 
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    cli::main()
-}
+#[doc(hidden)]
+pub use cli::main;

@@ -1,91 +1,37 @@
-//! The command line interface, with one module per command or resource.
+//! The command line interface: parses the arguments and dispatches to one command.
 //!
-//! Data goes to stdout and messages go to stderr. Commands are ordinary API clients, except those
-//! in [`node`], which run the server and the worker.
+//! - [`commands`] has one module per command or resource.
+//! - [`session`] has what commands share: global options, the connection and exit codes.
+//! - [`render`] formats values for terminals and for programs.
+//!
+//! Data goes to stdout and messages go to stderr. Commands that act on a cluster are ordinary API
+//! clients; they never call the leader or the backend directly.
 
-mod about;
-mod amend;
-mod api;
-mod approval;
-mod at;
-mod audit;
-mod backfill;
-mod calendar;
-mod channel;
-mod cluster;
-mod complete;
-mod confirm;
-mod connect;
-mod context;
-mod control;
-mod decision;
-mod demo;
-mod describe;
-mod diff;
-mod display;
-mod doctor;
-mod document;
-mod entries;
-mod env_vars;
-mod events;
-mod exit;
-mod format;
-mod get;
-mod graph;
-mod health;
-mod init;
-mod last_run;
-mod list;
-mod local;
-mod local_time;
-mod login;
-mod logs;
-mod manual;
-mod node;
-mod outlook;
-mod output;
-#[cfg(test)]
-mod pages;
-mod pool;
-mod progress;
-mod recover;
-mod reference;
-mod relist;
-mod retry;
-mod rows;
-mod run;
-mod sarif;
-mod schedule;
-mod schema;
-mod scratch;
-mod secret;
-mod setting;
-mod signals;
-mod snapshot;
-mod span;
-mod stored;
-mod token;
-mod top;
-mod upgrade;
-mod usage;
-mod validate;
-mod verify;
-mod watch;
-mod why;
-mod worker;
-mod worker_names;
-mod workflow;
+mod commands;
+mod render;
+mod session;
 
 use std::ffi::OsString;
-use std::fmt;
-use std::io::Write as _;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{ArgAction, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use exit::Exit;
+use commands::admin::{
+    api, at, audit, channel, cluster, config, doctor, login, pool, raft_log, recover, secret,
+    serve, setting, snapshot, token, verify, worker,
+};
+use commands::help::{about, complete, demo, usage};
+use commands::runs::{
+    amend, approval, backfill, control, decision, describe, events, get, list, local, logs, retry,
+    submit, top, why,
+};
+use commands::workflows::{
+    calendar, diff, format, graph, init, schedule, schema, validate, workflow,
+};
+use render::output;
+use session::exit::{self, Exit};
+use session::options::Global;
 
 /// Quorate is a highly available workflow scheduler in a single binary.
 #[derive(Debug, Parser)]
@@ -103,42 +49,6 @@ struct Cli {
     verb: Verb,
 }
 
-/// Options that every command accepts.
-#[derive(Clone, Debug, Default, clap::Args)]
-#[command(next_help_heading = "Global options")]
-struct Global {
-    /// Server addresses, tried in order [env: QUORATE_ADDR] [default: http://127.0.0.1:8780]
-    #[arg(long, global = true, value_name = "URL", value_delimiter = ',')]
-    address: Vec<String>,
-    /// Context to use, as saved by `quorate login` or `quorate config set` [env: QUORATE_CONTEXT]
-    #[arg(long, global = true, value_name = "NAME", conflicts_with = "address")]
-    context: Option<String>,
-    /// Read from the contacted node's own state, which may be out of date
-    #[arg(long, global = true)]
-    stale: bool,
-    /// API token, or @FILE to read it from a file
-    #[arg(
-        long,
-        global = true,
-        env = "QUORATE_TOKEN",
-        hide_env_values = true,
-        value_name = "TOKEN"
-    )]
-    token: Option<String>,
-    /// Request timeout [default: 10s]; when waiting for a run, also the maximum wait
-    #[arg(long, global = true, value_name = "DURATION", value_parser = span::parse)]
-    timeout: Option<Duration>,
-    /// When to use colour
-    #[arg(long, global = true, value_name = "WHEN", default_value_t)]
-    color: ColorChoice,
-    /// Log each request and its duration to stderr; -vv also logs when it starts
-    #[arg(short, long, global = true, action = ArgAction::Count)]
-    verbose: u8,
-    /// Skip confirmation prompts
-    #[arg(short, long, global = true)]
-    yes: bool,
-}
-
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Run a demo: start three nodes and kill the leader during a run
@@ -146,19 +56,19 @@ enum Verb {
     /// Run a workflow file locally, without a server
     Run(local::RunArgs),
     /// Start a server
-    Server(node::ServerArgs),
+    Server(serve::ServerArgs),
     /// Start a standalone worker, or drain and manage workers
     #[command(alias = "node")]
-    Worker(node::WorkerArgs),
+    Worker(serve::WorkerArgs),
     /// Supervise a worker's tasks and kill them when its lease expires
     #[command(hide = true)]
-    Keeper(node::KeeperArgs),
+    Keeper(serve::KeeperArgs),
     /// Execute a built-in task kind
     #[command(hide = true)]
-    Task(node::TaskArgs),
+    Task(serve::TaskArgs),
     /// Start a run of a stored workflow or a file
     #[command(visible_alias = "trigger")]
-    Submit(run::SubmitArgs),
+    Submit(submit::SubmitArgs),
     /// Create or update workflows from files
     Apply(workflow::ApplyArgs),
     /// Roll back a workflow to an earlier version
@@ -221,7 +131,7 @@ enum Verb {
     /// Reject a task that is waiting for approval, which fails it
     Reject(approval::RejectArgs),
     /// Wait for runs to finish
-    Wait(run::WaitArgs),
+    Wait(submit::WaitArgs),
     /// Manage pools, which limit concurrent tasks across workflows
     #[command(subcommand)]
     Pool(pool::PoolVerb),
@@ -254,7 +164,7 @@ enum Verb {
     /// Send a request to the REST API
     Api(api::ApiArgs),
     /// Print entries of the Raft log
-    Log(entries::LogArgs),
+    Log(raft_log::LogArgs),
     /// Run a read-only command on the state at a past log entry
     At(at::AtArgs),
     /// Save, inspect and restore backups
@@ -268,7 +178,7 @@ enum Verb {
     Verify(verify::VerifyArgs),
     /// Manage contexts (saved cluster addresses and tokens)
     #[command(subcommand)]
-    Config(context::ConfigVerb),
+    Config(config::ConfigVerb),
     /// Log in to a cluster and save the token in a context
     Login(login::LoginArgs),
     /// Print the client and server versions
@@ -282,13 +192,13 @@ enum Verb {
 }
 
 /// Parses the command line and runs the command.
-pub(crate) fn main() -> ExitCode {
+pub fn main() -> ExitCode {
     complete::answer();
     let Cli { global, verb } = parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     stream_colours(global.color).write_global();
     if let Verb::Task(args) = &verb {
         // It exits with the task's code, not with one of the CLI's codes.
-        return node::task(args);
+        return serve::task(args);
     }
     let exit = dispatch(&global, verb).unwrap_or_else(|error| exit::report(&error));
     exit.into()
@@ -317,13 +227,13 @@ fn without_hidden(mut error: clap::Error) -> clap::Error {
 fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
     match verb {
         // Runs without tokio, to keep it single-threaded and small.
-        Verb::Keeper(args) => Ok(node::keeper(&args)),
+        Verb::Keeper(args) => Ok(serve::keeper(&args)),
         Verb::Task(_) => unreachable!("main handles this command"),
         // It forks, so it must start single-threaded.
         Verb::Doctor(args) => doctor::doctor(global, &args),
         Verb::Completion(args) => complete::completion(&args),
         Verb::Man(args) => about::man(&args),
-        Verb::Config(verb) => context::config(global, verb),
+        Verb::Config(verb) => config::config(global, verb),
         Verb::Login(args) => block_on(login::login(global, args)),
         Verb::Help(args) => about::help(&args),
         Verb::Init(args) => init::init(global, &args),
@@ -332,14 +242,14 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         Verb::Graph(args) => block_on(graph::graph(global, args)),
         Verb::Schema => schema::schema(),
         Verb::Validate(args) => validate::validate(&args),
-        Verb::Server(args) => block_on(node::server(args)),
+        Verb::Server(args) => block_on(serve::server(args)),
         Verb::Worker(mut args) => match args.verb.take() {
             Some(verb) => block_on(worker::worker(global, verb)),
-            None => block_on(node::worker(global, args)),
+            None => block_on(serve::worker(global, args)),
         },
         Verb::Demo(args) => block_on(demo::demo(args)),
         Verb::Run(args) => block_on(local::run(args)),
-        Verb::Submit(args) => block_on(run::submit(global, args)),
+        Verb::Submit(args) => block_on(submit::submit(global, args)),
         Verb::Apply(args) => block_on(workflow::apply(global, args)),
         Verb::Restore(args) => block_on(workflow::restore(global, args)),
         Verb::Delete(args) => block_on(amend::delete(global, args)),
@@ -362,7 +272,7 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         Verb::Backfill(args) => block_on(backfill::backfill(global, *args)),
         Verb::Approve(args) => block_on(approval::approve(global, args)),
         Verb::Reject(args) => block_on(approval::reject(global, args)),
-        Verb::Wait(args) => block_on(run::wait(global, args)),
+        Verb::Wait(args) => block_on(submit::wait(global, args)),
         Verb::Pool(verb) => block_on(pool::pool(global, verb)),
         Verb::Variable(verb) => block_on(setting::variable(global, verb)),
         Verb::Environment(verb) => block_on(setting::environment(global, verb)),
@@ -377,7 +287,7 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         Verb::Top(args) => block_on(top::top(global, args)),
         Verb::Events(args) => block_on(events::events(global, args)),
         Verb::Api(args) => block_on(api::api(global, args)),
-        Verb::Log(args) => block_on(entries::log(global, args)),
+        Verb::Log(args) => block_on(raft_log::log(global, args)),
         Verb::At(args) => at::at(global, args),
         Verb::Snapshot(verb) => block_on(snapshot::snapshot(global, verb)),
         Verb::Recover(args) => block_on(recover::recover(global, args)),
@@ -395,29 +305,6 @@ fn stream_colours(choice: ColorChoice) -> anstream::ColorChoice {
         ColorChoice::Auto => anstream::ColorChoice::Auto,
         ColorChoice::Always => anstream::ColorChoice::Always,
         ColorChoice::Never => anstream::ColorChoice::Never,
-    }
-}
-
-/// Prints a line to stderr, ignoring write errors.
-fn say(line: impl fmt::Display) {
-    let _ = writeln!(anstream::stderr().lock(), "{line}");
-}
-
-/// The local user name, recorded with manual actions.
-fn user() -> String {
-    std::env::var("USER").unwrap_or_default()
-}
-
-/// Returns a buffered stdout. The caller must flush it.
-fn stdout() -> impl std::io::Write {
-    std::io::BufWriter::new(anstream::stdout())
-}
-
-/// Parses `KEY=VALUE`.
-fn key_value(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        Some(_) | None => Err("expected KEY=VALUE".to_owned()),
     }
 }
 

@@ -12,8 +12,8 @@ use quorate_model::command::CreateToken;
 use quorate_model::{Command, Role, TokenDigest};
 use quorate_raft::Node;
 
-use crate::config::Config;
-use crate::secret::Secret;
+use super::config::Config;
+use crate::protocol::secret::Secret;
 
 /// The file in the data directory that holds the node's own token. It restores access for an
 /// operator who has lost all other tokens. The token changes on every start.

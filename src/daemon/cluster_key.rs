@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_raft::codec::ClusterKey;
 
-use crate::config::Config;
-use crate::keyring::{KeyError, add_key, read_keys, write_keys};
+use super::config::Config;
+use crate::server::keyring::{KeyError, add_key, read_keys, write_keys};
 
 /// The file's name in a node's data directory.
 const FILE: &str = "cluster.key";

@@ -8,10 +8,10 @@ use quorate_model::Containment;
 use quorate_raft::SNAPSHOT_AFTER_DEFAULT;
 use serde::Deserialize;
 
-use crate::capacity::{Cores, Memory};
 use crate::http::{LOOPBACK, Network};
-use crate::keyring::KeySource;
-use crate::secret::Secret;
+use crate::protocol::secret::Secret;
+use crate::server::keyring::KeySource;
+use crate::worker::capacity::{Cores, Memory};
 
 /// A sample file with every server setting, at its default value where there is one.
 pub(crate) const SETTINGS: &str = include_str!("config.toml");

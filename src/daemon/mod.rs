@@ -1,5 +1,8 @@
 //! A node: the replicated log, the leader's duties, a worker and the edge, behind one port.
 
+mod bootstrap_tokens;
+pub(crate) mod cluster_key;
+pub(crate) mod config;
 #[cfg(test)]
 mod tests;
 
@@ -29,23 +32,22 @@ use tokio_util::task::TaskTracker;
 use tower::ServiceExt as _;
 use tracing::{debug, info, warn};
 
-use crate::arrivals;
-use crate::backend::NodeBackend;
-use crate::capacity;
-use crate::cluster_key;
-use crate::config::Config;
-use crate::copies::Copies;
-use crate::courier::Courier;
-use crate::keyring::{KeyError, Keyring};
-use crate::leader::{self, Sessions};
-use crate::link;
-use crate::retention::{Retention, keep_tidy};
-use crate::secret::Secret;
-use crate::seeds::{self, Seeds};
-use crate::tokens::Tokens;
-use crate::vigil;
-use crate::vitals::Vitals;
+use crate::output::replicas::Copies;
+use crate::output::retention::{Retention, keep_tidy};
+use crate::protocol::link;
+use crate::protocol::secret::Secret;
+use crate::server::backend::NodeBackend;
+use crate::server::file_triggers;
+use crate::server::health_monitor;
+use crate::server::keyring::{KeyError, Keyring};
+use crate::server::leader::{self, Sessions};
+use crate::server::metrics_history::Vitals;
+use crate::server::notifier::Courier;
+use crate::worker::capacity;
+use crate::worker::discovery::{self, Seeds};
 use crate::worker::{self, Worker, WorkerHandle, WorkerOptions};
+use bootstrap_tokens::Tokens;
+use config::Config;
 
 /// The folder with copies of what tasks on other nodes left, in that of the node.
 const COPIES: &str = "copies";
@@ -214,9 +216,14 @@ impl Server {
         };
         tasks.spawn(Arc::new(door).accept(listener, stop.clone()));
         tasks.spawn(vitals.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
-        tasks.spawn(arrivals::watch(node.clone(), stop.clone()));
+        tasks.spawn(file_triggers::watch(node.clone(), stop.clone()));
         tasks.spawn(leader::run(node.clone(), sessions, Arc::clone(&courier), stop.clone()));
-        tasks.spawn(vigil::keep(node.clone(), courier, config.election_timeout, stop.clone()));
+        tasks.spawn(health_monitor::keep(
+            node.clone(),
+            courier,
+            config.election_timeout,
+            stop.clone(),
+        ));
         tasks.close();
         info!(%address, node = node.id(), "serving");
         Ok(Self { address, node, tokens, worker, stop, tasks })
@@ -473,7 +480,7 @@ fn worker_options(
 ) -> Result<WorkerOptions, StartError> {
     let resources = capacity::offered(config.cpu, config.memory);
     let (name, labels) = (config.name.as_deref(), &config.labels);
-    let profile = seeds::profile(name, labels, config.slots, resources)?;
+    let profile = discovery::profile(name, labels, config.slots, resources)?;
     let servers = Seeds::new(vec![advertised.to_owned()], node.credentials());
     let mut options = WorkerOptions::new(config.data.join("worker"), profile, Arc::new(servers));
     options.node = Some(node.id());

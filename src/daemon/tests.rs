@@ -14,10 +14,10 @@ use quorate_model::{
 use quorate_raft::codec::{self, Service};
 use quorate_raft::{ClusterId, Member, REQUEST_BYTES_MAX, Status};
 
+use super::config::Overrides;
 use super::{Farewell, Server};
-use crate::config::Overrides;
-use crate::link::{self, Link};
-use crate::protocol::{FromWorker, ToWorker};
+use crate::protocol::link::{self, Link};
+use crate::protocol::messages::{FromWorker, ToWorker};
 
 type Line = Link<ToWorker, FromWorker>;
 
@@ -201,7 +201,7 @@ async fn a_decision_that_no_log_takes_fails_its_task() {
     let task = TaskId { run, index: 0 };
     let assign = Command::AssignTask(AssignTask { task, worker, epoch, rendered });
     let term = server.node.status().term;
-    crate::leader::propose(&server.node, term, &[assign.into()]).await;
+    crate::server::leader::propose(&server.node, term, &[assign.into()]).await;
     let run = client.wait(run, PATIENCE).await.unwrap();
     assert_eq!(run.state, RunState::Failed);
     let tasks = client.tasks(run.id).await.unwrap();

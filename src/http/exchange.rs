@@ -22,9 +22,9 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use url::{Position, Url};
 
-use super::reach::{self, Network};
+use super::egress_policy::{self, Network};
+use super::failure::Failure;
 use super::tls::Trust;
-use crate::failure::Failure;
 
 /// The maximum response size, since the body is held in memory. Larger downloads belong in a `run`
 /// task with an artifact.
@@ -197,7 +197,7 @@ pub(crate) async fn look_up(
     let found = tokio::net::lookup_host((host, port)).await;
     let unknown = |error| Failure::passing(format!("could not resolve {host}: {error}"));
     let (reachable, denied): (Vec<SocketAddr>, Vec<SocketAddr>) =
-        found.map_err(unknown)?.partition(|address| reach::admits(allowed, address.ip()));
+        found.map_err(unknown)?.partition(|address| egress_policy::admits(allowed, address.ip()));
     match denied.first() {
         Some(address) if reachable.is_empty() => Err(Failure::lasting(format!(
             "{host} resolves to {address}, which is blocked for tasks and alerts; to allow it, \

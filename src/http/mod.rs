@@ -1,11 +1,12 @@
 //! The outgoing HTTP client, used by `http` tasks and by alert delivery.
 //!
-//! Users must not be able to reach services meant only for this machine through it. See [`reach`].
+//! Users must not be able to reach services meant only for this machine through it. See [`egress_policy`].
 
+mod egress_policy;
 mod exchange;
-mod reach;
+pub(crate) mod failure;
 mod tls;
 
+pub(crate) use egress_policy::{LOOPBACK, Network};
 pub(crate) use exchange::{Question, Response, Way, address, look_up};
-pub(crate) use reach::{LOOPBACK, Network};
 pub(crate) use tls::Trust;

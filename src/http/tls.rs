@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-use crate::failure::Failure;
+use super::failure::Failure;
 
 /// The `tls` parameter of a task.
 #[derive(Clone, Debug, Deserialize)]

@@ -15,7 +15,7 @@ use quorate_raft::codec::{FrameReader, FrameWriter};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::protocol::{FromWorker, Heard, ToWorker};
+use super::messages::{FromWorker, Heard, ToWorker};
 
 /// The first byte selects the sender, and the rest is the frame's payload.
 fn read_message(input: &[u8]) -> String {

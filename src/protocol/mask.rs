@@ -12,7 +12,7 @@ use std::sync::Arc;
 use quorate_model::Json;
 use serde_json::Value;
 
-use crate::secret::Secret;
+use super::secret::Secret;
 
 /// The replacement for masked text.
 pub(crate) const MASK: &str = "***";

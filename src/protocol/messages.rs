@@ -13,7 +13,7 @@ use quorate_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::secret::Secrets;
+use super::secret::Secrets;
 
 /// What a worker says.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

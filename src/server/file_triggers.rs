@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use uuid::Uuid;
 
-use crate::worker::find_files;
+use crate::glob::find_files;
 
 /// How often to check which triggers are due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

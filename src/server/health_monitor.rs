@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::courier::{Courier, Destination, Parcel};
+use super::notifier::{Courier, Destination, Parcel};
 
 /// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-use crate::secret::Secret;
+use crate::protocol::secret::Secret;
 
 /// The key length in bytes.
 const KEY_BYTES: usize = 32;

@@ -1,51 +1,24 @@
-//! Logging and Prometheus metrics.
+//! Prometheus metrics.
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use anstream::{AutoStream, ColorChoice};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use quorate_model::{Containment, Mailbox, RunStatus, State, UnixMs};
 use quorate_raft::{Node, SYNC_BOUNDS, Status, StorageState, SyncTimes};
-use tracing_subscriber::EnvFilter;
 
-use crate::leader::Sessions;
-use crate::tally::Tally;
-use crate::worker::{Probe, WorkerStatus};
-
-/// Initializes logging to standard error, one line per event. `QUORATE_LOG` sets the filter, such
-/// as `quorate_raft=debug,info`; without it, `default_level` applies.
-pub(crate) fn init(default_level: &str) {
-    let filter = EnvFilter::try_from_env("QUORATE_LOG")
-        .unwrap_or_else(|_| EnvFilter::new(format!("{default_level},openraft=error,sled=error")));
-    let ansi = AutoStream::choice(&std::io::stderr()) != ColorChoice::Never;
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(ansi);
-    // Only the first call takes effect. Tests in one process call this repeatedly.
-    drop(subscriber.with_writer(std::io::stderr).try_init());
-}
-
-/// Logs the client's requests to standard error: on completion at verbosity 1, and also at the
-/// start from verbosity 2. A node that runs in this process uses its own logging setup.
-pub(crate) fn tell_requests(verbosity: u8) {
-    let level = match verbosity {
-        0 => return,
-        1 => "debug",
-        2.. => "trace",
-    };
-    let filter = EnvFilter::new(format!("quorate_api::client={level}"));
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
-    let subscriber = subscriber.without_time().with_level(false).with_target(false);
-    drop(subscriber.with_writer(std::io::stderr).try_init());
-}
+use super::leader::Sessions;
+use super::run_metrics::Tally;
+use crate::protocol::status::{WorkerProbe, WorkerStatus};
 
 /// Renders all metrics of a node in the OpenMetrics text format.
 #[must_use]
 pub(crate) fn metrics(
     node: &Node,
     sessions: &Sessions,
-    worker: Option<&Probe>,
+    worker: Option<&dyn WorkerProbe>,
     tally: &Tally,
 ) -> String {
     let mut registry = Registry::with_prefix("quorate");

@@ -11,8 +11,8 @@ use quorate_model::{DurationMs, UnixMs};
 use quorate_raft::Node;
 use tokio_util::sync::CancellationToken;
 
-use crate::leader::Sessions;
-use crate::telemetry::{longest_wait, overdue};
+use super::leader::Sessions;
+use super::metrics::{longest_wait, overdue};
 
 /// The sampling interval. Shorter events may not appear in the charts.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use quorate_model::{
 use quorate_raft::Unpacked;
 use tokio::sync::broadcast;
 
-use crate::backend::{courses, deeds, finished_runs};
+use super::backend::{courses, deeds, finished_runs};
 
 /// The error for any operation that needs the live cluster.
 const OVER: &str = "this operation is not available on a read-only view of past state";

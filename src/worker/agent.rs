@@ -4,9 +4,9 @@
 //! session's lease renewals. It tracks which attempts are running, which have finished and which
 //! results must be reported. It checks every start request against rule R6.
 
+mod command;
 mod ended;
-mod living;
-mod wish;
+mod running;
 
 use std::future::pending;
 use std::io::{self, ErrorKind};
@@ -24,15 +24,15 @@ use tokio::time::Instant;
 use super::attempt::{self, Attempt, Departure, Finished, Host, Prepared, Workspace};
 use super::keeper::{Exit, Keepers, Key, Note, Order, Said};
 use super::lease::Refusal;
+use super::lease_handle::Standing;
 use super::outbox::{Journal, Outbox};
-use super::room::Lack;
-use super::standing::Standing;
+use super::pressure::Lack;
 use super::status::Counters;
-use crate::protocol::StartTask;
+use crate::protocol::messages::StartTask;
 use ended::Ended;
-use living::Living;
+use running::Living;
 
-pub(crate) use wish::Wish;
+pub(crate) use command::Wish;
 
 /// How long an accepted attempt may wait for its keeper or for resources before it is returned to
 /// the leader. On a healthy machine neither takes this long.

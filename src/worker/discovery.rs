@@ -9,8 +9,8 @@ use quorate_model::Name;
 use quorate_model::workflow::Resources;
 use quorate_raft::codec::{self, Credentials, Service};
 
-use crate::copies::{self, Line};
-use crate::link;
+use crate::output::replicas::{self, Line};
+use crate::protocol::link;
 use crate::worker::{Link, Profile, Servers, default_slots};
 
 /// How long a connection may take before the next server is tried.
@@ -45,7 +45,7 @@ impl Servers for Seeds {
     }
 
     async fn files(&self, address: &str) -> io::Result<Line> {
-        copies::connect(address, self.credentials).await.map_err(io::Error::other)
+        replicas::connect(address, self.credentials).await.map_err(io::Error::other)
     }
 }
 

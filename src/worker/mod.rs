@@ -18,15 +18,17 @@
 
 mod agent;
 pub(crate) mod attempt;
-mod copier;
+pub(crate) mod capacity;
+pub(crate) mod discovery;
 mod identity;
 pub(crate) mod keeper;
 mod lease;
+mod lease_handle;
 mod logs;
 pub(crate) mod outbox;
-mod room;
+mod pressure;
+mod replicator;
 mod session;
-mod standing;
 mod status;
 mod sys;
 mod task;
@@ -48,23 +50,22 @@ use tokio::task::JoinHandle;
 
 use agent::{Agent, Setup, Wish};
 use attempt::{BaseEnv, Host, Workspaces};
-use copier::Copier;
 use identity::Identity;
 use keeper::Keepers;
 use logs::Logs;
 use outbox::Outbox;
+use replicator::Copier;
 use session::Session;
+use status::Probe;
 
-pub(crate) use attempt::find_files;
 pub(crate) use identity::Profile;
 pub(crate) use keeper::{Program, best_containment};
-pub(crate) use logs::Masks;
 pub(crate) use session::{Link, Servers};
-pub(crate) use status::{Probe, WorkerStatus};
 pub(crate) use sys::is_clock_synchronised;
 pub(crate) use task::{Settings, run_child};
 
-use crate::retention::{Retention, keep_tidy};
+use crate::output::retention::{Retention, keep_tidy};
+use crate::protocol::status::WorkerProbe;
 
 /// The subdirectory of the worker directory that holds logs and artifacts.
 const ATTEMPTS: &str = "attempts";
@@ -206,7 +207,7 @@ impl Worker {
         let (farewell, is_farewell) = watch::channel(false);
         let (told, lack) = watch::channel(None);
         let (failures, failed_starts) = mpsc::channel(1);
-        machine::spawn(room::watch(dir.clone(), failed_starts, told));
+        machine::spawn(pressure::watch(dir.clone(), failed_starts, told));
         let slots = profile.slots;
         let agent = Agent::new(Setup {
             slots: slots as usize,
@@ -301,8 +302,8 @@ impl WorkerHandle {
     }
 
     /// Returns a handle for reading the worker's status.
-    pub(crate) fn probe(&self) -> Probe {
-        self.probe.clone()
+    pub(crate) fn probe(&self) -> Box<dyn WorkerProbe> {
+        Box::new(self.probe.clone())
     }
 }
 

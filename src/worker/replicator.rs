@@ -16,11 +16,11 @@ use quorate_model::{Attempt, Containment, RunId, TaskId};
 use quorate_raft::machine;
 use tokio::sync::{Notify, watch};
 
-use super::attempt::place::{Named, Place, open_to_read};
+use super::attempt::directory::{Named, Place, open_to_read};
 use super::logs::Logs;
 use super::session::Servers;
-use crate::copies::pack::Packer;
-use crate::copies::{Line, Neighbour, Question, ask};
+use crate::output::replicas::pack::Packer;
+use crate::output::replicas::{Line, Neighbour, Question, ask};
 
 /// Maximum number of attempts queued in memory, about 0.5 MB. Any others are found on disk once the
 /// queue is empty.
@@ -372,7 +372,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::copies::{self, Copies};
+    use crate::output::replicas::{self, Copies};
     use crate::worker::session::Link;
 
     /// Fake nodes that only store copies. Each can be set to reject them.
@@ -394,7 +394,7 @@ mod tests {
         }
 
         async fn files(&self, address: &str) -> io::Result<Line> {
-            copies::connect(address, ClusterId::NONE.into()).await.map_err(io::Error::other)
+            replicas::connect(address, ClusterId::NONE.into()).await.map_err(io::Error::other)
         }
     }
 

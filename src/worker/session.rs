@@ -28,13 +28,13 @@ use tokio::time::Instant;
 use super::agent::Wish;
 use super::identity::{Identity, Profile};
 use super::lease::{BootNs, Lease};
+use super::lease_handle::Standing;
 use super::logs::Logs;
 use super::outbox::Outbox;
-use super::room::Lack;
-use super::standing::Standing;
+use super::pressure::Lack;
 use super::sys;
-use crate::copies::Line;
-use crate::protocol::{FromWorker, Heard, ToWorker};
+use crate::output::replicas::Line;
+use crate::protocol::messages::{FromWorker, Heard, ToWorker};
 use dial::Dial;
 
 /// How long a connection may take. A server that takes longer is no help within a lease.

@@ -8,11 +8,12 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
+use super::lease_handle::Standing;
 use super::logs::Logs;
 use super::outbox::Outbox;
-use super::room::Lack;
-use super::standing::Standing;
+use super::pressure::Lack;
 use super::sys;
+use crate::protocol::status::{WorkerProbe, WorkerStatus};
 
 /// Metrics that the agent updates.
 #[derive(Debug)]
@@ -68,15 +69,13 @@ pub(crate) struct Probe {
     pub(super) logs: Arc<Logs>,
 }
 
-impl Probe {
-    /// Registers the metrics that are updated on events instead of being sampled.
-    pub(crate) fn register(&self, registry: &mut Registry) {
+impl WorkerProbe for Probe {
+    fn register(&self, registry: &mut Registry) {
         let help = "Time this worker took to prepare an attempt for starting";
         registry.register("worker_start_seconds", help, self.counters.took.clone());
     }
 
-    /// Returns the current status.
-    pub(crate) fn read(&self) -> WorkerStatus {
+    fn read(&self) -> WorkerStatus {
         let now = sys::boottime();
         WorkerStatus {
             lease_left: self.standing.held(now).map(|held| held.deadline.since(now)),
@@ -88,23 +87,4 @@ impl Probe {
             copies_pending: self.logs.uncopied.len(),
         }
     }
-}
-
-/// A snapshot of a worker's status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct WorkerStatus {
-    /// Remaining lease time, if the worker holds a lease.
-    pub(crate) lease_left: Option<Duration>,
-    /// Maximum number of concurrent attempts.
-    pub(crate) slots: u32,
-    /// Number of running attempts.
-    pub(crate) running: usize,
-    /// Attempts started since the worker started.
-    pub(crate) started_total: u64,
-    /// Reports that are not committed yet.
-    pub(crate) reports_pending: usize,
-    /// Whether the disk is full, which blocks new attempts.
-    pub(crate) is_disk_full: bool,
-    /// Attempts whose logs and artifacts are not replicated to another node yet.
-    pub(crate) copies_pending: usize,
 }

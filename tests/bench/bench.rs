@@ -7,14 +7,8 @@
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 mod pages;
-#[path = "../../src/protocol.rs"]
-#[allow(dead_code, unreachable_pub, reason = "the worker of the benchmark says only some of it")]
-mod protocol;
 mod report;
 mod schedules;
-#[path = "../../src/secret.rs"]
-#[allow(dead_code, unreachable_pub, unused_imports, reason = "the benchmark tells none")]
-mod secret;
 mod servers;
 mod transitions;
 mod works;

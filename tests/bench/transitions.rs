@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::protocol::{FromWorker, ToWorker};
+use quorate::internal::protocol::{FromWorker, ToWorker};
 use quorate_model::command::ReportTask;
 use quorate_model::workflow::Resources;
 use quorate_model::{Containment, Outcome, Usage};

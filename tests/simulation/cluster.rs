@@ -4,19 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
+use quorate::internal::worker::{Profile, Seeds, Worker, WorkerOptions};
 use quorate_model::workflow::Resources;
 use quorate_raft::ClusterId;
 use turmoil::Sim;
 
-use super::dice::Dice;
-use super::disk::SimDisk;
-use super::machines::Machines;
-use super::master::{Masters, PORT};
-use super::oracle::Oracle;
-use super::processes::Processes;
-use crate::seeds::Seeds;
-use crate::worker::keeper::simulated::Keepers;
-use crate::worker::{Profile, Worker, WorkerOptions};
+use crate::dice::Dice;
+use crate::disk::SimDisk;
+use crate::keeper::{self, Keepers};
+use crate::machines::Machines;
+use crate::master::{Masters, PORT};
+use crate::oracle::Oracle;
+use crate::processes::Processes;
 
 /// How often the hosts take turns, and how fine the network's time is, in milliseconds. Each host's
 /// own timers are exact within it. Most of what a seed takes is turns in which nobody has anything to
@@ -218,7 +217,9 @@ impl Host {
         let (labels, resources) = (BTreeMap::new(), Resources::default());
         let profile = Profile { name, labels, slots: self.slots, resources };
         let seeds = Arc::new(Seeds::new(self.seeds, ClusterId::NONE.into()));
-        let worker = Worker::start(WorkerOptions::new(self.name.clone(), profile, seeds))?;
+        let mut options = WorkerOptions::new(self.name.clone(), profile, seeds);
+        options.keeper.connector = Some(keeper::connect);
+        let worker = Worker::start(options)?;
         while !self.departures.is_asked(&self.name, false) {
             tokio::time::sleep(LEAVES_EVERY).await;
         }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use quorate_raft::machine::Turns;
 
-use super::dice::Dice;
+use crate::dice::Dice;
 
 /// A processor. Clones are the same one.
 #[derive(Clone, Debug, Default)]

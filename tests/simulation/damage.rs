@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::dice::Dice;
-use super::disk::{Image, SimDisk};
+use crate::dice::Dice;
+use crate::disk::{Image, SimDisk};
 
 /// What a node finds at its next start.
 #[derive(Clone, Copy, Debug)]

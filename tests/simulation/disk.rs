@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_raft::wal::disk::{Disk, DiskFile};
 
-use super::dice::Dice;
+use crate::dice::Dice;
 
 /// What a real disk writes as one, made small so that small frames are torn.
 const SECTOR_BYTES: usize = 64;

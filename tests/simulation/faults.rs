@@ -3,11 +3,11 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::cluster::Cluster;
-use super::damage::Damage;
-use super::dice::Dice;
-use super::harm::{Ailment, Harm, Line};
-use super::master::Order;
+use crate::cluster::Cluster;
+use crate::damage::Damage;
+use crate::dice::Dice;
+use crate::harm::{Ailment, Harm, Line};
+use crate::master::Order;
 
 /// Between the beginnings of two faults, in milliseconds.
 const PAUSE_MS: RangeInclusive<u64> = 200..=3_000;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::cluster::{Cluster, LATENCY_MS};
-use super::dice::Dice;
+use crate::cluster::{Cluster, LATENCY_MS};
+use crate::dice::Dice;
 
 /// Something that is wrong until it is put right.
 #[derive(Debug)]

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::{Dispatch, State};
 use quorate_raft::Node;
 
-use super::cluster::Cluster;
-use super::routine;
+use crate::cluster::Cluster;
+use crate::routine;
 
 /// Ticks between two looks at what is dear to look at.
 const LOOK_EVERY: u64 = 10;

@@ -13,14 +13,14 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate::internal::keeper::{
+    BootNs, Cause, Exit, Key, LASTING, LEAD, LOCK, MESSAGE_BYTES_MAX, Memo, Note, Order, Spawn,
+    Status, Term, VERSION, decode, dispatch_of, encode,
+};
+use quorate::internal::sys;
 use quorate_model::{Containment, DurationMs, Usage};
 
-use super::wire::{MESSAGE_BYTES_MAX, VERSION, decode, encode};
-use super::{Cause, Exit, Key, LASTING, LEAD, LOCK, Memo, Note, Order, Spawn, Status, Term};
-use crate::simulation::processes::{Processes, Running};
-use crate::worker::attempt::dispatch_of;
-use crate::worker::lease::BootNs;
-use crate::worker::sys;
+use crate::processes::{Processes, Running};
 
 thread_local! {
     static KEEPERS: RefCell<Option<Keepers>> = const { RefCell::new(None) };
@@ -72,15 +72,15 @@ struct Task {
     is_polite: bool,
 }
 
-/// A connection to the keeper of the worker in `dir`; `None` where nothing is simulated.
-pub(super) fn connect(dir: &Path) -> Option<io::Result<OwnedFd>> {
-    let keepers = KEEPERS.with_borrow(Clone::clone)?;
+/// Connects to the keeper of the worker in `dir`.
+pub(crate) fn connect(dir: &Path) -> io::Result<OwnedFd> {
+    let keepers = KEEPERS.with_borrow(Clone::clone).expect("the keepers are installed");
     let is_lasting = dir.ends_with(LASTING);
-    let machine = if is_lasting { dir.parent()? } else { dir };
-    let host = machine.file_name()?.to_string_lossy().into_owned();
+    let machine = if is_lasting { dir.parent().expect("a worker directory") } else { dir };
+    let host = machine.file_name().expect("a host name").to_string_lossy().into_owned();
     // By its lock an agent knows that there was one.
     fs::write(dir.join(LOCK), "").expect("the directory is there");
-    Some(sys::message_pair().map(|(ours, theirs)| {
+    sys::message_pair().map(|(ours, theirs)| {
         let mut inner = keepers.0.borrow_mut();
         let keeper = inner.keepers.entry((host.clone(), is_lasting)).or_insert_with(|| Keeper {
             host,
@@ -92,7 +92,7 @@ pub(super) fn connect(dir: &Path) -> Option<io::Result<OwnedFd>> {
         });
         keeper.welcome(theirs);
         ours
-    }))
+    })
 }
 
 impl Keepers {

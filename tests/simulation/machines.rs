@@ -11,11 +11,11 @@ use quorate_raft::wal::disk::Disk;
 use quorate_raft::{Store, Usage};
 use tokio::runtime::{Handle, Id};
 
-use super::cpu::Cpu;
-use super::dice::Dice;
-use super::disk::SimDisk;
-use super::store::SimStore;
-use super::wire::Wire;
+use crate::cpu::Cpu;
+use crate::dice::Dice;
+use crate::disk::SimDisk;
+use crate::store::SimStore;
+use crate::wire::Wire;
 
 /// When the simulation begins, since the Unix epoch: the first of January 2026.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);

@@ -7,6 +7,8 @@
 //!
 //! A seed runs in a process of its own: some counters live as long as one.
 
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
+
 mod cluster;
 mod cpu;
 mod damage;
@@ -15,10 +17,11 @@ mod disk;
 mod faults;
 mod harm;
 mod invariants;
+mod keeper;
 mod machines;
 mod master;
 mod oracle;
-pub(crate) mod processes;
+mod processes;
 mod routine;
 mod store;
 mod tests;

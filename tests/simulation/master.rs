@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate::internal::leader::{self, Sessions};
+use quorate::internal::protocol;
 use quorate_model::command::{DecideTask, ForgetWorker, SetEligibility};
 use quorate_model::{Command, Request, Task, TaskId, TaskStatus, Verdict, Worker, WorkerId};
 use quorate_raft::codec::{self, Service};
@@ -12,15 +14,13 @@ use quorate_raft::{Node, OpenError, Options, Start, ask_to_join, machine};
 use tokio_util::sync::CancellationToken;
 use turmoil::net::{TcpListener, TcpStream};
 
-use super::damage::Damage;
-use super::dice::Dice;
-use super::disk::{Image, SimDisk};
-use super::machines::Machines;
-use super::oracle::Oracle;
-use super::processes::Processes;
-use super::routine;
-use crate::leader::{self, Sessions};
-use crate::link;
+use crate::damage::Damage;
+use crate::dice::Dice;
+use crate::disk::{Image, SimDisk};
+use crate::machines::Machines;
+use crate::oracle::Oracle;
+use crate::processes::Processes;
+use crate::routine;
 
 /// Where every master listens.
 pub(super) const PORT: u16 = 7400;
@@ -480,7 +480,7 @@ async fn converse(
     let (connection, hello) = codec::accept(stream, node.cluster(), GREETING_MAX).await?;
     match hello.service {
         Service::Raft | Service::Forward => node.serve(connection, hello).await,
-        Service::Worker => sessions.serve(link::over(connection)).await,
+        Service::Worker => sessions.serve(protocol::over(connection)).await,
         Service::Files => {}
     }
     Ok(())

@@ -18,8 +18,8 @@ use quorate_raft::{Committed, ProposeError};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::dice::Dice;
-use super::routine::{is_metronome, pool};
+use crate::dice::Dice;
+use crate::routine::{is_metronome, pool};
 
 /// Tasks of a run.
 const TASKS: std::ops::RangeInclusive<u64> = 1..=4;

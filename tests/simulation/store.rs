@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_raft::{HistoryError, Pair, Range, Store, Tree};
 
-use super::dice::Dice;
+use crate::dice::Dice;
 
 type Maps = BTreeMap<String, BTreeMap<Vec<u8>, Vec<u8>>>;
 

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use super::verdict::{Verdict, judge};
+use crate::verdict::{Verdict, judge};
 
 /// Says which seed a process is to run.
 const SEED: &str = "QUORATE_SIMULATION_SEED";
@@ -96,7 +96,7 @@ type Told = BTreeMap<String, u64>;
 /// Runs a seed in a new process.
 fn run(seed: u64) -> Result<Told, String> {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "simulation::tests::a_seed_keeps_every_promise"]);
+    command.args(["--exact", "tests::a_seed_keeps_every_promise"]);
     command.args(["--test-threads=1", "--nocapture"]).env(SEED, seed.to_string());
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
@@ -104,7 +104,7 @@ fn run(seed: u64) -> Result<Told, String> {
         let panics = String::from_utf8_lossy(&output.stderr);
         return Err(format!(
             "{panics}\nto see it again: {SEED}={seed} QUORATE_SIMULATION_SHOW=1 cargo test \
-             --bin quorate -- --exact simulation::tests::a_seed_keeps_every_promise --nocapture"
+             --test simulator -- --exact tests::a_seed_keeps_every_promise --nocapture"
         ));
     }
     let told = text.lines().filter_map(|line| line.strip_prefix(MARK)?.rsplit_once(' '));

@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-use super::machines::Machines;
+use crate::machines::Machines;
 
 /// Shows the trace on standard error as it comes.
 const SHOW: &str = "QUORATE_SIMULATION_SHOW";

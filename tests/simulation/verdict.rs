@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use quorate_model::RunId;
 use quorate_raft::machine;
 
-use super::cluster::Cluster;
-use super::dice::Dice;
-use super::faults::Nemesis;
-use super::invariants::Invariants;
-use super::machines::Machines;
-use super::routine;
-use super::trace::Trace;
+use crate::cluster::Cluster;
+use crate::dice::Dice;
+use crate::faults::Nemesis;
+use crate::invariants::Invariants;
+use crate::machines::Machines;
+use crate::routine;
+use crate::trace::Trace;
 
 /// How long anything may go wrong, in milliseconds.
 const DANGER_MS: std::ops::RangeInclusive<u64> = 10_000..=40_000;

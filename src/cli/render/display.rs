@@ -8,9 +8,10 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use quorate_api::view::{RunView, TaskState};
 
+use super::duration;
 use super::output::{BOLD, DIM, PLAIN, counted, paint};
 use super::progress::{Progress, TaskNow};
-use super::span;
+use super::stdio::say;
 
 /// Spinner refresh interval.
 const TICK: Duration = Duration::from_millis(100);
@@ -57,8 +58,8 @@ impl Display {
         let line =
             format!("{DIM}{:>6}{PLAIN}  {text}", format!("{}.{}s", at / 1_000, at % 1_000 / 100));
         match &self.bars {
-            Some(bars) => bars.all.suspend(|| super::say(format_args!("{line}"))),
-            None => super::say(format_args!("{line}")),
+            Some(bars) => bars.all.suspend(|| say(format_args!("{line}"))),
+            None => say(format_args!("{line}")),
         }
     }
 
@@ -155,7 +156,7 @@ fn style(template: &str) -> ProgressStyle {
 /// Summarizes a finished run in one line.
 pub(crate) fn summary(run: &RunView) -> String {
     let state = run.state.text();
-    let took = run.duration_ms.map(span::show).unwrap_or_default();
+    let took = run.duration_ms.map(duration::show).unwrap_or_default();
     let (well, total) = (run.tasks.succeeded, run.tasks.total);
     let tasks = match (well, total) {
         (well, total) if well == total => counted(total, "task"),

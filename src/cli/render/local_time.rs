@@ -15,18 +15,18 @@ static USER_ZONE: LazyLock<TimeZone> = LazyLock::new(|| {
 });
 
 /// Formats a time as `2026-04-30 00:30:00 CEST`.
-pub(super) fn show(time: Time) -> String {
+pub(crate) fn show(time: Time) -> String {
     zoned(time, &USER_ZONE).strftime(SECONDS).to_string()
 }
 
 /// Like [`show`], with milliseconds.
-pub(super) fn precise(time: Time) -> String {
+pub(crate) fn precise(time: Time) -> String {
     zoned(time, &USER_ZONE).strftime(MILLISECONDS).to_string()
 }
 
 /// Formats a time in an IANA zone. Returns `None` if the zone is unknown, or if it has the same
 /// UTC offset as the user's zone at that time.
-pub(super) fn in_other_zone(time: Time, name: &str) -> Option<String> {
+pub(crate) fn in_other_zone(time: Time, name: &str) -> Option<String> {
     let there = zoned(time, &TimeZoneDatabase::bundled().get(name).ok()?);
     let differs = there.offset() != zoned(time, &USER_ZONE).offset();
     differs.then(|| format!("{} {name}", there.strftime("%Y-%m-%d %H:%M:%S")))

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use quorate_api::view::{AttemptState, AttemptView, TaskState, TaskView};
 use quorate_model::WorkerId;
 
-use super::span;
+use super::duration;
 
 /// The current state of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ impl TaskNow {
                 write_to(&mut sentence, format_args!(" on {worker}"));
             }
             (_, Some(took_ms)) if self.is_over() => {
-                write_to(&mut sentence, format_args!(" {}", span::show(took_ms)));
+                write_to(&mut sentence, format_args!(" {}", duration::show(took_ms)));
             }
             _ => {}
         }

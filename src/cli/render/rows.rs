@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::output::{Cell, Item};
 use super::progress::{asks, held, stuck, why};
 use super::worker_names::WorkerNames;
-use super::{local_time, span};
+use super::{duration, local_time};
 
 impl Item for RunView {
     const KIND: &'static str = "run";
@@ -62,18 +62,18 @@ impl Item for RunView {
 /// A task with the display name of its latest worker. Serializes as the task alone.
 #[derive(Clone, Debug, Serialize)]
 #[serde(transparent)]
-pub(super) struct TaskRow {
+pub(crate) struct TaskRow {
     task: TaskView,
     #[serde(skip)]
     worker: Option<String>,
 }
 
 impl TaskRow {
-    pub(super) fn new(task: TaskView, names: &WorkerNames) -> Self {
+    pub(crate) fn new(task: TaskView, names: &WorkerNames) -> Self {
         Self { worker: task.attempts.last().map(|attempt| names.of(attempt.worker)), task }
     }
 
-    pub(super) fn all(tasks: &[TaskView], names: &WorkerNames) -> Vec<Self> {
+    pub(crate) fn all(tasks: &[TaskView], names: &WorkerNames) -> Vec<Self> {
         tasks.iter().map(|task| Self::new(task.clone(), names)).collect()
     }
 }
@@ -218,7 +218,7 @@ impl Item for WorkerView {
 }
 
 /// Returns a worker's status as one word.
-pub(super) fn state_of(worker: &WorkerView) -> &'static str {
+pub(crate) fn state_of(worker: &WorkerView) -> &'static str {
     match worker.state {
         WorkerState::Live if worker.quarantine.is_some() => "quarantined",
         WorkerState::Live if worker.eligible => "live",
@@ -320,14 +320,14 @@ impl Item for ArtifactView {
     }
 }
 
-pub(super) fn age(since: Time, now_ms: u64) -> Cell {
-    span::show(now_ms.saturating_sub(since.0.0)).into()
+pub(crate) fn age(since: Time, now_ms: u64) -> Cell {
+    duration::show(now_ms.saturating_sub(since.0.0)).into()
 }
 
 /// The final duration, or the elapsed time if still running.
 fn took(ended_ms: Option<u64>, began: Option<Time>, now_ms: u64) -> Cell {
     let so_far = began.map(|began| now_ms.saturating_sub(began.0.0));
-    Cell::maybe(ended_ms.or(so_far).map(span::show))
+    Cell::maybe(ended_ms.or(so_far).map(duration::show))
 }
 
 fn activity(pause: Option<&PauseView>) -> Cell {
@@ -360,7 +360,7 @@ mod tests {
     use super::*;
 
     /// Sample API responses.
-    const VIEWS: &str = include_str!("../../tests/cli/views.json");
+    const VIEWS: &str = include_str!("../../../tests/cli/views.json");
 
     /// The current time for ages: shortly after the last timestamp in the samples.
     const NOW: &str = "2026-11-23T12:00:00Z";

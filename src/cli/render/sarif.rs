@@ -4,7 +4,7 @@ use quorate_api::spec::{Diagnostic, Label, Severity, Span};
 use serde_json::{Value, json};
 
 /// Builds a SARIF log with one run from files and their diagnostics.
-pub(super) fn log<'a>(files: impl IntoIterator<Item = (&'a str, &'a [Diagnostic])>) -> Value {
+pub(crate) fn log<'a>(files: impl IntoIterator<Item = (&'a str, &'a [Diagnostic])>) -> Value {
     let mut results = Vec::new();
     let mut rules: Vec<Value> = Vec::new();
     for (file, found) in files {

@@ -11,11 +11,11 @@ use quorate_model::WorkerId;
 
 /// The display names of workers.
 #[derive(Clone, Debug, Default)]
-pub(super) struct WorkerNames(BTreeMap<WorkerId, String>);
+pub(crate) struct WorkerNames(BTreeMap<WorkerId, String>);
 
 impl WorkerNames {
     /// Names all workers of a cluster.
-    pub(super) fn new(workers: &[WorkerView]) -> Self {
+    pub(crate) fn new(workers: &[WorkerView]) -> Self {
         let mut counts = BTreeMap::<&str, usize>::new();
         for worker in workers {
             *counts.entry(worker.name.as_str()).or_default() += 1;
@@ -28,12 +28,12 @@ impl WorkerNames {
     }
 
     /// Asks the cluster. If that fails, workers are shown by ID.
-    pub(super) async fn fetch(client: &Client) -> Self {
+    pub(crate) async fn fetch(client: &Client) -> Self {
         Self::new(&client.workers().await.unwrap_or_default())
     }
 
     /// Like [`fetch`](Self::fetch), but skips the request if no task has been on a worker.
-    pub(super) async fn for_tasks(client: &Client, tasks: &[TaskView]) -> Self {
+    pub(crate) async fn for_tasks(client: &Client, tasks: &[TaskView]) -> Self {
         if tasks.iter().all(|task| task.attempts.is_empty()) {
             return Self::default();
         }
@@ -41,7 +41,7 @@ impl WorkerNames {
     }
 
     /// Returns the display name of a worker.
-    pub(super) fn of(&self, id: WorkerId) -> String {
+    pub(crate) fn of(&self, id: WorkerId) -> String {
         self.0.get(&id).cloned().unwrap_or_else(|| id.to_string())
     }
 }
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn the_id_is_shown_only_for_a_shared_name_or_an_unknown_worker() {
         let views: serde_json::Value =
-            serde_json::from_str(include_str!("../../tests/cli/views.json")).unwrap();
+            serde_json::from_str(include_str!("../../../tests/cli/views.json")).unwrap();
         let mut workers: Vec<WorkerView> =
             serde_json::from_value(views["workers"].clone()).unwrap();
         workers[1].name = workers[0].name.clone();

@@ -18,7 +18,7 @@ const AT_ONCE: usize = 8;
 
 /// A workflow with its last run and next scheduled time.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Outlook {
+pub(crate) struct Outlook {
     workflow: WorkflowSummary,
     last: Option<RunView>,
     next: Option<InstantView>,
@@ -29,7 +29,7 @@ pub(super) struct Outlook {
 /// # Errors
 ///
 /// If the cluster is unreachable.
-pub(super) async fn look(client: &Client, limit: usize) -> Result<Page<Outlook>, Error> {
+pub(crate) async fn look(client: &Client, limit: usize) -> Result<Page<Outlook>, Error> {
     let Page { items, next_page_token, total } = client.workflows(None, limit).await?;
     let mut coming = BTreeMap::<Name, InstantView>::new();
     for schedule in client.schedules(None).await? {

@@ -3,14 +3,15 @@
 use std::io::{self, BufRead as _, IsTerminal as _};
 
 use super::exit::{Exit, Failure};
-use super::{Global, say};
+use super::options::Global;
+use crate::cli::render::stdio::say;
 
 /// Asks the user to confirm, unless `--yes` was given.
 ///
 /// # Errors
 ///
 /// Fails if the user declines or there is no terminal to prompt on.
-pub(super) fn confirm(global: &Global, question: &str) -> anyhow::Result<()> {
+pub(crate) fn confirm(global: &Global, question: &str) -> anyhow::Result<()> {
     if global.yes {
         return Ok(());
     }

@@ -9,8 +9,9 @@ use quorate_model::RunId;
 
 use super::context::{Cluster, Contexts};
 use super::exit::{Exit, Failure};
-use super::{Global, last_run};
-use crate::telemetry;
+use super::last_run;
+use super::options::Global;
+use crate::logging;
 
 /// The default server address.
 pub(crate) const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8780";
@@ -97,7 +98,7 @@ fn choose(
 ///
 /// If an address or the token is invalid, or the token file cannot be read.
 pub(crate) fn to(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
-    telemetry::tell_requests(global.verbose);
+    logging::tell_requests(global.verbose);
     let client = Client::new(addresses)?;
     let said = match &global.token {
         Some(said) => Some(said.clone()),
@@ -164,7 +165,7 @@ pub(crate) fn is_run(word: &str) -> bool {
 }
 
 /// Returns Quorate's directory under `$variable`, or under `$HOME/otherwise` if that is unset.
-pub(super) fn home(variable: &str, otherwise: &str) -> Option<PathBuf> {
+pub(crate) fn home(variable: &str, otherwise: &str) -> Option<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let folder = set(variable).map(PathBuf::from);
     let folder = folder.or_else(|| Some(PathBuf::from(set("HOME")?).join(otherwise)))?;

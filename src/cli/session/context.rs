@@ -1,4 +1,4 @@
-//! `config`: manages contexts, the named clusters in the user's config file.
+//! Contexts: the named clusters in the user's config file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -9,72 +9,30 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use anyhow::Context as _;
-use quorate_api::client::Client;
-use quorate_api::page::Page;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use super::connect::{self, now_ms};
 use super::exit::{Exit, Failure};
-use super::output::{Cell, Item, OutputArgs, print_list};
-use super::{Global, say, stdout};
-
-/// Subcommands of `quorate config`.
-#[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum ConfigVerb {
-    /// List contexts
-    #[command(visible_alias = "ls", aliases = ["list", "get-contexts"])]
-    Contexts(OutputArgs),
-    /// Create or replace a context
-    Set(SetArgs),
-    /// Set the current context
-    #[command(alias = "use-context")]
-    Use(NameArgs),
-    /// Delete a context
-    Rm(NameArgs),
-    /// Print the server addresses in use, one per line
-    View,
-}
-
-/// Arguments of `quorate config set`.
-#[derive(Clone, Debug, clap::Args)]
-pub(super) struct SetArgs {
-    /// Context name
-    name: String,
-    /// Server addresses
-    #[arg(value_name = "URL", required = true, value_delimiter = ',')]
-    nodes: Vec<String>,
-    /// Shell command that prints the token, such as 'pass show quorate'; replaces --token
-    #[arg(long, value_name = "COMMAND")]
-    credential_command: Option<String>,
-}
-
-/// Arguments of the subcommands that take only a context name.
-#[derive(Clone, Debug, clap::Args)]
-pub(super) struct NameArgs {
-    /// Context name
-    #[arg(id = "cluster", value_name = "NAME")]
-    name: String,
-}
 
 /// The contents of `$XDG_CONFIG_HOME/quorate/config.toml`, by default under `~/.config`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Contexts {
+pub(crate) struct Contexts {
     /// The current context.
-    pub(super) context: Option<String>,
-    contexts: BTreeMap<String, Cluster>,
+    pub(crate) context: Option<String>,
+    /// All contexts, by name.
+    pub(crate) contexts: BTreeMap<String, Cluster>,
 }
 
 /// The addresses and credentials of a context.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     /// Server addresses, tried in order.
-    pub(super) address: Vec<String>,
+    pub(crate) address: Vec<String>,
     /// The token, in the syntax of `--token`.
-    token: Option<String>,
+    pub(crate) token: Option<String>,
     /// A shell command that prints the token, so that it need not be stored in the file.
-    credential_command: Option<String>,
+    pub(crate) credential_command: Option<String>,
 }
 
 /// The cached output of the credential command. It runs only once, because it may prompt the user.
@@ -82,22 +40,22 @@ static TOLD: OnceLock<String> = OnceLock::new();
 
 impl Cluster {
     /// Creates a cluster without credentials.
-    pub(super) fn at(address: Vec<String>) -> Self {
+    pub(crate) fn at(address: Vec<String>) -> Self {
         Self { address, ..Self::default() }
     }
 
     /// Replaces the token.
-    pub(super) fn with(self, token: Option<String>) -> Self {
+    pub(crate) fn with(self, token: Option<String>) -> Self {
         Self { token, ..self }
     }
 
     /// Whether the token comes from a credential command.
-    pub(super) fn asks_a_command(&self) -> bool {
+    pub(crate) fn asks_a_command(&self) -> bool {
         self.credential_command.is_some()
     }
 
     /// Returns the stored token.
-    pub(super) fn kept_token(self) -> Option<String> {
+    pub(crate) fn kept_token(self) -> Option<String> {
         self.token
     }
 
@@ -106,7 +64,7 @@ impl Cluster {
     /// # Errors
     ///
     /// If the credential command fails or prints nothing.
-    pub(super) fn asker(&self) -> anyhow::Result<Option<String>> {
+    pub(crate) fn asker(&self) -> anyhow::Result<Option<String>> {
         let Some(command) = &self.credential_command else { return Ok(self.token.clone()) };
         if let Some(told) = TOLD.get() {
             return Ok(Some(told.clone()));
@@ -123,53 +81,8 @@ impl Cluster {
     }
 }
 
-/// Runs a `config` subcommand.
-///
-/// # Errors
-///
-/// If the context does not exist, or the file cannot be read or written.
-pub(super) fn config(global: &Global, verb: ConfigVerb) -> anyhow::Result<Exit> {
-    let mut contexts = Contexts::read()?;
-    match verb {
-        ConfigVerb::Contexts(output) => {
-            let mut out = stdout();
-            let page = Page::whole(contexts.rows());
-            print_list(&mut out, &output, &page.items, &page, now_ms())?;
-            out.flush()?;
-        }
-        ConfigVerb::Set(SetArgs { name, nodes, credential_command }) => {
-            // Validate the addresses now rather than on first use.
-            Client::new(&nodes)?;
-            // A credential command takes precedence over a token that is in the environment now.
-            let token = global.token.clone().filter(|_| credential_command.is_none());
-            let cluster = Cluster { address: nodes, token, credential_command };
-            contexts.keep(name, cluster);
-            contexts.write()?;
-        }
-        ConfigVerb::Use(NameArgs { name }) => {
-            contexts.find(&name)?;
-            contexts.context = Some(name);
-            contexts.write()?;
-        }
-        ConfigVerb::Rm(NameArgs { name }) => {
-            contexts.find(&name)?;
-            contexts.contexts.remove(&name);
-            contexts.context.take_if(|current| *current == name);
-            contexts.write()?;
-        }
-        ConfigVerb::View => {
-            let mut out = stdout();
-            connect::addresses(global)?.iter().try_for_each(|one| writeln!(out, "{one}"))?;
-            out.flush()?;
-            if let Some(path) = path() {
-                say(format_args!("contexts are stored in {}", path.display()));
-            }
-        }
-    }
-    Ok(Exit::Done)
-}
-
-fn path() -> Option<PathBuf> {
+/// Returns the path of the config file.
+pub(crate) fn path() -> Option<PathBuf> {
     Some(connect::home("XDG_CONFIG_HOME", ".config")?.join("config.toml"))
 }
 
@@ -179,7 +92,7 @@ impl Contexts {
     /// # Errors
     ///
     /// If the file is unreadable or invalid.
-    pub(super) fn read() -> anyhow::Result<Self> {
+    pub(crate) fn read() -> anyhow::Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
         match fs::read_to_string(&path) {
             Ok(text) => {
@@ -195,7 +108,7 @@ impl Contexts {
     /// # Errors
     ///
     /// If it does not exist.
-    pub(super) fn find(&self, name: &str) -> anyhow::Result<&Cluster> {
+    pub(crate) fn find(&self, name: &str) -> anyhow::Result<&Cluster> {
         self.contexts.get(name).ok_or_else(|| {
             let failure = Failure::new(Exit::NotFound, format!("context {name:?} not found"));
             failure.hint(format!("create it with `quorate config set {name} URL`")).into()
@@ -203,13 +116,13 @@ impl Contexts {
     }
 
     /// Adds or replaces a context. It becomes the current context if there is none.
-    pub(super) fn keep(&mut self, name: String, cluster: Cluster) {
+    pub(crate) fn keep(&mut self, name: String, cluster: Cluster) {
         self.context.get_or_insert_with(|| name.clone());
         self.contexts.insert(name, cluster);
     }
 
     /// Returns the context names.
-    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         self.contexts.keys()
     }
 
@@ -218,7 +131,7 @@ impl Contexts {
     /// # Errors
     ///
     /// If it cannot be written.
-    pub(super) fn write(&self) -> anyhow::Result<()> {
+    pub(crate) fn write(&self) -> anyhow::Result<()> {
         let path = path().context("neither XDG_CONFIG_HOME nor HOME is set")?;
         let failed = || format!("could not write {}", path.display());
         fs::create_dir_all(path.parent().context("the path has no parent")?)
@@ -245,38 +158,6 @@ impl Contexts {
             format!("\n[contexts.{name}]\naddress = [{}]\n{token}", address.join(", "))
         });
         context.chain(clusters).collect()
-    }
-
-    fn rows(&self) -> Vec<Row> {
-        let row = |(name, cluster): (&String, &Cluster)| Row {
-            name: name.clone(),
-            in_use: self.context.as_ref() == Some(name),
-            address: cluster.address.clone(),
-        };
-        self.contexts.iter().map(row).collect()
-    }
-}
-
-/// A row of `quorate config contexts`.
-#[derive(Debug, Serialize)]
-struct Row {
-    name: String,
-    in_use: bool,
-    address: Vec<String>,
-}
-
-impl Item for Row {
-    const KIND: &'static str = "context";
-    const HEADINGS: &'static [&'static str] = &["CONTEXT", "CURRENT", "ADDRESSES"];
-    const WIDE: usize = 0;
-
-    fn id(&self) -> String {
-        self.name.clone()
-    }
-
-    fn cells(&self, _: u64) -> Vec<Cell> {
-        let in_use = if self.in_use { "yes" } else { "" };
-        vec![self.id().into(), in_use.into(), self.address.join(",").into()]
     }
 }
 

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use quorate_api::spec::{self, Diagnostic, Parsed};
 
 use super::exit::{Exit, Failure};
-use super::say;
+use crate::cli::render::stdio::say;
 
 /// The file name that means standard input.
 const STDIN: &str = "-";
@@ -17,17 +17,17 @@ const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
 
 /// An unparsed workflow file.
 #[derive(Clone, Debug)]
-pub(super) struct Document {
+pub(crate) struct Document {
     /// The file name to show in messages.
-    pub(super) file: String,
+    pub(crate) file: String,
     /// The file's contents.
-    pub(super) source: String,
+    pub(crate) source: String,
     /// Whether it came from standard input.
-    pub(super) is_stdin: bool,
+    pub(crate) is_stdin: bool,
 }
 
 /// Returns whether a command-line argument names a file rather than a workflow.
-pub(super) fn is_file(word: &str) -> bool {
+pub(crate) fn is_file(word: &str) -> bool {
     word == STDIN || word.contains('/') || has_ending(Path::new(word))
 }
 
@@ -40,7 +40,7 @@ fn has_ending(path: &Path) -> bool {
 /// # Errors
 ///
 /// Fails if the input cannot be read or is not UTF-8.
-pub(super) fn read(file: &str) -> anyhow::Result<Document> {
+pub(crate) fn read(file: &str) -> anyhow::Result<Document> {
     if file == STDIN {
         let mut source = String::new();
         std::io::stdin().read_to_string(&mut source).context("could not read standard input")?;
@@ -55,7 +55,7 @@ pub(super) fn read(file: &str) -> anyhow::Result<Document> {
 /// # Errors
 ///
 /// Fails if a file cannot be read or a directory contains no workflow files.
-pub(super) fn read_all(files: &[String]) -> anyhow::Result<Vec<Document>> {
+pub(crate) fn read_all(files: &[String]) -> anyhow::Result<Vec<Document>> {
     let mut documents = Vec::new();
     for file in files {
         if !Path::new(file).is_dir() {
@@ -91,7 +91,7 @@ impl Document {
     /// # Errors
     ///
     /// Returns all diagnostics if the workflow is invalid.
-    pub(super) fn check(&self) -> Result<Parsed, Vec<Diagnostic>> {
+    pub(crate) fn check(&self) -> Result<Parsed, Vec<Diagnostic>> {
         spec::parse(&self.source, spec::name_of_file(&self.file).as_deref())
     }
 
@@ -100,7 +100,7 @@ impl Document {
     /// # Errors
     ///
     /// Fails if the workflow is invalid.
-    pub(super) fn parse(&self) -> anyhow::Result<Parsed> {
+    pub(crate) fn parse(&self) -> anyhow::Result<Parsed> {
         match self.check() {
             Ok(parsed) => {
                 self.tell(&parsed.warnings);
@@ -115,7 +115,7 @@ impl Document {
     }
 
     /// Prints diagnostics to stderr.
-    pub(super) fn tell(&self, found: &[Diagnostic]) {
+    pub(crate) fn tell(&self, found: &[Diagnostic]) {
         let text = spec::render_ansi(found, &self.file, &self.source);
         if !text.is_empty() {
             say(text.trim_end());

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use quorate_api::client;
 use quorate_api::error::{Fault, Problem};
 
-use super::output::{PLAIN, RED};
-use super::say;
+use crate::cli::render::output::{PLAIN, RED};
+use crate::cli::render::stdio::say;
 
 /// An exit code. Scripts rely on the numbers, so their meanings never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

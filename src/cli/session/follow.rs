@@ -10,8 +10,9 @@ use quorate_api::view::{ChangeView, RunView, TaskView};
 use quorate_model::{RunId, WorkerId};
 
 use super::connect::now_ms;
-use super::display::Display;
-use super::progress::{Progress, TaskNow};
+use crate::cli::render::display::Display;
+use crate::cli::render::progress::{Progress, TaskNow};
+use crate::cli::render::worker_names::WorkerNames;
 
 /// The long-poll timeout, used when streaming does not work.
 const POLL_WAIT: Duration = Duration::from_secs(10);
@@ -162,7 +163,7 @@ impl Follow {
 
     /// Fetches worker names. Falls back to worker ids if the request fails.
     async fn learn_workers(&mut self, tasks: &[TaskView]) {
-        self.workers.extend(super::worker_names::WorkerNames::fetch(&self.client).await);
+        self.workers.extend(WorkerNames::fetch(&self.client).await);
         for attempt in tasks.iter().flat_map(|task| &task.attempts) {
             self.workers.entry(attempt.worker).or_insert_with(|| attempt.worker.to_string());
         }

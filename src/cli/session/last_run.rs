@@ -20,7 +20,7 @@ const LATEST: &str = "last-run";
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Makes `@last` refer to `run` on this cluster. Failures are ignored.
-pub(super) async fn remember(client: &Client, run: RunId) {
+pub(crate) async fn remember(client: &Client, run: RunId) {
     let Some(directory) = directory() else { return };
     write(&directory.join(LATEST), run);
     let client = client.clone().with_deadline(RECORD_TIMEOUT);
@@ -34,7 +34,7 @@ pub(super) async fn remember(client: &Client, run: RunId) {
 /// # Errors
 ///
 /// If this user has started no run on this cluster, or the cluster is unreachable.
-pub(super) async fn find(client: &Client) -> anyhow::Result<RunId> {
+pub(crate) async fn find(client: &Client) -> anyhow::Result<RunId> {
     let none = || {
         Failure::new(Exit::NotFound, "@last is not set: you have not started a run on this cluster")
             .hint("list all runs with `quorate ls`")

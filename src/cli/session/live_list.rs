@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::connect::now_ms;
 use super::exit::Exit;
-use super::output::{Item, OutputArgs, print_list};
-use super::{say, stdout};
+use crate::cli::render::output::{Item, OutputArgs, print_list};
+use crate::cli::render::stdio::{say, stdout};
 
 /// Changes arrive in bursts. Those within this window cause a single refresh.
 const BURST: Duration = Duration::from_millis(200);
@@ -26,7 +26,7 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 /// # Errors
 ///
 /// If the cluster is unreachable, or stdout cannot be written.
-pub(super) async fn once<T: Item + Serialize>(
+pub(crate) async fn once<T: Item + Serialize>(
     output: &OutputArgs,
     look: impl AsyncFnOnce() -> Result<Page<T>, Error>,
 ) -> anyhow::Result<Exit> {
@@ -45,7 +45,7 @@ pub(super) async fn once<T: Item + Serialize>(
 /// # Errors
 ///
 /// If the cluster stays unreachable, or stdout cannot be written.
-pub(super) async fn again<T: Item + Serialize>(
+pub(crate) async fn again<T: Item + Serialize>(
     client: &Client,
     output: &OutputArgs,
     mut look: impl AsyncFnMut() -> Result<Page<T>, Error>,

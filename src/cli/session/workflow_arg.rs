@@ -3,14 +3,15 @@
 use quorate_api::view::WorkflowView;
 
 use super::exit::{Exit, Failure};
-use super::{Global, connect, document};
+use super::options::Global;
+use super::{connect, document};
 
 /// Reads `FILE`, `NAME` or `NAME@VERSION`.
 ///
 /// # Errors
 ///
 /// If the file is invalid, or the workflow or version does not exist.
-pub(super) async fn workflow(global: &Global, word: &str) -> anyhow::Result<WorkflowView> {
+pub(crate) async fn workflow(global: &Global, word: &str) -> anyhow::Result<WorkflowView> {
     if document::is_file(word) {
         return Ok(WorkflowView::draft(&document::read(word)?.parse()?));
     }

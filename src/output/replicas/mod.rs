@@ -23,8 +23,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use crate::range;
-use crate::retention::Kept;
+use super::range;
+use super::retention::Kept;
 use pack::{Pack, Piece};
 
 /// The connect timeout. It is short so that a down node does not delay trying others.

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use lz4_flex::block;
 use serde::{Deserialize, Serialize};
 
-use crate::range::Source;
+use crate::output::range::Source;
 
 /// The uncompressed block size. It equals the LZ4 window, so larger blocks would gain little.
 const BLOCK_BYTES: usize = 64 * 1024;
@@ -260,7 +260,7 @@ mod tests {
     use quorate_api::backend::ReadFrom;
 
     use super::*;
-    use crate::range;
+    use crate::output::range;
 
     /// Builds a pack from files with these contents.
     fn packed(files: &[(Option<&str>, &[u8])]) -> Vec<u8> {

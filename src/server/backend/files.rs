@@ -10,7 +10,7 @@ use quorate_raft::codec::{Connection, FrameError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::NodeBackend;
-use crate::copies::{self, Neighbour, Question};
+use crate::output::replicas::{self, Neighbour, Question};
 
 /// Extra time allowed for a read through the leader, on top of the read's own wait.
 const READ_MARGIN: Duration = Duration::from_secs(7);
@@ -105,8 +105,8 @@ impl NodeBackend {
         question: &Question,
         patience: Duration,
     ) -> Result<T, FrameError> {
-        let mut line = copies::connect(address, self.node.credentials()).await?;
-        copies::ask(&mut line, question, patience).await
+        let mut line = replicas::connect(address, self.node.credentials()).await?;
+        replicas::ask(&mut line, question, patience).await
     }
 
     fn neighbours(&self) -> Vec<Neighbour> {

@@ -22,15 +22,15 @@ use quorate_raft::{History, HistoryQuery, MemberRelease, Node, Release};
 use ring::hmac;
 use tokio::sync::broadcast;
 
-use crate::copies::Copies;
-use crate::courier::{Courier, Destination, Parcel};
-use crate::keyring::{self, Keyring};
-use crate::leader::Sessions;
-use crate::secret::Secret;
-use crate::tally::Tally;
-use crate::telemetry;
-use crate::vitals::Vitals;
-use crate::worker::Probe;
+use super::keyring::{self, Keyring};
+use super::leader::Sessions;
+use super::metrics;
+use super::metrics_history::Vitals;
+use super::notifier::{Courier, Destination, Parcel};
+use super::run_metrics::Tally;
+use crate::output::replicas::Copies;
+use crate::protocol::secret::Secret;
+use crate::protocol::status::WorkerProbe;
 
 /// How long a write or a linearizable read may take before it is answered without a result.
 /// Longer than an election, shorter than the patience of clients.
@@ -47,7 +47,7 @@ pub(crate) struct NodeBackend {
     keyring: Arc<Keyring>,
     courier: Arc<Courier>,
     /// The worker of this process, if it has one.
-    worker: Option<Probe>,
+    worker: Option<Box<dyn WorkerProbe>>,
     copies: Arc<Copies>,
     tally: Tally,
     vitals: Vitals,
@@ -61,7 +61,7 @@ impl NodeBackend {
         sessions: Arc<Sessions>,
         keyring: Arc<Keyring>,
         courier: Arc<Courier>,
-        worker: Option<Probe>,
+        worker: Option<Box<dyn WorkerProbe>>,
         copies: Arc<Copies>,
         vitals: Vitals,
     ) -> Self {
@@ -220,7 +220,7 @@ impl Backend for NodeBackend {
     }
 
     fn metrics(&self) -> String {
-        telemetry::metrics(&self.node, &self.sessions, self.worker.as_ref(), &self.tally)
+        metrics::metrics(&self.node, &self.sessions, self.worker.as_deref(), &self.tally)
     }
 
     fn vitals(&self) -> Vec<Vital> {

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::{DEADLINE, RETRY_AFTER};
-use crate::courier::{Courier, Destination, Parcel};
+use crate::server::notifier::{Courier, Destination, Parcel};
 
 /// A message on its way.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::DEADLINE;
-use crate::courier::{Courier, Destination};
+use crate::server::notifier::{Courier, Destination};
 
 /// How long before its end a certificate is told of: those that renew themselves do so earlier.
 const AHEAD: DurationMs = DurationMs(14 * DAY_MS);

@@ -15,7 +15,7 @@ use quorate_model::{Epoch, WorkerId};
 use tokio::time::Instant;
 
 use super::leases::DRIFT_PERCENT;
-use crate::protocol::Heard;
+use crate::protocol::messages::Heard;
 
 /// A clock that is off by more is not trusted with a lease: half of what the lease allows for.
 const DRIFT_PPM_MAX: f64 = DRIFT_PERCENT as f64 * 10_000.0 / 2.0;

@@ -30,7 +30,7 @@ use tracing::{debug, error, info};
 
 pub(crate) use sessions::Sessions;
 
-use crate::courier::Courier;
+use super::notifier::Courier;
 
 /// How long a proposal may take.
 const DEADLINE: Duration = Duration::from_secs(5);

@@ -27,9 +27,9 @@ use tracing::{debug, info, warn};
 use super::DEADLINE;
 use super::drift::Clocks;
 use super::leases::Leases;
-use crate::keyring::Keyring;
-use crate::link::Link;
-use crate::protocol::{FromWorker, ToWorker};
+use crate::protocol::link::Link;
+use crate::protocol::messages::{FromWorker, ToWorker};
+use crate::server::keyring::Keyring;
 use renewals::Renewal;
 
 /// How long a worker may take for its first words.

@@ -5,8 +5,8 @@
 
 mod certificate;
 mod mail;
-mod robot;
 mod script;
+mod signature;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,10 +22,10 @@ use quorate_model::{Channel, Name, Notice, Sealed, State};
 use quorate_raft::machine;
 use tracing::{info, warn};
 
+use super::keyring::Keyring;
 use crate::http::{Network, Question, Response, Trust, Way, address};
-use crate::keyring::Keyring;
-use crate::secret::Secret;
-use crate::worker::Masks;
+use crate::protocol::mask::Masks;
+use crate::protocol::secret::Secret;
 
 /// The delivery timeout. It allows for mail servers that do slow sender lookups.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -172,7 +172,7 @@ impl Courier {
             By::Http(_) => {
                 let mut options = options.clone();
                 if let Some((seal, secret)) = kind.seal.zip(options.get("secret")) {
-                    let signature = robot::sign(seal, secret, machine::wall_clock());
+                    let signature = signature::sign(seal, secret, machine::wall_clock());
                     options.insert(SIGNATURE.to_owned(), signature);
                 }
                 let telling = kind.telling(&options, letter).transpose()?;
@@ -240,7 +240,7 @@ mod tests {
 
     use super::*;
     use crate::http::LOOPBACK;
-    use crate::keyring::KeySource;
+    use crate::server::keyring::KeySource;
 
     async fn told(
         kind: &str,

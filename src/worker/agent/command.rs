@@ -5,14 +5,14 @@ use std::time::Duration;
 use quorate_model::{Dispatch, StopReason};
 use tokio::sync::oneshot;
 
-use crate::protocol::StartTask;
+use crate::protocol::messages::StartTask;
 
 /// See the [module](self).
 #[derive(Debug)]
 pub(crate) enum Wish {
-    /// As in [`ToWorker::Start`](crate::protocol::ToWorker::Start).
+    /// As in [`ToWorker::Start`](crate::protocol::messages::ToWorker::Start).
     Start(Box<StartTask>),
-    /// As in [`ToWorker::Stop`](crate::protocol::ToWorker::Stop).
+    /// As in [`ToWorker::Stop`](crate::protocol::messages::ToWorker::Stop).
     Stop(Dispatch, StopReason),
     /// Kill the tasks that must not outlive the registration, without reporting them.
     Quiesce {

@@ -6,9 +6,9 @@ use std::path::{Component, Path, PathBuf};
 
 use quorate_api::backend::READ_BYTES_MAX;
 
-use super::pattern;
-use super::place::Place;
+use super::directory::Place;
 use super::workspace::{Workspace, remove_all};
+use crate::glob;
 
 /// Maximum number of artifacts per attempt. More files belong in an archive.
 const ARTIFACTS_MAX: usize = 1_000;
@@ -50,7 +50,7 @@ fn put_back(new: &Path, work: &Path) -> io::Result<()> {
     for entry in fs::read_dir(new)? {
         let entry = entry?;
         let (from, to) = (entry.path(), work.join(entry.file_name()));
-        let is_list = entry.file_name().to_str().is_some_and(pattern::is_pattern);
+        let is_list = entry.file_name().to_str().is_some_and(glob::is_pattern);
         if entry.file_type()?.is_dir() {
             put_back(&from, &to)?;
         } else if !is_list && fs::symlink_metadata(&to).is_err() {
@@ -68,11 +68,11 @@ fn put_back(new: &Path, work: &Path) -> io::Result<()> {
 fn gather(work: &Path, kept: &Path, paths: &[String]) -> Result<(), String> {
     let (mut files, mut lists) = (Vec::new(), Vec::new());
     for path in paths {
-        if !pattern::is_pattern(path) {
+        if !glob::is_pattern(path) {
             files.push(path.clone());
             continue;
         }
-        let found = pattern::find(work, path, ARTIFACTS_MAX)?;
+        let found = glob::find(work, path, ARTIFACTS_MAX)?;
         files.extend_from_slice(&found);
         lists.push((PathBuf::from(path), found));
     }
@@ -129,8 +129,8 @@ fn share(from: &Path, to: &Path) -> io::Result<()> {
 pub(super) fn keep_what_is_there(workspace: &Workspace, place: &Place, paths: &[String]) {
     let work = workspace.work();
     let is_there = |path: &&String| {
-        if pattern::is_pattern(path) {
-            pattern::find(&work, path, ARTIFACTS_MAX).is_ok()
+        if glob::is_pattern(path) {
+            glob::find(&work, path, ARTIFACTS_MAX).is_ok()
         } else {
             find(&work, path).is_ok()
         }

@@ -1,10 +1,9 @@
 //! One attempt of a task, from the start request to the report.
 
 pub(crate) mod artifacts;
+pub(crate) mod directory;
 mod env;
 pub(crate) mod outputs;
-mod pattern;
-pub(crate) mod place;
 mod printed;
 mod workspace;
 
@@ -24,14 +23,14 @@ use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 
 use super::keeper::{self, Cause, Exit, Key, Spawn, Status};
-use super::logs::{Capture, Logs, Masks};
+use super::logs::{Capture, Logs};
 use super::task::{Context, Kinds};
-use crate::protocol::StartTask;
-use crate::secret::Secret;
+use crate::protocol::mask::Masks;
+use crate::protocol::messages::StartTask;
+use crate::protocol::secret::Secret;
 
+pub(crate) use directory::{Place, open_plain, run_directory};
 pub(crate) use env::BaseEnv;
-pub(crate) use pattern::find_files;
-pub(crate) use place::{Place, open_plain, run_directory};
 pub(crate) use printed::Printed;
 pub(crate) use workspace::{Workspace, Workspaces};
 

@@ -18,7 +18,7 @@ use std::path::Path;
 use quorate_model::{Json, Name, OUTPUT_BYTES_MAX};
 use serde_json::Value;
 
-use super::place::open_plain;
+use super::directory::open_plain;
 use super::printed::{self, Printed};
 
 /// How a line on stdout that is an output begins.

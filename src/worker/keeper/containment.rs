@@ -16,7 +16,7 @@ use std::time::Duration;
 use quorate_model::Containment;
 
 use super::super::sys::{self, FileLimit, Fork, Namespaces, Poll};
-use super::cell::{self, FromCell};
+use super::sandbox::{self, FromCell};
 use super::survivors;
 use super::wire::{MESSAGE_BYTES_MAX, decode};
 
@@ -135,7 +135,7 @@ impl Walls {
             Fork::Parent(pid) => Ok(Opened { pid, socket: ours }),
             Fork::Child => {
                 let lived = self.enter(me, &theirs);
-                let lived = lived.and_then(|flaw| cell::live(theirs, self.containment(), flaw));
+                let lived = lived.and_then(|flaw| sandbox::live(theirs, self.containment(), flaw));
                 end(if lived.is_ok() { 0 } else { 1 })
             }
         }

@@ -13,7 +13,7 @@ use quorate_model::Containment;
 use quorate_model::workflow::OnMasterLoss;
 
 use super::link::{Line, Program};
-use super::post::Post;
+use super::respawner::Post;
 use super::wire::{Note, Order, Term};
 
 /// The lasting keeper's subdirectory of the worker directory.

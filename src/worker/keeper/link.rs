@@ -32,6 +32,9 @@ pub(crate) struct Program {
     pub(crate) containment: Containment,
     /// Whether what it holds goes on when the lease ends.
     pub(crate) is_lasting: bool,
+    /// Connects to the keeper of a directory instead of starting a process. Only the simulation
+    /// sets this.
+    pub connector: Option<fn(&Path) -> io::Result<OwnedFd>>,
 }
 
 impl Default for Program {
@@ -42,6 +45,7 @@ impl Default for Program {
             arguments: vec!["keeper".into()],
             containment: Containment::Pidns,
             is_lasting: false,
+            connector: None,
         }
     }
 }
@@ -67,9 +71,8 @@ impl Keeper {
     /// Connects to the one that an earlier agent left in `dir`, or starts one there. It can be
     /// used once it says [`Note::Ready`].
     pub(crate) fn find_or_start(program: &Program, dir: &Path) -> io::Result<Self> {
-        #[cfg(test)]
-        if let Some(socket) = super::simulated::connect(dir) {
-            return Self::over(socket?);
+        if let Some(connect) = program.connector {
+            return Self::over(connect(dir)?);
         }
         match sys::connect(dir, SOCKET) {
             Ok(socket) => {

@@ -26,17 +26,15 @@
 //! The keeper makes no scheduling decisions, knows nothing about the cluster and reads no task
 //! output. It only holds the pipes open, so that a task can keep writing while no agent reads.
 
-mod cell;
-mod cells;
 mod containment;
 #[cfg(test)]
 mod fuzz;
 mod keepers;
 mod link;
 mod peer;
-mod post;
-#[cfg(test)]
-pub(crate) mod simulated;
+mod respawner;
+mod sandbox;
+mod sandboxes;
 mod survivors;
 mod wire;
 
@@ -51,9 +49,9 @@ use quorate_model::{Containment, DurationMs, mutant};
 
 use super::lease::BootNs;
 use super::sys::{self, Children, KillTimer, Poll};
-use cells::{Cells, News};
 use containment::Walls;
 use peer::{Gone, Peer};
+use sandboxes::{Cells, News};
 
 pub(crate) use keepers::{Keepers, LASTING, Said};
 #[cfg(test)]

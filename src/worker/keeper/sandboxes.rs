@@ -9,9 +9,9 @@ use quorate_model::{Containment, DurationMs, Usage};
 
 use super::super::lease::BootNs;
 use super::super::sys::{self, FileLimit, Reaped};
-use super::cell::{FromCell, ToCell, children, usage};
 use super::containment::{Opened, Walls};
 use super::peer::is_passing;
+use super::sandbox::{FromCell, ToCell, children, usage};
 use super::survivors::{self, Ledger, Slot};
 use super::wire::{
     Cause, Exit, Invocation, Key, MESSAGE_BYTES_MAX, Memo, Spawn, Status, decode, encode,

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use tokio::net::unix::pipe;
 
 use super::Follow;
-use super::mask::{Masked, Masks};
+use crate::protocol::mask::{Masked, Masks};
 use crate::worker::attempt::outputs::{LINE_PREFIX, Outputs};
 use crate::worker::attempt::{Place, open_plain};
 

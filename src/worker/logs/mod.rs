@@ -5,7 +5,6 @@
 //! written. Files are never read whole.
 
 mod capture;
-mod mask;
 
 use std::collections::HashMap;
 use std::io;
@@ -18,14 +17,13 @@ use quorate_api::backend::{Chunk, READ_WAIT_MAX, Read, ReadError, ReadFrom};
 use quorate_model::{Attempt, RunId, TaskId};
 use tokio::sync::Notify;
 
-use super::attempt::place::{self, open_to_read};
+use super::attempt::directory::{self, open_to_read};
 use super::attempt::{Place, artifacts, run_directory};
-use super::copier::Waiting;
-use crate::range;
-use crate::retention::Kept;
+use super::replicator::Waiting;
+use crate::output::range;
+use crate::output::retention::Kept;
 
 pub(crate) use capture::Capture;
-pub(crate) use mask::Masks;
 
 /// A log that is being written.
 #[derive(Debug, Default)]
@@ -105,7 +103,7 @@ impl Logs {
 
     /// Returns up to `max` finished attempts that have files and are not replicated.
     pub(super) fn uncopied_on_disk(&self, max: usize) -> io::Result<Vec<(TaskId, Attempt)>> {
-        let left = place::all(&self.attempts)?.filter(|&(task, attempt)| {
+        let left = directory::all(&self.attempts)?.filter(|&(task, attempt)| {
             !self.is_running(task, attempt) && !self.place(task, attempt).copied().exists()
         });
         Ok(left.take(max).collect())

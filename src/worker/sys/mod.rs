@@ -3,8 +3,8 @@
 //! The wrappers take and return only owned or borrowed descriptors and plain values, so callers
 //! cannot misuse them. The purpose of each call is documented at its call site.
 
-mod cell;
 mod process;
+mod sandbox;
 mod socket;
 mod timer;
 
@@ -16,8 +16,8 @@ use quorate_raft::machine;
 
 use super::lease::BootNs;
 
-pub(super) use cell::*;
 pub(super) use process::*;
+pub(super) use sandbox::*;
 pub(super) use socket::*;
 pub(super) use timer::*;
 

@@ -13,7 +13,7 @@ use quorate_expression::Context;
 use serde_json::{Map, Value};
 
 use super::super::keeper::MARKER;
-pub(super) use crate::failure::Failure;
+pub(super) use crate::http::failure::Failure;
 
 /// Exit code for a transient failure: `EX_TEMPFAIL` from sysexits.h.
 const MAY_PASS: u8 = 75;

@@ -13,9 +13,9 @@ use std::time::{Duration, SystemTime};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::super::attempt::find_files;
 use super::child::{Failure, Outputs};
 use super::{Context, Invocation, TaskKind};
+use crate::glob::find_files;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -4,7 +4,7 @@
 mod child;
 mod file;
 mod http;
-mod look;
+mod sensor;
 mod shell;
 #[cfg(feature = "sql")]
 mod sql;
@@ -81,7 +81,7 @@ async fn carry_out(kind: &str, spec: Value, told: &Told) -> Result<Outputs, Fail
     match kind {
         "http" => http::carry_out(spec, told).await,
         "file" => file::carry_out(&spec),
-        "look" => look::carry_out(spec, told).await,
+        "look" => sensor::carry_out(spec, told).await,
         #[cfg(feature = "sql")]
         "sql" => sql::carry_out(spec, told).await,
         other => Err(Failure::lasting(format!("{other:?} is not a built-in task kind"))),
@@ -108,7 +108,7 @@ impl Kinds {
     pub(crate) fn new(path: &str, settings: Settings) -> Self {
         LazyLock::force(&PROGRAM);
         let mut all = Self::single(path, settings.clone());
-        all.kinds.push(Box::new(look::Look::new(path, settings)));
+        all.kinds.push(Box::new(sensor::Look::new(path, settings)));
         all
     }
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::fixture::*;
-use crate::secret::{Secret, Secrets};
+use crate::protocol::secret::{Secret, Secrets};
 use crate::worker::attempt::{BaseEnv, Departure, Host, Prepared, Workspaces, memo_of, prepare};
 use crate::worker::keeper::Key;
 use crate::worker::logs::Logs;

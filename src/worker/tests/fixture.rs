@@ -21,9 +21,9 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use crate::copies;
-use crate::protocol::{FromWorker, StartTask, ToWorker};
-use crate::secret::Secrets;
+use crate::output::replicas;
+use crate::protocol::messages::{FromWorker, StartTask, ToWorker};
+use crate::protocol::secret::Secrets;
 use crate::worker::{Link, Profile, Program, Servers, Worker, WorkerHandle, WorkerOptions};
 
 /// The timeout for any event that a test expects.
@@ -108,7 +108,7 @@ impl Servers for Lines {
         Ok(Link { to_leader, from_leader })
     }
 
-    async fn files(&self, _address: &str) -> io::Result<copies::Line> {
+    async fn files(&self, _address: &str) -> io::Result<replicas::Line> {
         Err(io::ErrorKind::ConnectionRefused.into())
     }
 }

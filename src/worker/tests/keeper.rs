@@ -8,7 +8,7 @@ use quorate_model::{DurationMs, Epoch, WorkerId};
 
 use super::fixture::*;
 use super::processes::{children, keeper_in};
-use crate::protocol::FromWorker;
+use crate::protocol::messages::FromWorker;
 use crate::worker::keeper::{Invocation, Keeper, Key, Memo, Note, Order, Spawn, Term};
 use crate::worker::lease::BootNs;
 use crate::worker::sys;

@@ -11,7 +11,7 @@ use quorate_model::{Containment, Dispatch, DurationMs, Epoch, Outcome};
 
 use super::fixture::*;
 use super::processes::keeper_in;
-use crate::protocol::{FromWorker, StartTask, ToWorker};
+use crate::protocol::messages::{FromWorker, StartTask, ToWorker};
 use crate::worker::keeper::{LASTING, LOCK, Note, SOCKET, VERSION, encode};
 use crate::worker::sys;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_model::{DurationMs, Epoch, Outcome, WorkerId};
 
 use super::fixture::*;
-use crate::protocol::{FromWorker, ToWorker};
+use crate::protocol::messages::{FromWorker, ToWorker};
 
 const SHORT: DurationMs = DurationMs(1_500);
 

@@ -16,7 +16,7 @@ mod processes;
 #[test]
 fn keeper_process() {
     if let Some(dir) = fixture::argument_after("--dir") {
-        crate::telemetry::init("warn");
+        crate::logging::init("warn");
         let containment = fixture::argument_after("--containment").unwrap();
         let is_lasting = std::env::args().any(|argument| argument == "--lasting");
         super::keeper::run(dir.as_ref(), containment.parse().unwrap(), is_lasting);

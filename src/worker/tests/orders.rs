@@ -6,7 +6,7 @@ use quorate_model::{Epoch, Outcome, WorkerId};
 
 use super::fixture::*;
 use super::processes::keeper_in;
-use crate::protocol::{FromWorker, ToWorker};
+use crate::protocol::messages::{FromWorker, ToWorker};
 
 fn succeeded() -> Outcome {
     Outcome::Succeeded { outputs: None }

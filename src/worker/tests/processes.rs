@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::fixture::*;
 use super::keeper::{note, start};
-use crate::protocol::{FromWorker, ToWorker};
+use crate::protocol::messages::{FromWorker, ToWorker};
 use crate::worker::attempt::memo_of;
 use crate::worker::keeper::{Keeper, Note};
 use crate::worker::{Worker, WorkerHandle, sys};

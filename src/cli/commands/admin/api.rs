@@ -5,12 +5,13 @@ use std::io::{Read as _, Write as _};
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
 
-use super::exit::{Exit, Failure};
-use super::{Global, connect};
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// Arguments of `quorate api`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ApiArgs {
+pub(crate) struct ApiArgs {
     /// Optional HTTP method, then the path; the method defaults to get, or to post with --data
     #[arg(value_name = "METHOD PATH", num_args = 1..=2, required = true)]
     words: Vec<String>,
@@ -24,7 +25,7 @@ pub(super) struct ApiArgs {
 /// # Errors
 ///
 /// Fails if the method is unknown, the cluster rejects the request, or stdout cannot be written.
-pub(super) async fn api(global: &Global, args: ApiArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn api(global: &Global, args: ApiArgs) -> anyhow::Result<Exit> {
     let (method, path) = match &args.words[..] {
         [method, path] => (method.as_str(), path),
         [path] => (if args.body.is_some() { "post" } else { "get" }, path),

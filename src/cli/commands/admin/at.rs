@@ -7,18 +7,20 @@ use quorate_api::Gate;
 use quorate_raft::unpack;
 use tokio::net::TcpListener;
 
-use super::exit::{Exit, Failure};
-use super::scratch::Scratch;
+use super::raft_log;
 use super::snapshot::fetch;
-use super::{Cli, Global, Verb, dispatch, entries};
-use crate::past::Past;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::cli::session::scratch::Scratch;
+use crate::cli::{Cli, Verb, dispatch, parse};
+use crate::server::snapshot_backend::Past;
 
 /// Arguments of `quorate at`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Run `quorate log 0` to see the oldest available entry.")]
-pub(super) struct AtArgs {
+pub(crate) struct AtArgs {
     /// Log index; the command sees the state just after this entry
-    #[arg(value_name = "ENTRY", value_parser = entries::entry)]
+    #[arg(value_name = "ENTRY", value_parser = raft_log::entry)]
     entry: u64,
     /// Read-only command to run, with its arguments
     #[arg(
@@ -35,10 +37,10 @@ pub(super) struct AtArgs {
 /// # Errors
 ///
 /// Fails if the entry is no longer retained, the command is not read-only, or the command fails.
-pub(super) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
+pub(crate) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
     let AtArgs { entry, line } = args;
     let words = std::iter::once("quorate".to_owned()).chain(line);
-    let Cli { global: mut inner, verb } = super::parse(words).unwrap_or_else(|e| e.exit());
+    let Cli { global: mut inner, verb } = parse(words).unwrap_or_else(|e| e.exit());
     if !looks(&verb) {
         let failure = Failure::new(Exit::Usage, "`quorate at` supports only read-only commands");
         return Err(failure.hint("use ls, get, describe, why, schedule, pool or variable").into());

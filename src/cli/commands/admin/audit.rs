@@ -7,15 +7,18 @@ use quorate_api::time::{Span, Time};
 use quorate_api::view::DeedView;
 use quorate_model::UnixMs;
 
-use super::connect::{self, now_ms};
-use super::exit::Exit;
-use super::output::{Cell, Item, OutputArgs, print_list};
-use super::rows::age;
-use super::{Global, stdout};
+use crate::cli::commands::runs::list;
+use crate::cli::render::local_time;
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_list};
+use crate::cli::render::rows::age;
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
 
 /// Arguments of `quorate audit`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct AuditArgs {
+pub(crate) struct AuditArgs {
     /// Filter by target: run/ID, workflow/NAME, or a kind such as `secret`
     #[arg(value_name = "TARGET")]
     subjects: Vec<String>,
@@ -32,7 +35,7 @@ pub(super) struct AuditArgs {
     #[arg(long, value_name = "DURATION")]
     since: Option<Span>,
     /// Maximum number of records to show, newest first
-    #[arg(long, default_value_t = 50, value_parser = super::list::limit)]
+    #[arg(long, default_value_t = 50, value_parser = list::limit)]
     limit: usize,
     #[command(flatten)]
     output: OutputArgs,
@@ -43,7 +46,7 @@ pub(super) struct AuditArgs {
 /// # Errors
 ///
 /// Fails if the cluster is unreachable or the caller may not read the audit trail.
-pub(super) async fn audit(global: &Global, args: AuditArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn audit(global: &Global, args: AuditArgs) -> anyhow::Result<Exit> {
     let AuditArgs { subjects, who, verbs, workflows, since, limit, output } = args;
     let after = since.map(|Span(since)| Time(UnixMs(now_ms().saturating_sub(since.0))));
     let query = AuditQuery { who, verbs, subjects, workflows, after, limit };
@@ -74,7 +77,7 @@ impl Item for DeedView {
             self.verb.clone().into(),
             self.subject.clone().into(),
             Cell::maybe(self.workflow.as_ref()),
-            super::local_time::show(self.at).into(),
+            local_time::show(self.at).into(),
         ]
     }
 }

@@ -7,16 +7,20 @@ use quorate_api::page::Page;
 use quorate_api::view::{Channel, ChannelView};
 use quorate_model::AlertKind;
 
-use super::connect::{self, now_ms};
-use super::exit::Exit;
-use super::output::{BOLD, Cell, Item, OutputArgs, PLAIN, print_id, print_list, print_one};
-use super::rows::age;
 use super::setting::{self, RmArgs};
-use super::{Global, say, stdout};
+use crate::cli::render::local_time;
+use crate::cli::render::output::{
+    BOLD, Cell, Item, OutputArgs, PLAIN, print_id, print_list, print_one,
+};
+use crate::cli::render::rows::age;
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::{Global, key_value};
 
 /// Subcommands of `quorate channel`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum ChannelVerb {
+pub(crate) enum ChannelVerb {
     /// Create or replace a channel
     Set(SetArgs),
     /// Show a channel and its delivery status
@@ -31,7 +35,7 @@ pub(super) enum ChannelVerb {
 
 /// Arguments of `quorate channel set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct SetArgs {
+pub(crate) struct SetArgs {
     /// Channel name that workflows refer to, as in `to: ops`
     name: String,
     /// Channel kind: webhook, slack, dingtalk, wecom, feishu, telegram, pagerduty, alertmanager,
@@ -39,7 +43,7 @@ pub(super) struct SetArgs {
     kind: String,
     /// Options for this kind, such as url='${{ secrets.SLACK_URL }}'; omit them to see which are
     /// required
-    #[arg(value_name = "NAME=VALUE", value_parser = super::key_value)]
+    #[arg(value_name = "NAME=VALUE", value_parser = key_value)]
     options: Vec<(String, String)>,
     /// Events to send for the cluster and for workflows without `alerts` [default: all problems]
     #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = event)]
@@ -53,7 +57,7 @@ pub(super) struct SetArgs {
 
 /// Arguments of `quorate channel get`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct GetArgs {
+pub(crate) struct GetArgs {
     /// Channel name
     name: String,
     #[command(flatten)]
@@ -62,7 +66,7 @@ pub(super) struct GetArgs {
 
 /// Arguments of `quorate channel test`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct TestArgs {
+pub(crate) struct TestArgs {
     /// Channel name
     name: String,
 }
@@ -79,7 +83,7 @@ fn event(text: &str) -> Result<AlertKind, String> {
 /// # Errors
 ///
 /// Fails if the channel does not exist, its settings are invalid, or the test delivery fails.
-pub(super) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut out = stdout();
     match verb {
@@ -114,7 +118,7 @@ pub(super) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Resul
 
 fn print(out: &mut dyn std::io::Write, found: &ChannelView) -> std::io::Result<()> {
     let ChannelView { channel, pending, sent, failed, last_sent_at, trouble, .. } = found;
-    let last_sent_at = last_sent_at.map(super::local_time::show);
+    let last_sent_at = last_sent_at.map(local_time::show);
     let Channel { kind, options, when, every, .. } = &channel.content;
     let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
     field("Channel", format!("{} v{}", channel.name, channel.version))?;

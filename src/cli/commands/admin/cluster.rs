@@ -7,18 +7,20 @@ use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
 use quorate_api::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
 
-use super::confirm::confirm;
-use super::connect::{self, now_ms};
-use super::exit::{Exit, Failure};
-use super::output::{
+use super::health;
+use super::upgrade::{self, UpgradeVerb};
+use crate::cli::render::output::{
     BOLD, GREEN, OutputArgs, PLAIN, RED, counted, print_done, print_id, print_list, size,
 };
-use super::upgrade::{self, UpgradeVerb};
-use super::{Global, health, say, stdout};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::confirm::confirm;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// What `quorate cluster` can do.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum ClusterVerb {
+pub(crate) enum ClusterVerb {
     /// Show cluster status as seen by the responding node
     Status(OutputArgs),
     /// Check the health of every node; exit with 1 if any is unhealthy
@@ -43,7 +45,7 @@ pub(super) enum ClusterVerb {
 
 /// What `quorate cluster add` is told.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct AddArgs {
+pub(crate) struct AddArgs {
     /// Address of the new node
     #[arg(value_name = "HOST:PORT")]
     node: String,
@@ -56,7 +58,7 @@ pub(super) struct AddArgs {
 
 /// What the verbs are told that are about one node.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct NodeArgs {
+pub(crate) struct NodeArgs {
     /// Node id
     node: u64,
     #[command(flatten)]
@@ -66,7 +68,7 @@ pub(super) struct NodeArgs {
 /// What `quorate cluster leader` is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(super) struct LeaderArgs {
+pub(crate) struct LeaderArgs {
     #[command(subcommand)]
     verb: Option<LeaderVerb>,
     #[command(flatten)]
@@ -90,7 +92,7 @@ enum LeaderVerb {
 /// # Errors
 ///
 /// If the cluster does not answer, or does not do it.
-pub(super) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut out = stdout();
     match verb {

@@ -14,10 +14,13 @@ use quorate_model::Containment;
 use quorate_raft::{Room, Usage};
 use serde::Serialize;
 
-use super::exit::{Exit, Failure};
-use super::output::{Cell, Item, OutputArgs, print_list, size};
-use super::{Global, block_on, connect, stdout};
-use crate::config::LISTEN_DEFAULT;
+use crate::cli::block_on;
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_list, size};
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::daemon::config::LISTEN_DEFAULT;
 use crate::worker::{best_containment, is_clock_synchronised};
 
 /// The number of fsyncs measured: enough for a median, and under a second on most disks.
@@ -41,7 +44,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Arguments of `quorate doctor`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct DoctorArgs {
+pub(crate) struct DoctorArgs {
     /// Data directory to check
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     data: PathBuf,
@@ -92,7 +95,7 @@ impl Finding {
 /// # Errors
 ///
 /// Fails if a node or a worker would not work here, or if stdout cannot be written.
-pub(super) fn doctor(global: &Global, args: &DoctorArgs) -> anyhow::Result<Exit> {
+pub(crate) fn doctor(global: &Global, args: &DoctorArgs) -> anyhow::Result<Exit> {
     let containment = containment(best_containment());
     let node = ask(global);
     let folder = existing(&args.data);

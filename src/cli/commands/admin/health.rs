@@ -11,10 +11,11 @@ use quorate_api::view::{ClusterView, MemberView};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::connect::{self, now_ms};
-use super::exit::{Exit, Failure};
-use super::output::{Cell, Item, OutputArgs, print_list};
-use super::{Global, stdout};
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_list};
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// Timeout of a request to one node.
 const NODE_DEADLINE: Duration = Duration::from_secs(3);
@@ -47,7 +48,7 @@ struct Health {
 /// # Errors
 ///
 /// Fails if any node is unhealthy or the cluster is unreachable.
-pub(super) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let of_all = client.cluster().await?;
     let mut found = Vec::new();
@@ -98,7 +99,7 @@ fn trouble(view: &ClusterView, committed: u64) -> Option<String> {
 /// # Errors
 ///
 /// Fails if the cluster is unreachable.
-pub(super) async fn debug(global: &Global) -> anyhow::Result<Exit> {
+pub(crate) async fn debug(global: &Global) -> anyhow::Result<Exit> {
     let members = connect::client(global).await?.members().await?;
     let mut nodes = Vec::new();
     for member in members {

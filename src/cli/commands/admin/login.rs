@@ -2,9 +2,12 @@
 
 use quorate_api::client::Error;
 
-use super::context::{Cluster, Contexts};
-use super::exit::{Exit, Failure};
-use super::{Global, connect, say, secret};
+use super::secret;
+use crate::cli::render::stdio::say;
+use crate::cli::session::connect;
+use crate::cli::session::context::{Cluster, Contexts};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// The context name used when none is given.
 const NAME_DEFAULT: &str = "default";
@@ -12,7 +15,7 @@ const NAME_DEFAULT: &str = "default";
 /// Arguments of `quorate login`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Prompts for a token without echoing it, or reads it from standard input.")]
-pub(super) struct LoginArgs {
+pub(crate) struct LoginArgs {
     /// Context name [default: the current context, or `default` if URL is given]
     #[arg(id = "cluster", value_name = "NAME")]
     name: Option<String>,
@@ -27,7 +30,7 @@ pub(super) struct LoginArgs {
 /// # Errors
 ///
 /// Fails if the context is unknown, or if the cluster is unreachable or rejects the token.
-pub(super) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Exit> {
     if global.token.is_some() {
         let message = "cannot log in while --token or QUORATE_TOKEN is set, because they override \
                        a saved token";

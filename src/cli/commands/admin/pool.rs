@@ -4,14 +4,15 @@ use std::io::Write as _;
 
 use quorate_api::page::Page;
 
-use super::connect::{self, now_ms};
-use super::exit::Exit;
-use super::output::{OutputArgs, print_id, print_list, print_one};
-use super::{Global, stdout};
+use crate::cli::render::output::{OutputArgs, print_id, print_list, print_one};
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
 
 /// Subcommands of `quorate pool`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum PoolVerb {
+pub(crate) enum PoolVerb {
     /// Create or resize a pool; with 0 slots, running tasks finish and no new ones start
     Set(SetArgs),
     /// Show a pool and the tasks using it
@@ -24,7 +25,7 @@ pub(super) enum PoolVerb {
 
 /// Arguments of `quorate pool set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct SetArgs {
+pub(crate) struct SetArgs {
     /// Pool name that tasks refer to, as in `pool: reports`
     name: String,
     /// Number of slots
@@ -35,7 +36,7 @@ pub(super) struct SetArgs {
 
 /// Arguments of `quorate pool get`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct NameArgs {
+pub(crate) struct NameArgs {
     /// Pool name
     name: String,
     #[command(flatten)]
@@ -44,14 +45,14 @@ pub(super) struct NameArgs {
 
 /// Arguments of `quorate pool ls`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     output: OutputArgs,
 }
 
 /// Arguments of `quorate pool rm`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct RemoveArgs {
+pub(crate) struct RemoveArgs {
     /// Pool names
     #[arg(required = true)]
     names: Vec<String>,
@@ -62,7 +63,7 @@ pub(super) struct RemoveArgs {
 /// # Errors
 ///
 /// Fails if the pool does not exist, a pool to delete is in use, or the cluster is unreachable.
-pub(super) async fn pool(global: &Global, verb: PoolVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn pool(global: &Global, verb: PoolVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut out = stdout();
     match verb {

@@ -7,10 +7,13 @@ use quorate_api::page::Page;
 use quorate_api::view::EntryView;
 use serde_json::Value;
 
-use super::connect::{self, now_ms};
-use super::exit::Exit;
-use super::output::{Cell, Format, Item, OutputArgs, Table, print_list};
-use super::{Global, stdout};
+use crate::cli::commands::runs::list;
+use crate::cli::render::local_time;
+use crate::cli::render::output::{Cell, Format, Item, OutputArgs, Table, print_list};
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
 
 /// The polling interval for `--follow`.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -20,12 +23,12 @@ const SAID_MAX: usize = 96;
 
 /// Arguments of `quorate log`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct LogArgs {
+pub(crate) struct LogArgs {
     /// Log index to start from [default: show the latest entries]
     #[arg(value_name = "ENTRY", value_parser = entry)]
     from: Option<u64>,
     /// Maximum number of entries to show
-    #[arg(short = 'n', long, default_value_t = 20, value_parser = super::list::limit)]
+    #[arg(short = 'n', long, default_value_t = 20, value_parser = list::limit)]
     limit: usize,
     /// Stream new entries as they are committed
     #[arg(short, long)]
@@ -35,7 +38,7 @@ pub(super) struct LogArgs {
 }
 
 /// Parses a log index: `4711`, or `@4711` as other commands print it.
-pub(super) fn entry(text: &str) -> Result<u64, String> {
+pub(crate) fn entry(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix('@').unwrap_or(text).parse();
     number.map_err(|_| format!("invalid log index {text:?}; expected a number such as 4711"))
 }
@@ -45,7 +48,7 @@ pub(super) fn entry(text: &str) -> Result<u64, String> {
 /// # Errors
 ///
 /// Fails if the node no longer retains the entries or stdout cannot be written.
-pub(super) async fn log(global: &Global, args: LogArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn log(global: &Global, args: LogArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let LogArgs { mut from, limit, follow, mut output } = args;
     loop {
@@ -74,7 +77,7 @@ fn print(out: &mut dyn Write, args: &OutputArgs, page: &Page<EntryView>) -> io::
     let all = if args.format == Format::Wide { usize::MAX } else { SAID_MAX };
     let mut table = Table::new(&["ENTRY", "TIME", "COMMAND", "DETAILS"], !args.no_headers);
     for entry in &page.items {
-        let at = entry.at.map(super::local_time::precise).unwrap_or_default();
+        let at = entry.at.map(local_time::precise).unwrap_or_default();
         let row = |name: &str, says: String| {
             let says: String = says.chars().take(all).collect();
             vec![format!("@{}", entry.index).into(), at.clone().into(), name.into(), says.into()]

@@ -6,11 +6,13 @@ use std::path::PathBuf;
 use quorate_raft::{Remains, recover as go_on, remains};
 use serde::Serialize;
 
-use super::confirm::confirm;
-use super::exit::Exit;
-use super::output::{BOLD, Cell, Item, OutputArgs, PLAIN, RED, print_one};
-use super::{Global, connect, say, stdout};
-use crate::cluster_key;
+use crate::cli::render::output::{BOLD, Cell, Item, OutputArgs, PLAIN, RED, print_one};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::confirm::confirm;
+use crate::cli::session::connect;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
+use crate::daemon::cluster_key;
 
 /// Arguments of `quorate recover`.
 #[derive(Clone, Debug, clap::Args)]
@@ -19,7 +21,7 @@ use crate::cluster_key;
                   Run it on every surviving node, then recover from the one with the highest \
                   TERM. If several tie, choose the one with the highest ENTRY."
 )]
-pub(super) struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// Data directory of the node, which must be stopped
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     data: PathBuf,
@@ -78,7 +80,7 @@ impl Item for View {
 ///
 /// Fails if the directory holds no node, the node is running, its files are invalid, or the user
 /// does not confirm.
-pub(super) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Result<Exit> {
     let RecoverArgs { data: folder, force_new_cluster, output } = args;
     let view = View::from(remains(&folder).await?);
     let mut out = stdout();

@@ -9,20 +9,23 @@ use console::Term;
 use quorate_api::view::{Secret, SecretKeyView, SettingView};
 use serde::Serialize;
 
-use super::connect::{self, now_ms};
-use super::exit::{Exit, Failure};
-use super::output::{Cell, Item, OutputArgs, print_id, print_list};
-use super::rows::age;
 use super::setting::{self, RmArgs, version};
-use super::{Global, block_on, say, stdout, usage};
-use crate::keyring;
+use crate::cli::block_on;
+use crate::cli::commands::help::usage;
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_id, print_list};
+use crate::cli::render::rows::age;
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::server::keyring;
 
 const VALUE_HINT: &str = "the value is never an argument: run `quorate secret set NAME` and enter \
                           it at the prompt, or pass it on standard input";
 
 /// Subcommands of `quorate secret`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum SecretVerb {
+pub(crate) enum SecretVerb {
     /// Set a secret from standard input or a hidden prompt
     Set(SetArgs),
     /// List secrets, without their values
@@ -39,7 +42,7 @@ pub(super) enum SecretVerb {
 
 /// Arguments of `quorate secret set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct SetArgs {
+pub(crate) struct SetArgs {
     /// Secret name, which is also its environment variable in tasks, such as PG_URL
     name: String,
     #[command(flatten)]
@@ -48,7 +51,7 @@ pub(super) struct SetArgs {
 
 /// Arguments of `quorate secret new-key`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct NewKeyArgs {
+pub(crate) struct NewKeyArgs {
     /// Key file; if missing, it is created readable only by its owner
     file: PathBuf,
 }
@@ -57,7 +60,7 @@ pub(super) struct NewKeyArgs {
 ///
 /// clap repeats the offending argument in its message and its tips, and stderr often ends up in
 /// CI logs.
-pub(super) fn redact(error: clap::Error, words: &[OsString]) -> clap::Error {
+pub(crate) fn redact(error: clap::Error, words: &[OsString]) -> clap::Error {
     let quotes_nothing =
         [ErrorKind::MissingRequiredArgument, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
     if !error.use_stderr() || quotes_nothing.contains(&error.kind()) || !may_hold_value(words) {
@@ -104,7 +107,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
 /// # Errors
 ///
 /// If the secret does not exist, or the cluster has no encryption key.
-pub(super) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
+pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
     match verb {
         SecretVerb::NewKey(args) => {
             let id = keyring::add_key(&args.file)?;
@@ -146,7 +149,7 @@ pub(super) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> 
 /// # Errors
 ///
 /// If the value is empty or cannot be read.
-pub(super) fn ask(what: &str, command: &str) -> anyhow::Result<String> {
+pub(crate) fn ask(what: &str, command: &str) -> anyhow::Result<String> {
     let terminal = Term::stderr();
     let mut value = String::new();
     if io::IsTerminal::is_terminal(&io::stdin()) && terminal.is_term() {

@@ -11,15 +11,17 @@ use quorate_model::Containment;
 use quorate_raft::ClusterId;
 use quorate_raft::codec::Credentials;
 
-use super::exit::{Exit, Failure};
-use super::signals::{Stop, Stops};
-use super::{Global, connect, say, stdout, worker};
-use crate::capacity::{self, Cores, Memory};
-use crate::cluster_key;
-use crate::config::{Config, Overrides, Span};
+use super::worker;
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, key_value};
+use crate::cli::session::signals::{Stop, Stops};
+use crate::daemon::config::{Config, Overrides, Span};
+use crate::daemon::{Farewell, Server, StartError, cluster_key};
 use crate::http::Network;
-use crate::seeds::{self, Seeds};
-use crate::server::{Farewell, Server, StartError};
+use crate::worker::capacity::{self, Cores, Memory};
+use crate::worker::discovery::{self, Seeds};
 use crate::worker::{Worker, WorkerOptions};
 
 /// The grace period for running tasks when a worker stops. Matches the Kubernetes default.
@@ -27,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Arguments of `quorate server`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ServerArgs {
+pub(crate) struct ServerArgs {
     /// Start a single-node development cluster, with data in ./quorate-data
     #[arg(long)]
     dev: bool,
@@ -85,9 +87,9 @@ pub(super) struct ServerArgs {
 /// Arguments of `quorate worker`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(super) struct WorkerArgs {
+pub(crate) struct WorkerArgs {
     #[command(subcommand)]
-    pub(super) verb: Option<worker::WorkerVerb>,
+    pub(crate) verb: Option<worker::WorkerVerb>,
     /// Server addresses; one is enough if the others are reachable from here [default: from
     /// --address or the current context]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
@@ -104,7 +106,7 @@ pub(super) struct WorkerArgs {
 
 /// Arguments of `quorate keeper`, passed by a worker.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct KeeperArgs {
+pub(crate) struct KeeperArgs {
     /// Data directory of the worker
     #[arg(long)]
     dir: PathBuf,
@@ -118,7 +120,7 @@ pub(super) struct KeeperArgs {
 
 /// Arguments of `quorate task`, passed by a keeper.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct TaskArgs {
+pub(crate) struct TaskArgs {
     /// Task kind
     kind: String,
     /// File with the task specification
@@ -126,13 +128,13 @@ pub(super) struct TaskArgs {
 }
 
 /// Runs a task of a built-in kind, one that needs no external program.
-pub(super) fn task(args: &TaskArgs) -> ExitCode {
+pub(crate) fn task(args: &TaskArgs) -> ExitCode {
     crate::worker::run_child(&args.kind, &args.spec)
 }
 
 /// Runs the keeper, the single-threaded process that starts and kills a worker's tasks.
-pub(super) fn keeper(args: &KeeperArgs) -> Exit {
-    crate::telemetry::init("info");
+pub(crate) fn keeper(args: &KeeperArgs) -> Exit {
+    crate::logging::init("info");
     match crate::worker::keeper::run(&args.dir, args.containment, args.lasting) {
         ExitCode::SUCCESS => Exit::Done,
         _ => Exit::Error,
@@ -146,7 +148,7 @@ struct WorkerSettings {
     #[arg(long)]
     name: Option<String>,
     /// Set a label that tasks can select with `runs_on` (repeatable)
-    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = super::key_value)]
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
     /// Worker group that tasks can select with `group`; short for --label group=NAME
     #[arg(long, value_name = "NAME")]
@@ -210,8 +212,8 @@ impl From<ServerArgs> for Overrides {
 /// # Errors
 ///
 /// Fails if the node does not start or its storage fails.
-pub(super) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
-    crate::telemetry::init("info");
+pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
+    crate::logging::init("info");
     let file = args.config.clone();
     let config = Config::load(file.as_deref(), args.into())?;
     let is_dev = config.dev;
@@ -264,14 +266,14 @@ fn not_started(error: StartError) -> anyhow::Error {
 /// # Errors
 ///
 /// Fails if the worker does not start.
-pub(super) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<Exit> {
-    crate::telemetry::init("info");
+pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<Exit> {
+    crate::logging::init("info");
     #[rustfmt::skip]
     let WorkerSettings {
         name, labels, group, slots, cpu, memory, containment, http_allow,
     } = args.worker;
     let (labels, resources) = (all_labels(labels, group), capacity::offered(cpu, memory));
-    let profile = seeds::profile(name.as_deref(), &labels, slots, resources)?;
+    let profile = discovery::profile(name.as_deref(), &labels, slots, resources)?;
     let servers = if args.server.is_empty() { connect::addresses(global)? } else { args.server };
     let servers = servers.iter().map(|server| connect::host_and_port(server)).collect();
     let key = args.cluster_key.as_deref().map(cluster_key::read).transpose()?;

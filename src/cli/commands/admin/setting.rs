@@ -10,16 +10,17 @@ use quorate_model::{LogIndex, VersionTag};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::connect::{self, now_ms};
-use super::describe::plain;
-use super::exit::{Exit, Failure};
-use super::output::{Cell, Format, Item, OutputArgs, print_id, print_list, print_one};
-use super::rows::age;
-use super::{Global, stdout};
+use crate::cli::commands::runs::describe::plain;
+use crate::cli::render::output::{Cell, Format, Item, OutputArgs, print_id, print_list, print_one};
+use crate::cli::render::rows::age;
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, key_value};
 
 /// Subcommands of `quorate variable`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum VariableVerb {
+pub(crate) enum VariableVerb {
     /// Set a variable, available to templates as vars.NAME
     Set(SetVariableArgs),
     /// Print the value of a variable
@@ -32,7 +33,7 @@ pub(super) enum VariableVerb {
 
 /// Subcommands of `quorate environment`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum EnvironmentVerb {
+pub(crate) enum EnvironmentVerb {
     /// Set variables in an environment, keeping its other variables
     Set(SetEnvironmentArgs),
     /// Print the variables of an environment
@@ -45,7 +46,7 @@ pub(super) enum EnvironmentVerb {
 
 /// Arguments of `quorate variable set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct SetVariableArgs {
+pub(crate) struct SetVariableArgs {
     /// Variable name: letters, digits and '_'
     name: String,
     /// Value, or @FILE to read it from a file
@@ -59,11 +60,11 @@ pub(super) struct SetVariableArgs {
 
 /// Arguments of `quorate environment set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct SetEnvironmentArgs {
+pub(crate) struct SetEnvironmentArgs {
     /// Environment name; a workflow or a task selects it with `environment: NAME`
     name: String,
     /// Variables to set; values can be templates
-    #[arg(value_name = "NAME=VALUE", value_parser = super::key_value)]
+    #[arg(value_name = "NAME=VALUE", value_parser = key_value)]
     env: Vec<(String, String)>,
     /// Remove a variable (repeatable)
     #[arg(long, value_name = "NAME")]
@@ -74,16 +75,16 @@ pub(super) struct SetEnvironmentArgs {
 
 /// Arguments of a `get` subcommand.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct GetArgs {
+pub(crate) struct GetArgs {
     /// Name to look up
-    pub(super) name: String,
+    pub(crate) name: String,
     #[command(flatten)]
-    pub(super) output: OutputArgs,
+    pub(crate) output: OutputArgs,
 }
 
 /// Arguments of an `rm` subcommand.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct RmArgs {
+pub(crate) struct RmArgs {
     /// Names to delete
     #[arg(required = true)]
     names: Vec<String>,
@@ -94,7 +95,7 @@ pub(super) struct RmArgs {
 /// # Errors
 ///
 /// If the variable does not exist, or the cluster rejects the value.
-pub(super) async fn variable(global: &Global, verb: VariableVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn variable(global: &Global, verb: VariableVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     match verb {
         VariableVerb::Set(args) => set_variable(&client, args).await,
@@ -113,7 +114,7 @@ pub(super) async fn variable(global: &Global, verb: VariableVerb) -> anyhow::Res
 /// # Errors
 ///
 /// If the environment does not exist, or the cluster rejects the change.
-pub(super) async fn environment(global: &Global, verb: EnvironmentVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn environment(global: &Global, verb: EnvironmentVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     match verb {
         EnvironmentVerb::Set(args) => set_environment(&client, args).await,
@@ -165,7 +166,7 @@ async fn set_environment(client: &Client, args: SetEnvironmentArgs) -> anyhow::R
 }
 
 /// Prints a setting, using `text` in place of the default table.
-pub(super) fn print<T>(
+pub(crate) fn print<T>(
     output: &OutputArgs,
     found: &SettingView<T>,
     text: &str,
@@ -183,7 +184,7 @@ where
     Ok(Exit::Done)
 }
 
-pub(super) async fn ls<T: Content>(client: &Client, output: &OutputArgs) -> anyhow::Result<Exit>
+pub(crate) async fn ls<T: Content>(client: &Client, output: &OutputArgs) -> anyhow::Result<Exit>
 where
     SettingView<T>: Item,
 {
@@ -193,7 +194,7 @@ where
     Ok(Exit::Done)
 }
 
-pub(super) async fn rm<T: Content>(client: &Client, args: &RmArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn rm<T: Content>(client: &Client, args: &RmArgs) -> anyhow::Result<Exit> {
     for name in &args.names {
         client.delete_setting::<T>(name).await?;
     }
@@ -230,6 +231,6 @@ impl Item for SettingView<Environment> {
     }
 }
 
-pub(super) fn version<T>(setting: &SettingView<T>) -> Cell {
+pub(crate) fn version<T>(setting: &SettingView<T>) -> Cell {
     format!("v{}", setting.version).into()
 }

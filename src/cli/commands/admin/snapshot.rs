@@ -10,18 +10,22 @@ use quorate_api::time::Time;
 use quorate_raft::{Backup, inspect, restore};
 use serde::Serialize;
 
-use super::exit::{Exit, Failure};
-use super::output::{BOLD, OutputArgs, PLAIN, counted, print_id, size};
-use super::{Global, connect, say, stdout};
-use crate::cluster_key;
-use crate::keyring::add_key;
+use super::raft_log;
+use crate::cli::render::local_time;
+use crate::cli::render::output::{BOLD, OutputArgs, PLAIN, counted, print_id, size};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, user};
+use crate::daemon::cluster_key;
+use crate::server::keyring::add_key;
 
 /// The suffix of a backup file that is still being downloaded.
 const PARTIAL: &str = "partial";
 
 /// Subcommands of `quorate snapshot`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum SnapshotVerb {
+pub(crate) enum SnapshotVerb {
     /// Save a backup of the running cluster to a file
     #[command(alias = "backup")]
     Save(SaveArgs),
@@ -33,12 +37,12 @@ pub(super) enum SnapshotVerb {
 
 /// Arguments of `quorate snapshot save`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct SaveArgs {
+pub(crate) struct SaveArgs {
     /// Output file; an existing file is replaced only after the new backup is verified [default:
     /// quorate-ENTRY.snapshot]
     file: Option<PathBuf>,
     /// Back up the state at this log index, if it is still retained
-    #[arg(long, value_name = "ENTRY", value_parser = super::entries::entry)]
+    #[arg(long, value_name = "ENTRY", value_parser = raft_log::entry)]
     at: Option<u64>,
     #[command(flatten)]
     output: OutputArgs,
@@ -46,7 +50,7 @@ pub(super) struct SaveArgs {
 
 /// Arguments of `quorate snapshot inspect`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct InspectArgs {
+pub(crate) struct InspectArgs {
     /// Backup file
     file: PathBuf,
     #[command(flatten)]
@@ -55,7 +59,7 @@ pub(super) struct InspectArgs {
 
 /// Arguments of `quorate snapshot restore`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// Backup file
     file: PathBuf,
     /// Data directory for the first node of the new cluster
@@ -83,7 +87,7 @@ struct View<'a> {
 /// # Errors
 ///
 /// Fails if the cluster is unreachable, the backup is invalid, or disk I/O fails.
-pub(super) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Result<Exit> {
     let mut out = stdout();
     match verb {
         SnapshotVerb::Save(args) => {
@@ -131,7 +135,7 @@ async fn save(global: &Global, args: &SaveArgs) -> anyhow::Result<(PathBuf, Back
 /// # Errors
 ///
 /// Fails if the download fails or the file cannot be written.
-pub(super) async fn fetch(global: &Global, at: Option<u64>, file: &Path) -> anyhow::Result<()> {
+pub(crate) async fn fetch(global: &Global, at: Option<u64>, file: &Path) -> anyhow::Result<()> {
     let client = connect::client(global).await?;
     let failed = || format!("could not write {}", file.display());
     let mut pieces = Box::pin(client.backup(at).await?);
@@ -155,7 +159,7 @@ async fn look(file: &Path) -> anyhow::Result<Backup> {
 async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> {
     let RestoreArgs { file, data: folder, paused, output } = args;
     let backup = look(&file).await?;
-    let successor = restore(&file, &folder, paused.then(super::user)).await?;
+    let successor = restore(&file, &folder, paused.then(user)).await?;
     let cluster = successor.cluster.to_string();
     let body = serde_json::json!({
         "cluster": &cluster, "knows": successor.knows, "begins": successor.begins,
@@ -184,7 +188,7 @@ fn sentence(backup: &Backup) -> String {
     let Backup { index, at, workflows, runs_live, runs_finished, bytes, .. } = backup;
     format!(
         "backup at entry @{index} ({}): {}, {} active, {runs_finished} finished, {}",
-        super::local_time::show(Time(*at)),
+        local_time::show(Time(*at)),
         counted(*workflows, "workflow"),
         counted(*runs_live, "run"),
         size(*bytes)
@@ -199,7 +203,7 @@ fn print(out: &mut dyn Write, args: &OutputArgs, view: &View<'_>) -> io::Result<
     let Backup { secret_key, state_hash, bytes, .. } = view.backup;
     let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
     field("Backup", format!("{}, {}, verified", view.file.display(), size(*bytes)))?;
-    field("Entry", format!("@{index} at {}, term {term}", super::local_time::show(view.at)))?;
+    field("Entry", format!("@{index} at {}, term {term}", local_time::show(view.at)))?;
     for (id, address) in members {
         field("Node", format!("{id} at {address}"))?;
     }

@@ -7,15 +7,17 @@ use quorate_api::page::Page;
 use quorate_api::view::TokenView;
 use quorate_model::{Name, Role, WorkflowPattern};
 
-use super::connect::{self, now_ms};
-use super::exit::Exit;
-use super::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
-use super::rows::age;
-use super::{Global, stdout};
+use crate::cli::render::local_time;
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
+use crate::cli::render::rows::age;
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
 
 /// Subcommands of `quorate token`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum TokenVerb {
+pub(crate) enum TokenVerb {
     /// Create a token and print it; it is shown only once
     Create(CreateArgs),
     /// List tokens and when each was last used
@@ -31,7 +33,7 @@ pub(super) enum TokenVerb {
                         operator  start, stop and manage runs; drain workers; resize pools\n  \
                         author    edit workflows, variables and secrets (can run any code)\n  \
                         admin     manage tokens and the cluster")]
-pub(super) struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Token name, shown in lists and in the audit trail
     name: Name,
     /// Role: viewer, operator, author or admin
@@ -49,7 +51,7 @@ pub(super) struct CreateArgs {
 
 /// Arguments of `quorate token revoke`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct RevokeArgs {
+pub(crate) struct RevokeArgs {
     /// Token names
     #[arg(required = true)]
     names: Vec<String>,
@@ -62,7 +64,7 @@ pub(super) struct RevokeArgs {
 /// # Errors
 ///
 /// Fails if the token does not exist, its name is already taken, or the caller lacks permission.
-pub(super) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut out = stdout();
     match verb {
@@ -99,7 +101,7 @@ impl Item for TokenView {
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
         let patterns: Vec<String> = self.workflows.iter().map(ToString::to_string).collect();
         let workflows = if patterns.is_empty() { "all".to_owned() } else { patterns.join(",") };
-        let expires_at = self.expires_at.map(super::local_time::show);
+        let expires_at = self.expires_at.map(local_time::show);
         let expires = if self.expired { Cell::from("expired") } else { Cell::maybe(expires_at) };
         vec![
             self.id().into(),

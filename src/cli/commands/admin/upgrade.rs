@@ -9,17 +9,17 @@ use quorate_api::error::Code;
 use quorate_api::view::{MemberVersionView, MemberView, UpgradeView};
 use quorate_model::FormatVersion;
 
-use super::Global;
-use super::connect::{self, now_ms};
-use super::exit::{Exit, Failure};
-use super::output::{Cell, Item, OutputArgs, print_id, print_list};
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_id, print_list};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// How long a member may take to report its release.
 const ASK_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Subcommands of `quorate cluster upgrade`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum UpgradeVerb {
+pub(crate) enum UpgradeVerb {
     /// Show the cluster version and the release of each node
     Status(OutputArgs),
     /// Keep the cluster version unchanged, so that nodes can be rolled back
@@ -33,7 +33,7 @@ pub(super) enum UpgradeVerb {
 /// # Errors
 ///
 /// If the cluster does not respond, or a node is too old to finalize.
-pub(super) async fn run(
+pub(crate) async fn run(
     out: &mut dyn Write,
     global: &Global,
     client: &Client,
@@ -56,7 +56,7 @@ pub(super) async fn run(
 /// # Errors
 ///
 /// If the cluster does not respond.
-pub(super) async fn status(global: &Global, client: &Client) -> Result<UpgradeView, Error> {
+pub(crate) async fn status(global: &Global, client: &Client) -> Result<UpgradeView, Error> {
     Ok(complete(global, client.upgrade_status().await?).await)
 }
 
@@ -93,7 +93,7 @@ async fn finalize(global: &Global, client: &Client) -> anyhow::Result<UpgradeVie
 }
 
 /// The cluster version, and what happens to it next.
-pub(super) fn summary(view: &UpgradeView) -> String {
+pub(crate) fn summary(view: &UpgradeView) -> String {
     let UpgradeView { cluster_version: current, supported_version, held, members } = view;
     let newest = members.iter().filter_map(|member| member.supported_version);
     let newest = newest.fold(*supported_version, u32::max);
@@ -132,10 +132,10 @@ impl Item for MemberVersionView {
 
 /// A row of `cluster status`: a member and its release.
 #[derive(serde::Serialize)]
-pub(super) struct VersionedMember<'a>(&'a MemberView, Option<&'a MemberVersionView>);
+pub(crate) struct VersionedMember<'a>(&'a MemberView, Option<&'a MemberVersionView>);
 
 /// Pairs each member with its release.
-pub(super) fn with_versions<'a>(
+pub(crate) fn with_versions<'a>(
     members: &'a [MemberView],
     versions: &'a UpgradeView,
 ) -> Vec<VersionedMember<'a>> {

@@ -16,10 +16,12 @@ use quorate_raft::{Audit, audit, holds_node};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::exit::{Exit, Failure};
-use super::output::{BOLD, GREEN, OutputArgs, PLAIN, RED, YELLOW, print_id};
-use super::scratch::Scratch;
-use super::{Global, connect, say, stdout};
+use crate::cli::render::output::{BOLD, GREEN, OutputArgs, PLAIN, RED, YELLOW, print_id};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::{self, Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::cli::session::scratch::Scratch;
 
 /// How long to poll for all servers to be at the same index. Under load that takes luck; an idle
 /// cluster needs one round.
@@ -40,7 +42,7 @@ const FAULTS_SHOWN: usize = 20;
     after_help = "Exits with 0 if all checks pass, 1 if a check fails, and 2 if there was too \
                   little data to decide."
 )]
-pub(super) struct VerifyArgs {
+pub(crate) struct VerifyArgs {
     /// Data directory of a stopped node; a copy of it is replayed
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -94,14 +96,14 @@ struct Replicas {
 /// # Errors
 ///
 /// Fails if a directory cannot be read or an address is invalid.
-pub(super) async fn verify(global: &Global, args: VerifyArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn verify(global: &Global, args: VerifyArgs) -> anyhow::Result<Exit> {
     let log = match &args.data {
         Some(folder) => {
             let (folder, from) = (folder.clone(), args.from);
             match tokio::task::spawn_blocking(move || replay(&folder, from)).await? {
                 Ok(audit) => Some(audit),
                 Err(error) => {
-                    super::exit::report(&error);
+                    exit::report(&error);
                     return Ok(Exit::Usage);
                 }
             }

@@ -7,14 +7,16 @@ use quorate_api::client::Client;
 use quorate_api::view::WorkerState;
 use quorate_model::WorkerId;
 
-use super::exit::{Exit, Failure};
-use super::output::{OutputArgs, counted, print_done, print_id};
-use super::worker_names::WorkerNames;
-use super::{Global, connect, say, stdout};
+use crate::cli::render::output::{OutputArgs, counted, print_done, print_id};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, user};
 
 /// Subcommands of `quorate worker`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum WorkerVerb {
+pub(crate) enum WorkerVerb {
     /// Stop assigning tasks to a worker; running tasks finish
     Drain(DrainArgs),
     /// Resume assigning tasks to a drained worker
@@ -25,7 +27,7 @@ pub(super) enum WorkerVerb {
 
 /// Arguments of `quorate worker drain`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct DrainArgs {
+pub(crate) struct DrainArgs {
     /// Worker name or ID
     worker: String,
     /// Reason to record
@@ -37,7 +39,7 @@ pub(super) struct DrainArgs {
 
 /// Arguments of `quorate worker eligible`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct EligibleArgs {
+pub(crate) struct EligibleArgs {
     /// Worker name or ID
     worker: String,
     #[command(flatten)]
@@ -46,7 +48,7 @@ pub(super) struct EligibleArgs {
 
 /// Arguments of `quorate worker forget`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ForgetArgs {
+pub(crate) struct ForgetArgs {
     /// Worker names or IDs
     #[arg(value_name = "WORKER", required = true)]
     workers: Vec<String>,
@@ -59,9 +61,9 @@ pub(super) struct ForgetArgs {
 /// # Errors
 ///
 /// If the worker does not exist, or the cluster is unreachable.
-pub(super) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
-    let (by, names) = (super::user(), WorkerNames::fetch(&client).await);
+    let (by, names) = (user(), WorkerNames::fetch(&client).await);
     let mut out = stdout();
     match verb {
         WorkerVerb::Drain(DrainArgs { worker, reason, output }) => {
@@ -98,7 +100,7 @@ pub(super) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<
 /// # Errors
 ///
 /// If no worker matches, or several do.
-pub(super) async fn find(client: &Client, text: &str) -> anyhow::Result<WorkerId> {
+pub(crate) async fn find(client: &Client, text: &str) -> anyhow::Result<WorkerId> {
     // Accept the output of `-o name`.
     let text = text.strip_prefix("worker/").unwrap_or(text);
     if let Ok(id) = text.parse() {

@@ -5,20 +5,24 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 
-use super::exit::{EXIT_CODES, Exit, Failure};
-use super::output::{OutputArgs, print_id};
-use super::{Global, connect, env_vars, manual, reference, stdout, usage};
-use crate::config::SETTINGS;
+use super::{env_vars, reference, usage};
+use crate::cli::render::manual;
+use crate::cli::render::output::{OutputArgs, print_id};
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{EXIT_CODES, Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::daemon::config::SETTINGS;
 
 /// What templates can look up and do.
-const EXPRESSIONS: &str = include_str!("../../docs/expressions.md");
+const EXPRESSIONS: &str = include_str!("../../../../docs/expressions.md");
 
 /// What to do with the nodes of a cluster; at hand when nothing else is.
-const OPERATIONS: &str = include_str!("../../docs/operations.md");
+const OPERATIONS: &str = include_str!("../../../../docs/operations.md");
 
 /// Arguments of `quorate version`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct VersionArgs {
+pub(crate) struct VersionArgs {
     /// Also print the server's version
     #[arg(long)]
     server: bool,
@@ -31,7 +35,7 @@ pub(super) struct VersionArgs {
 /// # Errors
 ///
 /// If the server is unreachable, or stdout cannot be written.
-pub(super) async fn version(global: &Global, args: VersionArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn version(global: &Global, args: VersionArgs) -> anyhow::Result<Exit> {
     let (client, mut out) = (env!("CARGO_PKG_VERSION"), stdout());
     let server = match args.server {
         true => Some(connect::client(global).await?.version().await?),
@@ -52,7 +56,7 @@ pub(super) async fn version(global: &Global, args: VersionArgs) -> anyhow::Resul
 
 /// Arguments of `quorate man`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ManArgs {
+pub(crate) struct ManArgs {
     /// Output directory, such as /usr/local/share/man/man1
     #[arg(value_name = "DIR")]
     folder: PathBuf,
@@ -60,13 +64,13 @@ pub(super) struct ManArgs {
 
 /// Arguments of `quorate help`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct HelpArgs {
+pub(crate) struct HelpArgs {
     /// Command, or one of the topics: file, expressions, config, env, exit-codes, operations
     topic: Vec<String>,
 }
 
 /// How the CLI is configured. Shared with the generated reference page.
-pub(super) const CLIENT_CONFIG: &str = "\
+pub(crate) const CLIENT_CONFIG: &str = "\
 A context is a named cluster: its addresses and, optionally, a token. `quorate config set`
 and `quorate login` save contexts in `~/.config/quorate/config.toml`; see
 `quorate config --help`. The CLI selects the cluster from the first of these that is set:
@@ -79,7 +83,7 @@ and `quorate login` save contexts in `~/.config/quorate/config.toml`; see
 ";
 
 /// How a server is configured. Shared with the generated reference page.
-pub(super) const SERVER_CONFIG: &str = "\
+pub(crate) const SERVER_CONFIG: &str = "\
 A server takes each setting from the first of these that has it: a flag, a `QUORATE_*`
 environment variable, the TOML file given with `quorate server --config FILE`, the default.
 In an environment variable, separate list items with commas.
@@ -90,7 +94,7 @@ In an environment variable, separate list items with commas.
 /// # Errors
 ///
 /// If the directory cannot be written.
-pub(super) fn man(args: &ManArgs) -> anyhow::Result<Exit> {
+pub(crate) fn man(args: &ManArgs) -> anyhow::Result<Exit> {
     let failed = || format!("could not write to {}", args.folder.display());
     std::fs::create_dir_all(&args.folder).with_context(failed)?;
     let command = usage::command();
@@ -105,7 +109,7 @@ pub(super) fn man(args: &ManArgs) -> anyhow::Result<Exit> {
 /// # Errors
 ///
 /// If there is no such command or topic.
-pub(super) fn help(args: &HelpArgs) -> anyhow::Result<Exit> {
+pub(crate) fn help(args: &HelpArgs) -> anyhow::Result<Exit> {
     let mut out = stdout();
     match args.topic.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["exit-codes"] => out.write_all(EXIT_CODES.as_bytes())?,

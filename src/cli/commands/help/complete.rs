@@ -10,9 +10,11 @@ use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate, PathCom
 use quorate_api::client::{Client, Error, RunQuery};
 use tokio::runtime::Builder;
 
-use super::context::Contexts;
-use super::exit::Exit;
-use super::{Global, connect, usage};
+use super::usage;
+use crate::cli::session::connect;
+use crate::cli::session::context::Contexts;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
 
 /// The variable that a shell sets to request completions.
 const ASKED: &str = "QUORATE_COMPLETE";
@@ -27,7 +29,7 @@ const RUNS: usize = 50;
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "The script completes commands and options. It also asks the cluster for \
                         names, such as those of runs, tasks and workflows.")]
-pub(super) struct CompletionArgs {
+pub(crate) struct CompletionArgs {
     /// Shell to generate the script for
     shell: clap_complete::Shell,
 }
@@ -37,7 +39,7 @@ pub(super) struct CompletionArgs {
 /// # Errors
 ///
 /// If stdout cannot be written.
-pub(super) fn completion(args: &CompletionArgs) -> anyhow::Result<Exit> {
+pub(crate) fn completion(args: &CompletionArgs) -> anyhow::Result<Exit> {
     let shells = Shells::builtins();
     let name = args.shell.to_string();
     let shell = shells.completer(&name).context("unsupported shell")?;
@@ -48,7 +50,7 @@ pub(super) fn completion(args: &CompletionArgs) -> anyhow::Result<Exit> {
 }
 
 /// Prints completions and exits if a shell requested them. Otherwise returns.
-pub(super) fn answer() {
+pub(crate) fn answer() {
     CompleteEnv::with_factory(|| with_names(usage::command())).var(ASKED).complete();
 }
 

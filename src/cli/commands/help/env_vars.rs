@@ -1,10 +1,10 @@
 //! The environment variables that Quorate reads and sets, for `quorate help env`.
 
-use super::manual::push_wrapped;
-use crate::config::SETTINGS;
+use crate::cli::render::manual::push_wrapped;
+use crate::daemon::config::SETTINGS;
 
 /// Variables that the CLI reads.
-pub(super) const CLIENT: [(&str, &str); 8] = [
+pub(crate) const CLIENT: [(&str, &str); 8] = [
     ("QUORATE_ADDR", "Server addresses, separated by commas. Same as `--address`."),
     ("QUORATE_CONTEXT", "Context to use. Same as `--context`."),
     ("QUORATE_TOKEN", "API token. Same as `--token`."),
@@ -16,13 +16,13 @@ pub(super) const CLIENT: [(&str, &str); 8] = [
 ];
 
 /// Variables that a server reads and that have no configuration key.
-pub(super) const SERVER: [(&str, &str); 2] = [
+pub(crate) const SERVER: [(&str, &str); 2] = [
     ("QUORATE_SECRET_KEY", "Encryption keys for secrets, separated by commas, instead of a file."),
     ("QUORATE_LOG", "Log filter, such as `info` or `quorate=debug,warn`."),
 ];
 
 /// Variables that Quorate sets for a task.
-pub(super) const TASK: [(&str, &str); 6] = [
+pub(crate) const TASK: [(&str, &str); 6] = [
     ("QUORATE_OUTPUT", "File to which the task writes its outputs, as `NAME=VALUE` lines."),
     ("QUORATE_RUN_ID", "ID of the run."),
     ("QUORATE_TASK", "ID of the task."),
@@ -39,22 +39,22 @@ const MARGIN: usize = 28;
 
 /// A key of the server's configuration file.
 #[derive(Debug)]
-pub(super) struct Setting {
-    pub(super) key: &'static str,
+pub(crate) struct Setting {
+    pub(crate) key: &'static str,
     /// `None` if the sample file has the key commented out.
-    pub(super) default: Option<&'static str>,
-    pub(super) description: String,
+    pub(crate) default: Option<&'static str>,
+    pub(crate) description: String,
 }
 
 impl Setting {
     /// The environment variable that overrides the key.
-    pub(super) fn variable(&self) -> String {
+    pub(crate) fn variable(&self) -> String {
         format!("QUORATE_{}", self.key.to_uppercase())
     }
 }
 
 /// Reads the keys of the sample configuration file, with the comments above or beside each.
-pub(super) fn settings() -> Vec<Setting> {
+pub(crate) fn settings() -> Vec<Setting> {
     let (mut settings, mut comments) = (Vec::new(), Vec::new());
     for line in SETTINGS.lines() {
         let text = line.trim_start_matches(['#', ' ']);
@@ -74,7 +74,7 @@ pub(super) fn settings() -> Vec<Setting> {
 }
 
 /// Returns the text of `quorate help env`.
-pub(super) fn text() -> String {
+pub(crate) fn text() -> String {
     let row = |out: &mut String, name: &str, about: &str| {
         push_wrapped(out, &format!("  {name}"), &about.replace('`', ""), MARGIN);
     };
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn lists_exactly_the_variables_that_the_server_reads() {
         let arm = regex::Regex::new(r#""(QUORATE_\w+)" =>"#).unwrap();
-        let arms = arm.captures_iter(include_str!("../config.rs"));
+        let arms = arm.captures_iter(include_str!("../../../daemon/config.rs"));
         let mut read: BTreeSet<String> = arms.map(|found| found[1].to_owned()).collect();
         // The logger reads this one itself.
         read.insert("QUORATE_LOG".to_owned());

@@ -1,6 +1,6 @@
 //! Generates the reference pages in `docs/` and checks that they are current.
 //!
-//! To rewrite them, run `UPDATE_GOLDENFILES=1 cargo test --bin quorate cli::pages`.
+//! To rewrite them, run `UPDATE_GOLDENFILES=1 cargo test --lib help::pages`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,10 +9,11 @@ use clap::{Arg, Command, CommandFactory as _};
 use serde_json::Value;
 
 use super::about::{CLIENT_CONFIG, SERVER_CONFIG};
-use super::exit::EXIT_CODES;
-use super::output::OutputArgs;
-use super::{Cli, env_vars, reference, usage};
-use crate::config::SETTINGS;
+use super::{env_vars, reference, usage};
+use crate::cli::Cli;
+use crate::cli::render::output::OutputArgs;
+use crate::cli::session::exit::EXIT_CODES;
+use crate::daemon::config::SETTINGS;
 
 const CLI_INTRODUCTION: &str = "\
 `quorate help COMMAND` prints the same information in a terminal.
@@ -29,7 +30,7 @@ const CLI_INTRODUCTION: &str = "\
 fn assert_current(name: &str, title: &str, source: &str, body: &str) {
     let page = format!(
         "# {title}\n\n<!-- Generated from {source}. Do not edit. To update, run\n     \
-         UPDATE_GOLDENFILES=1 cargo test --bin quorate cli::pages -->\n\n{}\n",
+         UPDATE_GOLDENFILES=1 cargo test --lib help::pages -->\n\n{}\n",
         body.trim()
     );
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
@@ -229,7 +230,7 @@ fn configuration_reference_is_current() {
         "\n## Task environment\n\nQuorate sets these variables for every task.\n",
         &variables(&env_vars::TASK),
     ];
-    let source = "src/config.toml and the help text in src/cli";
+    let source = "src/daemon/config.toml and the help text in src/cli";
     assert_current("configuration.md", "Configuration", source, &page.concat());
 }
 
@@ -246,7 +247,7 @@ fn role(operation: &Value) -> &'static str {
 
 #[test]
 fn api_reference_is_current() {
-    let api: Value = serde_json::from_str(include_str!("../../api/openapi.json")).unwrap();
+    let api: Value = serde_json::from_str(include_str!("../../../../api/openapi.json")).unwrap();
     let mut groups = BTreeMap::<&str, Vec<[String; 3]>>::new();
     for (path, operations) in api["paths"].as_object().unwrap() {
         for (method, operation) in operations.as_object().unwrap() {

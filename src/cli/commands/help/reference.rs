@@ -3,10 +3,10 @@
 use quorate_api::spec::JSON_SCHEMA;
 use serde_json::{Map, Value};
 
-use super::manual::{MARGIN, push_wrapped};
+use crate::cli::render::manual::{MARGIN, push_wrapped};
 
 /// The introduction, shared with the generated reference page.
-pub(super) const INTRODUCTION: &str = "\
+pub(crate) const INTRODUCTION: &str = "\
 A workflow file is YAML or JSON. The smallest one is `run: echo hello`. A task starts
 immediately unless it lists dependencies in `needs`. Strings can contain templates, such as
 `${{ params.day }}`. Durations need a unit, such as `90s` or `2h`.
@@ -18,25 +18,25 @@ or from `/v1/schema/workflow.json` on a server.
 
 /// One kind of mapping in a workflow file.
 #[derive(Debug)]
-pub(super) struct Section {
-    pub(super) title: String,
-    pub(super) description: String,
-    pub(super) keys: Vec<Key>,
+pub(crate) struct Section {
+    pub(crate) title: String,
+    pub(crate) description: String,
+    pub(crate) keys: Vec<Key>,
 }
 
 /// One key of a mapping.
 #[derive(Debug)]
-pub(super) struct Key {
-    pub(super) name: String,
-    pub(super) description: String,
+pub(crate) struct Key {
+    pub(crate) name: String,
+    pub(crate) description: String,
     /// The accepted values, such as `string or list of string`. Empty if any value is accepted.
-    pub(super) kind: String,
-    pub(super) default: Option<String>,
-    pub(super) is_required: bool,
+    pub(crate) kind: String,
+    pub(crate) default: Option<String>,
+    pub(crate) is_required: bool,
 }
 
 /// Returns the reference as plain text.
-pub(super) fn text() -> String {
+pub(crate) fn text() -> String {
     let mut out = INTRODUCTION.to_owned();
     for section in sections(str::to_uppercase) {
         out.push_str(&format!("\n{}\n", section.title.to_uppercase()));
@@ -58,7 +58,7 @@ pub(super) fn text() -> String {
 }
 
 /// Returns the top level and every nested mapping. `link` formats a reference to a section title.
-pub(super) fn sections(link: fn(&str) -> String) -> Vec<Section> {
+pub(crate) fn sections(link: fn(&str) -> String) -> Vec<Section> {
     let root = serde_json::from_str(JSON_SCHEMA).expect("the schema is JSON");
     let schema = Schema { root, link };
     let nested = entries(&schema.root["$defs"]).filter(|(_, def)| is_section(def));
@@ -156,8 +156,8 @@ fn shown(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::manual::WIDTH;
     use super::*;
+    use crate::cli::render::manual::WIDTH;
 
     #[test]
     fn lists_every_key_with_its_type() {

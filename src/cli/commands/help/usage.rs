@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use clap::{Command, CommandFactory as _};
 
-use super::Cli;
+use crate::cli::Cli;
 
 const EXAMPLES: &str = include_str!("examples.txt");
 
 /// The headings of the top-level help and their commands, in display order.
-pub(super) const GROUPS: [(&str, &[&str]); 9] = [
+pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
     ("Getting started commands", &["demo", "init", "run"]),
     (
         "Workflow commands",
@@ -41,7 +41,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 9] = [
 ];
 
 /// The topics of `quorate help` that are not commands.
-pub(super) const TOPICS: [(&str, &str); 6] = [
+pub(crate) const TOPICS: [(&str, &str); 6] = [
     ("file", "Keys of a workflow file"),
     ("expressions", "Templates and expressions"),
     ("config", "Client and server configuration"),
@@ -68,14 +68,14 @@ const ALIASES: [(&str, &str); 13] = [
 ];
 
 /// Returns the full CLI definition. Parsing, help, completion and man pages all use it.
-pub(super) fn command() -> Command {
+pub(crate) fn command() -> Command {
     let command = decorate(Cli::command(), "", &examples());
     let template = overview(&command);
     command.help_template(template)
 }
 
 /// Returns the example lines of each command, keyed by its path, such as `schedule next`.
-pub(super) fn examples() -> BTreeMap<&'static str, Vec<&'static str>> {
+pub(crate) fn examples() -> BTreeMap<&'static str, Vec<&'static str>> {
     let (mut sections, mut path) = (BTreeMap::<_, Vec<_>>::new(), "");
     for line in EXAMPLES.lines().filter(|line| !line.is_empty()) {
         match line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
@@ -87,7 +87,7 @@ pub(super) fn examples() -> BTreeMap<&'static str, Vec<&'static str>> {
 }
 
 /// Joins example lines, with a blank line between examples.
-pub(super) fn example_text(lines: &[&str], indent: &str) -> String {
+pub(crate) fn example_text(lines: &[&str], indent: &str) -> String {
     let mut text = String::new();
     for line in lines {
         if line.starts_with('#') && !text.is_empty() {
@@ -136,7 +136,7 @@ fn overview(root: &Command) -> String {
 
 /// Returns `command` and all its visible descendants, each with its path.
 #[cfg(test)]
-pub(super) fn visible<'a>(command: &'a Command, path: &str) -> Vec<(String, &'a Command)> {
+pub(crate) fn visible<'a>(command: &'a Command, path: &str) -> Vec<(String, &'a Command)> {
     let mut found = vec![(path.to_owned(), command)];
     for child in command.get_subcommands().filter(|child| !child.is_hide_set()) {
         found.extend(visible(child, format!("{path} {}", child.get_name()).trim_start()));
@@ -149,6 +149,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::cli::parse;
 
     /// Splits a line like a shell does, up to the first redirection.
     fn words(line: &str) -> Vec<String> {
@@ -166,7 +167,10 @@ mod tests {
         let paths: BTreeSet<&str> = commands.iter().map(|(path, _)| path.as_str()).collect();
         let sections: BTreeSet<&str> = examples.keys().copied().collect();
         let unmatched: Vec<_> = paths.symmetric_difference(&sections).collect();
-        assert!(unmatched.is_empty(), "update src/cli/examples.txt for {unmatched:?}");
+        assert!(
+            unmatched.is_empty(),
+            "update src/cli/commands/help/examples.txt for {unmatched:?}"
+        );
         for (path, command) in &commands {
             let help = (*command).clone().render_help().to_string();
             let example = examples[path.as_str()].iter().find(|line| !line.starts_with('#'));
@@ -180,7 +184,7 @@ mod tests {
             for line in lines.into_iter().filter(|line| !line.starts_with('#')) {
                 assert!(line.starts_with(&format!("quorate {path}")), "[{path}] has {line}");
                 assert!(line.len() <= 98, "help would wrap {line}");
-                super::super::parse(words(line)).unwrap_or_else(|error| panic!("{line}: {error}"));
+                parse(words(line)).unwrap_or_else(|error| panic!("{line}: {error}"));
             }
         }
     }

@@ -5,14 +5,17 @@ use std::io::Write as _;
 use anyhow::bail;
 use quorate_model::{Amendment, Name};
 
-use super::confirm::confirm;
-use super::exit::{Exit, Failure};
-use super::output::{OutputArgs, print_done, print_id};
-use super::{Global, connect, say, stdout, workflow};
+use crate::cli::commands::workflows::workflow;
+use crate::cli::render::output::{OutputArgs, print_done, print_id};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::confirm::confirm;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, key_value, user};
 
 /// Arguments of `quorate amend`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct AmendArgs {
+pub(crate) struct AmendArgs {
     /// Run IDs, unique parts of IDs, or @last
     #[arg(required = true)]
     runs: Vec<String>,
@@ -20,7 +23,7 @@ pub(super) struct AmendArgs {
     #[arg(short = 'm', long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     note: String,
     /// Set a label (repeatable)
-    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = super::key_value)]
+    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
     /// Remove a label (repeatable)
     #[arg(long, value_name = "KEY")]
@@ -37,7 +40,7 @@ pub(super) struct AmendArgs {
 /// # Errors
 ///
 /// Fails if a run does not exist or no change is given.
-pub(super) async fn amend(global: &Global, args: AmendArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn amend(global: &Global, args: AmendArgs) -> anyhow::Result<Exit> {
     let AmendArgs { runs, note, labels, unset, priority, output } = args;
     if note.is_empty() && labels.is_empty() && unset.is_empty() && priority.is_none() {
         let failure = Failure::new(Exit::Usage, "no change specified");
@@ -46,7 +49,7 @@ pub(super) async fn amend(global: &Global, args: AmendArgs) -> anyhow::Result<Ex
     let set = labels.into_iter().map(|(name, value)| Ok((name.parse::<Name>()?, Some(value))));
     let taken = unset.iter().map(|name| Ok((name.parse::<Name>()?, None)));
     let labels = taken.chain(set).collect::<anyhow::Result<_>>()?;
-    let amendment = Amendment { note, labels, priority, by: super::user() };
+    let amendment = Amendment { note, labels, priority, by: user() };
     let client = connect::client(global).await?;
     let mut out = stdout();
     for run in &runs {
@@ -60,7 +63,7 @@ pub(super) async fn amend(global: &Global, args: AmendArgs) -> anyhow::Result<Ex
 
 /// Arguments of `quorate delete`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     /// Workflow names (their runs continue and are kept), or run/ID for a finished run
     #[arg(value_name = "WORKFLOW", required = true)]
     what: Vec<String>,
@@ -73,7 +76,7 @@ pub(super) struct DeleteArgs {
 /// # Errors
 ///
 /// Fails if a workflow or run does not exist, a run is still active, or the user does not confirm.
-pub(super) async fn delete(global: &Global, args: DeleteArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn delete(global: &Global, args: DeleteArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (runs, workflows): (Vec<_>, Vec<_>) =
         args.what.into_iter().partition(|what| what.starts_with("run/") || what == "@last");

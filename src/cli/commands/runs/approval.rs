@@ -5,17 +5,19 @@ use std::io::Write as _;
 use quorate_api::client::Answered;
 use serde_json::{Map, Value};
 
-use super::exit::Exit;
-use super::output::{OutputArgs, print_id};
-use super::{Global, connect, stdout};
+use crate::cli::render::output::{OutputArgs, print_id};
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::{Global, key_value, user};
 
 /// Arguments of `quorate approve`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ApproveArgs {
+pub(crate) struct ApproveArgs {
     #[command(flatten)]
     question: QuestionArgs,
     /// Set an input that the approval asks for (repeatable)
-    #[arg(short = 'i', long = "input", value_name = "NAME=VALUE", value_parser = super::key_value)]
+    #[arg(short = 'i', long = "input", value_name = "NAME=VALUE", value_parser = key_value)]
     inputs: Vec<(String, String)>,
     #[command(flatten)]
     output: OutputArgs,
@@ -23,7 +25,7 @@ pub(super) struct ApproveArgs {
 
 /// Arguments of `quorate reject`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct RejectArgs {
+pub(crate) struct RejectArgs {
     #[command(flatten)]
     question: QuestionArgs,
     #[command(flatten)]
@@ -46,7 +48,7 @@ struct QuestionArgs {
 /// # Errors
 ///
 /// Fails if the task does not exist or is not waiting for approval.
-pub(super) async fn approve(global: &Global, args: ApproveArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn approve(global: &Global, args: ApproveArgs) -> anyhow::Result<Exit> {
     let values = args.inputs.into_iter().map(|(name, value)| (name, Value::String(value)));
     answer(global, args.question, Some(values.collect()), &args.output).await
 }
@@ -56,7 +58,7 @@ pub(super) async fn approve(global: &Global, args: ApproveArgs) -> anyhow::Resul
 /// # Errors
 ///
 /// Same as [`approve`].
-pub(super) async fn reject(global: &Global, args: RejectArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn reject(global: &Global, args: RejectArgs) -> anyhow::Result<Exit> {
     answer(global, args.question, None, &args.output).await
 }
 
@@ -69,7 +71,7 @@ async fn answer(
     let QuestionArgs { run, task, comment } = question;
     let client = connect::client(global).await?;
     let id = connect::find_run(&client, &run).await?;
-    let answered = Answered { inputs, by: super::user(), comment };
+    let answered = Answered { inputs, by: user(), comment };
     let accepted = client.answer(id, &task, &answered).await?;
     let mut out = stdout();
     print_id(&mut out, output, "run", &id, &accepted)?;

@@ -9,15 +9,20 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::control::WhyArgs;
-use super::exit::Exit;
-use super::output::{Cell, Item, OutputArgs, counted, print_id, print_list, print_one};
-use super::schedule::{print_page, widened};
-use super::{Global, connect, local_time, say, stdout};
+use crate::cli::commands::workflows::schedule::{print_page, widened};
+use crate::cli::render::local_time;
+use crate::cli::render::output::{
+    Cell, Item, OutputArgs, counted, print_id, print_list, print_one,
+};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::{Global, key_value};
 
 /// Arguments of `quorate backfill`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(super) struct BackfillArgs {
+pub(crate) struct BackfillArgs {
     #[command(subcommand)]
     verb: Option<BackfillVerb>,
     #[command(flatten)]
@@ -97,7 +102,7 @@ struct StartArgs {
     #[arg(long)]
     descending: bool,
     /// Set a parameter for every run (repeatable)
-    #[arg(short = 'p', long = "param", value_name = "NAME=VALUE", value_parser = super::key_value)]
+    #[arg(short = 'p', long = "param", value_name = "NAME=VALUE", value_parser = key_value)]
     params: Vec<(String, String)>,
     /// List the logical dates without starting any runs
     #[arg(long)]
@@ -113,7 +118,7 @@ struct StartArgs {
 /// # Errors
 ///
 /// If the schedule or backfill does not exist, or the cluster is unreachable.
-pub(super) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Result<Exit> {
     let (verb, SteerArgs { backfill, why, output }) = match args.verb {
         None => return start(global, args.start).await,
         Some(BackfillVerb::Ls(LsArgs { output })) => {

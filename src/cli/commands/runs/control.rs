@@ -5,14 +5,16 @@ use std::io::Write as _;
 use quorate_api::client::Words;
 use quorate_api::time::Span;
 
-use super::exit::Exit;
-use super::output::{OutputArgs, print_id};
-use super::schedule::tell_backlogs;
-use super::{Global, connect, say, stdout};
+use crate::cli::commands::workflows::schedule::tell_backlogs;
+use crate::cli::render::output::{OutputArgs, print_id};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::{Global, user};
 
 /// Arguments of `quorate cancel`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct CancelArgs {
+pub(crate) struct CancelArgs {
     /// Run IDs, unique parts of IDs, or @last
     #[arg(required = true)]
     runs: Vec<String>,
@@ -31,7 +33,7 @@ pub(super) struct CancelArgs {
 
 /// Arguments of `quorate pause`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct PauseArgs {
+pub(crate) struct PauseArgs {
     /// Run IDs, unique parts of IDs, @last, or workflow/NAME for all runs of a workflow
     #[arg(value_name = "TARGET", required = true)]
     what: Vec<String>,
@@ -43,7 +45,7 @@ pub(super) struct PauseArgs {
 
 /// Arguments of `quorate resume`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ResumeArgs {
+pub(crate) struct ResumeArgs {
     #[command(flatten)]
     paused: PauseArgs,
     /// Show what the workflow's schedules would catch up on, without resuming
@@ -53,7 +55,7 @@ pub(super) struct ResumeArgs {
 
 /// The `--reason` flag.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct WhyArgs {
+pub(crate) struct WhyArgs {
     /// Reason to record with the action
     #[arg(long, default_value = "", hide_default_value = true)]
     reason: String,
@@ -61,8 +63,8 @@ pub(super) struct WhyArgs {
 
 impl WhyArgs {
     /// Returns the current user and the reason.
-    pub(super) fn words(self) -> Words {
-        Words { by: super::user(), reason: self.reason }
+    pub(crate) fn words(self) -> Words {
+        Words { by: user(), reason: self.reason }
     }
 }
 
@@ -71,7 +73,7 @@ impl WhyArgs {
 /// # Errors
 ///
 /// Fails if a run does not exist or has already finished.
-pub(super) async fn cancel(global: &Global, args: CancelArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn cancel(global: &Global, args: CancelArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (mut out, words) = (stdout(), args.why.words());
     let grace = if args.force { Some(Span::default()) } else { args.grace };
@@ -89,7 +91,7 @@ pub(super) async fn cancel(global: &Global, args: CancelArgs) -> anyhow::Result<
 /// # Errors
 ///
 /// Fails if a run or workflow does not exist, or a run has already finished.
-pub(super) async fn pause(global: &Global, args: PauseArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn pause(global: &Global, args: PauseArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (mut out, words) = (stdout(), args.why.words());
     for what in &args.what {
@@ -112,7 +114,7 @@ pub(super) async fn pause(global: &Global, args: PauseArgs) -> anyhow::Result<Ex
 /// # Errors
 ///
 /// Fails if a run or workflow does not exist, or a run has already finished.
-pub(super) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     let ResumeArgs { paused: args, dry_run } = args;
     let client = connect::client(global).await?;
     let (mut out, words) = (stdout(), args.why.words());

@@ -6,13 +6,15 @@ use quorate_api::client::Decided;
 use quorate_model::Verdict;
 use serde_json::{Map, Value};
 
-use super::exit::{Exit, Failure};
-use super::output::{OutputArgs, print_id};
-use super::{Global, connect, stdout};
+use crate::cli::render::output::{OutputArgs, print_id};
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, key_value, user};
 
 /// Arguments that identify a task and give the reason for an action.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct TaskArgs {
+pub(crate) struct TaskArgs {
     /// Run ID, a unique part of the ID, or @last
     run: String,
     /// Unfinished task in the run
@@ -26,11 +28,11 @@ pub(super) struct TaskArgs {
 
 /// Arguments of `quorate mark-success`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct MarkArgs {
+pub(crate) struct MarkArgs {
     #[command(flatten)]
     task: TaskArgs,
     /// Set an output of the task (repeatable)
-    #[arg(long = "output-value", value_name = "NAME=VALUE", value_parser = super::key_value)]
+    #[arg(long = "output-value", value_name = "NAME=VALUE", value_parser = key_value)]
     outputs: Vec<(String, String)>,
 }
 
@@ -39,7 +41,7 @@ pub(super) struct MarkArgs {
 /// # Errors
 ///
 /// Fails if the task does not exist or has already finished.
-pub(super) async fn skip(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn skip(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
     say_of(global, args, Verdict::Skipped, Vec::new(), false).await
 }
 
@@ -48,7 +50,7 @@ pub(super) async fn skip(global: &Global, args: TaskArgs) -> anyhow::Result<Exit
 /// # Errors
 ///
 /// Same as [`skip`].
-pub(super) async fn kill(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn kill(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
     say_of(global, args, Verdict::Killed, Vec::new(), false).await
 }
 
@@ -57,7 +59,7 @@ pub(super) async fn kill(global: &Global, args: TaskArgs) -> anyhow::Result<Exit
 /// # Errors
 ///
 /// Fails if the task does not exist or did not itself fail.
-pub(super) async fn retry(
+pub(crate) async fn retry(
     global: &Global,
     run: String,
     task: String,
@@ -73,7 +75,7 @@ pub(super) async fn retry(
 /// # Errors
 ///
 /// Same as [`skip`].
-pub(super) async fn mark_success(global: &Global, args: MarkArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn mark_success(global: &Global, args: MarkArgs) -> anyhow::Result<Exit> {
     say_of(global, args.task, Verdict::Succeeded, args.outputs, false).await
 }
 
@@ -90,7 +92,7 @@ async fn say_of(
     let values = outputs.into_iter().map(|(name, value)| (name, Value::String(value)));
     let outputs: Map<String, Value> = values.collect();
     let outputs = (!outputs.is_empty()).then_some(outputs);
-    let decided = Decided { verdict, only_held, by: super::user(), comment, outputs };
+    let decided = Decided { verdict, only_held, by: user(), comment, outputs };
     let accepted = client.decide(id, &task, &decided).await?;
     let mut out = stdout();
     print_id(&mut out, &output, "run", &id, &accepted)?;
@@ -100,7 +102,7 @@ async fn say_of(
 
 /// Arguments of `quorate decide`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct DecideArgs {
+pub(crate) struct DecideArgs {
     /// Run ID, a unique part of the ID, or @last
     run: String,
     /// Held task in the run
@@ -112,7 +114,7 @@ pub(super) struct DecideArgs {
     #[arg(short = 'm', long, default_value = "", hide_default_value = true)]
     comment: String,
     /// Set an output of the task; only with `succeeded` (repeatable)
-    #[arg(long = "output-value", value_name = "NAME=VALUE", value_parser = super::key_value)]
+    #[arg(long = "output-value", value_name = "NAME=VALUE", value_parser = key_value)]
     outputs: Vec<(String, String)>,
     #[command(flatten)]
     output: OutputArgs,
@@ -133,7 +135,7 @@ enum VerdictArg {
 /// # Errors
 ///
 /// Fails if the task does not exist or is not held.
-pub(super) async fn decide(global: &Global, args: DecideArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn decide(global: &Global, args: DecideArgs) -> anyhow::Result<Exit> {
     let verdict = match args.verdict {
         VerdictArg::Retry => Verdict::Retry,
         VerdictArg::Succeeded => Verdict::Succeeded,

@@ -11,17 +11,23 @@ use quorate_api::view::{
 use quorate_model::{AlertRule, BackfillId, Name};
 use serde_json::Value;
 
-use super::connect::{self, now_ms};
-use super::exit::{Exit, Failure};
-use super::output::{BOLD, Cell, OutputArgs, PLAIN, Table, paint, print_list, print_one};
-use super::progress::why;
-use super::rows::{TaskRow, state_of};
-use super::worker_names::WorkerNames;
-use super::{Global, local_time, run, span, stdout, worker};
+use super::submit;
+use crate::cli::commands::admin::worker;
+use crate::cli::render::output::{
+    BOLD, Cell, OutputArgs, PLAIN, Table, paint, print_list, print_one,
+};
+use crate::cli::render::progress::why;
+use crate::cli::render::rows::{TaskRow, state_of};
+use crate::cli::render::stdio::stdout;
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::render::{duration, local_time};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// Arguments of `quorate describe`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct DescribeArgs {
+pub(crate) struct DescribeArgs {
     /// Run ID (or a unique part of it), @last, workflow/NAME or worker/NAME
     #[arg(value_name = "RESOURCE", default_value = "@last")]
     what: String,
@@ -36,7 +42,7 @@ pub(super) struct DescribeArgs {
 /// # Errors
 ///
 /// If the resource does not exist, the cluster is unreachable, or stdout cannot be written.
-pub(super) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow::Result<Exit> {
     if let Some(name) = args.name.take() {
         args.what = format!("{}/{name}", args.what.trim_end_matches('s'));
     }
@@ -81,7 +87,7 @@ pub(super) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow:
         print_list(&mut out, &args.output, &children, &children, now_ms())?;
     }
     out.flush()?;
-    run::hint_at_logs(&client, &run).await;
+    submit::hint_at_logs(&client, &run).await;
     Ok(Exit::Done)
 }
 
@@ -218,7 +224,7 @@ async fn describe_worker(client: &Client, args: &DescribeArgs) -> anyhow::Result
 
 /// Formats a time together with its age.
 fn time_and_age(at: Time, now_ms: u64) -> String {
-    format!("{} ({} ago)", local_time::show(at), span::show(now_ms.saturating_sub(at.0.0)))
+    format!("{} ({} ago)", local_time::show(at), duration::show(now_ms.saturating_sub(at.0.0)))
 }
 
 fn print_worker(out: &mut dyn Write, view: &WorkerView, now_ms: u64) -> io::Result<()> {
@@ -329,7 +335,7 @@ fn print_run(
         field("Schedule", schedule.to_string())?;
     }
     if let Some(took_ms) = run.duration_ms {
-        field("Duration", span::show(took_ms))?;
+        field("Duration", duration::show(took_ms))?;
     }
     if run.priority != 0 {
         field("Priority", run.priority.to_string())?;
@@ -352,7 +358,7 @@ fn print_run(
 }
 
 /// Formats a JSON value, without quotes if it is a string.
-pub(super) fn plain(value: &Value) -> String {
+pub(crate) fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

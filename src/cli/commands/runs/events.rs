@@ -6,24 +6,28 @@ use futures_util::StreamExt as _;
 use quorate_api::client::Watch;
 use quorate_api::view::ChangeView;
 
-use super::exit::Exit;
-use super::output::{OutputArgs, PLAIN, paint, print_id};
-use super::worker_names::WorkerNames;
-use super::{Global, connect, entries, stdout};
+use crate::cli::commands::admin::raft_log;
+use crate::cli::render::output::{OutputArgs, PLAIN, paint, print_id};
+use crate::cli::render::rows;
+use crate::cli::render::stdio::stdout;
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::session::connect;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
 
 /// Arguments of `quorate events`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
     after_help = "Streams events until you press Ctrl-C, and reconnects if the connection is lost."
 )]
-pub(super) struct EventsArgs {
+pub(crate) struct EventsArgs {
     /// Filter by run: IDs, unique parts of IDs, or @last
     runs: Vec<String>,
     /// Filter by workflow, including its runs and versions (repeatable)
     #[arg(short = 'W', long = "workflow", value_name = "NAME")]
     workflows: Vec<String>,
     /// Start with the events after this log index, if they are still retained
-    #[arg(long, value_name = "ENTRY", value_parser = entries::entry)]
+    #[arg(long, value_name = "ENTRY", value_parser = raft_log::entry)]
     from: Option<u64>,
     /// Accepted for consistency with `logs`; events are always streamed
     #[arg(short, long, hide = true)]
@@ -37,7 +41,7 @@ pub(super) struct EventsArgs {
 /// # Errors
 ///
 /// Fails if a run does not exist, the cluster stays unreachable, or stdout cannot be written.
-pub(super) async fn events(global: &Global, args: EventsArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn events(global: &Global, args: EventsArgs) -> anyhow::Result<Exit> {
     let EventsArgs { runs: texts, workflows, from, follow: _, output } = args;
     let client = connect::client(global).await?;
     let mut runs = Vec::new();
@@ -78,7 +82,7 @@ fn sentence(change: &ChangeView, names: &WorkerNames) -> String {
         ChangeView::Schedules { .. } => "a schedule or backfill changed".to_owned(),
         ChangeView::Settings { .. } => "a setting or a token changed".to_owned(),
         ChangeView::Worker { id, worker, .. } => {
-            let state = worker.as_ref().map_or("removed", |worker| super::rows::state_of(worker));
+            let state = worker.as_ref().map_or("removed", |worker| rows::state_of(worker));
             format!("worker {} {state}", names.of(*id))
         }
         ChangeView::Leader { leader: Some(leader), term } => {

@@ -7,17 +7,19 @@ use quorate_api::client::Client;
 use quorate_api::view::{Calendar, Environment, Secret, Variable};
 use serde::Serialize;
 
-use super::connect::{self, now_ms};
-use super::exit::{Exit, Failure};
 use super::list::{self, Kind, ListOptions, LsArgs};
-use super::output::{Item, OutputArgs, print_one};
-use super::rows::TaskRow;
-use super::worker_names::WorkerNames;
-use super::{Global, stdout, worker};
+use crate::cli::commands::admin::worker;
+use crate::cli::render::output::{Item, OutputArgs, print_one};
+use crate::cli::render::rows::TaskRow;
+use crate::cli::render::stdio::stdout;
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// Arguments of `quorate get`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct GetArgs {
+pub(crate) struct GetArgs {
     /// Kind to list, such as runs or workflows; or one resource, as KIND/NAME, task/RUN/TASK or
     /// @last
     #[arg(value_name = "KIND[/NAME]")]
@@ -36,7 +38,7 @@ pub(super) struct GetArgs {
 /// # Errors
 ///
 /// If the resource does not exist, the cluster is unreachable, or stdout cannot be written.
-pub(super) async fn get(global: &Global, args: GetArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn get(global: &Global, args: GetArgs) -> anyhow::Result<Exit> {
     let GetArgs { what, names, options, output } = args;
     let what = if what == "@last" { "run/@last" } else { &what };
     let path = std::iter::once(what).chain(names.iter().map(String::as_str));

@@ -9,31 +9,33 @@ use quorate_api::view::{Calendar, Content, Environment, RunState, Secret, Settin
 use quorate_model::UnixMs;
 use serde::Serialize;
 
-use super::connect::{self, now_ms};
-use super::exit::{Exit, Failure};
-use super::output::{Format, Item, OutputArgs};
-use super::rows::TaskRow;
-use super::worker_names::WorkerNames;
-use super::{Global, outlook, relist};
+use crate::cli::render::output::{Format, Item, OutputArgs};
+use crate::cli::render::rows::TaskRow;
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::render::{duration, workflow_status};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::live_list;
+use crate::cli::session::options::{Global, key_value};
 
 /// Arguments of `quorate ls`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct LsArgs {
+pub(crate) struct LsArgs {
     /// Kind of resource to list
     #[arg(value_enum, default_value_t)]
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     /// Run whose tasks to list
     #[arg(required_if_eq("kind", "tasks"))]
-    pub(super) run: Option<String>,
+    pub(crate) run: Option<String>,
     #[command(flatten)]
-    pub(super) options: ListOptions,
+    pub(crate) options: ListOptions,
     #[command(flatten)]
-    pub(super) output: OutputArgs,
+    pub(crate) output: OutputArgs,
 }
 
 /// List options shared by `ls` and `get`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ListOptions {
+pub(crate) struct ListOptions {
     /// List only runs of this workflow (repeatable)
     #[arg(short = 'W', long = "workflow", value_name = "NAME")]
     workflows: Vec<String>,
@@ -41,7 +43,7 @@ pub(super) struct ListOptions {
     #[arg(short, long = "state", value_name = "STATE")]
     states: Vec<RunState>,
     /// List only runs with this label (repeatable)
-    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = super::key_value)]
+    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
     /// List only runs that are waiting for a person
     #[arg(long)]
@@ -53,7 +55,7 @@ pub(super) struct ListOptions {
     #[arg(long)]
     children: bool,
     /// List only runs created within this duration, such as 12h
-    #[arg(long, value_name = "DURATION", value_parser = super::span::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     since: Option<Duration>,
     /// Maximum number of results
     #[arg(
@@ -65,12 +67,12 @@ pub(super) struct ListOptions {
     limit: usize,
     /// Refresh the list on every change; without a terminal, print only changed rows
     #[arg(short, long)]
-    pub(super) watch: bool,
+    pub(crate) watch: bool,
 }
 
 impl ListOptions {
     /// Whether any run filter is set.
-    pub(super) fn is_filtered(&self) -> bool {
+    pub(crate) fn is_filtered(&self) -> bool {
         let Self { workflows, states, labels, asking, of, children, since, .. } = self;
         let is_whole = workflows.is_empty() && states.is_empty() && labels.is_empty();
         !is_whole || *asking || *children || of.is_some() || since.is_some()
@@ -79,7 +81,7 @@ impl ListOptions {
 
 /// A kind of resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// Runs, newest first
     #[default]
     #[value(alias = "run")]
@@ -127,7 +129,7 @@ pub(super) enum Kind {
     Nodes,
 }
 
-pub(super) fn limit(text: &str) -> Result<usize, String> {
+pub(crate) fn limit(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(limit @ 1..=PAGE_LIMIT_MAX) => Ok(limit),
         Ok(_) | Err(_) => Err(format!("expected a number from 1 to {PAGE_LIMIT_MAX}")),
@@ -139,7 +141,7 @@ pub(super) fn limit(text: &str) -> Result<usize, String> {
 /// # Errors
 ///
 /// If the cluster is unreachable, or stdout cannot be written.
-pub(super) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
     check(&args)?;
     let (client, limit) = (&connect::client(global).await?, args.options.limit);
     match args.kind {
@@ -153,7 +155,7 @@ pub(super) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
         }
         // The wide table has columns that the API's workflow list lacks.
         Kind::Workflows if args.output.is_for_people() && args.output.format == Format::Wide => {
-            show(client, &args, async || outlook::look(client, limit).await).await
+            show(client, &args, async || workflow_status::look(client, limit).await).await
         }
         Kind::Workflows => show(client, &args, async || client.workflows(None, limit).await).await,
         Kind::Workers => whole(client, &args, async || client.workers().await).await,
@@ -216,9 +218,9 @@ async fn show<T: Item + Serialize>(
     look: impl AsyncFnMut() -> Result<Page<T>, Error>,
 ) -> anyhow::Result<Exit> {
     if args.options.watch {
-        relist::again(client, &args.output, look).await
+        live_list::again(client, &args.output, look).await
     } else {
-        relist::once(&args.output, look).await
+        live_list::once(&args.output, look).await
     }
 }
 

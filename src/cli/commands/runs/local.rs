@@ -13,31 +13,34 @@ use quorate_model::Name;
 use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, Term};
 use serde_json::{Map, Value};
 
-use super::connect::now_ms;
 use super::describe::plain;
-use super::display::{self, Display};
-use super::exit::{Exit, ExitCodeOf};
-use super::output::{OutputArgs, print_list, print_one};
-use super::run::{ParamArgs, exit_as};
-use super::scratch::Scratch;
-use super::signals::Interrupts;
-use super::watch::Follow;
-use super::{document, logs, say, stdout};
-use crate::config::Overrides;
-use crate::server::{Farewell, Server};
+use super::logs;
+use super::submit::{ParamArgs, exit_as};
+use crate::cli::render::display::{self, Display};
+use crate::cli::render::output::{OutputArgs, print_list, print_one};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect::now_ms;
+use crate::cli::session::document;
+use crate::cli::session::exit::{Exit, ExitCodeOf};
+use crate::cli::session::follow::Follow;
+use crate::cli::session::options::{key_value, user};
+use crate::cli::session::scratch::Scratch;
+use crate::cli::session::signals::Interrupts;
+use crate::daemon::config::Overrides;
+use crate::daemon::{Farewell, Server};
 
 /// How many log lines to show for a failed task.
 const LOG_LINES_SHOWN: u64 = 10;
 
 /// Arguments of `quorate run`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct RunArgs {
+pub(crate) struct RunArgs {
     /// Workflow file, or - for standard input
     file: String,
     #[command(flatten)]
     params: ParamArgs,
     /// Additional parameters, the same as -p
-    #[arg(last = true, value_name = "NAME=VALUE", value_parser = super::key_value)]
+    #[arg(last = true, value_name = "NAME=VALUE", value_parser = key_value)]
     more_params: Vec<(String, String)>,
     /// Save the run's artifacts to this directory
     #[arg(long, value_name = "DIR")]
@@ -54,7 +57,7 @@ pub(super) struct RunArgs {
 /// # Errors
 ///
 /// Fails if the workflow is invalid or the node does not start.
-pub(super) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let document = document::read(&args.file)?;
     let parsed = document.parse()?;
     let params = args.params.read(&args.more_params, &parsed.definition)?;
@@ -65,7 +68,7 @@ pub(super) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
 
     // Install the signal handler before creating anything that needs cleanup.
     let mut interrupts = Interrupts::new()?;
-    crate::telemetry::init("error");
+    crate::logging::init("error");
     let scratch = Scratch::new("quorate-run-")?;
     let server = Server::start(config(scratch.path())?).await?;
     let client = Client::new([server.url()])?;
@@ -118,7 +121,7 @@ async fn set_secrets(
     Ok(())
 }
 
-fn config(dir: &Path) -> anyhow::Result<crate::config::Config> {
+fn config(dir: &Path) -> anyhow::Result<crate::daemon::config::Config> {
     let settings = Overrides {
         dev: Some(true),
         data: Some(dir.to_owned()),
@@ -179,7 +182,7 @@ async fn on_node(
                 }
                 display.note("cancelling; press Ctrl-C again to exit without waiting");
                 let reason = "interrupted".to_owned();
-                let words = Words { by: super::user(), reason };
+                let words = Words { by: user(), reason };
                 client.cancel(started.id, &words, None).await?;
                 cancelled = true;
             }

@@ -12,10 +12,11 @@ use quorate_api::view::{LogLine, LogStream, RunView, TaskView};
 use quorate_model::RunId;
 use serde::Serialize;
 
-use super::connect;
-use super::exit::{Exit, Failure};
-use super::output::{DIM, PLAIN, YELLOW, print_line};
-use super::{Global, say, stdout};
+use crate::cli::render::output::{DIM, PLAIN, YELLOW, print_line};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// How long a poll waits for the run to change before checking for new attempts anyway.
 const LOOK_WAIT: Duration = Duration::from_secs(10);
@@ -29,7 +30,7 @@ const LOOK_REST: u32 = 4;
 
 /// Arguments of `quorate logs`.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(super) struct LogsArgs {
+pub(crate) struct LogsArgs {
     /// Run ID, a unique part of the ID, or @last
     run: String,
     /// Task to show [default: all tasks]
@@ -84,7 +85,7 @@ struct Told<'a> {
 ///
 /// Fails if the run, task or attempt does not exist, its worker is unreachable, or stdout cannot be
 /// written.
-pub(super) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let id = connect::find_run(&client, &args.run).await?;
     let mut printer = Printer::new(&args, stdout());
@@ -115,7 +116,7 @@ pub(super) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit
 /// # Errors
 ///
 /// Fails if the run does not exist, the cluster stays unreachable, or stdout cannot be written.
-pub(super) async fn follow_run(client: &Client, id: RunId) -> anyhow::Result<RunView> {
+pub(crate) async fn follow_run(client: &Client, id: RunId) -> anyhow::Result<RunView> {
     let args = LogsArgs { follow: true, ..LogsArgs::default() };
     let mut logs = Logs::new(connect::patient(client), &args);
     let mut printer = Printer::new(&args, stdout());

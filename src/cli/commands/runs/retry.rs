@@ -4,14 +4,16 @@ use quorate_api::client::{Error, Part, Retry};
 use serde_json::{Map, Value};
 
 use super::control::WhyArgs;
-use super::exit::{Exit, Failure};
-use super::output::OutputArgs;
-use super::run::{StayArgs, show_preview, stay, text_of};
-use super::{Global, connect, decision};
+use super::decision;
+use super::submit::{StayArgs, show_preview, stay, text_of};
+use crate::cli::render::output::OutputArgs;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, key_value};
 
 /// Arguments of `quorate retry`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct RetryArgs {
+pub(crate) struct RetryArgs {
     /// Run ID, a unique part of it, or @last
     run: String,
     /// Failed task to retry in an active run; for a finished run, use --only
@@ -25,7 +27,7 @@ pub(super) struct RetryArgs {
         short = 'p',
         long = "param",
         value_name = "NAME=VALUE",
-        value_parser = super::key_value
+        value_parser = key_value
     )]
     params: Vec<(String, String)>,
     #[command(flatten)]
@@ -69,7 +71,7 @@ impl PartArgs {
 /// # Errors
 ///
 /// If the run does not exist, or there is nothing to retry.
-pub(super) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Exit> {
     let RetryArgs { run, task, part, params, stay: how, why, output } = args;
     if let Some(task) = task {
         if how.dry_run {

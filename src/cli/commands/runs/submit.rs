@@ -13,15 +13,19 @@ use quorate_model::RunId;
 use quorate_model::workflow::Definition;
 use serde_json::{Map, Value};
 
-use super::connect::{self, now_ms};
-use super::display::{self, Display};
-use super::exit::{Exit, ExitCodeOf, Failure};
-use super::output::{OutputArgs, print_id, print_list, print_one};
-use super::rows::TaskRow;
-use super::signals::Interrupts;
-use super::watch::Follow;
-use super::worker_names::WorkerNames;
-use super::{Global, document, last_run, logs, say, schedule, stdout, workflow};
+use super::logs;
+use crate::cli::commands::workflows::{schedule, workflow};
+use crate::cli::render::display::{self, Display};
+use crate::cli::render::output::{OutputArgs, print_id, print_list, print_one};
+use crate::cli::render::rows::TaskRow;
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, ExitCodeOf, Failure};
+use crate::cli::session::follow::Follow;
+use crate::cli::session::options::{Global, key_value, user};
+use crate::cli::session::signals::Interrupts;
+use crate::cli::session::{document, last_run};
 
 /// A second Ctrl-C within this time cancels the run.
 const CANCEL_WINDOW: Duration = Duration::from_secs(2);
@@ -33,7 +37,7 @@ const LOOK_WAIT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "To start a run later, add `schedule: {at: 2026-12-24T18:00}` to the file \
                         and use `quorate apply`.")]
-pub(super) struct SubmitArgs {
+pub(crate) struct SubmitArgs {
     /// Name of a stored workflow, or a file (- for standard input)
     workflow: String,
     #[command(flatten)]
@@ -42,7 +46,7 @@ pub(super) struct SubmitArgs {
     #[arg(long, value_name = "N")]
     version: Option<u32>,
     /// Add a label to the run (repeatable)
-    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = super::key_value)]
+    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
     /// Priority from -1000 to 1000; higher is dispatched first [default: the workflow's priority]
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
@@ -64,10 +68,10 @@ pub(super) struct SubmitArgs {
 
 /// Options for previewing or following a new run.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct StayArgs {
+pub(crate) struct StayArgs {
     /// Validate and preview the run without starting it
     #[arg(long, conflicts_with = "wait")]
-    pub(super) dry_run: bool,
+    pub(crate) dry_run: bool,
     /// Show progress until the run finishes, and exit with its result
     #[arg(short, long)]
     wait: bool,
@@ -79,31 +83,31 @@ pub(super) struct StayArgs {
     exit_code: ExitCodeOf,
     /// Key that makes the command safe to repeat for 24 hours
     #[arg(long, value_name = "KEY")]
-    pub(super) idempotency_key: Option<String>,
+    pub(crate) idempotency_key: Option<String>,
 }
 
 /// The parameters of a run.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ParamArgs {
+pub(crate) struct ParamArgs {
     /// Set a parameter (repeatable); @FILE reads the value from a file
     #[arg(
         short = 'p',
         long = "param",
         value_name = "NAME=VALUE",
-        value_parser = super::key_value
+        value_parser = key_value
     )]
     params: Vec<(String, String)>,
     /// Set a variable for this run only, available as vars.NAME (repeatable)
-    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = super::key_value)]
+    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = key_value)]
     vars: Vec<(String, String)>,
     /// Logical date of the run, such as 2026-11-20 or 2026-11-20T09:30 [default: now]
     #[arg(long, value_name = "TIME")]
-    pub(super) logical_time: Option<String>,
+    pub(crate) logical_time: Option<String>,
 }
 
 impl ParamArgs {
     /// Returns the variables. All values are strings.
-    pub(super) fn vars(&self) -> Map<String, Value> {
+    pub(crate) fn vars(&self) -> Map<String, Value> {
         let vars = self.vars.iter().cloned();
         vars.map(|(name, text)| (name, Value::String(text))).collect()
     }
@@ -113,7 +117,7 @@ impl ParamArgs {
     /// # Errors
     ///
     /// If a value has the wrong type, a parameter is not declared, or a file cannot be read.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         more: &[(String, String)],
         definition: &Definition,
@@ -138,7 +142,7 @@ impl ParamArgs {
 }
 
 /// Returns a parameter's value, reading it from a file for `@FILE`.
-pub(super) fn text_of(name: &str, text: &str) -> anyhow::Result<String> {
+pub(crate) fn text_of(name: &str, text: &str) -> anyhow::Result<String> {
     match text.strip_prefix('@') {
         Some(file) => std::fs::read_to_string(file)
             .with_context(|| format!("could not read {file} for -p {name}")),
@@ -151,7 +155,7 @@ pub(super) fn text_of(name: &str, text: &str) -> anyhow::Result<String> {
 /// # Errors
 ///
 /// If the run cannot be started or, with `--wait`, followed.
-pub(super) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (start, file) = start(&client, &args).await?;
     let before = match &file {
@@ -178,7 +182,7 @@ pub(super) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
 }
 
 /// Prints the result of a dry run.
-pub(super) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Result<Exit> {
+pub(crate) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Result<Exit> {
     let Preview { run, tasks, warnings } = preview;
     let mut out = stdout();
     print_list(&mut out, output, &TaskRow::all(tasks, &WorkerNames::default()), preview, now_ms())?;
@@ -201,7 +205,7 @@ fn warn(warnings: &[Fault]) {
 }
 
 /// Starts a run, calls `tell` to print notes about it, and follows it if requested.
-pub(super) async fn stay(
+pub(crate) async fn stay(
     global: &Global,
     client: &Client,
     start: impl Future<Output = Result<Started, client::Error>>,
@@ -273,7 +277,7 @@ async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Opt
         vars: args.params.vars(),
         labels: args.labels.iter().cloned().collect(),
         priority: args.priority,
-        note: Words { by: super::user(), reason: args.note.clone() },
+        note: Words { by: user(), reason: args.note.clone() },
         logical_time: args.params.logical_time.clone(),
         from: args.from.clone(),
         until: args.until.clone(),
@@ -334,7 +338,7 @@ async fn let_go(
         return Ok(false);
     }
     let reason = "cancelled with Ctrl-C".to_owned();
-    let words = Words { by: super::user(), reason };
+    let words = Words { by: user(), reason };
     tokio::select! {
         cancelled = client.cancel(id, &words, None) => { cancelled?; }
         () = interrupts.next() => return Ok(false),
@@ -349,7 +353,7 @@ fn still_runs(id: RunId) -> Failure {
 }
 
 /// Suggests commands to investigate and retry a failed run.
-pub(super) async fn hint_at_logs(client: &Client, run: &RunView) {
+pub(crate) async fn hint_at_logs(client: &Client, run: &RunView) {
     for name in &run.failed_tasks {
         let task = client.task(run.id, name.as_str()).await;
         // A task that never started has no log.
@@ -367,7 +371,7 @@ pub(super) async fn hint_at_logs(client: &Client, run: &RunView) {
 }
 
 /// Returns the exit code for a finished run, honouring `--exit-code`.
-pub(super) async fn exit_as(
+pub(crate) async fn exit_as(
     client: &Client,
     run: &RunView,
     of: ExitCodeOf,
@@ -383,7 +387,7 @@ pub(super) async fn exit_as(
 }
 
 /// Maps a run's state to an exit code.
-pub(super) fn exit_of(run: &RunView) -> Exit {
+pub(crate) fn exit_of(run: &RunView) -> Exit {
     match run.state {
         RunState::Succeeded => Exit::Done,
         RunState::Failed => Exit::RunFailed,
@@ -396,7 +400,7 @@ pub(super) fn exit_of(run: &RunView) -> Exit {
 
 /// Arguments of `quorate wait`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct WaitArgs {
+pub(crate) struct WaitArgs {
     /// Run IDs, unique parts of them, or @last
     #[arg(required = true)]
     runs: Vec<String>,
@@ -441,7 +445,7 @@ async fn reach(
 /// # Errors
 ///
 /// If a run does not exist, the timeout expires, or the cluster is unreachable.
-pub(super) async fn wait(global: &Global, args: WaitArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn wait(global: &Global, args: WaitArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut interrupts = Interrupts::new()?;
     let mut ids = Vec::new();

@@ -12,19 +12,24 @@ use quorate_api::view::{
 use quorate_model::workflow::{OnLost, OnMasterLoss};
 use serde::Serialize;
 
-use super::connect;
-use super::exit::{Exit, Failure};
-use super::output::{BOLD, Cell, Item, OutputArgs, PLAIN, Table, print_list, print_one};
-use super::progress::{asks, held, why as why_ended};
-use super::worker_names::WorkerNames;
-use super::{Global, local_time, schedule, stdout};
+use crate::cli::commands::workflows::schedule;
+use crate::cli::render::local_time;
+use crate::cli::render::output::{
+    BOLD, Cell, Item, OutputArgs, PLAIN, Table, print_list, print_one,
+};
+use crate::cli::render::progress::{asks, held, why as why_ended};
+use crate::cli::render::stdio::stdout;
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// Maximum rows per table, so that the output fits on one screen.
 const ROWS_MAX: usize = 12;
 
 /// Arguments of `quorate why`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct WhyArgs {
+pub(crate) struct WhyArgs {
     /// Run ID (or a unique part of it) or @last, optionally with a task; or SCHEDULE@TIME, such as
     /// etl@2026-12-24T18:00
     #[arg(value_name = "RUN[/TASK]", default_value = "@last")]
@@ -74,7 +79,7 @@ impl Item for Explained<'_> {
 /// # Errors
 ///
 /// If the run or task does not exist, the cluster is unreachable, or stdout cannot be written.
-pub(super) async fn why(global: &Global, mut args: WhyArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn why(global: &Global, mut args: WhyArgs) -> anyhow::Result<Exit> {
     if let Some(task) = &args.task {
         args.what = format!("{}/{task}", args.what);
     }
@@ -400,7 +405,7 @@ mod tests {
     use super::*;
 
     /// Sample API responses for one run.
-    const KNOWN: &str = include_str!("../../tests/cli/why.json");
+    const KNOWN: &str = include_str!("../../../../tests/cli/why.json");
 
     fn known() -> Known {
         fn part<T: serde::de::DeserializeOwned>(known: &Value, name: &str) -> T {

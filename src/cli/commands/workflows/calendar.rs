@@ -12,16 +12,17 @@ use quorate_model::workflow::Definition;
 use quorate_model::{Mark, Name, Setting, SettingValue, Settings, Shift};
 use serde::Deserialize;
 
-use super::connect;
-use super::exit::{Exit, Failure};
-use super::output::{Cell, Item, OutputArgs, print_id};
-use super::rows::age;
-use super::setting::{GetArgs, RmArgs, ls, print, rm, version};
-use super::{Global, stdout};
+use crate::cli::commands::admin::setting::{GetArgs, RmArgs, ls, print, rm, version};
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_id};
+use crate::cli::render::rows::age;
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// Subcommands of `quorate calendar`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum CalendarVerb {
+pub(crate) enum CalendarVerb {
     /// Create or replace a calendar; a schedule uses it with `calendar: NAME`
     Set(SetArgs),
     /// Show the days of a calendar
@@ -34,7 +35,7 @@ pub(super) enum CalendarVerb {
 
 /// Arguments of `quorate calendar set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct SetArgs {
+pub(crate) struct SetArgs {
     /// Calendar name
     name: String,
     /// Days to include: MON-FRI, 12-24 (every year), 2026-12-24 or 2026-12-24..2027-01-02; @FILE
@@ -66,7 +67,7 @@ fn shift(text: &str) -> Result<Shift, String> {
 /// # Errors
 ///
 /// Fails if the calendar does not exist or its days are invalid.
-pub(super) async fn calendar(global: &Global, verb: CalendarVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn calendar(global: &Global, verb: CalendarVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     match verb {
         CalendarVerb::Set(SetArgs { name, include, exclude, shift, output }) => {
@@ -109,7 +110,7 @@ fn setting(days: Calendar) -> Setting {
 /// # Errors
 ///
 /// Fails if the cluster is unreachable.
-pub(super) async fn of_cluster(client: &Client) -> Result<Settings, Error> {
+pub(crate) async fn of_cluster(client: &Client) -> Result<Settings, Error> {
     let all = client.settings::<Calendar>().await?.into_iter();
     Ok(Arc::new(all.map(|found| (found.name, setting(found.content))).collect()))
 }
@@ -119,7 +120,7 @@ pub(super) async fn of_cluster(client: &Client) -> Result<Settings, Error> {
 /// # Errors
 ///
 /// Fails if a calendar is not found, or if it is in no file and no server is reachable.
-pub(super) async fn named(
+pub(crate) async fn named(
     global: &Global,
     definition: &Definition,
     files: &[String],

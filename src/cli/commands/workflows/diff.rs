@@ -9,9 +9,11 @@ use quorate_api::view::WorkflowView;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
-use super::exit::{self, Exit};
-use super::output::{DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
-use super::{Global, connect, document, stdout, stored};
+use crate::cli::render::output::{DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::exit::{self, Exit};
+use crate::cli::session::options::Global;
+use crate::cli::session::{connect, document, workflow_arg};
 
 /// Lines of context shown around a change in a script.
 const CONTEXT_LINES: usize = 2;
@@ -22,7 +24,7 @@ const CONTEXT_LINES: usize = 2;
     after_help = "Exits with 0 if the workflows are equivalent, 1 if they differ, and 2 or higher \
                   if the comparison fails."
 )]
-pub(super) struct DiffArgs {
+pub(crate) struct DiffArgs {
     /// FILE, NAME or NAME@VERSION; a single FILE is compared with the version in the cluster
     #[arg(value_name = "OLD")]
     old: String,
@@ -48,7 +50,7 @@ enum DiffFormat {
 /// # Errors
 ///
 /// Fails if stdout cannot be written.
-pub(super) async fn diff(global: &Global, args: DiffArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn diff(global: &Global, args: DiffArgs) -> anyhow::Result<Exit> {
     let sides = match &args.new {
         Some(new) => both(global, &args.old, new).await,
         None => with_stored(global, &args.old).await,
@@ -85,7 +87,10 @@ pub(super) async fn diff(global: &Global, args: DiffArgs) -> anyhow::Result<Exit
 type Sides = (Option<WorkflowView>, WorkflowView);
 
 async fn both(global: &Global, old: &str, new: &str) -> anyhow::Result<Sides> {
-    Ok((Some(stored::workflow(global, old).await?), stored::workflow(global, new).await?))
+    Ok((
+        Some(workflow_arg::workflow(global, old).await?),
+        workflow_arg::workflow(global, new).await?,
+    ))
 }
 
 /// Loads a file and the cluster's workflow of the same name.

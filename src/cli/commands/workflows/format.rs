@@ -6,9 +6,9 @@ use std::path::Path;
 use anyhow::Context as _;
 use quorate_api::spec;
 
-use super::document::{self, Document};
-use super::exit::Exit;
-use super::{say, stdout};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::document::{self, Document};
+use crate::cli::session::exit::Exit;
 
 /// Arguments of `quorate fmt`.
 #[derive(Clone, Debug, clap::Args)]
@@ -20,7 +20,7 @@ use super::{say, stdout};
                   a file with anchors. A file is left unchanged if it is not a valid workflow, or \
                   if formatting would change its meaning or drop a comment."
 )]
-pub(super) struct FmtArgs {
+pub(crate) struct FmtArgs {
     /// Files or directories; - reads standard input and writes to standard output
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
@@ -34,7 +34,7 @@ pub(super) struct FmtArgs {
 /// # Errors
 ///
 /// Fails if a file cannot be read or written, or if stdout cannot be written.
-pub(super) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
+pub(crate) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
     let mut out = stdout();
     let mut exit = Exit::Done;
     for document in document::read_all(&args.files)? {

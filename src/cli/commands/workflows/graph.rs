@@ -6,9 +6,11 @@ use std::io::Write as _;
 use quorate_api::graph::{Graph, layout};
 use quorate_api::view::TaskView;
 
-use super::exit::Exit;
-use super::progress::TaskNow;
-use super::{Global, connect, stdout, stored};
+use crate::cli::render::progress::TaskNow;
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
+use crate::cli::session::{connect, workflow_arg};
 
 /// Arguments of `quorate graph`.
 #[derive(Clone, Debug, clap::Args)]
@@ -16,7 +18,7 @@ use super::{Global, connect, stdout, stored};
     after_help = "In a run's graph, each task is marked with its state: ✓ succeeded, ✗ failed, ▶ \
                   running, ↻ waiting to retry, ? needs a decision, - skipped, · waiting."
 )]
-pub(super) struct GraphArgs {
+pub(crate) struct GraphArgs {
     /// FILE, NAME, NAME@VERSION or - for standard input; run/ID or @last shows a run's task states
     #[arg(value_name = "WORKFLOW")]
     workflow: String,
@@ -41,13 +43,13 @@ enum Picture {
 /// # Errors
 ///
 /// Fails if the workflow is invalid or not found, or if stdout cannot be written.
-pub(super) async fn graph(global: &Global, args: GraphArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn graph(global: &Global, args: GraphArgs) -> anyhow::Result<Exit> {
     let (name, graph) = if connect::is_run(&args.workflow) {
         let client = connect::client(global).await?;
         let run = client.run(connect::find_run(&client, &args.workflow).await?).await?;
         (run.workflow, of_run(&client.tasks(run.id).await?))
     } else {
-        let workflow = stored::workflow(global, &args.workflow).await?;
+        let workflow = workflow_arg::workflow(global, &args.workflow).await?;
         (workflow.name, Graph::of(&workflow.tasks))
     };
     let text = match args.format {

@@ -7,8 +7,10 @@ use std::path::Path;
 use anyhow::Context as _;
 use quorate_api::spec::name_of_file;
 
-use super::exit::{Exit, Failure};
-use super::{Global, connect, document, say};
+use crate::cli::render::stdio::say;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::cli::session::{connect, document};
 
 /// The template of a new file. [`scaffold`] prepends a line that depends on the current context.
 const SCAFFOLD: &str = include_str!("init/scaffold.yaml");
@@ -21,7 +23,7 @@ const NAME_DEFAULT: &str = "hello";
 
 /// Arguments of `quorate init`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct InitArgs {
+pub(crate) struct InitArgs {
     /// Workflow name, or path of the file to create
     #[arg(value_name = "NAME", default_value = NAME_DEFAULT)]
     name: String,
@@ -32,7 +34,7 @@ pub(super) struct InitArgs {
 /// # Errors
 ///
 /// Fails if the name is invalid, or if the file already exists or cannot be written.
-pub(super) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
+pub(crate) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
     let file = if document::is_file(&args.name) {
         args.name.clone()
     } else {

@@ -17,15 +17,21 @@ use quorate_model::workflow::{Action, Dependency, EventSource};
 use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
 use serde_json::json;
 
-use super::connect::{self, now_ms};
-use super::control::WhyArgs;
-use super::exit::{Exit, Failure};
-use super::output::{BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_id, print_list};
-use super::{Global, calendar, document, last_run, local_time, say, stdout};
+use super::calendar;
+use crate::cli::commands::runs::control::WhyArgs;
+use crate::cli::render::local_time;
+use crate::cli::render::output::{
+    self, BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_id, print_list,
+};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::cli::session::{document, last_run};
 
 /// Subcommands of `quorate schedule`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum ScheduleVerb {
+pub(crate) enum ScheduleVerb {
     /// List schedules
     #[command(visible_alias = "list")]
     Ls(LsArgs),
@@ -43,7 +49,7 @@ pub(super) enum ScheduleVerb {
 
 /// Arguments of `quorate schedule ls`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct LsArgs {
+pub(crate) struct LsArgs {
     /// List only the schedules of this workflow
     workflow: Option<String>,
     #[command(flatten)]
@@ -52,7 +58,7 @@ pub(super) struct LsArgs {
 
 /// Arguments of `quorate schedule next`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct NextArgs {
+pub(crate) struct NextArgs {
     /// WORKFLOW, WORKFLOW:NAME, or a workflow file
     #[arg(required_unless_present = "cron", conflicts_with = "cron")]
     schedule: Option<String>,
@@ -87,7 +93,7 @@ pub(super) struct NextArgs {
 
 /// Arguments of `quorate schedule pause`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct PauseArgs {
+pub(crate) struct PauseArgs {
     /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
     #[command(flatten)]
@@ -98,7 +104,7 @@ pub(super) struct PauseArgs {
 
 /// Arguments of `quorate schedule resume`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ResumeArgs {
+pub(crate) struct ResumeArgs {
     /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
     /// Report the catch-up runs without resuming
@@ -110,7 +116,7 @@ pub(super) struct ResumeArgs {
 
 /// Arguments of the subcommands that take only a schedule.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct OneArgs {
+pub(crate) struct OneArgs {
     /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
     #[command(flatten)]
@@ -122,7 +128,7 @@ pub(super) struct OneArgs {
 /// # Errors
 ///
 /// If the schedule does not exist, or the cluster is unreachable.
-pub(super) async fn schedule(global: &Global, verb: ScheduleVerb) -> anyhow::Result<Exit> {
+pub(crate) async fn schedule(global: &Global, verb: ScheduleVerb) -> anyhow::Result<Exit> {
     match verb {
         ScheduleVerb::Ls(args) => {
             let found = connect::client(global).await?.schedules(args.workflow.as_deref()).await?;
@@ -147,7 +153,7 @@ pub(super) async fn schedule(global: &Global, verb: ScheduleVerb) -> anyhow::Res
     }
 }
 
-pub(super) fn print_page<T: Item + serde::Serialize>(
+pub(crate) fn print_page<T: Item + serde::Serialize>(
     output: &OutputArgs,
     page: &Page<T>,
 ) -> anyhow::Result<Exit> {
@@ -185,7 +191,7 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
 }
 
 /// Reports the catch-up runs that resuming a workflow starts.
-pub(super) async fn tell_backlogs(client: &Client, workflow: &str) -> Result<(), Error> {
+pub(crate) async fn tell_backlogs(client: &Client, workflow: &str) -> Result<(), Error> {
     for found in client.schedules(Some(workflow)).await? {
         let view = client.schedule(&found.id).await?;
         let own = view.pause.as_ref().filter(|pause| pause.scope == PauseScope::Schedule);
@@ -290,7 +296,7 @@ fn from(args: &NextArgs, timezone: Option<&str>) -> anyhow::Result<Option<UnixMs
 }
 
 /// Switches to the wide table, which names the schedule, if the times belong to several.
-pub(super) fn widened(output: &OutputArgs, page: &Page<InstantView>) -> OutputArgs {
+pub(crate) fn widened(output: &OutputArgs, page: &Page<InstantView>) -> OutputArgs {
     let mut output = output.clone();
     if output.format == Format::Table && page.items.iter().any(|one| one.schedule.is_some()) {
         output.format = Format::Wide;
@@ -325,7 +331,7 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
 }
 
 /// After storing a version, reports the pending catch-up of its paused schedules.
-pub(super) async fn tell_left(client: &Client, workflow: &Name) -> Result<(), Error> {
+pub(crate) async fn tell_left(client: &Client, workflow: &Name) -> Result<(), Error> {
     for found in client.schedules(Some(workflow.as_str())).await? {
         let Some(pause) = found.pause else { continue };
         let view = client.schedule(&found.id).await?;
@@ -338,7 +344,7 @@ pub(super) async fn tell_left(client: &Client, workflow: &Name) -> Result<(), Er
 
 /// Reports on stderr when a file's schedules run next, which stored schedules it removes, and
 /// which of its references are missing.
-pub(super) async fn tell_next(
+pub(crate) async fn tell_next(
     client: &Client,
     parsed: &Parsed,
     before: Option<&WorkflowView>,
@@ -426,7 +432,7 @@ async fn tell_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Erro
 /// # Errors
 ///
 /// If it is not a scheduled time of the schedule, or the cluster is unreachable.
-pub(super) async fn why(global: &Global, what: &str, output: &OutputArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn why(global: &Global, what: &str, output: &OutputArgs) -> anyhow::Result<Exit> {
     let Some((schedule, instant)) = what.split_once('@') else {
         let failure = Failure::new(Exit::Usage, format!("missing scheduled time in {what:?}"));
         return Err(failure.hint("use SCHEDULE@TIME, such as etl@2026-12-24T18:00").into());
@@ -460,7 +466,7 @@ pub(super) async fn why(global: &Global, what: &str, output: &OutputArgs) -> any
 }
 
 /// Colours an outcome like the equivalent run state.
-fn colour(outcome: &str) -> super::output::Paint {
+fn colour(outcome: &str) -> output::Paint {
     paint(match outcome {
         "fired" | "backfilled" => "succeeded",
         "missed" => "failed",

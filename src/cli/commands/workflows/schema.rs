@@ -4,15 +4,15 @@ use std::io::Write as _;
 
 use quorate_api::spec::JSON_SCHEMA;
 
-use super::exit::Exit;
-use super::stdout;
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::exit::Exit;
 
 /// Prints the schema that servers also serve at `/v1/schema/workflow.json`.
 ///
 /// # Errors
 ///
 /// Fails if stdout cannot be written.
-pub(super) fn schema() -> anyhow::Result<Exit> {
+pub(crate) fn schema() -> anyhow::Result<Exit> {
     let mut out = stdout();
     out.write_all(JSON_SCHEMA.as_bytes())?;
     out.flush()?;

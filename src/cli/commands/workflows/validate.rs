@@ -9,18 +9,19 @@ use quorate_model::workflow::Definition;
 use quorate_model::{Settings, UnixMs};
 use serde::Serialize;
 
-use super::connect::now_ms;
-use super::document::{self, Document};
-use super::exit::Exit;
-use super::output::{BOLD, GREEN, PLAIN, RED, counted, print_json};
-use super::{sarif, say, stdout};
+use crate::cli::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json};
+use crate::cli::render::sarif;
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::connect::now_ms;
+use crate::cli::session::document::{self, Document};
+use crate::cli::session::exit::Exit;
 
 /// How many upcoming times to show per schedule: enough to see what its pattern means.
 const FORECAST: usize = 3;
 
 /// Arguments of `quorate validate`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ValidateArgs {
+pub(crate) struct ValidateArgs {
     /// Files, directories, or - for standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
@@ -47,7 +48,7 @@ enum ReportFormat {
 /// # Errors
 ///
 /// Fails if a file cannot be read or stdout cannot be written.
-pub(super) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
+pub(crate) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
     let documents = document::read_all(&args.files)?;
     let checks: Vec<_> = documents.iter().map(|document| (document, document.check())).collect();
     let mut out = stdout();

@@ -9,16 +9,18 @@ use quorate_api::page::{PAGE_LIMIT_MAX, Page};
 use quorate_api::view::{Put, WorkflowView};
 use quorate_model::Name;
 
-use super::confirm::confirm;
-use super::connect::{self, now_ms};
-use super::exit::{Exit, Failure};
-use super::output::{OutputArgs, print_done, print_list};
 use super::schedule::{tell_left, tell_next};
-use super::{Global, document, say, stdout};
+use crate::cli::render::output::{OutputArgs, print_done, print_list};
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::confirm::confirm;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::document;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
 
 /// Arguments of `quorate apply`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     /// Workflow file, directory of files, or - for standard input
     #[arg(value_name = "FILE", required_unless_present = "files")]
     paths: Vec<String>,
@@ -40,7 +42,7 @@ pub(super) struct ApplyArgs {
 /// # Errors
 ///
 /// If a file is invalid, or the cluster rejects it.
-pub(super) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
     let mut documents = Vec::new();
     for document in document::read_all(&[args.files, args.paths].concat())? {
         let parsed = document.parse()?;
@@ -81,7 +83,7 @@ fn would_put(before: Option<&WorkflowView>, name: Name, source: &str) -> Put {
 }
 
 /// Returns the stored workflow, if it exists.
-pub(super) async fn find(client: &Client, name: &Name) -> Result<Option<WorkflowView>, Error> {
+pub(crate) async fn find(client: &Client, name: &Name) -> Result<Option<WorkflowView>, Error> {
     match client.workflow(name.as_str()).await {
         Ok(found) => Ok(Some(found)),
         Err(Error::Problem(problem)) if problem.code == "no-such-workflow" => Ok(None),
@@ -118,7 +120,7 @@ async fn prune(
 }
 
 /// Deletes workflows. Their runs continue and are kept.
-pub(super) async fn delete_all(
+pub(crate) async fn delete_all(
     global: &Global,
     client: &Client,
     names: &[String],
@@ -140,7 +142,7 @@ pub(super) async fn delete_all(
 
 /// Arguments of `quorate restore`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// Workflow name
     workflow: String,
     /// Version to restore; it is stored again as the newest version
@@ -155,7 +157,7 @@ pub(super) struct RestoreArgs {
 /// # Errors
 ///
 /// If there is no such version.
-pub(super) async fn restore(global: &Global, args: RestoreArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn restore(global: &Global, args: RestoreArgs) -> anyhow::Result<Exit> {
     let Some(version) = args.version else {
         let what = &args.workflow;
         let failure = Failure::new(Exit::Usage, "missing the version to restore");

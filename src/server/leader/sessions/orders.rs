@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Sessions;
-use crate::protocol::{StartTask, ToWorker};
-use crate::secret::Secrets;
+use crate::protocol::messages::{StartTask, ToWorker};
+use crate::protocol::secret::Secrets;
 
 impl Sessions {
     /// Passes on what entries ask for, until the term ends.
-    pub(in crate::leader) async fn carry_out(
+    pub(in crate::server::leader) async fn carry_out(
         self: Arc<Self>,
         mut effects: broadcast::Receiver<Arc<Effects>>,
         stop: CancellationToken,
@@ -88,7 +88,7 @@ impl Sessions {
 
     /// The fault: gives the orders that a plan would come to, before it is in the log.
     #[cfg(mutant)]
-    pub(in crate::leader) fn anticipate(&self, requests: &[quorate_model::Request]) {
+    pub(in crate::server::leader) fn anticipate(&self, requests: &[quorate_model::Request]) {
         let mut guess = self.node.with_state(State::clone);
         let (proposed_at, requests) = (guess.now(), requests.to_vec());
         let index = quorate_model::LogIndex(guess.applied().0 + 1);

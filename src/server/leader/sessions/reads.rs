@@ -7,7 +7,7 @@ use quorate_model::WorkerId;
 use tokio::sync::oneshot;
 
 use super::Sessions;
-use crate::protocol::ToWorker;
+use crate::protocol::messages::ToWorker;
 
 /// What a read may take longer than it was told to wait.
 const READ_MARGIN: Duration = Duration::from_secs(5);

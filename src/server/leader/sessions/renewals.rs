@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::{Admitted, DEADLINE, Sessions};
-use crate::leader::drift::Finding;
-use crate::protocol::{Heard, ToWorker};
+use crate::protocol::messages::{Heard, ToWorker};
+use crate::server::leader::drift::Finding;
 
 /// Between two tries to end a lease.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -163,7 +163,7 @@ impl Sessions {
     }
 
     /// Sees to it that every live worker has a lease here that can end.
-    pub(in crate::leader) fn take_over_leases(&self) {
+    pub(in crate::server::leader) fn take_over_leases(&self) {
         let live = self.node.with_state(|state| {
             let live = state.workers().iter().filter(|(_, worker)| worker.is_live());
             live.map(|(&id, worker)| (id, worker.epoch, worker.lease)).collect::<Vec<_>>()
@@ -172,7 +172,7 @@ impl Sessions {
     }
 
     /// Ends the leases of workers that were not heard, until the term ends.
-    pub(in crate::leader) async fn watch_leases(
+    pub(in crate::server::leader) async fn watch_leases(
         self: Arc<Self>,
         term: u64,
         stop: CancellationToken,

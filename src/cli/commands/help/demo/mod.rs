@@ -8,14 +8,14 @@ mod verdict;
 
 use std::path::Path;
 
-use super::exit::{Exit, Failure};
-use super::say;
-use super::signals::Interrupts;
+use crate::cli::render::stdio::say;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::signals::Interrupts;
 use nodes::Nodes;
 
 /// Arguments of `quorate demo`.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct DemoArgs {
+pub(crate) struct DemoArgs {
     /// Keep the surviving servers running and print their addresses
     #[arg(long)]
     keep: bool,
@@ -26,7 +26,7 @@ pub(super) struct DemoArgs {
 /// # Errors
 ///
 /// Fails if a server does not start or the run cannot be followed to its end.
-pub(super) async fn demo(args: DemoArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn demo(args: DemoArgs) -> anyhow::Result<Exit> {
     let mut interrupts = Interrupts::new()?;
     let mut nodes = Nodes::new()?;
     let outcome = tokio::select! {

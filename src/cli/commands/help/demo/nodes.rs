@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 
-use super::super::scratch::Scratch;
+use crate::cli::session::scratch::Scratch;
 
 /// The worker lease. It is short so that tasks from the killed node are retried soon.
 pub(super) const LEASE: &str = "2s";

@@ -13,21 +13,22 @@ use quorate_api::view::{RunView, TaskView, Transition, TransitionView};
 use quorate_model::{RunId, UnixMs, WorkerId};
 use serde_json::Value;
 
-use super::super::display::{self, Display};
-use super::super::exit::Exit;
-use super::super::output::{BOLD, Cell, DIM, GREEN, PLAIN, RED, Table, YELLOW};
-use super::super::progress::Counts;
-use super::super::watch::Follow;
-use super::super::{say, span, stdout};
 use super::ledger;
 use super::nodes::{LEASE, Nodes};
 use super::verdict::{self, AttemptRecord, Evidence, Finding, TaskRecord};
+use crate::cli::render::display::{self, Display};
+use crate::cli::render::duration;
+use crate::cli::render::output::{BOLD, Cell, DIM, GREEN, PLAIN, RED, Table, YELLOW};
+use crate::cli::render::progress::Counts;
+use crate::cli::render::stdio::{say, stdout};
+use crate::cli::session::exit::Exit;
+use crate::cli::session::follow::Follow;
 
 /// The workflow that the demo runs.
-const WORKFLOW: &str = include_str!("../../../examples/crates.quorate.yaml");
+const WORKFLOW: &str = include_str!("../../../../../examples/crates.quorate.yaml");
 
 /// The workflow's input: the lock file that this binary was built from.
-const CARGO_LOCK: &str = include_str!("../../../Cargo.lock");
+const CARGO_LOCK: &str = include_str!("../../../../../Cargo.lock");
 
 /// Seconds that each attempt sleeps first. This leaves time to watch it and to kill it mid-run.
 const PACE_S: f64 = 0.4;
@@ -97,7 +98,7 @@ async fn start_cluster(nodes: &mut Nodes) -> anyhow::Result<BTreeMap<u64, String
     let leader = until(ELECTION_DEADLINE, all_vote)
         .await
         .context("timed out waiting for all servers to join")?;
-    let took = span::show(millis(began.elapsed()));
+    let took = duration::show(millis(began.elapsed()));
     say(format_args!(
         "  Ready in {took}: {NODES} voters, and {} is the leader\n",
         name_of(&ids, leader)

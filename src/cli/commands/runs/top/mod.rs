@@ -13,8 +13,11 @@ use quorate_model::RunId;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::exit::Exit;
-use super::{Global, connect};
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
+use crate::cli::session::options::user;
 use screen::{Ask, Screen};
 
 /// The refresh interval.
@@ -41,19 +44,19 @@ const CLOSE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
                   shows the queue, / filters by workflow, and q quits.\n\nWithout a terminal, the \
                   view is printed once."
 )]
-pub(super) struct TopArgs {}
+pub(crate) struct TopArgs {}
 
 /// Shows the live view until the user quits.
 ///
 /// # Errors
 ///
 /// Fails if no node is reachable at startup or the terminal cannot be used.
-pub(super) async fn top(global: &Global, _: TopArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn top(global: &Global, _: TopArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?.with_deadline(LOOK_MAX);
     let mut screen = Screen::default();
     if !(io::stdout().is_terminal() && io::stdin().is_terminal()) {
         look(&client, &mut screen).await?;
-        let mut out = super::stdout();
+        let mut out = stdout();
         screen.draw(&mut out, usize::MAX, connect::now_ms())?;
         out.flush()?;
         return Ok(Exit::Done);
@@ -160,7 +163,7 @@ async fn log(client: &Client, run: RunId, task: &TaskView) -> Result<Vec<String>
 }
 
 async fn act(client: &Client, ask: Ask) -> Result<(), Error> {
-    let words = Words { by: super::user(), reason: "from quorate top".to_owned() };
+    let words = Words { by: user(), reason: "from quorate top".to_owned() };
     match ask {
         Ask::Nothing | Ask::Look => Ok(()),
         Ask::Cancel(run) => client.cancel(run, &words, None).await.map(drop),

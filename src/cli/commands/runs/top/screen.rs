@@ -10,9 +10,9 @@ use quorate_model::RunId;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::super::output::{BOLD, DIM, Item, OutputArgs, PLAIN, RED, print_list};
-use super::super::rows::TaskRow;
-use super::super::worker_names::WorkerNames;
+use crate::cli::render::output::{BOLD, DIM, Item, OutputArgs, PLAIN, RED, print_list};
+use crate::cli::render::rows::TaskRow;
+use crate::cli::render::worker_names::WorkerNames;
 
 /// The maximum rows for workers. Runs get the remaining space.
 const WORKERS: usize = 8;
@@ -327,13 +327,14 @@ mod tests {
     use super::*;
 
     /// Views as the API would send them.
-    const VIEWS: &str = include_str!("../../../tests/cli/views.json");
+    const VIEWS: &str = include_str!("../../../../../tests/cli/views.json");
 
     fn screen() -> Screen {
         let mut views: Value = serde_json::from_str(VIEWS).unwrap();
         let runs = serde_json::from_value(views["runs"].take()).unwrap();
         let workers = serde_json::from_value(views["workers"].take()).unwrap();
-        let why: Value = serde_json::from_str(include_str!("../../../tests/cli/why.json")).unwrap();
+        let why: Value =
+            serde_json::from_str(include_str!("../../../../../tests/cli/why.json")).unwrap();
         let cluster: ClusterView = serde_json::from_value(why["cluster"].clone()).unwrap();
         let (mut screen, now) = (Screen::default(), Instant::now());
         let before = ClusterView { committed_index: 0, ..cluster.clone() };

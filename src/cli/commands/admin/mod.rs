@@ -1,0 +1,22 @@
+//! Commands that operate a cluster: servers, workers, backups, access and shared resources.
+
+pub(crate) mod api;
+pub(crate) mod at;
+pub(crate) mod audit;
+pub(crate) mod channel;
+pub(crate) mod cluster;
+pub(crate) mod config;
+pub(crate) mod doctor;
+pub(crate) mod health;
+pub(crate) mod login;
+pub(crate) mod pool;
+pub(crate) mod raft_log;
+pub(crate) mod recover;
+pub(crate) mod secret;
+pub(crate) mod serve;
+pub(crate) mod setting;
+pub(crate) mod snapshot;
+pub(crate) mod token;
+pub(crate) mod upgrade;
+pub(crate) mod verify;
+pub(crate) mod worker;

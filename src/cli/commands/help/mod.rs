@@ -1,0 +1,10 @@
+//! Commands that explain Quorate: help topics, man pages, completion and the demo.
+
+pub(crate) mod about;
+pub(crate) mod complete;
+pub(crate) mod demo;
+pub(crate) mod env_vars;
+#[cfg(test)]
+mod pages;
+pub(crate) mod reference;
+pub(crate) mod usage;

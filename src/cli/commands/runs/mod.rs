@@ -1,0 +1,17 @@
+//! Commands that start, inspect and control runs and their tasks.
+
+pub(crate) mod amend;
+pub(crate) mod approval;
+pub(crate) mod backfill;
+pub(crate) mod control;
+pub(crate) mod decision;
+pub(crate) mod describe;
+pub(crate) mod events;
+pub(crate) mod get;
+pub(crate) mod list;
+pub(crate) mod local;
+pub(crate) mod logs;
+pub(crate) mod retry;
+pub(crate) mod submit;
+pub(crate) mod top;
+pub(crate) mod why;

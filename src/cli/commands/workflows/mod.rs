@@ -1,0 +1,11 @@
+//! Commands that write, check, store and schedule workflows.
+
+pub(crate) mod calendar;
+pub(crate) mod diff;
+pub(crate) mod format;
+pub(crate) mod graph;
+pub(crate) mod init;
+pub(crate) mod schedule;
+pub(crate) mod schema;
+pub(crate) mod validate;
+pub(crate) mod workflow;

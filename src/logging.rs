@@ -1,0 +1,29 @@
+//! Log output to standard error.
+
+use anstream::{AutoStream, ColorChoice};
+use tracing_subscriber::EnvFilter;
+
+/// Initializes logging to standard error, one line per event. `QUORATE_LOG` sets the filter, such
+/// as `quorate_raft=debug,info`; without it, `default_level` applies.
+pub(crate) fn init(default_level: &str) {
+    let filter = EnvFilter::try_from_env("QUORATE_LOG")
+        .unwrap_or_else(|_| EnvFilter::new(format!("{default_level},openraft=error,sled=error")));
+    let ansi = AutoStream::choice(&std::io::stderr()) != ColorChoice::Never;
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(ansi);
+    // Only the first call takes effect. Tests in one process call this repeatedly.
+    drop(subscriber.with_writer(std::io::stderr).try_init());
+}
+
+/// Logs the client's requests to standard error: on completion at verbosity 1, and also at the
+/// start from verbosity 2. A node that runs in this process uses its own logging setup.
+pub(crate) fn tell_requests(verbosity: u8) {
+    let level = match verbosity {
+        0 => return,
+        1 => "debug",
+        2.. => "trace",
+    };
+    let filter = EnvFilter::new(format!("quorate_api::client={level}"));
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    let subscriber = subscriber.without_time().with_level(false).with_target(false);
+    drop(subscriber.with_writer(std::io::stderr).try_init());
+}
