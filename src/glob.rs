@@ -1,20 +1,20 @@
-//! Patterns of files, as shells have them: `*` and `?` within a name, `**` for folders of any
-//! depth. What begins with a dot must be named.
+//! Shell-style file globs. `*` and `?` match within a name, and `**` matches directories at any
+//! depth. Wildcards do not match a leading dot.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
 use std::path::{Path, PathBuf};
 
-/// Whether a path stands for others.
+/// Returns whether a path contains a wildcard.
 pub(crate) fn is_pattern(path: &str) -> bool {
     path.contains(['*', '?'])
 }
 
-/// The regular files below `root` that a pattern matches, by path. Links are not followed.
+/// Returns the matching regular files under `root`, sorted by path. Symlinks are not followed.
 ///
 /// # Errors
 ///
-/// In words for people, if there are none, or more than `files_max`.
+/// A human-readable reason if no file matches, or more than `files_max` do.
 pub(crate) fn find(root: &Path, pattern: &str, files_max: usize) -> Result<Vec<String>, String> {
     let parts: Vec<&str> = pattern.split('/').collect();
     let mut found = Vec::new();
@@ -31,25 +31,24 @@ pub(crate) fn find(root: &Path, pattern: &str, files_max: usize) -> Result<Vec<S
     }
 }
 
-/// Files that are looked for anywhere on the machine: what is there in such numbers is not waited
-/// for.
+/// The limit of [`find_files`]. A pattern with more matches is treated as having none.
 const FILES_MAX: usize = 10_000;
 
-/// The files that an absolute path or a pattern names, by path.
+/// Returns the files that match an absolute path or pattern, sorted by path.
 pub(crate) fn find_files(path: &str) -> Vec<(PathBuf, Metadata)> {
-    let about = |file: PathBuf| fs::metadata(&file).ok().map(|about| (file, about));
+    let metadata = |file: PathBuf| fs::metadata(&file).ok().map(|metadata| (file, metadata));
     if !is_pattern(path) {
-        return about(PathBuf::from(path)).into_iter().collect();
+        return metadata(PathBuf::from(path)).into_iter().collect();
     }
-    // What comes before the first part that is a pattern is a folder.
+    // The components before the first wildcard name the root directory.
     let folder = path.split('/').take_while(|part| !is_pattern(part)).collect::<Vec<_>>().join("/");
     let Some((root, pattern)) = path.split_at_checked(folder.len() + 1) else { return Vec::new() };
     let files = find(Path::new(root), pattern, FILES_MAX).unwrap_or_default();
-    files.into_iter().filter_map(|file| about(Path::new(root).join(file))).collect()
+    files.into_iter().filter_map(|file| metadata(Path::new(root).join(file))).collect()
 }
 
-/// Goes down as far as the parts lead, `at` being the path so far and `places` the parts that may
-/// stand for what comes next. So each folder is read once, however many `**` there are.
+/// Reads the directory `at` and returns the subdirectories to visit. `places` holds the indexes of
+/// the parts that may match next, so each directory is read once however many `**` there are.
 fn walk(
     root: &Path,
     at: &str,
@@ -60,15 +59,15 @@ fn walk(
 ) -> Vec<(String, BTreeSet<usize>)> {
     let mut below = Vec::new();
     for (place, part) in parts.iter().enumerate() {
-        // It may stand for no folder at all.
+        // `**` also matches zero directories.
         if *part == "**" && places.contains(&place) {
             places.insert(place + 1);
         }
     }
-    // A folder that cannot be read has nothing to keep.
+    // Unreadable directories are skipped.
     for entry in fs::read_dir(root.join(at)).into_iter().flatten().flatten() {
         let (name, kind) = (entry.file_name(), entry.file_type());
-        // A name that looks like a pattern could be taken for one later.
+        // A name with a wildcard could later be mistaken for a pattern.
         let Some(name) = name.to_str().filter(|name| !is_pattern(name)) else { continue };
         if found.len() > files_max {
             break;
@@ -89,7 +88,7 @@ fn walk(
     below
 }
 
-/// Whether a pattern without a slash matches all of a name.
+/// Returns whether a pattern without a slash matches the whole name.
 fn matches(pattern: &str, name: &str) -> bool {
     let (pattern, name): (Vec<char>, Vec<char>) =
         (pattern.chars().collect(), name.chars().collect());
@@ -97,7 +96,7 @@ fn matches(pattern: &str, name: &str) -> bool {
         return false;
     }
     let (mut at, mut from) = (0, 0);
-    // Where the last `*` stands, and how much of the name it has taken.
+    // The position of the last `*`, and the end of the text that it has consumed.
     let mut star: Option<(usize, usize)> = None;
     while from < name.len() {
         match (pattern.get(at), star) {
@@ -179,7 +178,7 @@ mod tests {
         let folders = ["d"; 60].join("/");
         fs::create_dir_all(root.path().join(&folders)).unwrap();
         fs::write(root.path().join(&folders).join("a.csv"), "").unwrap();
-        // One by one, these would be more ways down than there are atoms.
+        // Naive backtracking would take exponential time here.
         let pattern = format!("{}/*.csv", ["**"; 60].join("/"));
         assert_eq!(find(root.path(), &pattern, 9).unwrap(), [format!("{folders}/a.csv")]);
     }

@@ -88,7 +88,7 @@ impl Identity {
     }
 
     /// Returns the idempotency key for the next registration request.
-    pub(crate) fn question(&self) -> &str {
+    pub(crate) fn idempotency_key(&self) -> &str {
         &self.question
     }
 
@@ -98,16 +98,16 @@ impl Identity {
     }
 
     /// Stores the registration that the cluster granted.
-    pub(crate) fn learn(&mut self, given: Registration) {
+    pub(crate) fn store(&mut self, given: Registration) {
         if self.known != Some(given) {
             (self.known, self.is_kept) = (Some(given), false);
             self.ask_anew();
         }
-        self.keep();
+        self.persist();
     }
 
     /// Writes the registration to disk unless it is already there.
-    pub(crate) fn keep(&mut self) {
+    pub(crate) fn persist(&mut self) {
         let Some(known) = self.known.filter(|_| !self.is_kept) else { return };
         match self.write(known) {
             Ok(()) => self.is_kept = true,
@@ -177,12 +177,12 @@ mod tests {
         let mut identity = Identity::open(dir.path()).unwrap();
         assert_eq!(identity.known(), None);
         let given = Registration { worker: WorkerId(17), epoch: Epoch(20) };
-        identity.learn(given);
-        let question = identity.question().to_owned();
+        identity.store(given);
+        let question = identity.idempotency_key().to_owned();
         let mut identity = Identity::open(dir.path()).unwrap();
-        assert_eq!((identity.known(), identity.question()), (Some(given), &*question));
+        assert_eq!((identity.known(), identity.idempotency_key()), (Some(given), &*question));
         identity.forget();
-        assert_ne!(identity.question(), question);
+        assert_ne!(identity.idempotency_key(), question);
         assert_eq!(Identity::open(dir.path()).unwrap().known(), None);
     }
 
@@ -190,7 +190,7 @@ mod tests {
     fn copied_directory_registers_as_a_new_worker() {
         let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let given = Registration { worker: WorkerId(17), epoch: Epoch(20) };
-        Identity::open(dir.path()).unwrap().learn(given);
+        Identity::open(dir.path()).unwrap().store(given);
         fs::copy(dir.path().join(FILE), copy.path().join(FILE)).unwrap();
         assert_eq!(Identity::open(copy.path()).unwrap().known(), None);
         assert_eq!(Identity::open(dir.path()).unwrap().known(), Some(given));

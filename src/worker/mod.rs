@@ -78,7 +78,7 @@ const WISHES_MAX: usize = 4_096;
 const REPORTS_MAX: Duration = Duration::from_secs(2);
 
 /// How long a stopping worker waits for the session to release the lease.
-const FAREWELL_MAX: Duration = Duration::from_secs(2);
+const RELEASE_MAX: Duration = Duration::from_secs(2);
 
 /// Default grace period between SIGTERM and SIGKILL. Kubernetes allows 30 s, but here a 10 s lease
 /// may be about to expire.
@@ -161,7 +161,7 @@ pub(crate) struct Worker;
 pub(crate) struct WorkerHandle {
     wishes: mpsc::Sender<Wish>,
     leaving: watch::Sender<bool>,
-    farewell: watch::Sender<bool>,
+    release: watch::Sender<bool>,
     session: JoinHandle<()>,
     copier: JoinHandle<()>,
     agent: Option<oneshot::Receiver<()>>,
@@ -204,7 +204,7 @@ impl Worker {
         let (ready, containment) = watch::channel(None);
         machine::spawn(keep_logs_tidy(Arc::downgrade(&logs), retention, containment.clone()));
         let (leaving, is_leaving) = watch::channel(false);
-        let (farewell, is_farewell) = watch::channel(false);
+        let (release, is_farewell) = watch::channel(false);
         let (told, lack) = watch::channel(None);
         let (failures, failed_starts) = mpsc::channel(1);
         machine::spawn(pressure::watch(dir.clone(), failed_starts, told));
@@ -240,12 +240,12 @@ impl Worker {
             containment,
             lack: lack.clone(),
             leaving: is_leaving,
-            farewell: is_farewell,
+            release: is_farewell,
         };
         let (session, copier) = (machine::spawn(session.run()), machine::spawn(copier.run()));
         let (agent, kill_after) = (Some(agent), Duration::from_millis(kill_after.0));
         let probe = Probe { standing, outbox, counters, slots, lack, logs };
-        Ok(WorkerHandle { wishes, leaving, farewell, session, copier, agent, probe, kill_after })
+        Ok(WorkerHandle { wishes, leaving, release, session, copier, agent, probe, kill_after })
     }
 }
 
@@ -290,8 +290,8 @@ impl WorkerHandle {
                     "shutting down with uncommitted reports"
                 );
             }
-            self.farewell.send_replace(true);
-            if tokio::time::timeout(FAREWELL_MAX, &mut self.session).await.is_err() {
+            self.release.send_replace(true);
+            if tokio::time::timeout(RELEASE_MAX, &mut self.session).await.is_err() {
                 tracing::warn!("the leader is not responding; shutting down without notifying it");
             }
         }

@@ -1,4 +1,4 @@
-//! The session: what a worker and the leader have with each other, over whatever connection.
+//! The worker's session with the leader, across reconnects.
 //!
 //! ```text
 //! no lease ──► nothing runs* ─► connect ──► Register ──┐
@@ -7,10 +7,10 @@
 //!    │              ▲                                                             │
 //!    │              └── connection lost, silent, or another leads ────────────────┤
 //!    └── lease over, or refused: everything* is killed ───────────────────────────┘
-//!                                                   * but what goes on without a leader
+//!                                        * except tasks with `on_master_loss: continue`
 //! ```
-//! Rule R1 is kept here and in [`Lease`]; the other half of the lease, killing what
-//! outlives it, is the keeper's. Nothing here waits for a disk or for a task.
+//! This module and [`Lease`] enforce rule R1. The keeper enforces the other half of the lease by
+//! killing tasks at expiry. Nothing here waits for the disk or for a task.
 
 mod dial;
 
@@ -37,101 +37,102 @@ use crate::output::replicas::Line;
 use crate::protocol::messages::{FromWorker, Heard, ToWorker};
 use dial::Dial;
 
-/// How long a connection may take. A server that takes longer is no help within a lease.
+/// The connect timeout. A slower server could not renew the lease in time.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// How long the answer to a registration may take: it is an entry, and there may be none
-/// before an election.
+/// The timeout of a registration. It needs a log entry, which may have to wait for an election.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// How long a leader may take to hang up after a release was sent.
-const FAREWELL_MAX: Duration = Duration::from_millis(500);
+/// How long to wait for the leader to close the connection after a release.
+const RELEASE_MAX: Duration = Duration::from_millis(500);
 
-/// Reads that may wait at once: a few for every slot, by people and pages.
+/// The limit on pending log and artifact reads, which allows a few per slot.
 const READS_MAX: usize = 256;
 
 /// A connection to a server, as two queues of messages. Dropping it closes it.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// What this worker says.
+    /// Messages to the server.
     pub(crate) to_leader: mpsc::Sender<FromWorker>,
-    /// What the server says; ends with the connection.
+    /// Messages from the server. The channel closes with the connection.
     pub(crate) from_leader: mpsc::Receiver<ToWorker>,
 }
 
-/// The servers of the cluster, any of which may lead.
+/// The servers of the cluster, any of which may be the leader.
 #[async_trait]
 pub(crate) trait Servers: Send + Sync + 'static {
-    /// Where they are, the most promising first. Asked before each connection.
+    /// Returns the addresses, most likely leader first. Called before each connection.
     fn addresses(&self) -> Vec<String>;
 
-    /// Connects to one. May be given up at any time.
+    /// Opens a session connection. The future may be dropped at any time.
     async fn connect(&self, address: &str) -> io::Result<Link>;
 
-    /// Connects to any node, to ask it about copies or give it one.
+    /// Connects to a node's file service, to query or store replicas.
     async fn files(&self, address: &str) -> io::Result<Line>;
 }
 
 /// Why a session over one connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum End {
-    /// It was closed, or never came about.
+    /// The connection was closed or never opened.
     Closed,
-    /// Nothing was answered for too long.
+    /// The server did not respond in time.
     Silent,
-    /// Another server leads.
+    /// The server is not the leader.
     NotLeader(Option<String>),
-    /// The registration is void.
+    /// The registration is invalid.
     Refused { forget_id: bool },
-    /// The lease is over.
+    /// The lease has expired.
     Expired,
-    /// The agent has more to do than it can take.
+    /// The agent's command queue is full.
     Overrun,
-    /// The worker stops, and has said so if it could.
+    /// The worker is stopping, and has released its lease if it could.
     Stopped,
 }
 
-/// See the [module](self).
+/// Registers with the leader, renews the lease, and relays requests and reports.
 pub(crate) struct Session {
     /// Where to find a leader.
     pub(crate) servers: Arc<dyn Servers>,
-    /// What to register as.
+    /// The name, labels and capacity to register with.
     pub(crate) profile: Profile,
     /// The id of this worker.
     pub(crate) identity: Identity,
-    /// The registration.
+    /// The registration and its lease.
     pub(crate) standing: Arc<Standing>,
-    /// What is to be reported.
+    /// Reports that are not committed yet.
     pub(crate) outbox: Arc<Outbox>,
-    /// What may be read.
+    /// The logs and artifacts that the leader may read.
     pub(crate) logs: Arc<Logs>,
-    /// The agent.
+    /// The agent's command queue.
     pub(crate) wishes: mpsc::Sender<Wish>,
-    /// How tasks are contained, once the keeper has come so far that work may begin.
+    /// The containment mode, set once the keeper is ready.
     pub(crate) containment: watch::Receiver<Option<Containment>>,
-    /// What is missing for new work.
+    /// The resource shortage that blocks new tasks, if any.
     pub(crate) lack: watch::Receiver<Option<Lack>>,
-    /// Set when the worker stops, and takes nothing more.
+    /// Set when the worker is stopping and accepts no new tasks.
     pub(crate) leaving: watch::Receiver<bool>,
-    /// Set when nothing runs any more and the worker is to leave.
-    pub(crate) farewell: watch::Receiver<bool>,
+    /// Set when no task runs any more and the lease should be released.
+    pub(crate) release: watch::Receiver<bool>,
 }
 
 impl Session {
-    /// Runs until it is told to leave, or the agent is gone.
+    /// Runs until the worker stops or the agent exits.
     pub(crate) async fn run(mut self) {
-        let mut farewell = self.farewell.clone();
+        let mut release = self.release.clone();
         tokio::select! {
             () = known(&mut self.containment) => {}
-            () = said(&mut farewell) => return,
+            () = wait_until_set(&mut release) => return,
         }
         let mut dial = Dial::default();
         loop {
-            if self.standing.held(sys::boottime()).is_none() && self.lay_down().await.is_err() {
+            if self.standing.held(sys::boottime()).is_none()
+                && self.revoke_and_quiesce().await.is_err()
+            {
                 return;
             }
             let end = match self.connect(&mut dial).await {
-                Some(link) => self.attend(link, &mut dial).await,
+                Some(link) => self.run_connection(link, &mut dial).await,
                 None if self.is_leaving() => return,
                 None => End::Closed,
             };
@@ -142,8 +143,8 @@ impl Session {
                     if *forget_id {
                         self.identity.forget();
                     }
-                    // At once: what runs has no right to.
-                    if self.lay_down().await.is_err() {
+                    // Kill the tasks immediately, because they no longer have a valid lease.
+                    if self.revoke_and_quiesce().await.is_err() {
                         return;
                     }
                 }
@@ -151,38 +152,38 @@ impl Session {
                 End::NotLeader(_) | End::Closed | End::Silent | End::Expired | End::Overrun => {}
             }
             let pause = dial.pause();
-            let mut farewell = self.farewell.clone();
+            let mut release = self.release.clone();
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                () = said(&mut farewell) => return,
+                () = wait_until_set(&mut release) => return,
             }
         }
     }
 
     fn is_leaving(&self) -> bool {
-        *self.farewell.borrow()
+        *self.release.borrow()
     }
 
-    /// Gives the registration up, and waits until nothing runs but what goes on without a leader. A
-    /// new worker has none of that: it was given to another.
-    async fn lay_down(&self) -> Result<(), mpsc::error::SendError<Wish>> {
+    /// Revokes the registration and waits until only lasting tasks run. A worker that must register
+    /// under a new id kills those too, because they were assigned to the old id.
+    async fn revoke_and_quiesce(&self) -> Result<(), mpsc::error::SendError<Wish>> {
         if let Err(error) = self.standing.revoke() {
             tracing::debug!(%error, "could not notify the keeper that the registration is invalid");
         }
         let (done, quiet) = oneshot::channel();
         let all = self.identity.known().is_none();
         self.wishes.send(Wish::Quiesce { all, done }).await?;
-        // If the agent is gone, the next wish tells.
+        // If the agent has exited, the next command fails.
         let _ = quiet.await;
         Ok(())
     }
 
     async fn connect(&self, dial: &mut Dial) -> Option<Link> {
         let address = dial.next(&self.servers.addresses())?;
-        let mut farewell = self.farewell.clone();
+        let mut release = self.release.clone();
         let connected = tokio::select! {
             connected = tokio::time::timeout(CONNECT_MAX, self.servers.connect(&address)) => connected,
-            () = said(&mut farewell) => return None,
+            () = wait_until_set(&mut release) => return None,
         };
         match connected {
             Ok(Ok(link)) => Some(link),
@@ -197,24 +198,24 @@ impl Session {
         }
     }
 
-    /// Has a session over one connection, from the first word to its end.
-    async fn attend(&mut self, link: Link, dial: &mut Dial) -> End {
+    /// Runs the session over one connection, from the handshake until the connection ends.
+    async fn run_connection(&mut self, link: Link, dial: &mut Dial) -> End {
         let Link { to_leader, mut from_leader } = link;
-        let span = match self.introduce(&to_leader, &mut from_leader).await {
+        let span = match self.handshake(&to_leader, &mut from_leader).await {
             Ok(span) => span,
             Err(end) => return end,
         };
-        dial.arrived();
+        dial.reset();
         self.outbox.send_all_again();
         let reads = Arc::new(Semaphore::new(READS_MAX));
         let mut renewals = Renewals::new(span);
-        let (mut farewell, mut lack) = (self.farewell.clone(), self.lack.clone());
+        let (mut release, mut lack) = (self.release.clone(), self.lack.clone());
         let mut leaving = self.leaving.clone();
-        // In a new session there is room for it.
+        // The queue of a new session has space for these messages.
         if lack.borrow_and_update().is_some() {
             let _ = to_leader.try_send(FromWorker::Lacking(true));
         } else {
-            self.identity.keep();
+            self.identity.persist();
         }
         if *leaving.borrow_and_update() {
             let _ = to_leader.try_send(FromWorker::Leaving);
@@ -223,7 +224,7 @@ impl Session {
             let Some(lease) = self.standing.held(sys::boottime()) else { return End::Expired };
             tokio::select! {
                 word = from_leader.recv() => match word {
-                    Some(word) => if let Err(end) = self.heed(word, &to_leader, &mut renewals, &reads) {
+                    Some(word) => if let Err(end) = self.handle_message(word, &to_leader, &mut renewals, &reads) {
                         return end;
                     },
                     None => return End::Closed,
@@ -234,25 +235,25 @@ impl Session {
                     }
                     self.outbox.send_late_ones_again();
                     let (sent_at, heard) = (renewals.next().0, renewals.heard.take());
-                    // If there is no room, nothing was taken for long: an answer will be missed.
+                    // A full queue means that the connection is stalled, and the session times out.
                     let _ = to_leader.try_send(FromWorker::Renew { sent_at, heard });
                 },
                 Ok(()) = lack.changed() => {
                     let is_lacking = lack.borrow_and_update().is_some();
                     if !is_lacking {
-                        self.identity.keep();
+                        self.identity.persist();
                     }
-                    // Whoever takes nothing any more is given up soon, and told anew.
+                    // A stalled connection is dropped soon, and the next session sends this again.
                     let _ = to_leader.try_send(FromWorker::Lacking(is_lacking));
                 },
                 Ok(()) = leaving.changed() => {
                     let _ = to_leader.try_send(FromWorker::Leaving);
                 },
                 () = self.send_reports(&to_leader) => return End::Closed,
-                // Nobody is left to do what is asked: the lease must end.
+                // The agent has exited, so the lease must not be renewed.
                 () = self.wishes.closed() => return End::Stopped,
                 () = sleep_until(lease.deadline) => {}
-                () = said(&mut farewell) => {
+                () = wait_until_set(&mut release) => {
                     self.leave(to_leader, from_leader).await;
                     return End::Stopped;
                 }
@@ -260,8 +261,8 @@ impl Session {
         }
     }
 
-    /// Registers, or resumes what holds. The length of the lease.
-    async fn introduce(
+    /// Registers, or resumes a valid lease. Returns the lease duration.
+    async fn handshake(
         &mut self,
         to_leader: &mpsc::Sender<FromWorker>,
         from_leader: &mut mpsc::Receiver<ToWorker>,
@@ -269,23 +270,25 @@ impl Session {
         let sent_at = sys::boottime();
         let held = self.standing.held(sent_at);
         let Profile { name, labels, slots, resources } = self.profile.clone();
-        let containment = (*self.containment.borrow()).expect("a session begins when it is known");
-        let word = match held {
+        let containment =
+            (*self.containment.borrow()).expect("the keeper is ready before a session starts");
+        let message = match held {
             Some(lease) => FromWorker::Resume { worker: lease.worker, epoch: lease.epoch },
             None => {
-                let (key, last) = (self.identity.question().to_owned(), self.identity.known());
+                let (key, last) =
+                    (self.identity.idempotency_key().to_owned(), self.identity.known());
                 FromWorker::Register { key, last, name, labels, slots, resources, containment }
             }
         };
-        to_leader.send(word).await.map_err(|_| End::Closed)?;
+        to_leader.send(message).await.map_err(|_| End::Closed)?;
         let answer = tokio::time::timeout(ANSWER_MAX, from_leader.recv()).await;
         let answer = answer.map_err(|_| End::Silent)?.ok_or(End::Closed)?;
         match answer {
             ToWorker::Registered { worker, epoch, lease } => match held {
                 Some(held) if (held.worker, held.epoch) == (worker, epoch) => {
                     tracing::info!(%worker, %epoch, "resumed");
-                    // An earlier agent may have had no room for it.
-                    self.identity.learn(Registration { worker, epoch });
+                    // An earlier agent may have failed to store it because the disk was full.
+                    self.identity.store(Registration { worker, epoch });
                     Ok(held.span)
                 }
                 Some(_) => Err(End::Refused { forget_id: false }),
@@ -302,7 +305,7 @@ impl Session {
             }
             ToWorker::Known { worker, epoch } => {
                 tracing::info!(%worker, %epoch, "recovered an earlier registration whose response was lost");
-                self.identity.learn(Registration { worker, epoch });
+                self.identity.store(Registration { worker, epoch });
                 Err(End::Closed)
             }
             ToWorker::Renewed { .. }
@@ -318,29 +321,31 @@ impl Session {
 
     fn registered(&mut self, worker: WorkerId, epoch: Epoch, span: DurationMs, sent_at: BootNs) {
         tracing::info!(%worker, %epoch, lease_ms = span.0, "registered");
-        self.identity.learn(Registration { worker, epoch });
+        self.identity.store(Registration { worker, epoch });
         self.standing.grant(Lease::granted(worker, epoch, span, sent_at));
     }
 
-    /// Takes in what the leader says. Nothing here waits.
-    fn heed(
+    /// Handles a message from the leader without blocking.
+    fn handle_message(
         &self,
-        word: ToWorker,
+        message: ToWorker,
         to_leader: &mpsc::Sender<FromWorker>,
         renewals: &mut Renewals,
         reads: &Arc<Semaphore>,
     ) -> Result<(), End> {
-        match word {
+        match message {
             ToWorker::Renewed { sent_at } => {
                 renewals.answered(BootNs(sent_at));
                 self.standing.renew(BootNs(sent_at));
             }
             ToWorker::Start(start) => {
-                // Whoever reads its log from now on waits for it to begin.
+                // From now on, readers of its log wait for it to start.
                 self.logs.begin(start.dispatch.task, start.dispatch.attempt);
-                self.wish(Wish::Start(start))?;
+                self.send_command(Wish::Start(start))?;
             }
-            ToWorker::Stop { dispatch, reason } => self.wish(Wish::Stop(dispatch, reason))?,
+            ToWorker::Stop { dispatch, reason } => {
+                self.send_command(Wish::Stop(dispatch, reason))?
+            }
             ToWorker::Recorded { sequence } => self.outbox.recorded(sequence),
             ToWorker::Read { request, read } => self.read(request, read, to_leader, reads),
             ToWorker::NotLeader { leader } => return Err(End::NotLeader(leader)),
@@ -355,23 +360,23 @@ impl Session {
         Ok(())
     }
 
-    /// Asks the agent. If it cannot take more, the leader says it all again on the next
-    /// connection.
-    fn wish(&self, wish: Wish) -> Result<(), End> {
+    /// Sends a command to the agent. If the queue is full, the session ends and the leader resends
+    /// its requests on the next connection.
+    fn send_command(&self, wish: Wish) -> Result<(), End> {
         self.wishes.try_send(wish).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => End::Overrun,
             mpsc::error::TrySendError::Closed(_) => End::Stopped,
         })
     }
 
-    /// Sends reports as they come; ends with the connection.
+    /// Sends reports as they are added, until the connection closes.
     async fn send_reports(&self, to_leader: &mpsc::Sender<FromWorker>) {
         loop {
-            let Ok(room) = to_leader.reserve().await else { return };
+            let Ok(permit) = to_leader.reserve().await else { return };
             match self.outbox.next_to_send() {
-                Some((sequence, report)) => room.send(FromWorker::Report { sequence, report }),
+                Some((sequence, report)) => permit.send(FromWorker::Report { sequence, report }),
                 None => {
-                    drop(room);
+                    drop(permit);
                     self.outbox.news().await;
                 }
             }
@@ -390,7 +395,7 @@ impl Session {
             let reason =
                 format!("{READS_MAX} log or artifact reads are already waiting on this worker");
             let result = Err(ReadError::Unavailable(reason));
-            // Without room the answer is lost, and the asker has a deadline.
+            // If the queue is full, the response is dropped and the reader times out.
             let _ = to_leader.try_send(FromWorker::ReadDone { request, result });
             return;
         };
@@ -406,13 +411,13 @@ impl Session {
         });
     }
 
-    /// Says that nothing runs here any more, and waits until that was heard.
+    /// Releases the lease and waits for the leader to close the connection.
     async fn leave(
         &self,
         to_leader: mpsc::Sender<FromWorker>,
         mut from_leader: mpsc::Receiver<ToWorker>,
     ) {
-        // Before it is said: whoever comes after this agent must not go on under it.
+        // Revoke first, so that the next agent cannot resume a released registration.
         if let Err(error) = self.standing.revoke() {
             tracing::warn!(%error, "lease not released: could not reach the keeper");
             return;
@@ -420,31 +425,31 @@ impl Session {
         let _ = to_leader.send(FromWorker::Release).await;
         drop(to_leader);
         let heard = async { while from_leader.recv().await.is_some() {} };
-        if tokio::time::timeout(FAREWELL_MAX, heard).await.is_err() {
+        if tokio::time::timeout(RELEASE_MAX, heard).await.is_err() {
             tracing::debug!("the leader did not close the connection after the lease was released");
         }
     }
 }
 
-/// When to renew, and whether answers come.
+/// Schedules lease renewals and tracks their responses.
 struct Renewals {
     span: DurationMs,
     due: Instant,
     last_sent: Option<BootNs>,
-    /// The first that was sent since an answer came, if none came since.
+    /// The send time of the oldest renewal since the last response.
     unanswered: Option<BootNs>,
-    /// The last answer, until it is told.
+    /// The last response, until the next renewal reports it.
     heard: Option<Heard>,
 }
 
 impl Renewals {
-    /// The first is due at once: a resumed lease is not extended by resuming.
+    /// The first renewal is due immediately, because resuming does not extend a lease.
     fn new(span: DurationMs) -> Self {
         Self { span, due: Instant::now(), last_sent: None, unanswered: None, heard: None }
     }
 
-    /// One is being sent. The next is due after a quarter of the lease, or when this one
-    /// should have been answered: then there is time for another server.
+    /// Records a renewal and returns its send time. The next is due after a quarter of the lease,
+    /// which leaves time to try another server if this one does not respond.
     fn next(&mut self) -> BootNs {
         let now = sys::boottime();
         self.last_sent = Some(now);
@@ -458,20 +463,20 @@ impl Renewals {
         self.heard = Some(Heard { sent_at: sent_at.0, at: sys::boottime().0 });
     }
 
-    /// Whether the last two came to nothing, for more than a quarter of the lease.
+    /// Returns whether a renewal has had no response for more than a fifth of the lease.
     fn are_unanswered(&self) -> bool {
-        let patience = Duration::from_millis(self.span.0) / 5;
-        self.unanswered.is_some_and(|since| sys::boottime().since(since) > patience)
+        let timeout = Duration::from_millis(self.span.0) / 5;
+        self.unanswered.is_some_and(|since| sys::boottime().since(since) > timeout)
     }
 }
 
-/// Waits until a thing is so, or whoever would say it is gone.
-async fn said(thing: &mut watch::Receiver<bool>) {
-    // The value is seen under a lock, which nobody may hold while waiting for something else.
-    let _ = thing.wait_for(|said| *said).await.map(drop);
+/// Waits until the flag is set or its sender is dropped.
+async fn wait_until_set(flag: &mut watch::Receiver<bool>) {
+    // The returned guard holds a lock, so it must not live across another await.
+    let _ = flag.wait_for(|is_set| *is_set).await.map(drop);
 }
 
-/// Waits until it is known how tasks are contained, or whoever would say it is gone.
+/// Waits until the containment mode is known or its sender is dropped.
 async fn known(containment: &mut watch::Receiver<Option<Containment>>) {
     let _ = containment.wait_for(Option::is_some).await.map(drop);
 }

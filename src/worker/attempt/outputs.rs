@@ -1,14 +1,14 @@
-//! What a task puts out: small values that its successors and its run can refer to.
+//! Task outputs: small values that downstream tasks and the run can refer to.
 //!
-//! From the file `$QUORATE_OUTPUT`, as lines `key=value`, as
+//! The file `$QUORATE_OUTPUT` holds either one JSON object, or `key=value` lines and heredocs:
 //!
 //! ```text
 //! key<<END
 //! many lines
 //! END
 //! ```
-//! or as one JSON object; and from lines `::output key=value` on stdout, which the file
-//! overrules. A value is text, except in JSON.
+//! A task can also print `::output key=value` lines on stdout; the file takes precedence. Values
+//! are strings, except in JSON.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,27 +21,27 @@ use serde_json::Value;
 use super::directory::open_plain;
 use super::printed::{self, Printed};
 
-/// How a line on stdout that is an output begins.
+/// The prefix of a stdout line that sets an output.
 pub(crate) const LINE_PREFIX: &[u8] = b"::output ";
 
-/// The file may be larger than what it says, by blanks and delimiters, but not by much.
+/// The file size limit, which leaves a margin for whitespace and delimiters.
 const FILE_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
 /// Maximum nesting of a JSON output. `for_each` and API responses wrap outputs in further levels,
 /// and JSON beyond 128 levels cannot be read back.
 pub(crate) const OUTPUT_DEPTH_MAX: usize = 100;
 
-/// Outputs, while they are gathered.
+/// Collects the outputs of an attempt.
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
     values: BTreeMap<String, Value>,
     bytes: usize,
-    /// The first thing that was wrong.
+    /// The first error.
     fault: Option<String>,
 }
 
 impl Outputs {
-    /// Takes in what follows [`LINE_PREFIX`] on a line.
+    /// Parses the text that follows [`LINE_PREFIX`] on a line.
     pub(crate) fn line(&mut self, text: &[u8]) {
         let taken = str::from_utf8(text)
             .map_err(|_| "an output on stdout is not valid UTF-8".to_owned())
@@ -54,7 +54,7 @@ impl Outputs {
         }
     }
 
-    /// Takes in what was printed, by the log of the attempt.
+    /// Adds the task's stdout, read from the attempt's log.
     pub(super) fn take_printed(&mut self, printed: Printed, log: &Path) {
         let taken = printed::read(log, FILE_BYTES_MAX).and_then(|text| match printed {
             Printed::Stdout => self.insert("stdout", text.trim_end_matches(['\r', '\n']).into()),
@@ -65,16 +65,16 @@ impl Outputs {
         }
     }
 
-    /// Remembers that something was wrong; the first counts.
+    /// Records an error, unless one is already recorded.
     pub(crate) fn fault(&mut self, reason: String) {
         self.fault.get_or_insert(reason);
     }
 
-    /// Takes in the file, if there is one, and gives everything: a JSON object, or nothing.
+    /// Reads the output file if it exists, and returns all outputs as a JSON object, if any.
     ///
     /// # Errors
     ///
-    /// If something is malformed or too large, in words for people.
+    /// A human-readable reason if the outputs are malformed or too large.
     pub(crate) fn finish(mut self, file: &Path) -> Result<Option<Json>, String> {
         if let Some(text) = read(file)? {
             self.parse(&text)?;
@@ -125,7 +125,7 @@ impl Outputs {
                  artifact"
             ));
         }
-        // An estimate, to bound the memory of a task that prints outputs for ever.
+        // An estimate, to bound memory use if a task keeps printing outputs.
         let more = key.len() + value.as_str().map_or(0, str::len);
         self.bytes = self.bytes.saturating_add(more);
         if self.bytes > FILE_BYTES_MAX {
@@ -146,7 +146,7 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-/// The lines before `end`, joined; `None` if it never comes.
+/// Joins the lines before `end`. Returns `None` if `end` is missing.
 fn until(lines: &mut std::str::Lines<'_>, end: &str) -> Option<String> {
     let mut value = Vec::new();
     for line in lines {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_puts_out_nothing_has_no_outputs() {
+    fn missing_or_empty_file_gives_no_outputs() {
         assert_eq!(outputs_of(&[], None), Ok(None));
         assert_eq!(of_file("\n\n"), Ok(None));
     }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn says_what_is_malformed() {
+    fn reports_malformed_outputs() {
         for (text, word) in [
             ("no equals sign\n", "key=value"),
             ("a b=1\n", "invalid output name"),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_printed_is_taken_as_text_or_by_its_fields() {
+    fn stdout_is_captured_as_a_string_or_as_json() {
         let dir = tempfile::tempdir().unwrap();
         let (log, file) = (dir.path().join("log"), dir.path().join("output"));
         let printed = |printed, text: &str| {
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_more_than_64_kib_and_takes_just_that() {
+    fn accepts_exactly_64_kib_and_rejects_more() {
         let overhead = r#"{"k":""}"#.len();
         let fits = format!("k={}", "x".repeat(OUTPUT_BYTES_MAX - overhead));
         assert_eq!(of_file(&fits).unwrap().unwrap().len(), OUTPUT_BYTES_MAX);

@@ -1,4 +1,4 @@
-//! The agent's end of its keeper.
+//! The agent's side of the connection to a keeper.
 
 use std::ffi::OsString;
 use std::io;
@@ -25,12 +25,11 @@ use super::wire::{MESSAGE_BYTES_MAX, Note, Order, decode, encode};
 pub(crate) struct Program {
     /// The executable.
     pub(crate) path: PathBuf,
-    /// Its arguments; directory and containment are told by `--dir` and `--containment` after
-    /// them.
+    /// Its arguments. `--dir` and `--containment` are appended.
     pub(crate) arguments: Vec<OsString>,
-    /// How it is to hold the processes of a task together, if that can be had.
+    /// The preferred containment mode.
     pub(crate) containment: Containment,
-    /// Whether what it holds goes on when the lease ends.
+    /// Whether its tasks continue after the lease expires.
     pub(crate) is_lasting: bool,
     /// Connects to the keeper of a directory instead of starting a process. Only the simulation
     /// sets this.
@@ -38,7 +37,7 @@ pub(crate) struct Program {
 }
 
 impl Default for Program {
-    /// This very executable, also after its file was replaced, and the strongest containment.
+    /// The running executable, even if its file was replaced, with the strongest containment.
     fn default() -> Self {
         Self {
             path: "/proc/self/exe".into(),
@@ -50,26 +49,26 @@ impl Default for Program {
     }
 }
 
-/// A keeper, as long as this agent is connected to it. When this is dropped it goes on: until the
-/// lease is over, or a lasting one until somebody has heard how its tasks ended.
+/// A connection to a keeper. Dropping it leaves the keeper running until the lease expires. A
+/// lasting keeper runs until an agent has received the exits of its tasks.
 #[derive(Debug)]
 pub(crate) struct Keeper {
-    /// No stream: it keeps the bounds of messages, and is read and written by [`sys`] only.
+    /// Despite its type, this socket preserves message boundaries. Use it only through [`sys`].
     socket: Arc<UnixStream>,
     buffer: Vec<u8>,
 }
 
-/// Whether nobody listens, rather than that somebody cannot be reached for the moment.
+/// Returns whether no keeper is listening, as opposed to a temporary failure to connect.
 fn is_absence(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
 }
 
-/// What a keeper said, and the descriptors that came along.
+/// An event from a keeper and its attached descriptors.
 pub(crate) type Said = (Note, Vec<OwnedFd>);
 
 impl Keeper {
-    /// Connects to the one that an earlier agent left in `dir`, or starts one there. It can be
-    /// used once it says [`Note::Ready`].
+    /// Connects to the keeper that an earlier agent left in `dir`, or starts a new one. The keeper
+    /// is usable once it sends [`Note::Ready`].
     pub(crate) fn find_or_start(program: &Program, dir: &Path) -> io::Result<Self> {
         if let Some(connect) = program.connector {
             return Self::over(connect(dir)?);
@@ -84,7 +83,7 @@ impl Keeper {
         }
     }
 
-    /// Starts one.
+    /// Starts a keeper process.
     pub(crate) fn start(program: &Program, dir: &Path) -> io::Result<Self> {
         let (ours, theirs) = sys::message_pair()?;
         let mut command = Command::new(&program.path);
@@ -96,7 +95,7 @@ impl Keeper {
         command.stdin(theirs).stdout(Stdio::null());
         let mut child = command.spawn()?;
         tracing::debug!(pid = child.id(), "started a keeper");
-        // It may outlive this process; if not, somebody has to reap it, and nobody waits for that.
+        // The keeper may outlive this process. If it exits first, a detached thread reaps it.
         if let Err(error) = thread::Builder::new().spawn(move || child.wait()) {
             tracing::warn!(%error, "cannot wait for the keeper; it will leave a zombie process");
         }
@@ -108,19 +107,19 @@ impl Keeper {
         Ok(Self { socket, buffer: vec![0; MESSAGE_BYTES_MAX] })
     }
 
-    /// A line to it for orders that must not wait.
+    /// Returns a sender for requests that must not wait.
     pub(crate) fn line(&self) -> Line {
         Line(vec![Arc::downgrade(&self.socket)])
     }
 
-    /// Gives an order, and descriptors with it.
+    /// Sends a request with attached descriptors.
     ///
     /// # Errors
     ///
-    /// If the order is too large, or the keeper is gone.
+    /// If the request is too large, or the keeper is gone.
     pub(crate) async fn send(&self, order: &Order, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
         let message = encode(order)?;
-        // Nearly always there is room, and no need to ask for readiness first.
+        // The socket buffer nearly always has space, so try before waiting for readiness.
         match sys::send(self.socket.as_fd(), &message, fds) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             sent => return sent,
@@ -129,16 +128,16 @@ impl Keeper {
         self.socket.async_io(Interest::WRITABLE, again).await
     }
 
-    /// What it says next; `None` when it is gone. May be dropped and called again.
+    /// Receives the next event, or `None` if the keeper is gone. This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// If what it says makes no sense, or cannot be received.
+    /// If the event cannot be received or decoded.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Said>> {
         let Self { socket, buffer, .. } = self;
         let receive = || loop {
             match sys::receive(socket.as_fd(), &mut *buffer) {
-                // Should it be gone, what it said last is still there to be heard.
+                // The last events of a dead keeper can still be read.
                 Err(error) if is_passing(&error) => {}
                 received => break received,
             }
@@ -149,7 +148,7 @@ impl Keeper {
         }
     }
 
-    /// Kills it, and with it what it holds. It must be one that an earlier agent had started.
+    /// Kills the keeper and its tasks. The keeper must have been started by an earlier agent.
     pub(super) fn kill(&self) -> io::Result<()> {
         let pid = self.socket.peer_cred()?.pid().and_then(|pid| u32::try_from(pid).ok());
         let pid = pid.filter(|pid| *pid > 1 && *pid != std::process::id());
@@ -157,7 +156,7 @@ impl Keeper {
         sys::signal_process(pid, libc::SIGKILL).map(drop)
     }
 
-    /// Has it kill everything and end, and returns when it has.
+    /// Asks the keeper to kill all tasks and exit, and waits until it has.
     pub(crate) async fn end(mut self) {
         if let Err(error) = self.send(&Order::End, &[]).await {
             tracing::debug!(%error, "the keeper exited before the shutdown request");
@@ -166,22 +165,22 @@ impl Keeper {
     }
 }
 
-/// Gives orders to keepers from any thread, without waiting.
+/// Sends requests to keepers from any thread, without blocking.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Line(Vec<Weak<UnixStream>>);
 
 impl Line {
-    /// A line to all that both lead to.
+    /// Combines two senders.
     pub(super) fn and(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// Gives an order now, or not at all, to each that this agent is still connected to.
+    /// Sends a request to each connected keeper, without waiting or retrying.
     ///
     /// # Errors
     ///
-    /// If one of them is gone, or has been stopped and takes nothing more.
+    /// If a keeper is gone, or is stopped and its socket buffer is full.
     pub(crate) fn send(&self, order: &Order) -> io::Result<()> {
         let message = encode(order)?;
         let connected = self.0.iter().filter_map(Weak::upgrade);

@@ -1,8 +1,8 @@
-//! What an agent and its keeper say to each other: one value a message, encoded by bincode.
+//! Messages between an agent and its keeper. Each is one bincode value.
 //!
-//! Nearly always both are the same binary. After an upgrade they are not: the keeper tells its
-//! [`VERSION`] in the first note, and an agent that does not speak it leaves that keeper alone
-//! until its lease is over; one that no lease ends it kills.
+//! The two usually run the same binary, but not after an upgrade. The keeper reports its
+//! [`VERSION`] in its first event. An agent that does not support that version leaves the keeper
+//! alone until its lease expires, or kills it if it is a lasting keeper.
 
 use std::{fmt, io};
 
@@ -12,57 +12,54 @@ use serde::{Deserialize, Serialize};
 
 use super::super::lease::BootNs;
 
-/// Raised with every change of what is said, but for more notes at the end: an agent is as new as
-/// its keeper, or newer. [`Note::Welcome`] itself stays as it is for ever.
+/// The protocol version. Raise it with every change except new events at the end, which are safe
+/// because an agent is never older than its keeper. [`Note::Welcome`] must never change.
 pub(crate) const VERSION: u32 = 2;
 
-/// The largest message. A socket takes no more than its send buffer, which is 208 KiB
-/// where nobody changed it; environment and arguments of a task are far below.
+/// The largest message. It must fit in the socket's send buffer, which is 208 KiB by default.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 192 * 1024;
 
-/// What decoding one message may allocate, whatever lengths stand in it: small numbers take up
-/// to eight times the room in memory.
+/// The allocation limit for decoding one message, whatever lengths it claims. Small integers take
+/// up to eight times their encoded size in memory.
 const DECODED_BYTES_MAX: usize = 8 * MESSAGE_BYTES_MAX;
 
-/// Names an attempt between agents and their keeper. Never used twice with one keeper.
+/// Identifies an attempt between agents and their keeper. Never reused with the same keeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Key(pub(crate) u64);
 
-/// What the agent says.
+/// A request from the agent to the keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Order {
-    /// The lease as it stands now. Under the same epoch one that is over stays over, where tasks end
-    /// with it.
+    /// Updates the lease. A leased keeper never revives an expired lease of the same epoch.
     Lease(Term),
-    /// Start a task. Its stdout and its stderr come along: the ends to write, then the ends to
-    /// read, which the keeper holds for the next agent.
+    /// Starts a task. Carries the write ends of its stdout and stderr, then the read ends, which
+    /// the keeper holds for the next agent.
     Start(Spawn),
-    /// Ask a task to stop, and kill it after a while.
+    /// Asks a task to stop, and kills it after a grace period.
     Stop {
-        /// Which.
+        /// The task to stop.
         key: Key,
-        /// How long it may take.
+        /// The grace period.
         grace: DurationMs,
     },
-    /// Kill everything now.
+    /// Kills all tasks now.
     KillAll,
-    /// The registration is given up: nothing may run under it any more, nor may a later agent
-    /// take it over.
+    /// Revokes the registration. No task may run under it, and no later agent may resume it.
     Revoke,
-    /// These have ended, and their reports are safe: no later agent needs to hear of them.
+    /// Drops finished tasks whose reports are stored, so that no later agent receives them.
     Forget(Vec<Key>),
-    /// Kill everything and end.
+    /// Kills all tasks and exits.
     End,
 }
 
-/// A registration and its lease, as far as a keeper and the next agent need to know it.
+/// The part of a registration and its lease that the keeper and the next agent need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Term {
-    /// Who.
+    /// The worker that holds the lease.
     pub(crate) worker: WorkerId,
-    /// Under which registration.
+    /// The epoch of the registration.
     pub(crate) epoch: Epoch,
-    /// How long a renewal holds.
+    /// The duration of a renewal.
     pub(crate) span: DurationMs,
     /// When to ask tasks to stop.
     pub(crate) warning: BootNs,
@@ -70,22 +67,22 @@ pub(crate) struct Term {
     pub(crate) deadline: BootNs,
 }
 
-/// How to start a task.
+/// A request to start a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Spawn {
-    /// Names it in answers.
+    /// Identifies the task in events.
     pub(crate) key: Key,
-    /// The registration that it belongs to.
+    /// The epoch of the registration that the task runs under.
     pub(crate) epoch: Epoch,
-    /// What to start.
+    /// The program to run.
     pub(crate) program: Invocation,
-    /// Whatever the next agent will have to know of it.
+    /// The data that the next agent needs to take over the task.
     pub(crate) memo: Memo,
-    /// As in [`Order::Forget`]. Said with the start, as what those had is lent again with it.
+    /// As in [`Order::Forget`]. Sent with the start, which may reuse the workspaces of these tasks.
     pub(crate) forget: Vec<Key>,
 }
 
-/// What an agent writes down for the next. There are secrets in it, so it prints nothing.
+/// Opaque data for the next agent. It contains secrets, so `Debug` prints only its length.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Memo(pub(crate) Vec<u8>);
 
@@ -95,19 +92,19 @@ impl fmt::Debug for Memo {
     }
 }
 
-/// A program, and all that it is given.
+/// A program with its arguments, environment and working directory.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Invocation {
     /// The program, by absolute path, and its arguments.
     pub(crate) argv: Vec<String>,
-    /// The whole environment. It has [`MARKER`].
+    /// The complete environment, including [`MARKER`].
     pub(crate) env: Vec<(String, String)>,
-    /// Where it starts.
+    /// The working directory.
     pub(crate) directory: String,
 }
 
 impl fmt::Debug for Invocation {
-    /// Without the values of the environment, where secrets are.
+    /// Omits the environment values, which may contain secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { argv, env, directory } = self;
         let names: Vec<&str> = env.iter().map(|(name, _)| name.as_str()).collect();
@@ -115,59 +112,57 @@ impl fmt::Debug for Invocation {
     }
 }
 
-/// The variable by which a process is known to belong to a worker: a file below its
-/// [`WORKSPACES`](super::WORKSPACES).
+/// The environment variable that marks a process as a worker's task. Its value is a path under the
+/// worker's `workspaces` directory.
 pub(crate) const MARKER: &str = "QUORATE_OUTPUT";
 
-/// What the keeper says.
+/// An event from the keeper to the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Note {
-    /// The first note on each connection.
+    /// The first event on each connection.
     Welcome {
-        /// What is spoken here.
+        /// The keeper's protocol version.
         version: u32,
-        /// How tasks are kept from outliving their lease.
+        /// The containment mode.
         containment: Containment,
-        /// The lease, unless it is over or was given up.
+        /// The lease, unless it has expired or was revoked.
         term: Option<Term>,
     },
-    /// A task that an earlier agent had started. The ends to read of its stdout and its stderr
-    /// come along.
+    /// A task that an earlier agent started. Carries the read ends of its stdout and stderr.
     Held {
-        /// Names it.
+        /// The task.
         key: Key,
         /// As in [`Spawn`].
         memo: Memo,
-        /// How it ended, if it has.
+        /// The exit, if the task has finished.
         exit: Option<Exit>,
     },
-    /// Nothing that an earlier keeper had started lives, and every task that this one holds
-    /// was told.
+    /// All processes of earlier keepers are dead, and all held tasks have been reported.
     Ready,
-    /// The lease of this registration is over, whatever is said of it from now on.
+    /// The lease of this registration has expired. Later renewals are ignored.
     Over {
-        /// Which.
+        /// The epoch of the registration.
         epoch: Epoch,
     },
     /// A task was not started.
     Refused {
-        /// Which.
+        /// The task.
         key: Key,
-        /// Why, for people.
+        /// A human-readable reason.
         reason: String,
     },
-    /// A task has ended, and nothing is left of it.
+    /// A task has finished, and none of its processes remain.
     Exited(Exit),
-    /// A task was not started, for there is no lease that lets it.
+    /// A task was not started, because no valid lease covers it.
     Late {
-        /// Which.
+        /// The task.
         key: Key,
     },
-    /// A task was not started, for this machine lacks what that takes.
+    /// A task was not started, because the machine is short of resources.
     Unable {
-        /// Which.
+        /// The task.
         key: Key,
-        /// What it said, for people.
+        /// A human-readable reason.
         reason: String,
     },
 }
@@ -175,45 +170,49 @@ pub(crate) enum Note {
 /// How a task ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Exit {
-    /// Which.
+    /// The task.
     pub(crate) key: Key,
-    /// What its first process left.
+    /// The exit status of its main process.
     pub(crate) status: Status,
-    /// Who began it.
+    /// Why it ended.
     pub(crate) cause: Cause,
-    /// What it used, with the children that it waited for.
+    /// Its resource usage, including the children that it waited for.
     pub(crate) usage: Usage,
 }
 
-/// What a process leaves.
+/// The exit status of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Status {
-    /// It ended with this code.
+    /// It exited with this code.
     Code(i32),
-    /// This signal ended it.
+    /// It was killed by this signal.
     Signal(i32),
 }
 
 /// Why a task ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Cause {
-    /// Of itself, as far as the keeper can tell.
+    /// It ended without the keeper's intervention.
     Itself,
-    /// It was told to, by [`Order::Stop`].
+    /// It was stopped by [`Order::Stop`].
     Stopped,
-    /// The lease was ending, or the agent let go of everything.
+    /// The lease was expiring, or the agent had all tasks killed.
     LeaseOver,
 }
 
-/// Whether an error tells of the machine and not of what it was to do: there are no processes,
-/// descriptors or memory left, or no room.
+/// Returns whether an error means that the machine is out of processes, descriptors, memory or disk
+/// space. Such an error is not the task's fault.
 pub(super) fn is_shortage(error: &io::Error) -> bool {
     use libc::{EAGAIN, EDQUOT, EMFILE, ENFILE, ENOBUFS, ENOMEM, ENOSPC};
     let shortages = [EAGAIN, EDQUOT, EMFILE, ENFILE, ENOBUFS, ENOMEM, ENOSPC];
     error.raw_os_error().is_some_and(|code| shortages.contains(&code))
 }
 
-/// One message.
+/// Encodes a message.
+///
+/// # Errors
+///
+/// If the message is larger than [`MESSAGE_BYTES_MAX`].
 pub(crate) fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
     let bytes = bincode::serde::encode_to_vec(message, bincode::config::standard());
     let bytes = bytes.map_err(io::Error::other)?;
@@ -226,7 +225,11 @@ pub(crate) fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The value in a message.
+/// Decodes a message.
+///
+/// # Errors
+///
+/// If the bytes are not a valid message.
 pub(super) fn decode<T: DeserializeOwned>(message: &[u8]) -> io::Result<T> {
     let config = bincode::config::standard().with_limit::<DECODED_BYTES_MAX>();
     bincode::serde::decode_from_slice(message, config)
@@ -238,17 +241,17 @@ pub(super) fn decode<T: DeserializeOwned>(message: &[u8]) -> io::Result<T> {
 mod tests {
     use super::*;
 
-    /// What the machine lacks is no fault of the task, which then begins elsewhere.
+    /// A shortage is not the task's fault, so the task starts on another worker.
     #[test]
-    fn a_lack_is_told_from_a_mistake() {
-        let told = |code| is_shortage(&io::Error::from_raw_os_error(code));
-        assert!([libc::EAGAIN, libc::EMFILE, libc::ENOMEM, libc::ENOSPC].into_iter().all(told));
-        assert!(![libc::ENOENT, libc::EACCES, libc::E2BIG, libc::EINVAL].into_iter().any(told));
+    fn shortages_are_distinguished_from_task_errors() {
+        let check = |code| is_shortage(&io::Error::from_raw_os_error(code));
+        assert!([libc::EAGAIN, libc::EMFILE, libc::ENOMEM, libc::ENOSPC].into_iter().all(check));
+        assert!(![libc::ENOENT, libc::EACCES, libc::E2BIG, libc::EINVAL].into_iter().any(check));
     }
 
-    /// An agent that is newer than its keeper has to understand what that holds.
+    /// A newer agent must understand the events of an older keeper.
     #[test]
-    fn whoever_changes_what_is_said_raises_the_version() {
+    fn encoding_is_pinned_to_the_protocol_version() {
         let term = Term {
             worker: WorkerId(1),
             epoch: Epoch(2),
@@ -268,7 +271,7 @@ mod tests {
         let start = Order::Start(Spawn { key, epoch, program, memo, forget: Vec::new() });
         assert_eq!(encode(&welcome).unwrap(), [0, 2, 0, 1, 1, 2, 3, 4, 5]);
         assert_eq!(encode(&held).unwrap(), [1, 1, 2, 7, 8, 0]);
-        let said = *b"\x01\x01\x02\x01\x01a\x01\x01b\x01c\x01d\x01\x07\x00";
-        assert_eq!(encode(&start).unwrap(), said);
+        let expected = *b"\x01\x01\x02\x01\x01a\x01\x01b\x01c\x01d\x01\x07\x00";
+        assert_eq!(encode(&start).unwrap(), expected);
     }
 }

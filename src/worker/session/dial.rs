@@ -1,20 +1,20 @@
-//! Which server to try next, and when.
+//! Server selection and reconnect backoff.
 
 use std::time::Duration;
 
 use quorate_raft::machine;
 
-/// Before the first try after a failure: elections take longer than this.
+/// The first delay after a failure. Elections take longer than this.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
-/// Between later tries, so that many workers do not wear out a cluster that is down.
+/// The longest delay, so that many workers do not overload a cluster that is down.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Goes round the servers, with a growing pause, unless one knows better.
+/// Tries servers round robin with exponential backoff, but prefers a leader hint.
 #[derive(Debug)]
 pub(super) struct Dial {
     hint: Option<String>,
-    /// A hint was followed since a server was last found at fault without one.
+    /// Whether a hint was followed since the last delay.
     has_followed: bool,
     next: usize,
     pause: Duration,
@@ -27,7 +27,7 @@ impl Default for Dial {
 }
 
 impl Dial {
-    /// The server to try; `None` if there are none.
+    /// Returns the server to try, or `None` if there are no servers.
     pub(super) fn next(&mut self, addresses: &[String]) -> Option<String> {
         self.hint.take().or_else(|| {
             let address = addresses.get(self.next % addresses.len().max(1));
@@ -36,26 +36,26 @@ impl Dial {
         })
     }
 
-    /// A server names the leader. Whether to try it at once: two that name each other must
-    /// not be asked without a pause.
+    /// Records a leader hint and returns whether to follow it immediately. Only one hint per delay
+    /// is, because two servers may point at each other.
     pub(super) fn follow(&mut self, leader: &str) -> bool {
         self.hint = Some(leader.to_owned());
         !std::mem::replace(&mut self.has_followed, true)
     }
 
-    /// How long to wait before the next try.
+    /// Returns the delay before the next try.
     pub(super) fn pause(&mut self) -> Duration {
         self.has_followed = false;
         let pause = self.pause;
-        // By half: an election that ends in a pause is noticed a third of its time late.
+        // Grow by 1.5, so that a new leader is noticed at most a third of the elapsed time late.
         self.pause = (pause + pause / 2).min(PAUSE_MAX);
-        // Between half of it and all of it, so that workers do not come all at once.
+        // Jitter between 50% and 100%, so that workers do not reconnect together.
         let random = u32::try_from(machine::random() % 1_000).unwrap_or(0);
         pause / 2 + pause / 2 * random / 1_000
     }
 
-    /// A leader was found.
-    pub(super) fn arrived(&mut self) {
+    /// Resets the backoff after a leader was found.
+    pub(super) fn reset(&mut self) {
         *self = Self { next: self.next, ..Self::default() };
     }
 }
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn goes_round_and_prefers_a_hint() {
+    fn rotates_through_servers_and_prefers_a_hint() {
         let servers = ["a".to_owned(), "b".to_owned()];
         let mut dial = Dial::default();
         assert_eq!(dial.next(&servers).unwrap(), "a");
@@ -92,7 +92,7 @@ mod tests {
         assert!((PAUSE_MIN / 2..=PAUSE_MIN).contains(&first), "{first:?}");
         let last = std::iter::repeat_with(|| dial.pause()).take(20).last().unwrap();
         assert!((PAUSE_MAX / 2..=PAUSE_MAX).contains(&last), "{last:?}");
-        dial.arrived();
+        dial.reset();
         assert!(dial.pause() <= PAUSE_MIN);
     }
 }

@@ -1,4 +1,4 @@
-//! `cluster`: its members, its leader, and how it is.
+//! `cluster`: shows the cluster's status and manages its members and leader.
 
 use std::io::{self, Write};
 
@@ -18,7 +18,7 @@ use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
 
-/// What `quorate cluster` can do.
+/// Subcommands of `quorate cluster`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum ClusterVerb {
     /// Show cluster status as seen by the responding node
@@ -43,7 +43,7 @@ pub(crate) enum ClusterVerb {
     Upgrade(UpgradeVerb),
 }
 
-/// What `quorate cluster add` is told.
+/// Arguments of `quorate cluster add`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct AddArgs {
     /// Address of the new node
@@ -56,7 +56,7 @@ pub(crate) struct AddArgs {
     output: OutputArgs,
 }
 
-/// What the verbs are told that are about one node.
+/// Arguments of the subcommands that act on one node.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct NodeArgs {
     /// Node id
@@ -65,7 +65,7 @@ pub(crate) struct NodeArgs {
     output: OutputArgs,
 }
 
-/// What `quorate cluster leader` is told.
+/// Arguments of `quorate cluster leader`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct LeaderArgs {
@@ -87,17 +87,17 @@ enum LeaderVerb {
     },
 }
 
-/// Does what a verb says.
+/// Runs a `cluster` subcommand.
 ///
 /// # Errors
 ///
-/// If the cluster does not answer, or does not do it.
+/// If the cluster is unreachable or rejects the request.
 pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut out = stdout();
     match verb {
         ClusterVerb::Status(args) => {
-            let view = look(&client, &args).await?;
+            let view = fetch_status(&client, &args).await?;
             if args.is_for_people() {
                 print_status(&mut out, &args, &view, &upgrade::status(global, &client).await?)?;
             } else {
@@ -148,9 +148,9 @@ pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
 
 const MEMBER: &str = "member";
 
-/// How the cluster is. People are told of no leader that has no quorum, and of each node what the
-/// leader knows of it.
-async fn look(client: &Client, args: &OutputArgs) -> Result<ClusterView, Error> {
+/// Fetches the cluster status. For human-readable output, it uses the leader's view of the members
+/// and hides a leader that has no quorum.
+async fn fetch_status(client: &Client, args: &OutputArgs) -> Result<ClusterView, Error> {
     let mut view = client.cluster().await?;
     if args.is_for_people() {
         view.members = client.members().await?;
@@ -213,7 +213,7 @@ fn print_status(
     print_list(out, args, &members, &view.members, now_ms())
 }
 
-/// Whether the voters have the state of the node that answers.
+/// Describes whether the voters' state hashes match that of the responding node.
 fn states(agreement: &Agreement) -> String {
     let Agreement { index, different, different_at } = agreement;
     if let Some(at) = different_at {
@@ -226,7 +226,7 @@ fn states(agreement: &Agreement) -> String {
     }
 }
 
-/// The disk of the node that answers.
+/// Describes the disk of the responding node.
 fn disk(storage: &Storage) -> String {
     let Storage { state, bytes_total, bytes_free, sync_max_ms } = storage;
     let colour = if state == "ok" { GREEN } else { RED };
@@ -237,7 +237,7 @@ fn disk(storage: &Storage) -> String {
     )
 }
 
-/// Asks before a node is removed, unless told not to.
+/// Asks for confirmation before removing a node, unless `--yes` was passed.
 async fn confirm_removal(global: &Global, client: &Client, node: u64) -> anyhow::Result<()> {
     let members = client.members().await?;
     let address = members.iter().find(|member| member.id == node).map(|member| &member.address);
