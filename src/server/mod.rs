@@ -5,6 +5,7 @@
 //! imports the worker; it reaches workers through the [`protocol`](crate::protocol).
 //! [`daemon`](crate::daemon) starts these services.
 
+pub(crate) mod acceptor;
 pub(crate) mod backend;
 pub(crate) mod file_triggers;
 pub(crate) mod health_monitor;
