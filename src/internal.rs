@@ -1,1 +1,33 @@
 //! The items that `tests/simulation` and `tests/bench` use. They may change in any release.
+
+/// Messages between the leader and workers.
+pub mod protocol {
+    pub use crate::protocol::link::{Link, from_connection};
+    pub use crate::protocol::messages::{FromWorker, ToWorker};
+}
+
+/// The leader's loops and its worker sessions.
+pub mod leader {
+    pub use crate::server::leader::{Sessions, run};
+}
+
+/// Starts and stops a worker.
+pub mod worker {
+    pub use crate::worker::discovery::SeedServers;
+    pub use crate::worker::{Link, Profile, Servers, Worker, WorkerOptions};
+}
+
+/// The keeper's protocol, which the simulated keeper implements.
+pub mod keeper {
+    pub use crate::worker::attempt::dispatch_of;
+    pub use crate::worker::keeper::{
+        Cause, Exit, Invocation, KeeperEvent, KeeperRequest, Key, LASTING, LEAD, LOCK, LeaseGrant,
+        MESSAGE_BYTES_MAX, Memo, Program, Spawn, Status, VERSION, decode, encode,
+    };
+    pub use crate::worker::lease::BootNs;
+}
+
+/// The sockets between an agent and its keeper.
+pub mod sys {
+    pub use crate::worker::sys::{message_pair, receive, send};
+}

@@ -16,7 +16,7 @@ pub(crate) fn init(default_level: &str) {
 
 /// Logs the client's requests to standard error: on completion at verbosity 1, and also at the
 /// start from verbosity 2. A node that runs in this process uses its own logging setup.
-pub(crate) fn tell_requests(verbosity: u8) {
+pub(crate) fn log_requests(verbosity: u8) {
     let level = match verbosity {
         0 => return,
         1 => "debug",

@@ -48,7 +48,7 @@ impl Tokens {
         is_first: bool,
     ) -> Result<Self, String> {
         let is_loopback = address.ip().is_loopback();
-        if !config.asks_for_tokens(is_loopback) {
+        if !config.requires_tokens(is_loopback) {
             return Ok(Self { is_loopback, ..Self::default() });
         }
         let own = token::mint();

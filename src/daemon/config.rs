@@ -215,7 +215,7 @@ impl Config {
     }
 
     /// Returns whether clients need a token, and nodes and workers need the cluster key.
-    pub(crate) fn asks_for_tokens(&self, is_loopback: bool) -> bool {
+    pub(crate) fn requires_tokens(&self, is_loopback: bool) -> bool {
         self.tokens.unwrap_or(!(self.dev && is_loopback))
     }
 }

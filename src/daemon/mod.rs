@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use crate::output::replicas::Copies;
-use crate::output::retention::{Retention, keep_tidy};
+use crate::output::replicas::ReplicaStore;
+use crate::output::retention::{Retention, enforce_retention};
 use crate::protocol::secret::Secret;
 use crate::server::acceptor::{Acceptor, FIRST_BYTES_MAX};
 use crate::server::backend::NodeBackend;
@@ -35,10 +35,10 @@ use crate::server::file_triggers;
 use crate::server::health_monitor;
 use crate::server::keyring::{KeyError, Keyring};
 use crate::server::leader::{self, Sessions};
-use crate::server::metrics_history::Vitals;
-use crate::server::notifier::Courier;
+use crate::server::metrics_history::MetricsHistory;
+use crate::server::notifier::Notifier;
 use crate::worker::capacity;
-use crate::worker::discovery::{self, Seeds};
+use crate::worker::discovery::{self, SeedServers};
 use crate::worker::{self, Worker, WorkerHandle, WorkerOptions};
 use bootstrap_tokens::Tokens;
 use config::Config;
@@ -149,7 +149,7 @@ impl Server {
         let advertised = advertised(&config, address)?;
         let stop = CancellationToken::new();
         let is_first = config.join.is_empty() && resident.is_none();
-        let requires_auth = config.asks_for_tokens(address.ip().is_loopback());
+        let requires_auth = config.requires_tokens(address.ip().is_loopback());
         let key = cluster_key::of_node(&config, requires_auth, is_first)?;
         let node = open(&config, resident, key, &advertised).await?;
         let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease);
@@ -162,17 +162,17 @@ impl Server {
         };
         let probe = worker.as_ref().map(WorkerHandle::probe);
         let copies = config.data.join(COPIES);
-        let copies =
-            Copies::open(copies.clone()).map_err(|error| StartError::Copies(copies, error))?;
+        let copies = ReplicaStore::open(copies.clone())
+            .map_err(|error| StartError::Copies(copies, error))?;
         let copies = Arc::new(copies);
-        tokio::spawn(keep_tidy(Arc::downgrade(&copies), Retention::default()));
-        let courier = Arc::new(courier(&config, &node, &advertised, Arc::clone(&keyring)));
-        let vitals = Vitals::default();
+        tokio::spawn(enforce_retention(Arc::downgrade(&copies), Retention::default()));
+        let notifier = Arc::new(notifier(&config, &node, &advertised, Arc::clone(&keyring)));
+        let vitals = MetricsHistory::default();
         let backend = Arc::new(NodeBackend::new(
             node.clone(),
             Arc::clone(&sessions),
             keyring,
-            Arc::clone(&courier),
+            Arc::clone(&notifier),
             probe,
             copies,
             vitals.clone(),
@@ -187,10 +187,10 @@ impl Server {
         tasks.spawn(Arc::new(acceptor).accept(listener, stop.clone()));
         tasks.spawn(vitals.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
         tasks.spawn(file_triggers::watch(node.clone(), stop.clone()));
-        tasks.spawn(leader::run(node.clone(), sessions, Arc::clone(&courier), stop.clone()));
-        tasks.spawn(health_monitor::keep(
+        tasks.spawn(leader::run(node.clone(), sessions, Arc::clone(&notifier), stop.clone()));
+        tasks.spawn(health_monitor::run(
             node.clone(),
-            courier,
+            notifier,
             config.election_timeout,
             stop.clone(),
         ));
@@ -217,10 +217,10 @@ impl Server {
 
     /// Shuts down in order: the worker detaches or releases its lease, the node transfers
     /// leadership, and the remaining tasks stop.
-    pub(crate) async fn shutdown(self, mode: Farewell) {
+    pub(crate) async fn shutdown(self, mode: ShutdownMode) {
         match (self.worker, mode) {
-            (Some(worker), Farewell::Leave) => worker.stop(DRAIN).await,
-            (Some(worker), Farewell::Return) => worker.detach().await,
+            (Some(worker), ShutdownMode::Leave) => worker.stop(DRAIN).await,
+            (Some(worker), ShutdownMode::Return) => worker.detach().await,
             (None, _) => {}
         }
         self.node.shutdown().await;
@@ -322,7 +322,7 @@ async fn join(
 
 /// The shutdown mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Farewell {
+pub(crate) enum ShutdownMode {
     /// A long absence: tasks are stopped and rerun elsewhere.
     Leave,
     /// A restart, such as an upgrade: tasks keep running, and the next process adopts them if it
@@ -331,10 +331,10 @@ pub(crate) enum Farewell {
 }
 
 /// Creates this node's alert sender.
-fn courier(config: &Config, node: &Node, advertised: &str, keyring: Arc<Keyring>) -> Courier {
+fn notifier(config: &Config, node: &Node, advertised: &str, keyring: Arc<Keyring>) -> Notifier {
     let (allowed, scripts) = (config.http_allow.clone(), config.alert_scripts.clone());
     let cluster = node.cluster().to_string();
-    Courier::new(keyring, allowed, scripts, cluster, format!("http://{advertised}"))
+    Notifier::new(keyring, allowed, scripts, cluster, format!("http://{advertised}"))
 }
 
 /// Configures the embedded worker. Its only seed is this node, which knows the leader.
@@ -346,7 +346,7 @@ fn worker_options(
     let resources = capacity::offered(config.cpu, config.memory);
     let (name, labels) = (config.name.as_deref(), &config.labels);
     let profile = discovery::profile(name, labels, config.slots, resources)?;
-    let servers = Seeds::new(vec![advertised.to_owned()], node.credentials());
+    let servers = SeedServers::new(vec![advertised.to_owned()], node.credentials());
     let mut options = WorkerOptions::new(config.data.join("worker"), profile, Arc::new(servers));
     options.node = Some(node.id());
     options.keeper.containment = config.containment;

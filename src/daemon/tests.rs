@@ -15,7 +15,7 @@ use quorate_raft::codec::{self, Service};
 use quorate_raft::{ClusterId, Member, REQUEST_BYTES_MAX, Status};
 
 use super::config::Overrides;
-use super::{Farewell, Server};
+use super::{Server, ShutdownMode};
 use crate::protocol::link::{self, Link};
 use crate::protocol::messages::{FromWorker, ToWorker};
 
@@ -45,7 +45,7 @@ fn address(server: &Server) -> String {
 async fn connect_worker(address: &str, message: FromWorker) -> LeaderLink {
     let connection =
         codec::connect(address, ClusterId::NONE, Service::Worker, TIMEOUT).await.unwrap();
-    let session: LeaderLink = link::over(connection);
+    let session: LeaderLink = link::from_connection(connection);
     session.outgoing.send(message).await.unwrap();
     session
 }
@@ -125,7 +125,7 @@ async fn r10_finished_attempt_is_not_restarted_on_resume() {
         assert_eq!(next(&mut session).await, Some(ToWorker::Renewed { sent_at: 1 }));
     }
     drop(session);
-    server.shutdown(Farewell::Return).await;
+    server.shutdown(ShutdownMode::Return).await;
 }
 
 /// Waits until the node's status satisfies a condition.
@@ -143,7 +143,7 @@ async fn lose_quorum(server: &Server) {
     let other = node(&dir, Some(&address(server))).await;
     let is_voter = |member: &&Member| member.voter;
     wait_until(server, |status| status.members.iter().filter(is_voter).count() == 2).await;
-    other.shutdown(Farewell::Return).await;
+    other.shutdown(ShutdownMode::Return).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -168,7 +168,7 @@ async fn r2_r5_a_leader_without_a_quorum_renews_nothing_and_orders_nothing() {
             "sent without a quorum: {message:?}"
         );
     }
-    server.shutdown(Farewell::Return).await;
+    server.shutdown(ShutdownMode::Return).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -185,7 +185,7 @@ async fn r10_a_leader_without_a_quorum_answers_no_resume() {
         Some(ToWorker::NotLeader { .. }) | None => {}
         message => panic!("{running} may have ended, but the leader sent {message:?}"),
     }
-    server.shutdown(Farewell::Return).await;
+    server.shutdown(ShutdownMode::Return).await;
 }
 
 /// Otherwise it would be replanned forever and block the tasks behind it, with no visible reason.
@@ -210,7 +210,7 @@ async fn decision_too_large_for_the_log_fails_its_task() {
     let tasks = client.tasks(run.id).await.unwrap();
     let note = tasks[0].note.as_deref().unwrap();
     assert!(note.starts_with("cannot dispatch the task: "), "{note}");
-    server.shutdown(Farewell::Return).await;
+    server.shutdown(ShutdownMode::Return).await;
 }
 
 /// Each sub-workflow start is small, but with parameter defaults they exceed one log entry.
@@ -228,7 +228,7 @@ async fn plan_too_large_for_one_entry_is_split() {
     let started = client.start(&Start::of(What::Inline { source, name })).await.unwrap();
     let run = client.wait(started.id, TIMEOUT).await.unwrap();
     assert_eq!(run.state, RunState::Succeeded);
-    server.shutdown(Farewell::Return).await;
+    server.shutdown(ShutdownMode::Return).await;
 }
 
 /// Otherwise a lost response would orphan the registration, with its attempts that continue without
@@ -251,5 +251,5 @@ async fn duplicate_registration_returns_the_original_and_allows_a_new_one() {
         panic!("the worker was not registered")
     };
     assert!(same == worker && newer > epoch && held() == newer, "{same} {newer}");
-    server.shutdown(Farewell::Return).await;
+    server.shutdown(ShutdownMode::Return).await;
 }

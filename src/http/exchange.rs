@@ -24,7 +24,7 @@ use url::{Position, Url};
 
 use super::egress_policy::{self, Network};
 use super::failure::Failure;
-use super::tls::Trust;
+use super::tls::TlsOptions;
 
 /// The maximum response size, since the body is held in memory. Larger downloads belong in a `run`
 /// task with an artifact.
@@ -32,7 +32,7 @@ const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A request.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct HttpRequest {
     pub(crate) method: Method,
     pub(crate) url: Url,
     pub(crate) headers: HeaderMap,
@@ -79,33 +79,36 @@ impl Response {
 }
 
 /// Options for outgoing requests.
-pub(crate) struct Way<'a> {
+pub(crate) struct RequestOptions<'a> {
     /// Networks allowed in addition to the default egress policy.
     pub(crate) allowed: &'a [Network],
     /// The TLS settings.
-    pub(crate) trust: &'a Trust,
+    pub(crate) trust: &'a TlsOptions,
     /// The maximum number of redirects to follow.
     pub(crate) redirects_max: u32,
     /// The timeout for the whole request, including redirects.
     pub(crate) timeout: Duration,
 }
 
-impl Way<'_> {
+impl RequestOptions<'_> {
     /// Sends a request and follows redirects.
     ///
     /// # Errors
     ///
     /// Fails if there is no response, or if the target or a redirect is not allowed.
-    pub(crate) async fn ask(&self, outgoing: Question) -> Result<Response, Failure> {
+    pub(crate) async fn ask(&self, outgoing: HttpRequest) -> Result<Response, Failure> {
         let shown = outgoing.url.clone();
         let result = tokio::time::timeout(self.timeout, self.follow(outgoing)).await;
         result.unwrap_or_else(|_| {
             let timeout = self.timeout;
-            Err(Failure::passing(format!("{} did not respond within {timeout:?}", origin(&shown))))
+            Err(Failure::transient(format!(
+                "{} did not respond within {timeout:?}",
+                origin(&shown)
+            )))
         })
     }
 
-    async fn follow(&self, mut outgoing: Question) -> Result<Response, Failure> {
+    async fn follow(&self, mut outgoing: HttpRequest) -> Result<Response, Failure> {
         for _ in 0..=self.redirects_max {
             let response = self.exchange(&outgoing).await?;
             let to = match response.headers.get("location") {
@@ -113,14 +116,14 @@ impl Way<'_> {
                 Some(_) | None => return Ok(response),
             };
             let to = outgoing.url.join(to).map_err(|error| {
-                Failure::lasting(format!("invalid redirect location {to:?}: {error}"))
+                Failure::permanent(format!("invalid redirect location {to:?}: {error}"))
             })?;
             redirect(&mut outgoing, response.status, to)?;
         }
-        Err(Failure::lasting(format!("more than {} redirects", self.redirects_max)))
+        Err(Failure::permanent(format!("more than {} redirects", self.redirects_max)))
     }
 
-    async fn exchange(&self, outgoing: &Question) -> Result<Response, Failure> {
+    async fn exchange(&self, outgoing: &HttpRequest) -> Result<Response, Failure> {
         let url = &outgoing.url;
         let stream = self.connect(url).await?;
         if url.scheme() == "http" {
@@ -137,7 +140,7 @@ impl Way<'_> {
         stream: TcpStream,
     ) -> Result<(TlsStream<TcpStream>, ServerName<'static>), Failure> {
         let failed = |error: &dyn std::fmt::Display| {
-            Failure::passing(format!("TLS handshake with {} failed: {error}", origin(url)))
+            Failure::transient(format!("TLS handshake with {} failed: {error}", origin(url)))
         };
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(host).map_err(|error| failed(&error))?;
@@ -151,7 +154,7 @@ impl Way<'_> {
     /// # Errors
     ///
     /// Fails if the certificate is not trusted now.
-    pub(crate) async fn lapse(
+    pub(crate) async fn certificate_expiry(
         &self,
         url: &Url,
         stream: TcpStream,
@@ -160,7 +163,7 @@ impl Way<'_> {
         let (stream, name) = self.secure(url, stream).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let before = UnixTime::since_unix_epoch(Duration::from_millis(before.0));
-        let lapse = self.trust.lapse(chain, &name, before)?;
+        let lapse = self.trust.certificate_expiry(chain, &name, before)?;
         Ok(lapse.map(|at| UnixMs(at.as_secs().saturating_mul(1_000))))
     }
 
@@ -173,14 +176,14 @@ impl Way<'_> {
         let port = url.port_or_known_default().unwrap_or(80);
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let mut last = None;
-        for address in look_up(self.allowed, host, port).await? {
+        for address in resolve_host(self.allowed, host, port).await? {
             match TcpStream::connect(address).await {
                 Ok(stream) => return Ok(stream),
                 Err(error) => last = Some(error),
             }
         }
         let why = last.map_or_else(|| "no address found".to_owned(), |error| error.to_string());
-        Err(Failure::passing(format!("could not connect to {}: {why}", origin(url))))
+        Err(Failure::transient(format!("could not connect to {}: {why}", origin(url))))
     }
 }
 
@@ -189,17 +192,17 @@ impl Way<'_> {
 /// # Errors
 ///
 /// Fails if the host does not resolve or all its addresses are blocked.
-pub(crate) async fn look_up(
+pub(crate) async fn resolve_host(
     allowed: &[Network],
     host: &str,
     port: u16,
 ) -> Result<Vec<SocketAddr>, Failure> {
     let found = tokio::net::lookup_host((host, port)).await;
-    let unknown = |error| Failure::passing(format!("could not resolve {host}: {error}"));
+    let unknown = |error| Failure::transient(format!("could not resolve {host}: {error}"));
     let (reachable, denied): (Vec<SocketAddr>, Vec<SocketAddr>) =
         found.map_err(unknown)?.partition(|address| egress_policy::admits(allowed, address.ip()));
     match denied.first() {
-        Some(address) if reachable.is_empty() => Err(Failure::lasting(format!(
+        Some(address) if reachable.is_empty() => Err(Failure::permanent(format!(
             "{host} resolves to {address}, which is blocked for tasks and alerts; to allow it, \
              start the node with --http-allow {address}",
             address = address.ip()
@@ -215,15 +218,15 @@ pub(crate) async fn look_up(
 /// Fails if the URL is invalid, is not HTTP or HTTPS, or contains credentials.
 pub(crate) fn address(text: &str) -> Result<Url, Failure> {
     let url = Url::parse(text)
-        .map_err(|error| Failure::lasting(format!("`url` is not a valid URL: {error}")))?;
+        .map_err(|error| Failure::permanent(format!("`url` is not a valid URL: {error}")))?;
     if !matches!(url.scheme(), "http" | "https") {
         let message = format!("`url` must start with http:// or https://, not {}:", url.scheme());
-        return Err(Failure::lasting(message));
+        return Err(Failure::permanent(message));
     }
     if !url.username().is_empty() || url.password().is_some() {
         let message =
             "`url` must not contain a user or password; send them in a header, using a secret";
-        return Err(Failure::lasting(message));
+        return Err(Failure::permanent(message));
     }
     Ok(url)
 }
@@ -234,16 +237,16 @@ fn origin(url: &Url) -> String {
 }
 
 /// Rewrites a request to follow a redirect.
-fn redirect(outgoing: &mut Question, status: StatusCode, to: Url) -> Result<(), Failure> {
+fn redirect(outgoing: &mut HttpRequest, status: StatusCode, to: Url) -> Result<(), Failure> {
     if !matches!(to.scheme(), "http" | "https") {
-        return Err(Failure::lasting(format!(
+        return Err(Failure::permanent(format!(
             "refused a redirect to unsupported scheme {}:",
             to.scheme()
         )));
     }
     if outgoing.url.scheme() == "https" && to.scheme() == "http" {
         let message = format!("refused a redirect from HTTPS to unencrypted {}", origin(&to));
-        return Err(Failure::lasting(message));
+        return Err(Failure::permanent(message));
     }
     let keeps_body =
         matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
@@ -257,7 +260,7 @@ fn redirect(outgoing: &mut Question, status: StatusCode, to: Url) -> Result<(), 
         if !outgoing.body.is_empty() {
             let message =
                 format!("refused a redirect that would send the request body to {}", origin(&to));
-            return Err(Failure::lasting(message));
+            return Err(Failure::permanent(message));
         }
         let accept = outgoing.headers.remove(header::ACCEPT);
         outgoing.headers.clear();
@@ -267,18 +270,18 @@ fn redirect(outgoing: &mut Question, status: StatusCode, to: Url) -> Result<(), 
     Ok(())
 }
 
-async fn send_request<S>(stream: S, outgoing: &Question) -> Result<Response, Failure>
+async fn send_request<S>(stream: S, outgoing: &HttpRequest) -> Result<Response, Failure>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let url = &outgoing.url;
     let failed = |error: hyper::Error| {
-        Failure::passing(format!("connection to {} failed: {error}", origin(url)))
+        Failure::transient(format!("connection to {} failed: {error}", origin(url)))
     };
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(failed)?;
     let connection = tokio::spawn(connection);
-    let request = request(outgoing).map_err(|error| Failure::lasting(error.to_string()))?;
+    let request = request(outgoing).map_err(|error| Failure::permanent(error.to_string()))?;
     let response = sender.send_request(request).await.map_err(failed)?;
     let (status, headers) = (response.status(), header_strings(response.headers()));
     let body = read(response.into_body(), url).await;
@@ -286,8 +289,8 @@ where
     Ok(Response { status, headers, body: body?, url: url.clone() })
 }
 
-fn request(outgoing: &Question) -> http::Result<Request<Full<Bytes>>> {
-    let Question { method, url, headers, body } = outgoing;
+fn request(outgoing: &HttpRequest) -> http::Result<Request<Full<Bytes>>> {
+    let HttpRequest { method, url, headers, body } = outgoing;
     let host = &url[Position::BeforeHost..Position::AfterPort];
     let mut request = Request::builder()
         .method(method)
@@ -319,11 +322,11 @@ async fn read(mut body: Incoming, url: &Url) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            Failure::passing(format!("connection to {} failed: {error}", origin(url)))
+            Failure::transient(format!("connection to {} failed: {error}", origin(url)))
         })?;
         bytes.extend_from_slice(frame.data_ref().map_or(&[], |read| read));
         if bytes.len() > RESPONSE_BYTES_MAX {
-            return Err(Failure::lasting(format!(
+            return Err(Failure::permanent(format!(
                 "the response is larger than {} MiB; download it in a task of kind `run` and save \
                  it as an artifact",
                 RESPONSE_BYTES_MAX / 1024 / 1024

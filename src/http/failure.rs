@@ -9,17 +9,17 @@ pub(crate) struct Failure {
 
 impl Failure {
     /// Creates a permanent failure, which a retry would not fix.
-    pub(crate) fn lasting(message: impl Into<String>) -> Self {
+    pub(crate) fn permanent(message: impl Into<String>) -> Self {
         Self { message: message.into(), may_pass: false }
     }
 
     /// Creates a transient failure, which a retry may fix.
-    pub(crate) fn passing(message: impl Into<String>) -> Self {
+    pub(crate) fn transient(message: impl Into<String>) -> Self {
         Self { message: message.into(), may_pass: true }
     }
 
     /// Returns whether a retry may succeed.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         self.may_pass
     }
 

@@ -19,7 +19,7 @@ use super::failure::Failure;
 /// The `tls` parameter of a task.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Trust {
+pub(crate) struct TlsOptions {
     /// A file on the worker with CA certificates to trust instead of the system's.
     #[serde(default)]
     ca: Option<String>,
@@ -37,20 +37,20 @@ fn yes() -> bool {
     true
 }
 
-impl Default for Trust {
+impl Default for TlsOptions {
     fn default() -> Self {
         Self { ca: None, verify: true, cert: None, key: None }
     }
 }
 
-impl Trust {
+impl TlsOptions {
     /// Builds the TLS client configuration.
     ///
     /// # Errors
     ///
     /// Fails if there are no trusted CA certificates, or a certificate or key file is unusable.
     pub(super) fn config(&self) -> Result<ClientConfig, Failure> {
-        let failed = |error: Error| Failure::lasting(format!("could not set up TLS: {error}"));
+        let failed = |error: Error| Failure::permanent(format!("could not set up TLS: {error}"));
         let provider = Arc::new(crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
@@ -64,7 +64,7 @@ impl Trust {
             return Ok(builder.with_no_client_auth());
         };
         let unusable = |file: &str, error: &dyn std::fmt::Display| {
-            Failure::lasting(format!("could not load {file}: {error}"))
+            Failure::permanent(format!("could not load {file}: {error}"))
         };
         let chain = CertificateDer::pem_file_iter(cert).and_then(Iterator::collect);
         let chain = chain.map_err(|error| unusable(cert, &error))?;
@@ -77,7 +77,7 @@ impl Trust {
     /// # Errors
     ///
     /// Fails if there are no trusted CA certificates.
-    pub(super) fn lapse(
+    pub(super) fn certificate_expiry(
         &self,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
@@ -100,8 +100,9 @@ impl Trust {
     ) -> Result<Arc<WebPkiServerVerifier>, Failure> {
         let roots = Arc::new(self.roots()?);
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-        verifier
-            .map_err(|error| Failure::lasting(format!("no trusted CA certificates found: {error}")))
+        verifier.map_err(|error| {
+            Failure::permanent(format!("no trusted CA certificates found: {error}"))
+        })
     }
 
     fn roots(&self) -> Result<RootCertStore, Failure> {
@@ -112,7 +113,7 @@ impl Trust {
             return Ok(roots);
         };
         let failed = |error: &dyn std::fmt::Display| {
-            Failure::lasting(format!("could not load CA certificates from {ca}: {error}"))
+            Failure::permanent(format!("could not load CA certificates from {ca}: {error}"))
         };
         let found = CertificateDer::pem_file_iter(ca).map_err(|error| failed(&error))?;
         for certificate in found {

@@ -53,7 +53,7 @@ impl Retention {
 }
 
 /// A directory with one subdirectory per run.
-pub(crate) trait Kept: Send + Sync + 'static {
+pub(crate) trait RunDirectories: Send + Sync + 'static {
     /// Returns the directory's path.
     fn folder(&self) -> &Path;
 
@@ -62,7 +62,7 @@ pub(crate) trait Kept: Send + Sync + 'static {
 }
 
 /// Periodically removes old files until `kept` is dropped.
-pub(crate) async fn keep_tidy(kept: Weak<impl Kept>, retention: Retention) {
+pub(crate) async fn enforce_retention(kept: Weak<impl RunDirectories>, retention: Retention) {
     let mut ticks = tokio::time::interval(INTERVAL);
     loop {
         ticks.tick().await;
@@ -86,7 +86,7 @@ struct Measured {
     bytes: u64,
 }
 
-fn sweep(kept: &impl Kept, retention: Retention, now: SystemTime) -> io::Result<()> {
+fn sweep(kept: &impl RunDirectories, retention: Retention, now: SystemTime) -> io::Result<()> {
     let entries = fs::read_dir(kept.folder())?.flatten();
     let idle = entries.filter_map(|entry| {
         let run = entry.file_name().to_str()?.parse().ok().filter(|&run| !kept.is_in_use(run))?;
@@ -152,7 +152,7 @@ mod tests {
         in_use: Option<RunId>,
     }
 
-    impl Kept for Runs {
+    impl RunDirectories for Runs {
         fn folder(&self) -> &Path {
             self.dir.path()
         }

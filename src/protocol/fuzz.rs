@@ -15,7 +15,7 @@ use quorate_raft::codec::{FrameReader, FrameWriter};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::messages::{FromWorker, Heard, ToWorker};
+use super::messages::{FromWorker, RenewalReceipt, ToWorker};
 
 /// The first byte selects the sender, and the rest is the frame's payload.
 fn read_message(input: &[u8]) -> String {
@@ -75,7 +75,10 @@ fn from_worker() -> Vec<FromWorker> {
             containment: Containment::Pidns,
         },
         FromWorker::Resume { worker, epoch },
-        FromWorker::Renew { sent_at: u64::MAX, heard: Some(Heard { sent_at: 1, at: u64::MAX }) },
+        FromWorker::Renew {
+            sent_at: u64::MAX,
+            heard: Some(RenewalReceipt { sent_at: 1, at: u64::MAX }),
+        },
         FromWorker::Leaving,
         FromWorker::Report { sequence: 9, report },
         FromWorker::Release,

@@ -15,7 +15,7 @@ pub(crate) const LINK_QUEUE_MAX: usize = 4_096;
 
 /// One end of a link, which receives `I` and sends `O`. Closing both channels ends the connection.
 #[derive(Debug)]
-pub(crate) struct Link<I, O> {
+pub struct Link<I, O> {
     /// Messages from the peer.
     pub(crate) incoming: mpsc::Receiver<I>,
     /// Messages to the peer.
@@ -40,7 +40,7 @@ impl<I, O> Link<I, O> {
 
 /// Creates a link over a connection, with one frame per message.
 #[must_use]
-pub(crate) fn over<I, O, S>(connection: Connection<S>) -> Link<I, O>
+pub fn from_connection<I, O, S>(connection: Connection<S>) -> Link<I, O>
 where
     I: DeserializeOwned + Send + 'static,
     O: Serialize + Send + Sync + 'static,

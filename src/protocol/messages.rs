@@ -17,7 +17,7 @@ use super::secret::Secrets;
 
 /// A message from a worker to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum FromWorker {
+pub enum FromWorker {
     /// Requests a registration. All previously assigned attempts have stopped, except those that
     /// are allowed to continue without a leader.
     Register {
@@ -48,7 +48,7 @@ pub(crate) enum FromWorker {
         /// The send time on the worker's clock. The response echoes it.
         sent_at: u64,
         /// The latest response, if one arrived since the previous renewal.
-        heard: Option<Heard>,
+        heard: Option<RenewalReceipt>,
     },
     /// Reports an attempt's outcome. It is resent, on any connection, until it is recorded.
     Report {
@@ -77,16 +77,16 @@ pub(crate) enum FromWorker {
 
 /// The timestamps of a renewal's round trip. The leader uses them to measure clock drift.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Heard {
+pub struct RenewalReceipt {
     /// When the renewal was sent, on the worker's clock.
-    pub(crate) sent_at: u64,
+    pub sent_at: u64,
     /// When the response arrived, on the same clock.
-    pub(crate) at: u64,
+    pub at: u64,
 }
 
 /// A message from the leader to a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ToWorker {
+pub enum ToWorker {
     /// This node is not the leader. Ends the connection.
     NotLeader {
         /// The leader's address, if known.
@@ -149,23 +149,23 @@ pub(crate) enum ToWorker {
 
 /// Everything that a worker needs to run an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StartTask {
+pub struct StartTask {
     /// The attempt, its fencing token and the registration that it is assigned to.
-    pub(crate) dispatch: Dispatch,
+    pub dispatch: Dispatch,
     /// The workflow's name.
-    pub(crate) workflow: Name,
+    pub workflow: Name,
     /// The id of the task in the workflow.
-    pub(crate) id: Name,
+    pub id: Name,
     /// The task kind.
-    pub(crate) kind: Name,
+    pub kind: Name,
     /// The parameters of the task kind, with templates rendered.
-    pub(crate) params: Json,
+    pub params: Json,
     /// The environment variables, with templates rendered.
-    pub(crate) env: BTreeMap<String, String>,
+    pub env: BTreeMap<String, String>,
     /// Files to keep.
-    pub(crate) artifacts: Vec<String>,
+    pub artifacts: Vec<String>,
     /// What happens to the attempt when the lease expires.
-    pub(crate) on_master_loss: OnMasterLoss,
+    pub on_master_loss: OnMasterLoss,
     /// The secrets for `params` and `env`, or why they are unavailable. Only this worker gets them.
-    pub(crate) secrets: Result<Secrets, String>,
+    pub secrets: Result<Secrets, String>,
 }

@@ -31,7 +31,7 @@ impl fmt::Debug for Secret {
 
 /// The secrets of one attempt, and their positions in its parameters and environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Secrets {
+pub struct Secrets {
     /// The values, by name.
     pub(crate) values: BTreeMap<Name, Secret>,
     /// The insertion points, in ascending order within each string.

@@ -140,7 +140,9 @@ impl Acceptor {
         .await?;
         match hello.service {
             Service::Raft | Service::Forward => self.node.serve(connection, hello).await,
-            Service::Worker => Arc::clone(&self.sessions).serve(link::over(connection)).await,
+            Service::Worker => {
+                Arc::clone(&self.sessions).serve(link::from_connection(connection)).await
+            }
             Service::Files => self.backend.serve_files(connection).await?,
         }
         Ok(())

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::notifier::{Courier, Destination, Parcel};
+use super::notifier::{Batch, Destination, Notifier};
 
 /// The interval between checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -37,9 +37,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Monitors the node until `stop` is cancelled.
-pub(crate) async fn keep(
+pub(crate) async fn run(
     node: Node,
-    courier: Arc<Courier>,
+    notifier: Arc<Notifier>,
     election_timeout: Duration,
     stop: CancellationToken,
 ) {
@@ -57,13 +57,13 @@ pub(crate) async fn keep(
         let found = monitor.check(Instant::now(), &status, &lost);
         while deliveries.try_join_next().is_some() {}
         if let Some(found) = found.or_else(|| monitor.check_clock(node.clock_leap())) {
-            let Finding { kind, other, detail } = &found;
+            let HealthChange { kind, other, detail } = &found;
             let node_id = other.unwrap_or_else(|| node.id());
             warn!(kind = kind.text(), node = node_id, %detail, "node health changed");
             let problem = (kind.ended().unwrap_or(*kind), node_id);
             let handle = deliveries.spawn(raise_alert(
                 node.clone(),
-                Arc::clone(&courier),
+                Arc::clone(&notifier),
                 status.term,
                 found,
             ));
@@ -76,14 +76,14 @@ pub(crate) async fn keep(
 
 /// A detected change in health.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Finding {
+struct HealthChange {
     kind: AlertKind,
     /// The affected node, or `None` for this node.
     other: Option<u64>,
     detail: String,
 }
 
-impl Finding {
+impl HealthChange {
     fn new(kind: AlertKind, detail: String) -> Self {
         Self { kind, other: None, detail }
     }
@@ -117,18 +117,23 @@ impl HealthMonitor {
     }
 
     /// Returns a new finding, if any. `lost` holds the nodes already reported as unreachable.
-    fn check(&mut self, now: Instant, status: &Status, lost: &BTreeSet<u64>) -> Option<Finding> {
+    fn check(
+        &mut self,
+        now: Instant,
+        status: &Status,
+        lost: &BTreeSet<u64>,
+    ) -> Option<HealthChange> {
         let local = self.check_quorum(now, status).or_else(|| self.check_disk(status));
         local.or_else(|| self.check_peers(now, status, lost))
     }
 
-    fn check_quorum(&mut self, now: Instant, status: &Status) -> Option<Finding> {
+    fn check_quorum(&mut self, now: Instant, status: &Status) -> Option<HealthChange> {
         let silence = now.duration_since(self.heard);
         if status.quorate {
             self.heard = now;
             if std::mem::take(&mut self.quorum_alerted) {
                 let detail = format!("the outage lasted {} s", silence.as_secs());
-                return Some(Finding::new(AlertKind::QuorumBack, detail));
+                return Some(HealthChange::new(AlertKind::QuorumBack, detail));
             }
         }
         if !status.quorate && silence >= self.alert_after && !self.quorum_alerted {
@@ -139,23 +144,23 @@ impl HealthMonitor {
                 silence.as_secs(),
                 voters / 2 + 1
             );
-            return Some(Finding::new(AlertKind::NoQuorum, detail));
+            return Some(HealthChange::new(AlertKind::NoQuorum, detail));
         }
         None
     }
 
-    fn check_disk(&mut self, status: &Status) -> Option<Finding> {
+    fn check_disk(&mut self, status: &Status) -> Option<HealthChange> {
         let is_low = status.storage.state != StorageState::Ok;
         let has_changed = is_low != self.disk_alerted;
         self.disk_alerted = is_low;
         let kind = if is_low { AlertKind::Disk } else { AlertKind::DiskFreed };
         let free = status.storage.usage.bytes_free / (1024 * 1024);
         let detail = format!("{free} MiB free; storage state is {}", status.storage.state.as_str());
-        has_changed.then(|| Finding::new(kind, detail))
+        has_changed.then(|| HealthChange::new(kind, detail))
     }
 
     /// Reports a clock jump once, because only an operator can tell which time is correct.
-    fn check_clock(&mut self, leap: Option<Leap>) -> Option<Finding> {
+    fn check_clock(&mut self, leap: Option<Leap>) -> Option<HealthChange> {
         let was_alerted = std::mem::replace(&mut self.clock_alerted, leap.is_some());
         let (by, direction) = match leap.filter(|_| !was_alerted)? {
             Leap::On(by) => (by, "ahead"),
@@ -166,7 +171,7 @@ impl HealthMonitor {
             "clock is {by} {direction}; the jump is ignored for {wait}, and while most voters \
              disagree"
         );
-        Some(Finding::new(AlertKind::Clock, detail))
+        Some(HealthChange::new(AlertKind::Clock, detail))
     }
 
     /// Runs the leader's checks of the other nodes.
@@ -175,7 +180,7 @@ impl HealthMonitor {
         now: Instant,
         status: &Status,
         lost: &BTreeSet<u64>,
-    ) -> Option<Finding> {
+    ) -> Option<HealthChange> {
         if !status.leads || !status.quorate {
             self.leads_since = None;
             self.divergence_alerted &= status.agreement.difference.is_some();
@@ -187,12 +192,12 @@ impl HealthMonitor {
         if let Some(found) = difference.filter(|_| !was_alerted) {
             let nodes: Vec<String> = found.nodes.iter().map(u64::to_string).collect();
             let detail = format!("node {} diverged at entry @{}", nodes.join(", "), found.index);
-            return Some(Finding::new(AlertKind::StatesDiffer, detail));
+            return Some(HealthChange::new(AlertKind::StatesDiffer, detail));
         }
         let is_gone = |node: &&u64| status.members.iter().all(|member| member.id != **node);
         if let Some(&gone) = lost.iter().find(is_gone) {
             let detail = "the node was removed from the cluster".to_owned();
-            return Some(Finding { kind: AlertKind::NodeBack, other: Some(gone), detail });
+            return Some(HealthChange { kind: AlertKind::NodeBack, other: Some(gone), detail });
         }
         let voters = status.members.iter().filter(|member| member.voter);
         let mut findings = voters.filter_map(|member| {
@@ -211,23 +216,23 @@ impl HealthMonitor {
                 is_responding
                     .then(|| (AlertKind::NodeBack, "the node is responding again".to_owned()))
             }?;
-            Some(Finding { kind, other: Some(member.id), detail })
+            Some(HealthChange { kind, other: Some(member.id), detail })
         });
         findings.next()
     }
 }
 
 /// Raises an alert through the log, or delivers it directly while that is impossible.
-async fn raise_alert(node: Node, courier: Arc<Courier>, term: u64, found: Finding) {
-    let Finding { kind, other, detail } = found;
+async fn raise_alert(node: Node, notifier: Arc<Notifier>, term: u64, found: HealthChange) {
+    let HealthChange { kind, other, detail } = found;
     let node_id = other.unwrap_or_else(|| node.id());
     let at = node.log_time();
     let key = format!("alert-{}-{}-{at}", kind.text(), node.id());
     let key = Some(IdempotencyKey { key, request_hash: 0 });
     let notice = Notice { kind, at, about: Subject::Node(node_id), detail };
     // A new leader starts a new term, so all nodes without a quorum now share this key.
-    let batch_key = courier.key(format_args!("{}-{term}", kind.text()));
-    let batch = Parcel { key: &batch_key, notices: std::slice::from_ref(&notice), count: 1 };
+    let batch_key = notifier.key(format_args!("{}-{term}", kind.text()));
+    let batch = Batch { key: &batch_key, notices: std::slice::from_ref(&notice), count: 1 };
     let mut pending = None;
     loop {
         if node.status().quorate {
@@ -244,7 +249,7 @@ async fn raise_alert(node: Node, courier: Arc<Courier>, term: u64, found: Findin
             return;
         }
         let to = pending.get_or_insert_with(|| subscribed_channels(&node, kind));
-        let results = join_all(to.iter().map(|to| courier.deliver(to, batch))).await;
+        let results = join_all(to.iter().map(|to| notifier.deliver(to, batch))).await;
         let mut is_refused = results.iter().map(Result::is_err);
         to.retain(|_| is_refused.next().unwrap_or(false));
         if to.is_empty() {

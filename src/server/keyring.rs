@@ -105,7 +105,7 @@ pub(crate) enum KeySource {
 
 /// This node's master keys. The first one encrypts; the others can still decrypt.
 #[derive(Default)]
-pub(crate) struct Keyring {
+pub struct Keyring {
     source: KeySource,
     keys: Mutex<Vec<Key>>,
 }
@@ -150,7 +150,7 @@ impl Keyring {
     }
 
     /// Logs an error if this node cannot decrypt the cluster's secrets.
-    pub(crate) fn warn_of(&self, id: Option<KeyId>) {
+    pub(crate) fn warn_if_unreadable(&self, id: Option<KeyId>) {
         if let Some(Err(error)) = id.map(|id| self.key(id)) {
             tracing::error!(
                 %error,

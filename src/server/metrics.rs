@@ -10,7 +10,7 @@ use quorate_model::{Containment, Mailbox, RunStatus, State, UnixMs};
 use quorate_raft::{Node, SYNC_BOUNDS, Status, StorageState, SyncTimes};
 
 use super::leader::Sessions;
-use super::run_metrics::Tally;
+use super::run_metrics::RunMetrics;
 use crate::protocol::status::{WorkerProbe, WorkerStatus};
 
 /// Renders all metrics of a node in the OpenMetrics text format.
@@ -19,10 +19,10 @@ pub(crate) fn metrics(
     node: &Node,
     sessions: &Sessions,
     worker: Option<&dyn WorkerProbe>,
-    tally: &Tally,
+    run_metrics: &RunMetrics,
 ) -> String {
     let mut registry = Registry::with_prefix("quorate");
-    tally.register(&mut registry);
+    run_metrics.register(&mut registry);
     worker.inspect(|worker| worker.register(&mut registry));
     let mut readings = read(node, sessions);
     readings.extend(worker.into_iter().flat_map(|worker| read_worker(worker.read())));
@@ -200,7 +200,7 @@ fn read_log(status: Status) -> Vec<Reading> {
     ]
 }
 
-fn read_work(counted: Counted) -> Vec<Reading> {
+fn read_work(counted: StateCounts) -> Vec<Reading> {
     let mut readings = vec![
         gauge("runs_live", "Runs held in memory", length(counted.runs)),
         gauge("runs_open", "Runs that have not finished", length(counted.open)),
@@ -285,7 +285,7 @@ fn level(state: StorageState) -> f64 {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Counted {
+struct StateCounts {
     runs: usize,
     open: usize,
     ready: usize,
@@ -307,11 +307,11 @@ struct Counted {
     contained: [usize; 3],
 }
 
-fn count(state: &State) -> Counted {
+fn count(state: &State) -> StateCounts {
     let live = || state.workers().values().filter(|worker| worker.is_live());
     let mailboxes = || state.mailboxes().values();
     let is_open = |status: &RunStatus| !matches!(status, RunStatus::Ended { .. });
-    Counted {
+    StateCounts {
         runs: state.runs().len(),
         open: state.runs().values().filter(|run| is_open(&run.status)).count(),
         ready: state.ready_count(),

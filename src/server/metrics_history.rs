@@ -25,9 +25,9 @@ const KEPT_MAX: usize = 4_320;
 
 /// A node's samples of the last 12 hours, oldest first. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Vitals(Arc<Mutex<VecDeque<Vital>>>);
+pub(crate) struct MetricsHistory(Arc<Mutex<VecDeque<Vital>>>);
 
-impl Vitals {
+impl MetricsHistory {
     /// Samples a node until `stop` is cancelled.
     pub(crate) async fn watch(self, node: Node, sessions: Arc<Sessions>, stop: CancellationToken) {
         loop {
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn keeps_the_worst_sample_of_each_period_for_twelve_hours() {
-        let vitals = Vitals::default();
+        let vitals = MetricsHistory::default();
         let sample = |at, wait, quorate| Vital {
             at: UnixMs(at),
             wait_max: DurationMs(wait),

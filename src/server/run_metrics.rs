@@ -15,7 +15,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
 /// Counters labelled by final state.
-type Ends = Family<[(&'static str, &'static str); 1], Counter>;
+type CountersByState = Family<[(&'static str, &'static str); 1], Counter>;
 
 const RUN_ENDS: [RunEnd; 4] =
     [RunEnd::Succeeded, RunEnd::Failed, RunEnd::Cancelled, RunEnd::TimedOut];
@@ -33,27 +33,27 @@ const TASK_ENDS: [TaskEnd; 8] = [
 
 /// Counters since this process started. Clones share the same counters.
 #[derive(Clone, Debug)]
-pub(crate) struct Tally {
-    runs: Ends,
-    tasks: Ends,
+pub(crate) struct RunMetrics {
+    runs: CountersByState,
+    tasks: CountersByState,
     waits: Histogram,
     lateness: Histogram,
     /// Runs that finished before this time are log replay; the previous process counted them.
     begun: UnixMs,
 }
 
-impl Tally {
+impl RunMetrics {
     /// Starts counting a node's finished runs, until the node stops.
     pub(crate) fn begin(node: &Node) -> Self {
-        let tally = Self::new(UnixMs(millis(machine::wall_clock().as_millis())));
-        tokio::spawn(tally.clone().count(node.retired()));
-        tally
+        let run_metrics = Self::new(UnixMs(millis(machine::wall_clock().as_millis())));
+        tokio::spawn(run_metrics.clone().count(node.retired()));
+        run_metrics
     }
 
     fn new(begun: UnixMs) -> Self {
         // From a millisecond to 17 minutes.
         let seconds = || Histogram::new(exponential_buckets(0.001, 4.0, 11));
-        let (runs, tasks) = (Ends::default(), Ends::default());
+        let (runs, tasks) = (CountersByState::default(), CountersByState::default());
         // Create every label up front, so that each series is exported from the start.
         RUN_ENDS.iter().for_each(|&end| drop(runs.get_or_create(&[("end", run_label(end))])));
         TASK_ENDS.iter().for_each(|&end| drop(tasks.get_or_create(&[("end", task_label(end))])));

@@ -15,20 +15,20 @@ use quorate_model::{
 use quorate_raft::Unpacked;
 use tokio::sync::broadcast;
 
-use super::backend::{courses, deeds, finished_runs};
+use super::backend::{audit_records, finished_runs, run_summaries};
 
 /// The error for any operation that needs the live cluster.
 const READ_ONLY: &str = "this operation is not available on a read-only view of past state";
 
 /// A past state, with the runs that had finished by then.
 #[derive(Debug)]
-pub(crate) struct Past {
+pub(crate) struct SnapshotBackend {
     then: Unpacked,
     /// No events are ever sent.
     events: broadcast::Sender<(LogIndex, Event)>,
 }
 
-impl Past {
+impl SnapshotBackend {
     /// Creates a backend from an unpacked backup.
     pub(crate) fn new(then: Unpacked) -> Self {
         Self { then, events: broadcast::Sender::new(1) }
@@ -36,7 +36,7 @@ impl Past {
 }
 
 #[async_trait]
-impl Backend for Past {
+impl Backend for SnapshotBackend {
     async fn propose(&self, _: Request) -> Result<Committed, ProposeError> {
         Err(ProposeError::Membership(READ_ONLY.to_owned()))
     }

@@ -21,18 +21,18 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::attempt::{self, Attempt, Departure, Finished, Host, Prepared, Workspace};
-use super::keeper::{Exit, Keepers, Key, Note, Order, Said};
+use super::attempt::{self, Attempt, Finished, Host, Prepared, Termination, Workspace};
+use super::keeper::{Exit, KeeperEvent, KeeperRequest, Keepers, Key, Received};
 use super::lease::Refusal;
-use super::lease_handle::Standing;
+use super::lease_handle::LeaseHandle;
 use super::outbox::{Journal, Outbox};
-use super::pressure::Lack;
+use super::pressure::Shortage;
 use super::status::Counters;
 use crate::protocol::messages::StartTask;
 use ended::Ended;
-use running::Living;
+use running::RunningAttempts;
 
-pub(crate) use command::Wish;
+pub(crate) use command::AgentCommand;
 
 /// How long an accepted attempt may wait for its keeper or for resources before it is returned to
 /// the leader. On a healthy machine neither takes this long.
@@ -49,7 +49,7 @@ pub(crate) struct Setup {
     /// State shared by all attempts.
     pub(crate) host: Host,
     /// The current registration and lease.
-    pub(crate) standing: Arc<Standing>,
+    pub(crate) lease_handle: Arc<LeaseHandle>,
     /// The queue of reports for the leader.
     pub(crate) outbox: Arc<Outbox>,
     /// The file that backs the outbox.
@@ -57,7 +57,7 @@ pub(crate) struct Setup {
     /// Receives the containment mode once a keeper is ready.
     pub(crate) ready: watch::Sender<Option<Containment>>,
     /// The resource shortage that blocks new attempts, if any.
-    pub(crate) lack: watch::Receiver<Option<Lack>>,
+    pub(crate) shortage: watch::Receiver<Option<Shortage>>,
     /// Notified whenever a start fails because of this machine.
     pub(crate) failures: mpsc::Sender<()>,
     /// Metrics.
@@ -70,7 +70,7 @@ pub(crate) struct Agent {
     /// The keepers have listed everything that earlier agents left, so attempts may start. From
     /// then on this agent's view of the lease is newer than the keepers'.
     has_begun: bool,
-    living: Living,
+    attempts: RunningAttempts,
     watched: JoinSet<Finished>,
     /// Every ready keeper knows the lease. False from when a keeper becomes ready until the lease
     /// is sent to it.
@@ -105,7 +105,7 @@ impl Agent {
         Self {
             setup,
             has_begun: false,
-            living: Living::default(),
+            attempts: RunningAttempts::default(),
             watched: JoinSet::new(),
             is_attached: false,
             waiting: Vec::new(),
@@ -118,13 +118,13 @@ impl Agent {
 
     /// Runs until the session ends, then tells the keepers to kill all tasks and exit. After a
     /// detach, the keepers and their tasks keep running instead.
-    pub(crate) async fn run(mut self, mut wishes: mpsc::Receiver<Wish>) {
+    pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<AgentCommand>) {
         let is_detached = loop {
             let timer = self.next_timer();
             tokio::select! {
-                wish = wishes.recv() => match wish {
-                    Some(Wish::Detach) => break true,
-                    Some(wish) => self.grant(wish).await,
+                command = commands.recv() => match command {
+                    Some(AgentCommand::Detach) => break true,
+                    Some(command) => self.grant(command).await,
                     None => break false,
                 },
                 said = self.setup.keepers.next() => self.heed(said).await,
@@ -134,15 +134,15 @@ impl Agent {
                     // are killed when the lease expires, or the next agent adopts them.
                     Err(error) => std::panic::resume_unwind(error.into_panic()),
                 },
-                Ok(()) = self.setup.lack.changed() => self.heed_room().await,
+                Ok(()) = self.setup.shortage.changed() => self.heed_room().await,
                 () = sleep_until(timer) => self.tick().await,
             }
             self.attach().await;
             self.answer_who_waits();
         };
-        self.setup.standing.detach();
+        self.setup.lease_handle.detach();
         if is_detached {
-            tracing::info!(running = self.living.count(), "leaving tasks to the next agent");
+            tracing::info!(running = self.attempts.count(), "leaving tasks to the next agent");
             self.forget_settled().await;
         } else {
             self.setup.keepers.end().await;
@@ -152,19 +152,19 @@ impl Agent {
         }
     }
 
-    async fn grant(&mut self, wish: Wish) {
-        match wish {
-            Wish::Start(start) => {
+    async fn grant(&mut self, command: AgentCommand) {
+        match command {
+            AgentCommand::Start(start) => {
                 let until = Instant::now() + WAIT_MAX;
                 self.grant_start(Waiting { start: *start, until }).await;
             }
-            Wish::Stop(dispatch, reason) => self.stop(dispatch, reason).await,
-            Wish::Quiesce { all, done } => {
+            AgentCommand::Stop(dispatch, reason) => self.stop(dispatch, reason).await,
+            AgentCommand::Quiesce { all, done } => {
                 self.quiesce.push(done);
                 self.quiesce(all).await;
             }
-            Wish::Detach => {} // Handled by the main loop.
-            Wish::Drain { patience, done } => {
+            AgentCommand::Detach => {} // Handled by the main loop.
+            AgentCommand::Drain { patience, done } => {
                 self.hand_back_waiting(|_| true);
                 let until = Some(Instant::now() + patience);
                 self.drain = Some(Drain { until, done: Some(done) });
@@ -175,14 +175,14 @@ impl Agent {
     /// Kills the tasks that must not outlive the registration, or every task if `all` is set.
     async fn quiesce(&mut self, all: bool) {
         self.hand_back_waiting(|_| true);
-        let running = self.living.condemn(all);
+        let running = self.attempts.mark_killed(all);
         if running == 0 {
             return;
         }
         tracing::warn!(running, "the worker is no longer registered; killing running tasks");
-        self.order(OnMasterLoss::Stop, &Order::KillAll).await;
+        self.order(OnMasterLoss::Stop, &KeeperRequest::KillAll).await;
         if all {
-            self.order(OnMasterLoss::Continue, &Order::KillAll).await;
+            self.order(OnMasterLoss::Continue, &KeeperRequest::KillAll).await;
         }
     }
 
@@ -198,7 +198,7 @@ impl Agent {
     /// Starts an attempt, if rule R6 allows it and it was not started before.
     async fn start(&mut self, Waiting { start, until }: Waiting) {
         let dispatch = start.dispatch;
-        if let Err(refusal) = self.setup.standing.admits(&dispatch) {
+        if let Err(refusal) = self.setup.lease_handle.admits(&dispatch) {
             if refusal == Refusal::Earlier && start.on_master_loss == OnMasterLoss::Continue {
                 self.disown(dispatch);
             } else {
@@ -215,11 +215,11 @@ impl Agent {
             self.tell(dispatch, Outcome::Returned, Usage::default());
             return;
         }
-        let refusal = if self.living.has(dispatch.task) {
+        let refusal = if self.attempts.has(dispatch.task) {
             Some("another attempt of the task is still running")
         } else if !self.ended.admits(&dispatch) {
             Some("the fencing token is not newer than that of the previous attempt")
-        } else if self.living.count() + self.waiting.len() >= self.setup.slots {
+        } else if self.attempts.count() + self.waiting.len() >= self.setup.slots {
             Some("all slots are in use")
         } else {
             None
@@ -229,7 +229,7 @@ impl Agent {
             self.tell(dispatch, Outcome::Lost, Usage::default());
         } else if !self.setup.keepers.provide(start.on_master_loss)
             || !self.is_attached
-            || self.setup.lack.borrow().is_some()
+            || self.setup.shortage.borrow().is_some()
         {
             self.waiting.push(Waiting { start, until });
         } else {
@@ -256,7 +256,7 @@ impl Agent {
 
     /// Returns whether this exact attempt is running or waiting to start.
     fn is_under_way(&self, dispatch: &Dispatch) -> bool {
-        self.living.key_of(dispatch).is_some()
+        self.attempts.key_of(dispatch).is_some()
             || self.waiting.iter().any(|waiting| waiting.start.dispatch == *dispatch)
     }
 
@@ -274,9 +274,9 @@ impl Agent {
         let (dispatch, of, begun) = (start.dispatch, start.on_master_loss, Instant::now());
         // This start makes the keeper forget finished attempts, so persist their reports first.
         if let Err(error) = self.catch_up() {
-            return self.give_back(dispatch, &error);
+            return self.put_back(dispatch, &error);
         }
-        let key = self.living.new_key();
+        let key = self.attempts.new_key();
         let Prepared { mut spawn, pipes, attempt } =
             match attempt::prepare(start, key, &self.setup.host) {
                 Ok(prepared) => prepared,
@@ -285,48 +285,48 @@ impl Agent {
                     self.tell(dispatch, Outcome::Broken { reason }, Usage::default());
                     return;
                 }
-                Err(attempt::Refusal::Machine(error)) => return self.give_back(dispatch, &error),
+                Err(attempt::Refusal::Machine(error)) => return self.put_back(dispatch, &error),
             };
         let fds: Vec<_> = pipes.iter().map(AsFd::as_fd).chain(attempt.pipes()).collect();
         // The workspaces of these attempts are reused from here on, so a later agent must not learn
         // of the attempts and clean those workspaces.
-        let settled = self.living.take_settled(of);
+        let settled = self.attempts.take_settled(of);
         spawn.forget.clone_from(&settled);
-        let sent = self.setup.keepers.send(of, &Order::Start(spawn), &fds).await;
+        let sent = self.setup.keepers.send(of, &KeeperRequest::Start(spawn), &fds).await;
         drop(fds);
         drop(pipes);
         self.setup.counters.took(begun.elapsed());
         tracing::debug!(%dispatch, "starting attempt");
         self.watch(key, attempt);
         let Err(error) = sent else { return };
-        self.living.put_back_settled(of, settled);
+        self.attempts.put_back_settled(of, settled);
         let departure = self.not_sent(&dispatch, &error);
-        self.living.depart(key, departure);
+        self.attempts.notify_termination(key, departure);
     }
 
     /// Classifies a failure to send a start order to the keeper.
-    fn not_sent(&self, dispatch: &Dispatch, error: &io::Error) -> Departure {
+    fn not_sent(&self, dispatch: &Dispatch, error: &io::Error) -> Termination {
         use ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, TimedOut};
         if error.kind() == ErrorKind::ArgumentListTooLong {
-            return Departure::Refused(error.to_string());
+            return Termination::Refused(error.to_string());
         }
         // A lost or stopped keeper does not indicate a resource shortage.
         if !matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | TimedOut) {
             self.rest(dispatch, &error.to_string());
         }
-        Departure::NotBegun
+        Termination::NotBegun
     }
 
     /// Returns an attempt that this machine cannot start to the leader.
-    fn give_back(&mut self, dispatch: Dispatch, error: &io::Error) {
+    fn put_back(&mut self, dispatch: Dispatch, error: &io::Error) {
         self.rest(&dispatch, &error.to_string());
         self.tell(dispatch, Outcome::Returned, Usage::default());
     }
 
     fn watch(&mut self, key: Key, attempt: Attempt) {
-        let departure = self.living.begin(key, attempt.dispatch(), attempt.on_master_loss());
+        let departure = self.attempts.begin(key, attempt.dispatch(), attempt.on_master_loss());
         self.watched.spawn(machine::task(attempt.watch(departure)));
-        self.setup.counters.started(self.living.count());
+        self.setup.counters.started(self.attempts.count());
     }
 
     /// Adopts a task that an earlier agent started.
@@ -339,7 +339,7 @@ impl Agent {
     ) {
         // The earlier agent may have reported this attempt and exited before it could tell the
         // keeper to forget it.
-        let is_known = self.living.confirm(key)
+        let is_known = self.attempts.confirm(key)
             || attempt::dispatch_of(memo).is_ok_and(|dispatch| self.knows(&dispatch));
         if !is_known {
             match attempt::take_over(memo, of, pipes, &self.setup.host) {
@@ -352,18 +352,18 @@ impl Agent {
                     tracing::error!(?key, reason, "cannot adopt a task; dropping the lease");
                     let cleared = self.setup.keepers.clear(of).await;
                     warn_of_deaf_keeper(cleared);
-                    self.setup.standing.forsake();
+                    self.setup.lease_handle.drop_inherited();
                 }
             }
         }
         if let Some(exit) = exit {
-            self.living.exited(of, exit);
+            self.attempts.exited(of, exit);
         }
     }
 
     /// Stops an attempt, or makes sure that it never starts.
     async fn stop(&mut self, dispatch: Dispatch, reason: StopReason) {
-        if let Some(key) = self.living.key_of(&dispatch) {
+        if let Some(key) = self.attempts.key_of(&dispatch) {
             tracing::info!(%dispatch, ?reason, "stopping attempt");
             let grace = match reason {
                 StopReason::CancelledWithin(grace) => grace,
@@ -380,7 +380,7 @@ impl Agent {
         if self.knows(&dispatch) || !self.ended.admits(&dispatch) {
             return;
         }
-        match self.setup.standing.admits(&dispatch) {
+        match self.setup.lease_handle.admits(&dispatch) {
             Ok(()) => {}
             Err(Refusal::Earlier) => return self.disown(dispatch),
             Err(refusal) => {
@@ -393,17 +393,17 @@ impl Agent {
     }
 
     async fn stop_living(&mut self, key: Key, grace: DurationMs) {
-        if let Some(of) = self.living.stop(key, grace) {
-            self.order(of, &Order::Stop { key, grace }).await;
+        if let Some(of) = self.attempts.stop(key, grace) {
+            self.order(of, &KeeperRequest::Stop { key, grace }).await;
         }
     }
 
     /// Handles an attempt that has finished and whose log and artifacts are written.
     fn finish(&mut self, finished: Finished) {
         let Finished { dispatch, outcome, usage, workspace } = finished;
-        let is_asked_for = self.living.end(&dispatch);
+        let is_asked_for = self.attempts.end(&dispatch);
         self.setup.host.logs.end(dispatch.task, dispatch.attempt);
-        self.setup.counters.ended(self.living.count());
+        self.setup.counters.ended(self.attempts.count());
         tracing::debug!(%dispatch, ?outcome, "attempt finished");
         // Without a registration there is nobody to report to. The next registration marks the
         // attempt as lost.
@@ -415,7 +415,7 @@ impl Agent {
         if self.setup.journal.is_behind() {
             self.unsettled.push(workspace);
         } else {
-            self.setup.host.workspaces.give_back(workspace);
+            self.setup.host.workspaces.put_back(workspace);
         }
     }
 
@@ -433,7 +433,7 @@ impl Agent {
 
     /// Resumes work after a resource shortage has ended.
     async fn heed_room(&mut self) {
-        if self.setup.lack.borrow_and_update().is_some() {
+        if self.setup.shortage.borrow_and_update().is_some() {
             return;
         }
         if let Err(error) = self.catch_up() {
@@ -446,30 +446,34 @@ impl Agent {
     fn catch_up(&mut self) -> io::Result<()> {
         self.setup.journal.catch_up(&self.setup.outbox)?;
         for workspace in self.unsettled.drain(..) {
-            self.setup.host.workspaces.give_back(workspace);
+            self.setup.host.workspaces.put_back(workspace);
         }
         Ok(())
     }
 
-    async fn heed(&mut self, (of, note, fds): Said) {
-        match note {
-            Note::Welcome { .. } => self.living.doubt(of),
-            Note::Held { key, memo, exit } => {
+    async fn heed(&mut self, (of, event, fds): Received) {
+        match event {
+            KeeperEvent::Welcome { .. } => self.attempts.mark_unconfirmed(of),
+            KeeperEvent::Held { key, memo, exit } => {
                 self.take_over((key, of), &memo.0, exit, fds).await;
             }
-            Note::Over { epoch } => {
+            KeeperEvent::Over { epoch } => {
                 tracing::warn!(%epoch, "the lease has expired");
-                self.setup.standing.expire(epoch);
+                self.setup.lease_handle.expire(epoch);
             }
-            Note::Ready => self.take_stock(of).await,
-            Note::Exited(exit) => self.living.exited(of, exit),
-            Note::Refused { key, reason } => self.living.depart(key, Departure::Refused(reason)),
-            Note::Late { key } => self.living.depart(key, Departure::NotBegun),
-            Note::Unable { key, reason } => {
-                if let Some(dispatch) = self.living.called(key) {
+            KeeperEvent::Ready => self.take_stock(of).await,
+            KeeperEvent::Exited(exit) => self.attempts.exited(of, exit),
+            KeeperEvent::Refused { key, reason } => {
+                self.attempts.notify_termination(key, Termination::Refused(reason))
+            }
+            KeeperEvent::Late { key } => {
+                self.attempts.notify_termination(key, Termination::NotBegun)
+            }
+            KeeperEvent::Unable { key, reason } => {
+                if let Some(dispatch) = self.attempts.by_key(key) {
                     self.rest(&dispatch, &reason);
                 }
-                self.living.depart(key, Departure::NotBegun);
+                self.attempts.notify_termination(key, Termination::NotBegun);
             }
         }
     }
@@ -483,10 +487,10 @@ impl Agent {
 
     /// Handles the end of a keeper's task list. Any task that it did not list is lost.
     async fn take_stock(&mut self, of: OnMasterLoss) {
-        for key in self.living.doubtful(of) {
-            self.living.depart(key, Departure::KeeperLost);
+        for key in self.attempts.unconfirmed(of) {
+            self.attempts.notify_termination(key, Termination::KeeperLost);
         }
-        for stop in self.living.stops(of) {
+        for stop in self.attempts.stops(of) {
             self.order(of, &stop).await;
         }
         self.is_attached = false;
@@ -498,7 +502,7 @@ impl Agent {
     /// Attempts that a keeper lost must be reported first. Once a replacement keeper holds the
     /// lease, the next agent would mistake it for the keeper that was lost.
     async fn attach(&mut self) {
-        if self.is_attached || self.living.has_doubtful() {
+        if self.is_attached || self.attempts.has_unconfirmed() {
             return;
         }
         let may_begin = match self.has_begun {
@@ -510,10 +514,10 @@ impl Agent {
         }
         let keepers = &self.setup.keepers;
         if let Some(term) = keepers.term().filter(|_| !self.has_begun) {
-            self.setup.standing.inherit(term);
+            self.setup.lease_handle.inherit(term);
         }
         (self.has_begun, self.is_attached) = (true, true);
-        self.setup.standing.attach(keepers.line());
+        self.setup.lease_handle.attach(keepers.sender());
         if let Some(containment) = keepers.containment() {
             self.setup.ready.send_replace(Some(containment));
         }
@@ -526,8 +530,8 @@ impl Agent {
         }
     }
 
-    async fn order(&mut self, of: OnMasterLoss, order: &Order) {
-        warn_of_deaf_keeper(self.setup.keepers.send(of, order, &[]).await);
+    async fn order(&mut self, of: OnMasterLoss, request: &KeeperRequest) {
+        warn_of_deaf_keeper(self.setup.keepers.send(of, request, &[]).await);
     }
 
     /// Tells the keepers to forget finished attempts, provided that their reports are persisted.
@@ -538,8 +542,8 @@ impl Agent {
             return;
         }
         for of in [OnMasterLoss::Stop, OnMasterLoss::Continue] {
-            let settled = self.living.take_settled(of);
-            self.order(of, &Order::Forget(settled)).await;
+            let settled = self.attempts.take_settled(of);
+            self.order(of, &KeeperRequest::Forget(settled)).await;
         }
     }
 
@@ -564,7 +568,7 @@ impl Agent {
         if is_due(self.drain_until()) {
             self.drain.as_mut().map(|drain| drain.until.take());
             let grace = self.setup.kill_after;
-            for key in self.living.keys() {
+            for key in self.attempts.keys() {
                 self.stop_living(key, grace).await;
             }
         }
@@ -585,13 +589,13 @@ impl Agent {
 
     fn answer_who_waits(&mut self) {
         // The receivers may have been dropped.
-        if !self.living.has_condemned() {
+        if !self.attempts.has_killed() {
             for done in self.quiesce.drain(..) {
                 let _ = done.send(());
             }
         }
         if self.has_begun
-            && self.living.count() == 0
+            && self.attempts.count() == 0
             && let Some(done) = self.drain.as_mut().and_then(|drain| drain.done.take())
         {
             let _ = done.send(());

@@ -9,7 +9,7 @@ use quorate_model::Name;
 use quorate_model::workflow::Resources;
 use quorate_raft::codec::{self, Credentials, Service};
 
-use crate::output::replicas::{self, Line};
+use crate::output::replicas::{self, FileConnection};
 use crate::protocol::link;
 use crate::worker::{Link, Profile, Servers, default_slots};
 
@@ -18,20 +18,20 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// The servers known at startup. Each of them can redirect to the leader.
 #[derive(Clone, Debug)]
-pub(crate) struct Seeds {
+pub struct SeedServers {
     addresses: Vec<String>,
     credentials: Credentials,
 }
 
-impl Seeds {
+impl SeedServers {
     /// Creates a seed list with the credentials for connecting to it.
-    pub(crate) fn new(addresses: Vec<String>, credentials: Credentials) -> Self {
+    pub fn new(addresses: Vec<String>, credentials: Credentials) -> Self {
         Self { addresses, credentials }
     }
 }
 
 #[async_trait]
-impl Servers for Seeds {
+impl Servers for SeedServers {
     fn addresses(&self) -> Vec<String> {
         self.addresses.clone()
     }
@@ -40,11 +40,11 @@ impl Servers for Seeds {
         let connection = codec::connect(address, self.credentials, Service::Worker, CONNECT_MAX)
             .await
             .map_err(io::Error::other)?;
-        let link = link::over(connection);
+        let link = link::from_connection(connection);
         Ok(Link { to_leader: link.outgoing, from_leader: link.incoming })
     }
 
-    async fn files(&self, address: &str) -> io::Result<Line> {
+    async fn files(&self, address: &str) -> io::Result<FileConnection> {
         replicas::connect(address, self.credentials).await.map_err(io::Error::other)
     }
 }

@@ -18,15 +18,15 @@ const FILE: &str = "registration";
 
 /// The name, labels and capacity that a worker registers with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Profile {
+pub struct Profile {
     /// Human-readable name.
-    pub(crate) name: Name,
+    pub name: Name,
     /// Matched against the labels that tasks require.
-    pub(crate) labels: BTreeMap<Name, String>,
+    pub labels: BTreeMap<Name, String>,
     /// Maximum number of concurrent tasks.
-    pub(crate) slots: u32,
+    pub slots: u32,
     /// Capacity for tasks that request resources.
-    pub(crate) resources: Resources,
+    pub resources: Resources,
 }
 
 /// The worker's latest registration, persisted across restarts.
@@ -93,7 +93,7 @@ impl Identity {
     }
 
     /// Replaces the idempotency key, so that a retry does not get the same refusal again.
-    pub(crate) fn ask_anew(&mut self) {
+    pub(crate) fn rotate_key(&mut self) {
         self.question = new_question();
     }
 
@@ -101,7 +101,7 @@ impl Identity {
     pub(crate) fn store(&mut self, given: Registration) {
         if self.known != Some(given) {
             (self.known, self.is_kept) = (Some(given), false);
-            self.ask_anew();
+            self.rotate_key();
         }
         self.persist();
     }
@@ -141,7 +141,7 @@ impl Identity {
     /// Discards the registration because the cluster does not know it or has superseded it.
     pub(crate) fn forget(&mut self) {
         (self.known, self.is_kept) = (None, false);
-        self.ask_anew();
+        self.rotate_key();
         if let Err(error) = fs::remove_file(&self.path) {
             tracing::warn!(%error, "cannot remove the old registration file");
         }

@@ -13,16 +13,16 @@ use serde::{Deserialize, Serialize};
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub(crate) struct BootNs(pub(crate) u64);
+pub struct BootNs(pub u64);
 
 impl BootNs {
     /// The instant `span` later.
-    pub(crate) fn after(self, span: DurationMs) -> Self {
+    pub fn after(self, span: DurationMs) -> Self {
         Self(self.0.saturating_add(span.0.saturating_mul(1_000_000)))
     }
 
     /// The instant `span` earlier.
-    pub(crate) fn before(self, span: DurationMs) -> Self {
+    pub fn before(self, span: DurationMs) -> Self {
         Self(self.0.saturating_sub(span.0.saturating_mul(1_000_000)))
     }
 

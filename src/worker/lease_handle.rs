@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_model::{Dispatch, Epoch, mutant};
 
-use super::keeper::{Line, Order, Term};
+use super::keeper::{KeeperRequest, KeeperSender, LeaseGrant};
 use super::lease::{BootNs, Lease, Refusal};
 use super::sys;
 
@@ -14,17 +14,17 @@ use super::sys;
 /// The keeper receives each lease change before any order that depends on it, because both are sent
 /// in order on the same socket.
 #[derive(Debug, Default)]
-pub(crate) struct Standing {
+pub(crate) struct LeaseHandle {
     inner: Mutex<Inner>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     lease: Option<Lease>,
-    keeper: Option<Line>,
+    keeper: Option<KeeperSender>,
 }
 
-impl Standing {
+impl LeaseHandle {
     /// Returns the lease, even if it has expired.
     pub(crate) fn lease(&self) -> Option<Lease> {
         self.lock().lease
@@ -44,13 +44,13 @@ impl Standing {
 
     /// Adopts the registration under which an earlier agent started the running tasks, unless this
     /// agent already has one.
-    pub(crate) fn inherit(&self, term: Term) {
-        let Term { worker, epoch, span, warning: _, deadline } = term;
+    pub(crate) fn inherit(&self, term: LeaseGrant) {
+        let LeaseGrant { worker, epoch, span, warning: _, deadline } = term;
         self.lock().lease.get_or_insert(Lease { worker, epoch, span, deadline });
     }
 
     /// Drops an [inherited](Self::inherit) registration.
-    pub(crate) fn forsake(&self) {
+    pub(crate) fn drop_inherited(&self) {
         self.lock().lease = None;
     }
 
@@ -75,7 +75,7 @@ impl Standing {
         if mutant::is("M23") {
             return Ok(());
         }
-        inner.keeper.as_ref().map_or(Ok(()), |keeper| keeper.send(&Order::Revoke))
+        inner.keeper.as_ref().map_or(Ok(()), |keeper| keeper.send(&KeeperRequest::Revoke))
     }
 
     /// Whether an attempt may start now.
@@ -86,10 +86,10 @@ impl Standing {
 
     /// Makes this keeper enforce the lease. If there is no lease, revokes the one that the keeper
     /// holds, so that its leased tasks are killed.
-    pub(crate) fn attach(&self, keeper: Line) {
+    pub(crate) fn attach(&self, keeper: KeeperSender) {
         let mut inner = self.lock();
         if inner.lease.is_none()
-            && let Err(error) = keeper.send(&Order::Revoke)
+            && let Err(error) = keeper.send(&KeeperRequest::Revoke)
         {
             tracing::warn!(%error, "cannot tell the keeper that there is no lease");
         }
@@ -118,8 +118,14 @@ impl Inner {
     fn tell_keeper(&self) {
         let (Some(lease), Some(keeper)) = (self.lease, &self.keeper) else { return };
         let Lease { worker, epoch, span, deadline } = lease;
-        let order = Order::Lease(Term { worker, epoch, span, warning: lease.warning(), deadline });
-        if let Err(error) = keeper.send(&order) {
+        let request = KeeperRequest::Lease(LeaseGrant {
+            worker,
+            epoch,
+            span,
+            warning: lease.warning(),
+            deadline,
+        });
+        if let Err(error) = keeper.send(&request) {
             tracing::warn!(
                 %error,
                 "cannot send the lease to a keeper; its tasks may be killed at expiry"

@@ -22,7 +22,7 @@ pub(crate) mod capacity;
 pub(crate) mod discovery;
 mod identity;
 pub(crate) mod keeper;
-mod lease;
+pub(crate) mod lease;
 mod lease_handle;
 mod logs;
 pub(crate) mod outbox;
@@ -30,7 +30,7 @@ mod pressure;
 mod replicator;
 mod session;
 mod status;
-mod sys;
+pub(crate) mod sys;
 mod task;
 
 #[cfg(test)]
@@ -48,31 +48,31 @@ use quorate_raft::machine;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use agent::{Agent, Setup, Wish};
+use agent::{Agent, AgentCommand, Setup};
 use attempt::{BaseEnv, Host, Workspaces};
 use identity::Identity;
 use keeper::Keepers;
 use logs::Logs;
 use outbox::Outbox;
-use replicator::Copier;
+use replicator::Replicator;
 use session::Session;
 use status::Probe;
 
-pub(crate) use identity::Profile;
 pub(crate) use keeper::{Program, best_containment};
-pub(crate) use session::{Link, Servers};
 pub(crate) use sys::is_clock_synchronised;
 pub(crate) use task::{Settings, run_child};
 
-use crate::output::retention::{Retention, keep_tidy};
+use crate::output::retention::{Retention, enforce_retention};
 use crate::protocol::status::WorkerProbe;
+pub use identity::Profile;
+pub use session::{Link, Servers};
 
 /// The subdirectory of the worker directory that holds logs and artifacts.
 const ATTEMPTS: &str = "attempts";
 
 /// Capacity of the command queue from session to agent. It is enough to start and stop a task in
 /// every slot of a large machine at once.
-const WISHES_MAX: usize = 4_096;
+const COMMANDS_MAX: usize = 4_096;
 
 /// How long a stopping worker waits for its last reports to be committed.
 const REPORTS_MAX: Duration = Duration::from_secs(2);
@@ -89,7 +89,8 @@ const KILL_AFTER: DurationMs = DurationMs(5_000);
 const _: () = assert!(lease::WARNING_MAX.0 < KILL_AFTER.0);
 
 /// Worker configuration.
-pub(crate) struct WorkerOptions {
+#[expect(missing_debug_implementations, reason = "`Servers` does not require `Debug`")]
+pub struct WorkerOptions {
     /// The worker directory, created if missing. Its path must be UTF-8.
     pub(crate) dir: PathBuf,
     /// The name, labels and capacity to register with.
@@ -97,7 +98,7 @@ pub(crate) struct WorkerOptions {
     /// Where to find the leader.
     pub(crate) servers: Arc<dyn Servers>,
     /// How to start the keeper.
-    pub(crate) keeper: Program,
+    pub keeper: Program,
     /// Grace period between SIGTERM and SIGKILL.
     pub(crate) kill_after: DurationMs,
     /// Retention limits for logs and artifacts of finished attempts.
@@ -110,11 +111,7 @@ pub(crate) struct WorkerOptions {
 
 impl WorkerOptions {
     /// Returns the default options for a worker in `dir`.
-    pub(crate) fn new(
-        dir: impl Into<PathBuf>,
-        profile: Profile,
-        servers: Arc<dyn Servers>,
-    ) -> Self {
+    pub fn new(dir: impl Into<PathBuf>, profile: Profile, servers: Arc<dyn Servers>) -> Self {
         Self {
             dir: dir.into(),
             profile,
@@ -139,7 +136,7 @@ pub(crate) fn default_slots() -> u32 {
 
 /// Why a worker cannot start.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StartError {
+pub enum StartError {
     /// Another worker uses the directory.
     #[error("another worker is already running in {0}; stop it or use a different directory")]
     InUse(PathBuf),
@@ -153,17 +150,17 @@ pub(crate) enum StartError {
 
 /// Starts workers.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Worker;
+pub struct Worker;
 
 /// A running worker. Dropping the handle kills its tasks. [`stop`](Self::stop) shuts down
 /// gracefully, and [`detach`](Self::detach) leaves the tasks running.
 #[derive(Debug)]
-pub(crate) struct WorkerHandle {
-    wishes: mpsc::Sender<Wish>,
+pub struct WorkerHandle {
+    commands: mpsc::Sender<AgentCommand>,
     leaving: watch::Sender<bool>,
     release: watch::Sender<bool>,
     session: JoinHandle<()>,
-    copier: JoinHandle<()>,
+    replicator: JoinHandle<()>,
     agent: Option<oneshot::Receiver<()>>,
     probe: Probe,
     kill_after: Duration,
@@ -178,7 +175,7 @@ impl Worker {
     /// # Errors
     ///
     /// If the directory cannot be used, or another worker uses it.
-    pub(crate) fn start(options: WorkerOptions) -> Result<WorkerHandle, StartError> {
+    pub fn start(options: WorkerOptions) -> Result<WorkerHandle, StartError> {
         let WorkerOptions { dir, profile, servers, keeper, kill_after, retention, kinds, node } =
             options;
         let failed = |error| StartError::Directory(dir.clone(), error);
@@ -194,18 +191,18 @@ impl Worker {
         let attempts = dir.join(ATTEMPTS);
         let identity = Identity::open(&dir).map_err(failed)?;
         let (outbox, journal) = Outbox::open(&dir).map_err(failed)?;
-        let (standing, outbox, counters) = (Arc::default(), Arc::new(outbox), Arc::default());
+        let (lease_handle, outbox, counters) = (Arc::default(), Arc::new(outbox), Arc::default());
         let logs = Arc::new(Logs::new(attempts.clone()));
         let env = BaseEnv::of_this_process();
         let kinds = task::Kinds::new(env.path(), kinds);
         let workspaces = Arc::new(Workspaces::new(dir.clone()));
         let host = Host { attempts, workspaces, env, kinds, logs: Arc::clone(&logs) };
-        let (wishes, wished) = mpsc::channel(WISHES_MAX);
+        let (commands, wished) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
         machine::spawn(keep_logs_tidy(Arc::downgrade(&logs), retention, containment.clone()));
         let (leaving, is_leaving) = watch::channel(false);
         let (release, is_farewell) = watch::channel(false);
-        let (told, lack) = watch::channel(None);
+        let (told, shortage) = watch::channel(None);
         let (failures, failed_starts) = mpsc::channel(1);
         machine::spawn(pressure::watch(dir.clone(), failed_starts, told));
         let slots = profile.slots;
@@ -214,16 +211,16 @@ impl Worker {
             keepers: Keepers::new(keeper, dir.clone()),
             kill_after,
             host,
-            standing: Arc::clone(&standing),
+            lease_handle: Arc::clone(&lease_handle),
             outbox: Arc::clone(&outbox),
             journal,
             ready,
-            lack: lack.clone(),
+            shortage: shortage.clone(),
             failures,
             counters: Arc::clone(&counters),
         });
         let agent = run_agent(agent, wished, lock).map_err(failed)?;
-        let copier = Copier {
+        let replicator = Replicator {
             logs: Arc::clone(&logs),
             servers: Arc::clone(&servers),
             node,
@@ -233,19 +230,29 @@ impl Worker {
             servers,
             profile,
             identity,
-            standing: Arc::clone(&standing),
+            lease_handle: Arc::clone(&lease_handle),
             outbox: Arc::clone(&outbox),
             logs: Arc::clone(&logs),
-            wishes: wishes.clone(),
+            commands: commands.clone(),
             containment,
-            lack: lack.clone(),
+            shortage: shortage.clone(),
             leaving: is_leaving,
             release: is_farewell,
         };
-        let (session, copier) = (machine::spawn(session.run()), machine::spawn(copier.run()));
+        let (session, replicator) =
+            (machine::spawn(session.run()), machine::spawn(replicator.run()));
         let (agent, kill_after) = (Some(agent), Duration::from_millis(kill_after.0));
-        let probe = Probe { standing, outbox, counters, slots, lack, logs };
-        Ok(WorkerHandle { wishes, leaving, release, session, copier, agent, probe, kill_after })
+        let probe = Probe { lease_handle, outbox, counters, slots, shortage, logs };
+        Ok(WorkerHandle {
+            commands,
+            leaving,
+            release,
+            session,
+            replicator,
+            agent,
+            probe,
+            kill_after,
+        })
     }
 }
 
@@ -257,7 +264,7 @@ async fn keep_logs_tidy(
     mut containment: watch::Receiver<Option<Containment>>,
 ) {
     if containment.wait_for(Option::is_some).await.is_ok() {
-        keep_tidy(logs, retention).await;
+        enforce_retention(logs, retention).await;
     }
 }
 
@@ -265,7 +272,7 @@ impl WorkerHandle {
     /// Leaves running tasks to the next worker in this directory. That worker adopts them if it
     /// starts before the lease expires. It adopts `on_master_loss: continue` tasks at any time.
     pub(crate) async fn detach(mut self) {
-        let _ = self.wishes.send(Wish::Detach).await;
+        let _ = self.commands.send(AgentCommand::Detach).await;
         let Some(agent) = self.agent.take() else { return };
         // Resolves when the agent thread exits.
         let _ = agent.await;
@@ -273,11 +280,11 @@ impl WorkerHandle {
 
     /// Shuts down gracefully: lets tasks run for `patience`, stops the remaining ones, reports
     /// their results and releases the lease. Returns when no task process remains.
-    pub(crate) async fn stop(mut self, patience: Duration) {
+    pub async fn stop(mut self, patience: Duration) {
         // Notify the leader first, so that it assigns as few new tasks as possible.
         self.leaving.send_replace(true);
         let (done, drained) = oneshot::channel();
-        let _ = self.wishes.send(Wish::Drain { patience, done }).await;
+        let _ = self.commands.send(AgentCommand::Drain { patience, done }).await;
         // Killing can take slightly longer than the grace period.
         let drained = tokio::time::timeout(patience + 2 * self.kill_after, drained).await;
         if !matches!(drained, Ok(Ok(()))) {
@@ -311,7 +318,7 @@ impl Drop for WorkerHandle {
     /// Aborting the session closes the agent's command channel, so the agent exits too.
     fn drop(&mut self) {
         self.session.abort();
-        self.copier.abort();
+        self.replicator.abort();
     }
 }
 
@@ -329,21 +336,21 @@ fn lock(dir: &Path) -> Result<File, StartError> {
 /// Runs the agent on its own thread. The returned receiver resolves when that thread exits.
 fn run_agent(
     agent: Agent,
-    wishes: mpsc::Receiver<Wish>,
+    commands: mpsc::Receiver<AgentCommand>,
     lock: File,
 ) -> io::Result<oneshot::Receiver<()>> {
     let (ended, end) = oneshot::channel();
     if machine::simulated().is_some() {
         // The simulation is single-threaded.
         machine::spawn(async move {
-            agent.run(wishes).await;
+            agent.run(commands).await;
             drop((lock, ended));
         });
         return Ok(end);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     thread::Builder::new().name("quorate-agent".to_owned()).spawn(move || {
-        runtime.block_on(agent.run(wishes));
+        runtime.block_on(agent.run(commands));
         drop(lock);
         // The receiver may have been dropped.
         let _ = ended.send(());

@@ -19,35 +19,36 @@ const REST: Duration = Duration::from_secs(5);
 
 /// Why a worker starts no tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lack {
+pub(crate) enum Shortage {
     /// The disk is full.
     Disk,
     /// A start failed recently because of the machine, not because of the task.
     Means,
 }
 
-/// Publishes the current shortage to `lack` until all its receivers are dropped. Each message on
-/// `failures` is a start that failed because of the machine.
+/// Publishes the current shortage to `shortage` until all its receivers are dropped. Each message
+/// on `failures` is a start that failed because of the machine.
 pub(super) async fn watch(
     dir: PathBuf,
     mut failures: mpsc::Receiver<()>,
-    lack: watch::Sender<Option<Lack>>,
+    shortage: watch::Sender<Option<Shortage>>,
 ) {
     let mut room = Room::Ample;
     let mut rests_until: Option<Instant> = None;
-    while !lack.is_closed() {
+    while !shortage.is_closed() {
         match Usage::of(&dir) {
             Ok(usage) => room = usage.room(room),
             Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }
         rests_until = rests_until.filter(|until| *until > Instant::now());
         let is_missing = match (room, rests_until) {
-            (Room::Full, _) => Some(Lack::Disk),
-            (_, Some(_)) => Some(Lack::Means),
+            (Room::Full, _) => Some(Shortage::Disk),
+            (_, Some(_)) => Some(Shortage::Means),
             (_, None) => None,
         };
-        let change = |lack: &mut Option<Lack>| std::mem::replace(lack, is_missing) != is_missing;
-        if lack.send_if_modified(change) {
+        let change =
+            |shortage: &mut Option<Shortage>| std::mem::replace(shortage, is_missing) != is_missing;
+        if shortage.send_if_modified(change) {
             tell(&dir, is_missing);
         }
         tokio::select! {
@@ -57,15 +58,15 @@ pub(super) async fn watch(
     }
 }
 
-fn tell(dir: &Path, lack: Option<Lack>) {
-    match lack {
-        Some(Lack::Disk) => {
+fn tell(dir: &Path, shortage: Option<Shortage>) {
+    match shortage {
+        Some(Shortage::Disk) => {
             tracing::error!(
                 dir = %dir.display(),
                 "the disk is full; no tasks will start until you free some space"
             );
         }
-        Some(Lack::Means) => {
+        Some(Shortage::Means) => {
             tracing::error!(
                 rest_s = REST.as_secs(),
                 "this machine could not start a task; pausing new tasks"

@@ -16,11 +16,11 @@ use quorate_model::{Attempt, Containment, RunId, TaskId};
 use quorate_raft::machine;
 use tokio::sync::{Notify, watch};
 
-use super::attempt::directory::{Named, Place, open_to_read};
+use super::attempt::directory::{AttemptDir, Named, open_to_read};
 use super::logs::Logs;
 use super::session::Servers;
 use crate::output::replicas::pack::Packer;
-use crate::output::replicas::{Line, Neighbour, Question, ask};
+use crate::output::replicas::{FileConnection, FileRequest, Peer, ask};
 
 /// Maximum number of attempts queued in memory, about 0.5 MB. Any others are found on disk once the
 /// queue is empty.
@@ -44,7 +44,7 @@ const COPY_BYTES_MAX: u64 = 2 << 30;
 
 /// Finished attempts that are not replicated yet.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct ReplicationQueue {
     inner: Mutex<Inner>,
     more: Notify,
 }
@@ -59,7 +59,7 @@ struct Inner {
     is_complete: bool,
 }
 
-impl Waiting {
+impl ReplicationQueue {
     /// Queues a finished attempt. `has_left` says whether it has any files.
     pub(super) fn add(&self, task: TaskId, attempt: Attempt, has_left: bool) {
         let mut inner = self.lock();
@@ -109,7 +109,7 @@ impl Waiting {
 }
 
 /// See the [module](self).
-pub(crate) struct Copier {
+pub(crate) struct Replicator {
     /// The logs and artifacts to replicate.
     pub(crate) logs: Arc<Logs>,
     /// Where to ask for other nodes.
@@ -121,7 +121,7 @@ pub(crate) struct Copier {
     pub(crate) containment: watch::Receiver<Option<Containment>>,
 }
 
-impl Copier {
+impl Replicator {
     /// Replicates finished attempts until the task is aborted.
     pub(crate) async fn run(mut self) {
         if machine::simulated().is_some() {
@@ -158,7 +158,7 @@ impl Copier {
             waiting.lock().left.pop_front();
         }
         while let Some((run, attempts)) = waiting.take_nothing() {
-            let question = Question::KeepNothing { run, attempts: attempts.clone() };
+            let question = FileRequest::KeepNothing { run, attempts: attempts.clone() };
             if let Err(reason) = others.tell_first(run, &question).await {
                 let back = attempts.into_iter();
                 let back = back.map(|(index, attempt)| (TaskId { run, index }, attempt));
@@ -170,22 +170,22 @@ impl Copier {
     }
 
     /// Gets the other nodes of the cluster from the first server that responds.
-    async fn others(&self) -> Result<Others<'_>, String> {
+    async fn others(&self) -> Result<PeerSet<'_>, String> {
         let mut reason = "no server address is known".to_owned();
         for address in self.servers.addresses() {
             let asked = async {
                 let mut line = self.servers.files(&address).await?;
-                let answer = ask(&mut line, &Question::Neighbours, ANSWER_MAX).await;
+                let answer = ask(&mut line, &FileRequest::Neighbours, ANSWER_MAX).await;
                 answer.map_err(io::Error::other)
             };
             match asked.await {
                 Ok(found) => {
-                    let mut nodes: Vec<Neighbour> = found;
+                    let mut nodes: Vec<Peer> = found;
                     nodes.retain(|neighbour| Some(neighbour.node) != self.node);
                     if nodes.is_empty() {
                         return Err("there is no other node".to_owned());
                     }
-                    return Ok(Others { servers: &*self.servers, nodes, lines: BTreeMap::new() });
+                    return Ok(PeerSet { servers: &*self.servers, nodes, lines: BTreeMap::new() });
                 }
                 Err(error) => reason = format!("{address}: {error}"),
             }
@@ -216,15 +216,15 @@ impl Copier {
     /// Copies an attempt to the first node that accepts it, and marks it as copied.
     async fn copy(
         &self,
-        others: &mut Others<'_>,
+        others: &mut PeerSet<'_>,
         task: TaskId,
         attempt: Attempt,
     ) -> Result<(), String> {
         let place = self.logs.place(task, attempt);
         match others.deliver(task, attempt, place.clone()).await {
             Ok(()) => {}
-            Err(Undelivered::Refused(reason)) => return Err(reason),
-            Err(Undelivered::Unreadable(error)) => {
+            Err(ReplicationError::Refused(reason)) => return Err(reason),
+            Err(ReplicationError::Unreadable(error)) => {
                 // Missing files were removed by retention.
                 if error.kind() != io::ErrorKind::NotFound {
                     tracing::warn!(
@@ -248,7 +248,7 @@ impl Copier {
 
 /// Why an attempt was not copied.
 #[derive(Debug)]
-enum Undelivered {
+enum ReplicationError {
     /// The local files cannot be read, and a retry would not help.
     Unreadable(io::Error),
     /// No node accepted the copy. Holds the last node's reason.
@@ -256,17 +256,17 @@ enum Undelivered {
 }
 
 /// The other nodes during one round.
-struct Others<'a> {
+struct PeerSet<'a> {
     servers: &'a dyn Servers,
-    nodes: Vec<Neighbour>,
+    nodes: Vec<Peer>,
     /// Connections by node id. `None` marks a node that has failed in this round.
-    lines: BTreeMap<u64, Option<Line>>,
+    lines: BTreeMap<u64, Option<FileConnection>>,
 }
 
-impl Others<'_> {
+impl PeerSet<'_> {
     /// Orders the nodes by rendezvous hashing, which keeps one run's copies together and spreads
     /// runs evenly. Readers query all nodes, so the order may change at any time.
-    fn ranked(&self, run: RunId) -> Vec<Neighbour> {
+    fn ranked(&self, run: RunId) -> Vec<Peer> {
         let mut nodes = self.nodes.clone();
         nodes.sort_by_cached_key(|neighbour| {
             let mut hasher = DefaultHasher::new();
@@ -282,11 +282,11 @@ impl Others<'_> {
         &mut self,
         task: TaskId,
         attempt: Attempt,
-        place: Place,
-    ) -> Result<(), Undelivered> {
+        place: AttemptDir,
+    ) -> Result<(), ReplicationError> {
         let listed = machine::blocking(move || Ok((place.copied().exists(), place.files()?))).await;
-        let listed = listed.map_err(|error| Undelivered::Refused(error.to_string()))?;
-        let (is_copied, (files, bytes)) = listed.map_err(Undelivered::Unreadable)?;
+        let listed = listed.map_err(|error| ReplicationError::Refused(error.to_string()))?;
+        let (is_copied, (files, bytes)) = listed.map_err(ReplicationError::Unreadable)?;
         if is_copied {
             return Ok(());
         }
@@ -300,28 +300,29 @@ impl Others<'_> {
         let mut refusal = String::new();
         for to in self.ranked(task.run) {
             match self.deliver_to(&to, task, attempt, files.to_vec()).await {
-                Err(Undelivered::Refused(reason)) => refusal = reason,
+                Err(ReplicationError::Refused(reason)) => refusal = reason,
                 settled => return settled,
             }
         }
-        Err(Undelivered::Refused(refusal))
+        Err(ReplicationError::Refused(refusal))
     }
 
     async fn deliver_to(
         &mut self,
-        to: &Neighbour,
+        to: &Peer,
         task: TaskId,
         attempt: Attempt,
         files: Vec<Named>,
-    ) -> Result<(), Undelivered> {
+    ) -> Result<(), ReplicationError> {
         let mut packer = Packer::new(files, open_to_read);
         loop {
             let packed = machine::blocking(move || (packer.next(), packer)).await;
-            let (piece, rest) = packed.map_err(|error| Undelivered::Refused(error.to_string()))?;
-            let piece = piece.map_err(Undelivered::Unreadable)?;
+            let (piece, rest) =
+                packed.map_err(|error| ReplicationError::Refused(error.to_string()))?;
+            let piece = piece.map_err(ReplicationError::Unreadable)?;
             let is_last = piece.is_last;
-            let question = Question::Keep { task, attempt, piece };
-            self.tell(to, &question).await.map_err(Undelivered::Refused)?;
+            let question = FileRequest::Keep { task, attempt, piece };
+            self.tell(to, &question).await.map_err(ReplicationError::Refused)?;
             if is_last {
                 return Ok(());
             }
@@ -330,7 +331,7 @@ impl Others<'_> {
     }
 
     /// Sends a request to each node in turn until one accepts it.
-    async fn tell_first(&mut self, run: RunId, question: &Question) -> Result<(), String> {
+    async fn tell_first(&mut self, run: RunId, question: &FileRequest) -> Result<(), String> {
         let mut refusal = String::new();
         for to in self.ranked(run) {
             match self.tell(&to, question).await {
@@ -342,7 +343,7 @@ impl Others<'_> {
     }
 
     /// Sends a request to one node. A node that fails is skipped for the rest of the round.
-    async fn tell(&mut self, to: &Neighbour, question: &Question) -> Result<(), String> {
+    async fn tell(&mut self, to: &Peer, question: &FileRequest) -> Result<(), String> {
         let line = match self.lines.remove(&to.node) {
             Some(known) => known,
             None => self.servers.files(&to.address).await.ok(),
@@ -372,14 +373,14 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::output::replicas::{self, Copies};
+    use crate::output::replicas::{self, ReplicaStore};
     use crate::worker::session::Link;
 
     /// Fake nodes that only store copies. Each can be set to reject them.
     #[derive(Default)]
     struct Nodes {
-        known: Vec<Neighbour>,
-        copies: Vec<Arc<Copies>>,
+        known: Vec<Peer>,
+        copies: Vec<Arc<ReplicaStore>>,
         refuse: Vec<Arc<AtomicBool>>,
     }
 
@@ -393,7 +394,7 @@ mod tests {
             Err(io::ErrorKind::ConnectionRefused.into())
         }
 
-        async fn files(&self, address: &str) -> io::Result<Line> {
+        async fn files(&self, address: &str) -> io::Result<FileConnection> {
             replicas::connect(address, ClusterId::NONE.into()).await.map_err(io::Error::other)
         }
     }
@@ -401,8 +402,8 @@ mod tests {
     /// Serves one connection to a fake node.
     async fn serve(
         stream: TcpStream,
-        known: Vec<Neighbour>,
-        copies: Arc<Copies>,
+        known: Vec<Peer>,
+        copies: Arc<ReplicaStore>,
         refuses: Arc<AtomicBool>,
     ) {
         let accepted = codec::accept(stream, ClusterId::NONE, ANSWER_MAX).await;
@@ -410,16 +411,18 @@ mod tests {
         let mut incoming = None;
         while let Ok(Some(question)) = reader.next().await {
             let kept = match question {
-                Question::Neighbours => {
+                FileRequest::Neighbours => {
                     writer.send(&known).await.unwrap();
                     continue;
                 }
                 _ if refuses.load(Ordering::Relaxed) => Err("no room".to_owned()),
-                Question::Keep { task, attempt, piece } => {
+                FileRequest::Keep { task, attempt, piece } => {
                     copies.keep(&mut incoming, task, attempt, piece).await
                 }
-                Question::KeepNothing { run, attempts } => copies.keep_nothing(run, attempts).await,
-                Question::Copy(_) | Question::Original { .. } => panic!("{question:?}"),
+                FileRequest::KeepNothing { run, attempts } => {
+                    copies.record_empty(run, attempts).await
+                }
+                FileRequest::Copy(_) | FileRequest::Original { .. } => panic!("{question:?}"),
             };
             writer.send(&kept).await.unwrap();
         }
@@ -431,8 +434,8 @@ mod tests {
         for node in 1..=count {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
-            nodes.known.push(Neighbour { node, address });
-            nodes.copies.push(Arc::new(Copies::open(dir.join(node.to_string())).unwrap()));
+            nodes.known.push(Peer { node, address });
+            nodes.copies.push(Arc::new(ReplicaStore::open(dir.join(node.to_string())).unwrap()));
             nodes.refuse.push(Arc::default());
             listeners.push(listener);
         }
@@ -450,11 +453,11 @@ mod tests {
     }
 
     /// The copier of the worker on node 1.
-    fn copier(dir: &std::path::Path, nodes: &Arc<Nodes>) -> Copier {
+    fn replicator(dir: &std::path::Path, nodes: &Arc<Nodes>) -> Replicator {
         let (_, containment) = watch::channel(None);
         let logs = Arc::new(Logs::new(dir.join("attempts")));
         fs::create_dir_all(dir.join("attempts")).unwrap();
-        Copier { logs, servers: nodes.clone(), node: Some(1), containment }
+        Replicator { logs, servers: nodes.clone(), node: Some(1), containment }
     }
 
     fn task(index: u32) -> TaskId {
@@ -462,16 +465,16 @@ mod tests {
     }
 
     /// Finishes an attempt with this log, or with no log if it is empty.
-    fn end(copier: &Copier, task: TaskId, log: &str) {
-        copier.logs.begin(task, Attempt(1));
+    fn end(replicator: &Replicator, task: TaskId, log: &str) {
+        replicator.logs.begin(task, Attempt(1));
         if !log.is_empty() {
-            write(copier, task, log);
+            write(replicator, task, log);
         }
-        copier.logs.end(task, Attempt(1));
+        replicator.logs.end(task, Attempt(1));
     }
 
-    fn write(copier: &Copier, task: TaskId, log: &str) {
-        let place = copier.logs.place(task, Attempt(1));
+    fn write(replicator: &Replicator, task: TaskId, log: &str) {
+        let place = replicator.logs.place(task, Attempt(1));
         place.create().unwrap();
         fs::write(place.log(), log).unwrap();
     }
@@ -493,30 +496,30 @@ mod tests {
     async fn replicates_finished_attempts_to_another_node() {
         let dir = tempfile::tempdir().unwrap();
         let nodes = nodes(dir.path(), 2).await;
-        let copier = copier(dir.path(), &nodes);
-        end(&copier, task(1), "one");
-        end(&copier, task(2), "");
-        copier.round().await.unwrap();
+        let replicator = replicator(dir.path(), &nodes);
+        end(&replicator, task(1), "one");
+        end(&replicator, task(2), "");
+        replicator.round().await.unwrap();
         assert_eq!(kept(&nodes, task(1)).await, [None, Some("one".to_owned())]);
         assert_eq!(kept(&nodes, task(2)).await, [None, Some(String::new())]);
-        assert_eq!(copier.logs.uncopied.len(), 0);
+        assert_eq!(replicator.logs.uncopied.len(), 0);
     }
 
     #[tokio::test]
     async fn skips_a_rejecting_node_and_retries_if_all_reject() {
         let dir = tempfile::tempdir().unwrap();
         let nodes = nodes(dir.path(), 3).await;
-        let copier = copier(dir.path(), &nodes);
+        let replicator = replicator(dir.path(), &nodes);
         let refuse = |at: usize, refuses| nodes.refuse[at].store(refuses, Ordering::Relaxed);
         refuse(1, true);
         refuse(2, true);
-        end(&copier, task(1), "one");
-        end(&copier, task(2), "");
-        let reason = copier.round().await.unwrap_err();
+        end(&replicator, task(1), "one");
+        end(&replicator, task(2), "");
+        let reason = replicator.round().await.unwrap_err();
         assert!(reason.contains("no room") || reason.contains("is unavailable"), "{reason}");
         assert_eq!(kept(&nodes, task(1)).await, [None, None, None]);
         refuse(2, false);
-        copier.round().await.unwrap();
+        replicator.round().await.unwrap();
         assert_eq!(kept(&nodes, task(1)).await, [None, None, Some("one".to_owned())]);
         assert_eq!(kept(&nodes, task(2)).await, [None, None, Some(String::new())]);
     }
@@ -525,23 +528,23 @@ mod tests {
     async fn next_agent_replicates_the_backlog() {
         let dir = tempfile::tempdir().unwrap();
         let alone = nodes(&dir.path().join("alone"), 1).await;
-        let before = copier(dir.path(), &alone);
+        let before = replicator(dir.path(), &alone);
         end(&before, task(1), "one");
         assert!(before.round().await.unwrap_err().contains("no other node"));
         drop(before);
 
         let nodes = nodes(&dir.path().join("more"), 2).await;
-        let copier = copier(dir.path(), &nodes);
+        let replicator = replicator(dir.path(), &nodes);
         // An adopted attempt is still writing.
-        copier.logs.begin(task(2), Attempt(1));
-        write(&copier, task(2), "tw");
-        copier.round().await.unwrap();
+        replicator.logs.begin(task(2), Attempt(1));
+        write(&replicator, task(2), "tw");
+        replicator.round().await.unwrap();
         assert_eq!(kept(&nodes, task(1)).await, [None, Some("one".to_owned())]);
         assert_eq!(kept(&nodes, task(2)).await, [None, None]);
-        write(&copier, task(2), "two");
-        copier.logs.end(task(2), Attempt(1));
-        copier.round().await.unwrap();
+        write(&replicator, task(2), "two");
+        replicator.logs.end(task(2), Attempt(1));
+        replicator.round().await.unwrap();
         assert_eq!(kept(&nodes, task(2)).await, [None, Some("two".to_owned())]);
-        assert_eq!(copier.logs.uncopied_on_disk(9).unwrap(), [], "each is marked");
+        assert_eq!(replicator.logs.uncopied_on_disk(9).unwrap(), [], "each is marked");
     }
 }

@@ -25,16 +25,16 @@ use quorate_raft::machine;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::agent::Wish;
+use super::agent::AgentCommand;
 use super::identity::{Identity, Profile};
 use super::lease::{BootNs, Lease};
-use super::lease_handle::Standing;
+use super::lease_handle::LeaseHandle;
 use super::logs::Logs;
 use super::outbox::Outbox;
-use super::pressure::Lack;
+use super::pressure::Shortage;
 use super::sys;
-use crate::output::replicas::Line;
-use crate::protocol::messages::{FromWorker, Heard, ToWorker};
+use crate::output::replicas::FileConnection;
+use crate::protocol::messages::{FromWorker, RenewalReceipt, ToWorker};
 use dial::Dial;
 
 /// The connect timeout. A slower server could not renew the lease in time.
@@ -51,7 +51,7 @@ const READS_MAX: usize = 256;
 
 /// A connection to a server, as two queues of messages. Dropping it closes it.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub struct Link {
     /// Messages to the server.
     pub(crate) to_leader: mpsc::Sender<FromWorker>,
     /// Messages from the server. The channel closes with the connection.
@@ -60,7 +60,7 @@ pub(crate) struct Link {
 
 /// The servers of the cluster, any of which may be the leader.
 #[async_trait]
-pub(crate) trait Servers: Send + Sync + 'static {
+pub trait Servers: Send + Sync + 'static {
     /// Returns the addresses, most likely leader first. Called before each connection.
     fn addresses(&self) -> Vec<String>;
 
@@ -68,7 +68,7 @@ pub(crate) trait Servers: Send + Sync + 'static {
     async fn connect(&self, address: &str) -> io::Result<Link>;
 
     /// Connects to a node's file service, to query or store replicas.
-    async fn files(&self, address: &str) -> io::Result<Line>;
+    async fn files(&self, address: &str) -> io::Result<FileConnection>;
 }
 
 /// Why a session over one connection ended.
@@ -99,17 +99,17 @@ pub(crate) struct Session {
     /// The id of this worker.
     pub(crate) identity: Identity,
     /// The registration and its lease.
-    pub(crate) standing: Arc<Standing>,
+    pub(crate) lease_handle: Arc<LeaseHandle>,
     /// Reports that are not committed yet.
     pub(crate) outbox: Arc<Outbox>,
     /// The logs and artifacts that the leader may read.
     pub(crate) logs: Arc<Logs>,
     /// The agent's command queue.
-    pub(crate) wishes: mpsc::Sender<Wish>,
+    pub(crate) commands: mpsc::Sender<AgentCommand>,
     /// The containment mode, set once the keeper is ready.
     pub(crate) containment: watch::Receiver<Option<Containment>>,
     /// The resource shortage that blocks new tasks, if any.
-    pub(crate) lack: watch::Receiver<Option<Lack>>,
+    pub(crate) shortage: watch::Receiver<Option<Shortage>>,
     /// Set when the worker is stopping and accepts no new tasks.
     pub(crate) leaving: watch::Receiver<bool>,
     /// Set when no task runs any more and the lease should be released.
@@ -126,7 +126,7 @@ impl Session {
         }
         let mut dial = Dial::default();
         loop {
-            if self.standing.held(sys::boottime()).is_none()
+            if self.lease_handle.held(sys::boottime()).is_none()
                 && self.revoke_and_quiesce().await.is_err()
             {
                 return;
@@ -166,13 +166,13 @@ impl Session {
 
     /// Revokes the registration and waits until only lasting tasks run. A worker that must register
     /// under a new id kills those too, because they were assigned to the old id.
-    async fn revoke_and_quiesce(&self) -> Result<(), mpsc::error::SendError<Wish>> {
-        if let Err(error) = self.standing.revoke() {
+    async fn revoke_and_quiesce(&self) -> Result<(), mpsc::error::SendError<AgentCommand>> {
+        if let Err(error) = self.lease_handle.revoke() {
             tracing::debug!(%error, "could not notify the keeper that the registration is invalid");
         }
         let (done, quiet) = oneshot::channel();
         let all = self.identity.known().is_none();
-        self.wishes.send(Wish::Quiesce { all, done }).await?;
+        self.commands.send(AgentCommand::Quiesce { all, done }).await?;
         // If the agent has exited, the next command fails.
         let _ = quiet.await;
         Ok(())
@@ -209,10 +209,10 @@ impl Session {
         self.outbox.send_all_again();
         let reads = Arc::new(Semaphore::new(READS_MAX));
         let mut renewals = Renewals::new(span);
-        let (mut release, mut lack) = (self.release.clone(), self.lack.clone());
+        let (mut release, mut shortage) = (self.release.clone(), self.shortage.clone());
         let mut leaving = self.leaving.clone();
         // The queue of a new session has space for these messages.
-        if lack.borrow_and_update().is_some() {
+        if shortage.borrow_and_update().is_some() {
             let _ = to_leader.try_send(FromWorker::Lacking(true));
         } else {
             self.identity.persist();
@@ -221,7 +221,7 @@ impl Session {
             let _ = to_leader.try_send(FromWorker::Leaving);
         }
         loop {
-            let Some(lease) = self.standing.held(sys::boottime()) else { return End::Expired };
+            let Some(lease) = self.lease_handle.held(sys::boottime()) else { return End::Expired };
             tokio::select! {
                 word = from_leader.recv() => match word {
                     Some(word) => if let Err(end) = self.handle_message(word, &to_leader, &mut renewals, &reads) {
@@ -238,8 +238,8 @@ impl Session {
                     // A full queue means that the connection is stalled, and the session times out.
                     let _ = to_leader.try_send(FromWorker::Renew { sent_at, heard });
                 },
-                Ok(()) = lack.changed() => {
-                    let is_lacking = lack.borrow_and_update().is_some();
+                Ok(()) = shortage.changed() => {
+                    let is_lacking = shortage.borrow_and_update().is_some();
                     if !is_lacking {
                         self.identity.persist();
                     }
@@ -251,7 +251,7 @@ impl Session {
                 },
                 () = self.send_reports(&to_leader) => return End::Closed,
                 // The agent has exited, so the lease must not be renewed.
-                () = self.wishes.closed() => return End::Stopped,
+                () = self.commands.closed() => return End::Stopped,
                 () = sleep_until(lease.deadline) => {}
                 () = wait_until_set(&mut release) => {
                     self.leave(to_leader, from_leader).await;
@@ -268,7 +268,7 @@ impl Session {
         from_leader: &mut mpsc::Receiver<ToWorker>,
     ) -> Result<DurationMs, End> {
         let sent_at = sys::boottime();
-        let held = self.standing.held(sent_at);
+        let held = self.lease_handle.held(sent_at);
         let Profile { name, labels, slots, resources } = self.profile.clone();
         let containment =
             (*self.containment.borrow()).expect("the keeper is ready before a session starts");
@@ -300,7 +300,7 @@ impl Session {
             ToWorker::NotLeader { leader } => Err(End::NotLeader(leader)),
             ToWorker::Refused { reason, forget_id } => {
                 tracing::warn!(reason, "refused");
-                self.identity.ask_anew();
+                self.identity.rotate_key();
                 Err(End::Refused { forget_id })
             }
             ToWorker::Known { worker, epoch } => {
@@ -322,7 +322,7 @@ impl Session {
     fn registered(&mut self, worker: WorkerId, epoch: Epoch, span: DurationMs, sent_at: BootNs) {
         tracing::info!(%worker, %epoch, lease_ms = span.0, "registered");
         self.identity.store(Registration { worker, epoch });
-        self.standing.grant(Lease::granted(worker, epoch, span, sent_at));
+        self.lease_handle.grant(Lease::granted(worker, epoch, span, sent_at));
     }
 
     /// Handles a message from the leader without blocking.
@@ -336,15 +336,15 @@ impl Session {
         match message {
             ToWorker::Renewed { sent_at } => {
                 renewals.answered(BootNs(sent_at));
-                self.standing.renew(BootNs(sent_at));
+                self.lease_handle.renew(BootNs(sent_at));
             }
             ToWorker::Start(start) => {
                 // From now on, readers of its log wait for it to start.
                 self.logs.begin(start.dispatch.task, start.dispatch.attempt);
-                self.send_command(Wish::Start(start))?;
+                self.send_command(AgentCommand::Start(start))?;
             }
             ToWorker::Stop { dispatch, reason } => {
-                self.send_command(Wish::Stop(dispatch, reason))?
+                self.send_command(AgentCommand::Stop(dispatch, reason))?
             }
             ToWorker::Recorded { sequence } => self.outbox.recorded(sequence),
             ToWorker::Read { request, read } => self.read(request, read, to_leader, reads),
@@ -362,8 +362,8 @@ impl Session {
 
     /// Sends a command to the agent. If the queue is full, the session ends and the leader resends
     /// its requests on the next connection.
-    fn send_command(&self, wish: Wish) -> Result<(), End> {
-        self.wishes.try_send(wish).map_err(|error| match error {
+    fn send_command(&self, command: AgentCommand) -> Result<(), End> {
+        self.commands.try_send(command).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => End::Overrun,
             mpsc::error::TrySendError::Closed(_) => End::Stopped,
         })
@@ -418,7 +418,7 @@ impl Session {
         mut from_leader: mpsc::Receiver<ToWorker>,
     ) {
         // Revoke first, so that the next agent cannot resume a released registration.
-        if let Err(error) = self.standing.revoke() {
+        if let Err(error) = self.lease_handle.revoke() {
             tracing::warn!(%error, "lease not released: could not reach the keeper");
             return;
         }
@@ -439,7 +439,7 @@ struct Renewals {
     /// The send time of the oldest renewal since the last response.
     unanswered: Option<BootNs>,
     /// The last response, until the next renewal reports it.
-    heard: Option<Heard>,
+    heard: Option<RenewalReceipt>,
 }
 
 impl Renewals {
@@ -460,7 +460,7 @@ impl Renewals {
 
     fn answered(&mut self, sent_at: BootNs) {
         self.unanswered = self.last_sent.filter(|last| *last > sent_at);
-        self.heard = Some(Heard { sent_at: sent_at.0, at: sys::boottime().0 });
+        self.heard = Some(RenewalReceipt { sent_at: sent_at.0, at: sys::boottime().0 });
     }
 
     /// Returns whether a renewal has had no response for more than a fifth of the lease.

@@ -8,10 +8,10 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
-use super::lease_handle::Standing;
+use super::lease_handle::LeaseHandle;
 use super::logs::Logs;
 use super::outbox::Outbox;
-use super::pressure::Lack;
+use super::pressure::Shortage;
 use super::sys;
 use crate::protocol::status::{WorkerProbe, WorkerStatus};
 
@@ -61,11 +61,11 @@ impl Counters {
 /// Reads the status of a worker in this process.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
-    pub(super) standing: Arc<Standing>,
+    pub(super) lease_handle: Arc<LeaseHandle>,
     pub(super) outbox: Arc<Outbox>,
     pub(super) counters: Arc<Counters>,
     pub(super) slots: u32,
-    pub(super) lack: watch::Receiver<Option<Lack>>,
+    pub(super) shortage: watch::Receiver<Option<Shortage>>,
     pub(super) logs: Arc<Logs>,
 }
 
@@ -78,12 +78,12 @@ impl WorkerProbe for Probe {
     fn read(&self) -> WorkerStatus {
         let now = sys::boottime();
         WorkerStatus {
-            lease_left: self.standing.held(now).map(|held| held.deadline.since(now)),
+            lease_left: self.lease_handle.held(now).map(|held| held.deadline.since(now)),
             slots: self.slots,
             running: self.counters.running(),
             started_total: self.counters.started_total(),
             reports_pending: self.outbox.len(),
-            is_disk_full: *self.lack.borrow() == Some(Lack::Disk),
+            is_disk_full: *self.shortage.borrow() == Some(Shortage::Disk),
             copies_pending: self.logs.uncopied.len(),
         }
     }

@@ -18,8 +18,8 @@ use crate::oracle::Oracle;
 use crate::processes::Processes;
 
 /// How often the hosts take turns, and how fine the network's time is, in milliseconds. Each host's
-/// own timers are exact within it. Most of what a seed takes is turns in which nobody has anything to
-/// do, so not all are fine.
+/// own timers are exact within it. Most of what a seed takes is turns in which nobody has anything
+/// to do, so not all are fine.
 const TICK_MS: [u64; 4] = [2, 5, 5, 10];
 
 /// How long a message takes on a good network.

@@ -29,7 +29,8 @@ impl Damage {
         matches!(self, Self::LogBit | Self::SnapshotBit)
     }
 
-    /// Does it to the node in `dir`, whose `log` was `old` once. `None` if it has no such thing yet.
+    /// Does it to the node in `dir`, whose `log` was `old` once. `None` if it has no such thing
+    /// yet.
     pub(super) fn inflict(
         self,
         dir: &Path,

@@ -138,8 +138,8 @@ impl SimDisk {
         (inner.files, inner.unsynced) = (files.collect(), Vec::new());
     }
 
-    /// Flips a bit, and answers what flips it back. Not of the last write to a file: nobody can tell
-    /// damage there from a write that was torn.
+    /// Flips a bit, and answers what flips it back. Not of the last write to a file: nobody can
+    /// tell damage there from a write that was torn.
     pub(super) fn flip(&self, dice: &mut Dice) -> Option<impl Fn() + use<>> {
         let inner = self.lock();
         let file = Arc::clone(inner.files.values().nth(dice.index(inner.files.len()))?);

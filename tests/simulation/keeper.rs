@@ -104,8 +104,8 @@ impl Keepers {
         this
     }
 
-    /// Kills keepers of a machine, and with them all that they hold: those that are lasting or not, as
-    /// `which` wants.
+    /// Kills keepers of a machine, and with them all that they hold: those that are lasting or not,
+    /// as `which` wants.
     pub(crate) fn kill(&self, host: &str, which: &[bool]) {
         let is_spared =
             |(machine, lasting): &(String, bool)| machine != host || !which.contains(lasting);

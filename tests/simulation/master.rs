@@ -370,8 +370,8 @@ impl Masters {
     }
 
     /// What somebody does who looks after the cluster: decides what was lost with its worker, has a
-    /// worker drained now and then, but for the time when everything must end, and has one forgotten
-    /// that will never be reached again, once nothing runs there any more.
+    /// worker drained now and then, but for the time when everything must end, and has one
+    /// forgotten that will never be reached again, once nothing runs there any more.
     fn look_after(&self, node: &Node, is_open: bool) -> Vec<Request> {
         const VERDICTS: [Verdict; 3] = [Verdict::Retry, Verdict::Failed, Verdict::Succeeded];
         let (drains, goes_on) = self.roll(|dice| (dice.percent(5), dice.percent(30)));

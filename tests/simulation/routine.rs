@@ -44,8 +44,8 @@ fn metronome() -> Definition {
     Definition { tasks: vec![task], schedules: vec![schedule], ..Definition::default() }
 }
 
-/// How many instants had come when the schedule began, if it has, and how many are decided since. The
-/// first stays the same as long as each instant has come to one decision.
+/// How many instants had come when the schedule began, if it has, and how many are decided since.
+/// The first stays the same as long as each instant has come to one decision.
 pub(super) fn instants(state: &State) -> Option<(u64, u64)> {
     let schedule = state.schedule(&METRONOME.parse().expect("this is a name"))?;
     let counts = schedule.counts;

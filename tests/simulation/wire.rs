@@ -51,7 +51,8 @@ impl Wire {
     }
 }
 
-/// The end of a connection at the host that made it. The other hears of a reset when this is dropped.
+/// The end of a connection at the host that made it. The other hears of a reset when this is
+/// dropped.
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: TcpStream,

@@ -11,7 +11,7 @@ use quorate_api::view::{RunView, TaskState};
 use super::duration;
 use super::output::{BOLD, DIM, PLAIN, counted, paint};
 use super::progress::{Progress, TaskNow};
-use super::stdio::say;
+use super::stdio::eprint_line;
 
 /// Spinner refresh interval.
 const TICK: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ impl Display {
     }
 
     /// Prints a task's change of state, unless its bar already shows it.
-    pub(crate) fn tell(&self, task: &TaskNow, progress: &Progress) {
+    pub(crate) fn print_change(&self, task: &TaskNow, progress: &Progress) {
         if self.bars.is_none() || task.state != TaskState::Running {
             self.note(&line(task, progress.id_width));
         }
@@ -58,8 +58,8 @@ impl Display {
         let line =
             format!("{DIM}{:>6}{PLAIN}  {text}", format!("{}.{}s", at / 1_000, at % 1_000 / 100));
         match &self.bars {
-            Some(bars) => bars.all.suspend(|| say(format_args!("{line}"))),
-            None => say(format_args!("{line}")),
+            Some(bars) => bars.all.suspend(|| eprint_line(format_args!("{line}"))),
+            None => eprint_line(format_args!("{line}")),
         }
     }
 

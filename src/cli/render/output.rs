@@ -168,12 +168,12 @@ pub(crate) struct OutputArgs {
 
 impl OutputArgs {
     /// Whether the output is human-readable.
-    pub(crate) fn is_for_people(&self) -> bool {
+    pub(crate) fn is_human_readable(&self) -> bool {
         !self.quiet && matches!(self.format, Format::Table | Format::Wide)
     }
 
     /// Whether the output is the full machine-readable object, not just its ID.
-    pub(crate) fn is_for_programs(&self) -> bool {
+    pub(crate) fn is_machine_readable(&self) -> bool {
         !self.quiet && !matches!(self.format, Format::Table | Format::Wide | Format::Name)
     }
 }
@@ -295,7 +295,7 @@ pub(crate) fn print_done(
     kind: &str,
     id: &dyn fmt::Display,
 ) -> io::Result<()> {
-    if args.is_for_people() {
+    if args.is_human_readable() {
         return Ok(());
     }
     print_id(out, args, kind, id, &serde_json::json!({ "kind": kind, "id": id.to_string() }))

@@ -46,7 +46,7 @@ impl TaskNow {
             note: task
                 .note
                 .clone()
-                .or_else(|| asks(task))
+                .or_else(|| approval_question(task))
                 .or_else(|| held(task))
                 .or_else(|| stuck(task))
                 .or_else(|| latest.and_then(why)),
@@ -106,7 +106,7 @@ fn write_to(text: &mut String, more: std::fmt::Arguments<'_>) {
 }
 
 /// Returns the question of a task that is waiting for approval.
-pub(crate) fn asks(task: &TaskView) -> Option<String> {
+pub(crate) fn approval_question(task: &TaskView) -> Option<String> {
     task.question.clone().filter(|_| task.state == TaskState::Asking)
 }
 
@@ -162,7 +162,7 @@ impl Progress {
     /// Records a task's state and returns whether the change is worth reporting.
     ///
     /// Ignores a state older than the recorded one, which a lagging node may return.
-    pub(crate) fn see(&mut self, position: u32, task: TaskNow) -> bool {
+    pub(crate) fn update(&mut self, position: u32, task: TaskNow) -> bool {
         let before = self.tasks.get(&position);
         if before.is_some_and(|before| is_older(&task, before)) {
             return false;
@@ -216,52 +216,52 @@ mod tests {
     #[test]
     fn reports_each_change_once() {
         let mut progress = Progress::default();
-        assert!(!progress.see(0, task(TaskState::Waiting, 0)));
-        assert!(!progress.see(0, task(TaskState::Queued, 0)));
-        assert!(progress.see(0, task(TaskState::Running, 1)));
-        assert!(!progress.see(0, task(TaskState::Running, 1)));
-        assert!(progress.see(1, task(TaskState::Running, 1)));
-        assert!(progress.see(0, task(TaskState::Succeeded, 1)));
+        assert!(!progress.update(0, task(TaskState::Waiting, 0)));
+        assert!(!progress.update(0, task(TaskState::Queued, 0)));
+        assert!(progress.update(0, task(TaskState::Running, 1)));
+        assert!(!progress.update(0, task(TaskState::Running, 1)));
+        assert!(progress.update(1, task(TaskState::Running, 1)));
+        assert!(progress.update(0, task(TaskState::Succeeded, 1)));
         assert_eq!(progress.counts(), Counts { all: 2, ended: 1, running: 1, failed: 0 });
     }
 
     #[test]
     fn reports_a_second_attempt() {
         let mut progress = Progress::default();
-        progress.see(0, task(TaskState::Running, 1));
-        assert!(progress.see(0, task(TaskState::Running, 2)));
+        progress.update(0, task(TaskState::Running, 1));
+        assert!(progress.update(0, task(TaskState::Running, 2)));
     }
 
     #[test]
     fn reports_a_lost_worker() {
         let mut progress = Progress::default();
-        progress.see(0, task(TaskState::Running, 1));
+        progress.update(0, task(TaskState::Running, 1));
         let note = Some("worker lost".to_owned());
         let lost = TaskNow { note, ..task(TaskState::Queued, 1) };
         assert_eq!(lost.sentence(), "queued #1: worker lost");
-        assert!(progress.see(0, lost.clone()));
-        assert!(!progress.see(0, lost));
+        assert!(progress.update(0, lost.clone()));
+        assert!(!progress.update(0, lost));
     }
 
     #[test]
     fn ignores_outdated_states() {
         let mut progress = Progress::default();
-        progress.see(0, task(TaskState::Succeeded, 2));
-        assert!(!progress.see(0, task(TaskState::Running, 1)));
-        assert!(!progress.see(0, task(TaskState::Running, 2)));
+        progress.update(0, task(TaskState::Succeeded, 2));
+        assert!(!progress.update(0, task(TaskState::Running, 1)));
+        assert!(!progress.update(0, task(TaskState::Running, 2)));
         assert_eq!(progress.counts().ended, 1);
     }
 
     #[test]
     fn a_held_task_is_not_finished() {
         let mut progress = Progress::default();
-        progress.see(0, task(TaskState::Running, 1));
+        progress.update(0, task(TaskState::Running, 1));
         let note = Some("waits for a person".to_owned());
         let held = TaskNow { held: true, note, ..task(TaskState::Lost, 1) };
         assert_eq!(held.sentence(), "lost: waits for a person");
-        assert!(progress.see(0, held));
+        assert!(progress.update(0, held));
         assert_eq!(progress.counts(), Counts { all: 1, ended: 0, running: 0, failed: 0 });
-        assert!(progress.see(0, task(TaskState::Running, 2)));
+        assert!(progress.update(0, task(TaskState::Running, 2)));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use quorate_api::view::{
 use serde::Serialize;
 
 use super::output::{Cell, Item};
-use super::progress::{asks, held, stuck, why};
+use super::progress::{approval_question, held, stuck, why};
 use super::worker_names::WorkerNames;
 use super::{duration, local_time};
 
@@ -96,7 +96,7 @@ impl Item for TaskRow {
         let note = task
             .note
             .clone()
-            .or_else(|| asks(task))
+            .or_else(|| approval_question(task))
             .or_else(|| held(task))
             .or_else(|| stuck(task))
             .or(failure);

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::Write as _;
 
 /// Prints a line to stderr, ignoring write errors.
-pub(crate) fn say(line: impl fmt::Display) {
+pub(crate) fn eprint_line(line: impl fmt::Display) {
     let _ = writeln!(anstream::stderr().lock(), "{line}");
 }
 

@@ -18,7 +18,7 @@ const AT_ONCE: usize = 8;
 
 /// A workflow with its last run and next scheduled time.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Outlook {
+pub(crate) struct WorkflowStatus {
     workflow: WorkflowSummary,
     last: Option<RunView>,
     next: Option<InstantView>,
@@ -29,7 +29,7 @@ pub(crate) struct Outlook {
 /// # Errors
 ///
 /// If the cluster is unreachable.
-pub(crate) async fn look(client: &Client, limit: usize) -> Result<Page<Outlook>, Error> {
+pub(crate) async fn fetch(client: &Client, limit: usize) -> Result<Page<WorkflowStatus>, Error> {
     let Page { items, next_page_token, total } = client.workflows(None, limit).await?;
     let mut coming = BTreeMap::<Name, InstantView>::new();
     for schedule in client.schedules(None).await? {
@@ -43,13 +43,13 @@ pub(crate) async fn look(client: &Client, limit: usize) -> Result<Page<Outlook>,
         let workflows = vec![workflow.name.to_string()];
         let query = RunQuery { workflows, children: true, limit: 1, ..RunQuery::default() };
         let last = client.runs(&query).await?.items.pop();
-        Ok::<_, Error>(Outlook { last, next: coming.get(&workflow.name).cloned(), workflow })
+        Ok::<_, Error>(WorkflowStatus { last, next: coming.get(&workflow.name).cloned(), workflow })
     };
     let items = stream::iter(items).map(of).buffered(AT_ONCE).try_collect().await?;
     Ok(Page { items, next_page_token, total })
 }
 
-impl Item for Outlook {
+impl Item for WorkflowStatus {
     const KIND: &'static str = WorkflowSummary::KIND;
     const HEADINGS: &'static [&'static str] = &[
         "WORKFLOW",

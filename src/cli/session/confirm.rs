@@ -4,7 +4,7 @@ use std::io::{self, BufRead as _, IsTerminal as _};
 
 use super::exit::{Exit, Failure};
 use super::options::Global;
-use crate::cli::render::stdio::say;
+use crate::cli::render::stdio::eprint_line;
 
 /// Asks the user to confirm, unless `--yes` was given.
 ///
@@ -23,7 +23,7 @@ pub(crate) fn confirm(global: &Global, question: &str) -> anyhow::Result<()> {
             refusal("this action is permanent, and there is no terminal to confirm it").into()
         );
     }
-    say(format_args!("{question} [y/N]"));
+    eprint_line(format_args!("{question} [y/N]"));
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;
     if matches!(answer.trim(), "y" | "Y" | "yes") {

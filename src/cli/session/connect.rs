@@ -36,7 +36,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// If an address is invalid, or no server is listening. Later calls retry, but a missing server
 /// is reported immediately.
 pub(crate) async fn client(global: &Global) -> anyhow::Result<Client> {
-    let client = to(global, addresses(global)?)?.with_deadline(global.timeout.unwrap_or(CALL_MAX));
+    let client =
+        client_for(global, addresses(global)?)?.with_deadline(global.timeout.unwrap_or(CALL_MAX));
     let client = client.with_stale(global.stale);
     let mut reason = String::new();
     for address in client.addresses() {
@@ -55,7 +56,7 @@ pub(crate) async fn client(global: &Global) -> anyhow::Result<Client> {
 ///
 /// If the named context does not exist, or the config file cannot be read.
 pub(crate) fn addresses(global: &Global) -> anyhow::Result<Vec<String>> {
-    Ok(meant(global)?.1.address)
+    Ok(selected(global)?.1.address)
 }
 
 /// Returns the selected cluster, and its context name if a context selected it.
@@ -63,7 +64,7 @@ pub(crate) fn addresses(global: &Global) -> anyhow::Result<Vec<String>> {
 /// # Errors
 ///
 /// As [`addresses`].
-pub(crate) fn meant(global: &Global) -> anyhow::Result<(Option<String>, Cluster)> {
+pub(crate) fn selected(global: &Global) -> anyhow::Result<(Option<String>, Cluster)> {
     let said = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     choose(global, &said, Contexts::read)
 }
@@ -97,12 +98,12 @@ fn choose(
 /// # Errors
 ///
 /// If an address or the token is invalid, or the token file cannot be read.
-pub(crate) fn to(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
-    logging::tell_requests(global.verbose);
+pub(crate) fn client_for(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
+    logging::log_requests(global.verbose);
     let client = Client::new(addresses)?;
     let said = match &global.token {
         Some(said) => Some(said.clone()),
-        None => meant(global)?.1.asker()?,
+        None => selected(global)?.1.resolve_token()?,
     };
     let Some(said) = said else { return Ok(client) };
     let token = match said.strip_prefix('@') {
@@ -115,7 +116,7 @@ pub(crate) fn to(global: &Global, addresses: Vec<String>) -> anyhow::Result<Clie
 }
 
 /// Returns a copy of the client with the longer timeout for following a run.
-pub(crate) fn patient(client: &Client) -> Client {
+pub(crate) fn with_follow_timeout(client: &Client) -> Client {
     client.clone().with_deadline(FOLLOW_MAX)
 }
 

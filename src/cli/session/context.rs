@@ -50,12 +50,12 @@ impl Cluster {
     }
 
     /// Whether the token comes from a credential command.
-    pub(crate) fn asks_a_command(&self) -> bool {
+    pub(crate) fn has_credential_command(&self) -> bool {
         self.credential_command.is_some()
     }
 
     /// Returns the stored token.
-    pub(crate) fn kept_token(self) -> Option<String> {
+    pub(crate) fn stored_token(self) -> Option<String> {
         self.token
     }
 
@@ -64,7 +64,7 @@ impl Cluster {
     /// # Errors
     ///
     /// If the credential command fails or prints nothing.
-    pub(crate) fn asker(&self) -> anyhow::Result<Option<String>> {
+    pub(crate) fn resolve_token(&self) -> anyhow::Result<Option<String>> {
         let Some(command) = &self.credential_command else { return Ok(self.token.clone()) };
         if let Some(told) = TOLD.get() {
             return Ok(Some(told.clone()));

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use quorate_api::spec::{self, Diagnostic, Parsed};
 
 use super::exit::{Exit, Failure};
-use crate::cli::render::stdio::say;
+use crate::cli::render::stdio::eprint_line;
 
 /// The file name that means standard input.
 const STDIN: &str = "-";
@@ -103,11 +103,11 @@ impl Document {
     pub(crate) fn parse(&self) -> anyhow::Result<Parsed> {
         match self.check() {
             Ok(parsed) => {
-                self.tell(&parsed.warnings);
+                self.print_diagnostics(&parsed.warnings);
                 Ok(parsed)
             }
             Err(found) => {
-                self.tell(&found);
+                self.print_diagnostics(&found);
                 Err(Failure::new(Exit::Error, format!("{} is not a valid workflow", self.file))
                     .into())
             }
@@ -115,10 +115,10 @@ impl Document {
     }
 
     /// Prints diagnostics to stderr.
-    pub(crate) fn tell(&self, found: &[Diagnostic]) {
+    pub(crate) fn print_diagnostics(&self, found: &[Diagnostic]) {
         let text = spec::render_ansi(found, &self.file, &self.source);
         if !text.is_empty() {
-            say(text.trim_end());
+            eprint_line(text.trim_end());
         }
     }
 }

@@ -7,7 +7,7 @@ use quorate_api::client;
 use quorate_api::error::{Fault, Problem};
 
 use crate::cli::render::output::{PLAIN, RED};
-use crate::cli::render::stdio::say;
+use crate::cli::render::stdio::eprint_line;
 
 /// An exit code. Scripts rely on the numbers, so their meanings never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +130,7 @@ pub(crate) fn report(error: &anyhow::Error) -> Exit {
     if is_broken_pipe(error) {
         return Exit::Done;
     }
-    say(format_args!("{RED}error:{PLAIN} {}", render(error)));
+    eprint_line(format_args!("{RED}error:{PLAIN} {}", render(error)));
     match (error.downcast_ref::<Failure>(), error.downcast_ref::<client::Error>()) {
         (Some(failure), _) => failure.exit,
         (None, Some(error)) => exit_of(error),

@@ -106,8 +106,8 @@ impl Follow {
         match change {
             ChangeView::Task { run, task, .. } if run == self.run.id => {
                 if self.knows_worker(&task) {
-                    if let Some(now) = self.see(&task) {
-                        display.tell(&now, &self.progress);
+                    if let Some(now) = self.update(&task) {
+                        display.print_change(&now, &self.progress);
                     }
                     display.show(&self.progress);
                 } else {
@@ -138,9 +138,9 @@ impl Follow {
         if !tasks.iter().all(|task| self.knows_worker(task)) {
             self.learn_workers(&tasks).await;
         }
-        let news: Vec<_> = tasks.iter().filter_map(|task| self.see(task)).collect();
+        let news: Vec<_> = tasks.iter().filter_map(|task| self.update(task)).collect();
         for task in &news {
-            display.tell(task, &self.progress);
+            display.print_change(task, &self.progress);
         }
         if let Some(what) = run.waits_for.as_ref().filter(|_| run.waits_for != self.run.waits_for) {
             display.note(&format!("queued; waiting for {what}"));
@@ -152,9 +152,9 @@ impl Follow {
     }
 
     /// Records a task's state, and returns it if the change is worth displaying.
-    fn see(&mut self, task: &TaskView) -> Option<TaskNow> {
+    fn update(&mut self, task: &TaskView) -> Option<TaskNow> {
         let now = TaskNow::new(task, &self.workers, now_ms());
-        self.progress.see(task.position, now.clone()).then_some(now)
+        self.progress.update(task.position, now.clone()).then_some(now)
     }
 
     fn knows_worker(&self, task: &TaskView) -> bool {

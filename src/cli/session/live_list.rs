@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::connect::now_ms;
 use super::exit::Exit;
 use crate::cli::render::output::{Item, OutputArgs, print_list};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 
 /// Changes arrive in bursts. Those within this window cause a single refresh.
 const BURST: Duration = Duration::from_millis(200);
@@ -26,7 +26,7 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 /// # Errors
 ///
 /// If the cluster is unreachable, or stdout cannot be written.
-pub(crate) async fn once<T: Item + Serialize>(
+pub(crate) async fn print<T: Item + Serialize>(
     output: &OutputArgs,
     look: impl AsyncFnOnce() -> Result<Page<T>, Error>,
 ) -> anyhow::Result<Exit> {
@@ -34,7 +34,7 @@ pub(crate) async fn once<T: Item + Serialize>(
     print_list(&mut out, output, &page.items, &page, now_ms())?;
     out.flush()?;
     if page.next_page_token.is_some() {
-        say(format_args!("more results exist; raise --limit (at most {PAGE_LIMIT_MAX})"));
+        eprint_line(format_args!("more results exist; raise --limit (at most {PAGE_LIMIT_MAX})"));
     }
     Ok(Exit::Done)
 }
@@ -45,12 +45,12 @@ pub(crate) async fn once<T: Item + Serialize>(
 /// # Errors
 ///
 /// If the cluster stays unreachable, or stdout cannot be written.
-pub(crate) async fn again<T: Item + Serialize>(
+pub(crate) async fn watch<T: Item + Serialize>(
     client: &Client,
     output: &OutputArgs,
     mut look: impl AsyncFnMut() -> Result<Page<T>, Error>,
 ) -> anyhow::Result<Exit> {
-    let is_screen = std::io::stdout().is_terminal() && output.is_for_people();
+    let is_screen = std::io::stdout().is_terminal() && output.is_human_readable();
     let mut output = output.clone();
     let mut seen = BTreeMap::new();
     // Subscribe before the first read, so that no change is missed.

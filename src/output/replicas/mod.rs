@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
 use super::range;
-use super::retention::Kept;
+use super::retention::RunDirectories;
 use pack::{Pack, Piece};
 
 /// The connect timeout. It is short so that a down node does not delay trying others.
@@ -35,7 +35,7 @@ const NOTHING: &str = "nothing";
 
 /// A request of [`Service::Files`]. Each gets one response, of the type named on its variant.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Question {
+pub(crate) enum FileRequest {
     /// Asks the leader to read from the worker that has the file. `Result<Chunk, ReadError>`.
     Original {
         /// The worker that ran the attempt.
@@ -67,7 +67,7 @@ pub(crate) enum Question {
 
 /// A node that can store copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Neighbour {
+pub(crate) struct Peer {
     /// The node id.
     pub(crate) node: u64,
     /// The node's address.
@@ -75,14 +75,14 @@ pub(crate) struct Neighbour {
 }
 
 /// A connection to a node's file service.
-pub(crate) type Line = Connection<Box<dyn machine::Stream>>;
+pub(crate) type FileConnection = Connection<Box<dyn machine::Stream>>;
 
 /// Connects to a node's file service.
 ///
 /// # Errors
 ///
 /// Fails if the connection times out or is refused.
-pub(crate) async fn connect(address: &str, own: Credentials) -> Result<Line, FrameError> {
+pub(crate) async fn connect(address: &str, own: Credentials) -> Result<FileConnection, FrameError> {
     codec::connect(address, own, Service::Files, CONNECT_MAX).await
 }
 
@@ -92,8 +92,8 @@ pub(crate) async fn connect(address: &str, own: Credentials) -> Result<Line, Fra
 ///
 /// Fails if no response arrives in time. The connection must then be discarded.
 pub(crate) async fn ask<T: DeserializeOwned>(
-    connection: &mut Line,
-    request: &Question,
+    connection: &mut FileConnection,
+    request: &FileRequest,
     timeout: Duration,
 ) -> Result<T, FrameError> {
     let exchange = async {
@@ -105,11 +105,11 @@ pub(crate) async fn ask<T: DeserializeOwned>(
 
 /// The copies stored on this node.
 #[derive(Debug)]
-pub(crate) struct Copies {
+pub(crate) struct ReplicaStore {
     folder: PathBuf,
 }
 
-impl Kept for Copies {
+impl RunDirectories for ReplicaStore {
     fn folder(&self) -> &Path {
         &self.folder
     }
@@ -128,7 +128,7 @@ pub(crate) struct Incoming {
     file: NamedTempFile,
 }
 
-impl Copies {
+impl ReplicaStore {
     /// Opens the store in `folder`, creating the directory if needed.
     ///
     /// # Errors
@@ -209,7 +209,7 @@ impl Copies {
     /// # Errors
     ///
     /// Returns a human-readable reason.
-    pub(crate) async fn keep_nothing(
+    pub(crate) async fn record_empty(
         self: &Arc<Self>,
         run: RunId,
         attempts: Vec<(u32, Attempt)>,
@@ -297,9 +297,9 @@ mod tests {
         Read { task, attempt, artifact, from, bytes_max, wait }
     }
 
-    fn store() -> (tempfile::TempDir, Arc<Copies>) {
+    fn store() -> (tempfile::TempDir, Arc<ReplicaStore>) {
         let dir = tempfile::tempdir().unwrap();
-        let copies = Arc::new(Copies::open(dir.path().join("copies")).unwrap());
+        let copies = Arc::new(ReplicaStore::open(dir.path().join("copies")).unwrap());
         (dir, copies)
     }
 
@@ -317,7 +317,7 @@ mod tests {
         let (log, file) = (piece(dir.path(), None, "log"), piece(dir.path(), Some("a.csv"), "1,2"));
         copies.keep(&mut None, task(1), Attempt(1), log).await.unwrap();
         copies.keep(&mut None, task(2), Attempt(1), file).await.unwrap();
-        copies.keep_nothing(task(3).run, vec![(3, Attempt(1)), (4, Attempt(2))]).await.unwrap();
+        copies.record_empty(task(3).run, vec![(3, Attempt(1)), (4, Attempt(2))]).await.unwrap();
         let found = async |task, artifact| {
             let chunk = copies.read(read(task, artifact)).await?;
             assert!(chunk.complete);

@@ -10,7 +10,7 @@ use quorate_raft::codec::{Connection, FrameError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::NodeBackend;
-use crate::output::replicas::{self, Neighbour, Question};
+use crate::output::replicas::{self, FileRequest, Peer};
 
 /// Extra time allowed for a read through the leader, on top of the read's own wait.
 const READ_MARGIN: Duration = Duration::from_secs(7);
@@ -65,7 +65,7 @@ impl NodeBackend {
             return Err(ReadError::Unavailable("no leader is known; try again".to_owned()));
         };
         let timeout = Duration::from_millis(read.wait.0) + READ_MARGIN;
-        let answer = self.ask(&leader, &Question::Original { worker, read }, timeout).await;
+        let answer = self.ask(&leader, &FileRequest::Original { worker, read }, timeout).await;
         let reason = |error| format!("the leader did not respond: {error}");
         answer.unwrap_or_else(|error| Err(ReadError::Unavailable(reason(error))))
     }
@@ -76,8 +76,8 @@ impl NodeBackend {
         if own.is_some() {
             return own;
         }
-        let request = &Question::Copy(read);
-        let others = self.neighbours().into_iter().filter(|other| other.node != self.node.id());
+        let request = &FileRequest::Copy(read);
+        let others = self.peers().into_iter().filter(|other| other.node != self.node.id());
         let mut answers: FuturesUnordered<_> = others
             .map(|other| async move { self.ask(&other.address, request, COPY_MAX).await })
             .collect();
@@ -104,16 +104,16 @@ impl NodeBackend {
     async fn ask<T: serde::de::DeserializeOwned>(
         &self,
         address: &str,
-        request: &Question,
+        request: &FileRequest,
         timeout: Duration,
     ) -> Result<T, FrameError> {
         let mut connection = replicas::connect(address, self.node.credentials()).await?;
         replicas::ask(&mut connection, request, timeout).await
     }
 
-    fn neighbours(&self) -> Vec<Neighbour> {
+    fn peers(&self) -> Vec<Peer> {
         let members = self.node.status().members.into_iter();
-        members.map(|member| Neighbour { node: member.id, address: member.address }).collect()
+        members.map(|member| Peer { node: member.id, address: member.address }).collect()
     }
 
     /// Serves a connection that reads files or uploads copies.
@@ -130,17 +130,17 @@ impl NodeBackend {
         while let Some(request) = reader.next().await? {
             match request {
                 // Never forward this again: two nodes could otherwise forward it in a loop.
-                Question::Original { worker, read } => {
+                FileRequest::Original { worker, read } => {
                     writer.send(&self.sessions.read(worker, read).await).await?;
                 }
-                Question::Copy(read) => writer.send(&self.copies.read(read).await).await?,
-                Question::Neighbours => writer.send(&self.neighbours()).await?,
-                Question::Keep { task, attempt, piece } => {
+                FileRequest::Copy(read) => writer.send(&self.copies.read(read).await).await?,
+                FileRequest::Neighbours => writer.send(&self.peers()).await?,
+                FileRequest::Keep { task, attempt, piece } => {
                     let kept = self.copies.keep(&mut incoming, task, attempt, piece).await;
                     writer.send(&kept).await?;
                 }
-                Question::KeepNothing { run, attempts } => {
-                    writer.send(&self.copies.keep_nothing(run, attempts).await).await?;
+                FileRequest::KeepNothing { run, attempts } => {
+                    writer.send(&self.copies.record_empty(run, attempts).await).await?;
                 }
             }
         }

@@ -25,10 +25,10 @@ use tokio::sync::broadcast;
 use super::keyring::{self, Keyring};
 use super::leader::Sessions;
 use super::metrics;
-use super::metrics_history::Vitals;
-use super::notifier::{Courier, Destination, Parcel};
-use super::run_metrics::Tally;
-use crate::output::replicas::Copies;
+use super::metrics_history::MetricsHistory;
+use super::notifier::{Batch, Destination, Notifier};
+use super::run_metrics::RunMetrics;
+use crate::output::replicas::ReplicaStore;
 use crate::protocol::secret::Secret;
 use crate::protocol::status::WorkerProbe;
 
@@ -45,12 +45,12 @@ pub(crate) struct NodeBackend {
     node: Node,
     sessions: Arc<Sessions>,
     keyring: Arc<Keyring>,
-    courier: Arc<Courier>,
+    notifier: Arc<Notifier>,
     /// The worker of this process, if it has one.
     worker: Option<Box<dyn WorkerProbe>>,
-    copies: Arc<Copies>,
-    tally: Tally,
-    vitals: Vitals,
+    copies: Arc<ReplicaStore>,
+    run_metrics: RunMetrics,
+    vitals: MetricsHistory,
 }
 
 impl NodeBackend {
@@ -60,13 +60,13 @@ impl NodeBackend {
         node: Node,
         sessions: Arc<Sessions>,
         keyring: Arc<Keyring>,
-        courier: Arc<Courier>,
+        notifier: Arc<Notifier>,
         worker: Option<Box<dyn WorkerProbe>>,
-        copies: Arc<Copies>,
-        vitals: Vitals,
+        copies: Arc<ReplicaStore>,
+        vitals: MetricsHistory,
     ) -> Self {
-        let tally = Tally::begin(&node);
-        Self { node, sessions, keyring, courier, worker, copies, tally, vitals }
+        let run_metrics = RunMetrics::begin(&node);
+        Self { node, sessions, keyring, notifier, worker, copies, run_metrics, vitals }
     }
 }
 
@@ -98,11 +98,11 @@ impl Backend for NodeBackend {
     }
 
     fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<Course>, StoreError> {
-        courses(self.node.history(), workflow, since)
+        run_summaries(self.node.history(), workflow, since)
     }
 
     fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, StoreError> {
-        deeds(self.node.history(), before, limit)
+        audit_records(self.node.history(), before, limit)
     }
 
     fn cluster(&self) -> Cluster {
@@ -215,14 +215,14 @@ impl Backend for NodeBackend {
         let at = self.node.log_time();
         let about = Subject::Node(self.node.id());
         let notices = [Notice { kind: AlertKind::Test, at, about, detail: String::new() }];
-        let key = self.courier.key(format_args!("test-{at}"));
-        let parcel = Parcel { key: &key, notices: &notices, count: 1 };
-        let delivered = tokio::time::timeout(DEADLINE, self.courier.deliver(&to, parcel)).await;
+        let key = self.notifier.key(format_args!("test-{at}"));
+        let batch = Batch { key: &key, notices: &notices, count: 1 };
+        let delivered = tokio::time::timeout(DEADLINE, self.notifier.deliver(&to, batch)).await;
         delivered.unwrap_or_else(|_| Err(format!("delivery timed out after {DEADLINE:?}")))
     }
 
     fn metrics(&self) -> String {
-        metrics::metrics(&self.node, &self.sessions, self.worker.as_deref(), &self.tally)
+        metrics::metrics(&self.node, &self.sessions, self.worker.as_deref(), &self.run_metrics)
     }
 
     fn vitals(&self) -> Vec<Vital> {
@@ -258,7 +258,7 @@ pub(crate) fn finished_runs(
 /// # Errors
 ///
 /// Fails if the history cannot be read.
-pub(crate) fn courses(
+pub(crate) fn run_summaries(
     history: &History,
     workflow: &Name,
     since: UnixMs,
@@ -271,7 +271,7 @@ pub(crate) fn courses(
 /// # Errors
 ///
 /// Fails if the history cannot be read.
-pub(crate) fn deeds(
+pub(crate) fn audit_records(
     history: &History,
     before: Option<u64>,
     limit: usize,

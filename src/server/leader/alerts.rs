@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::{DEADLINE, RETRY_AFTER};
-use crate::server::notifier::{Courier, Destination, Parcel};
+use crate::server::notifier::{Batch, Destination, Notifier};
 
 /// A message and its destination.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ struct Delivery {
 /// Each message has its own task, so an unresponsive channel blocks no other. If this leader dies
 /// after a delivery but before recording it, the next leader resends the message with the same
 /// idempotency key.
-pub(super) async fn run(node: Node, courier: Arc<Courier>, term: u64, stop: CancellationToken) {
+pub(super) async fn run(node: Node, notifier: Arc<Notifier>, term: u64, stop: CancellationToken) {
     let mut applied = node.applied();
     let (mut in_flight, mut deliveries) = (BTreeSet::new(), JoinSet::new());
     loop {
@@ -35,7 +35,7 @@ pub(super) async fn run(node: Node, courier: Arc<Courier>, term: u64, stop: Canc
             in_flight.insert(delivery.message.id);
             deliveries.spawn(machine::task(send(
                 node.clone(),
-                Arc::clone(&courier),
+                Arc::clone(&notifier),
                 term,
                 delivery,
             )));
@@ -63,10 +63,10 @@ fn due(node: &Node, in_flight: &BTreeSet<MessageId>) -> Vec<Delivery> {
 }
 
 /// Sends a message, then retries recording the result until it is committed or the term ends.
-async fn send(node: Node, courier: Arc<Courier>, term: u64, delivery: Delivery) -> MessageId {
+async fn send(node: Node, notifier: Arc<Notifier>, term: u64, delivery: Delivery) -> MessageId {
     let Delivery { channel, to, message: Message { id, notices, count, .. } } = delivery;
-    let key = courier.key(id);
-    let failure = courier.deliver(&to, Parcel { key: &key, notices: &notices, count }).await.err();
+    let key = notifier.key(id);
+    let failure = notifier.deliver(&to, Batch { key: &key, notices: &notices, count }).await.err();
     loop {
         let (channel, failure) = (channel.clone(), failure.clone());
         let record = RecordDelivery { channel, message: id, failure };

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::DEADLINE;
-use crate::server::notifier::{Courier, Destination};
+use crate::server::notifier::{Destination, Notifier};
 
 /// How long before expiry the alert is raised. Automatic renewal happens earlier than this.
 const WARN_BEFORE: DurationMs = DurationMs(14 * DAY_MS);
@@ -29,7 +29,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(12 * 3_600);
 const CHANNELS_EVERY: Duration = Duration::from_secs(5);
 
 /// Checks all channels periodically and whenever one changes, until the term ends.
-pub(super) async fn run(node: Node, courier: Arc<Courier>, term: u64, stop: CancellationToken) {
+pub(super) async fn run(node: Node, notifier: Arc<Notifier>, term: u64, stop: CancellationToken) {
     let (mut known, mut checked_at) = (Settings::default(), Instant::now());
     loop {
         let channels = node.with_state(|state| state.settings(SettingKind::Channel));
@@ -37,7 +37,7 @@ pub(super) async fn run(node: Node, courier: Arc<Courier>, term: u64, stop: Canc
             for name in channels.keys() {
                 tokio::select! {
                     () = stop.cancelled() => return,
-                    () = check_channel(&node, &courier, term, name) => {}
+                    () = check_channel(&node, &notifier, term, name) => {}
                 }
             }
             (known, checked_at) = (channels, Instant::now());
@@ -49,10 +49,10 @@ pub(super) async fn run(node: Node, courier: Arc<Courier>, term: u64, stop: Canc
     }
 }
 
-async fn check_channel(node: &Node, courier: &Courier, term: u64, channel: &Name) {
+async fn check_channel(node: &Node, notifier: &Notifier, term: u64, channel: &Name) {
     let Some(to) = node.with_state(|state| Destination::find(state, channel)) else { return };
     let now = node.log_time();
-    let end = match courier.lapse(&to, now.after(WARN_BEFORE)).await {
+    let end = match notifier.lapse(&to, now.after(WARN_BEFORE)).await {
         Ok(Some(end)) => end,
         Ok(None) => return,
         // The next delivery to this channel reports the error.

@@ -41,7 +41,7 @@ pub(super) fn complete(state: &State, command: Command) -> Command {
 }
 
 /// Skips the work that an earlier run completed. If that run is no longer stored, all work reruns.
-pub(super) async fn go_on(node: &Node, planned: Vec<Command>) -> Vec<Command> {
+pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> Vec<Command> {
     if !planned.iter().any(|command| matches!(command, Command::StartChild(_))) {
         return planned;
     }
@@ -60,7 +60,9 @@ pub(super) async fn go_on(node: &Node, planned: Vec<Command>) -> Vec<Command> {
             return command;
         };
         match find_run(&node, begun.run) {
-            Ok(Some(earlier)) => start.work = plan::go_on(start.work, begun, &earlier),
+            Ok(Some(earlier)) => {
+                start.work = plan::reuse_finished_tasks(start.work, begun, &earlier)
+            }
             Ok(None) => {}
             Err(error) => {
                 warn!(

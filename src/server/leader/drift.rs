@@ -14,7 +14,7 @@ use quorate_model::{Epoch, WorkerId};
 use tokio::time::Instant;
 
 use super::leases::DRIFT_PERCENT;
-use crate::protocol::messages::Heard;
+use crate::protocol::messages::RenewalReceipt;
 
 /// The drift above which a worker is quarantined: half of what the lease margin allows.
 const DRIFT_PPM_MAX: f64 = DRIFT_PERCENT as f64 * 10_000.0 / 2.0;
@@ -40,7 +40,7 @@ const ANSWERS_MAX: usize = 8;
 
 /// The assessment of a clock.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Finding {
+pub(super) enum ClockAssessment {
     /// Inconclusive.
     Open,
     /// The drift exceeds the limit. Holds the estimate in parts per million (ppm).
@@ -57,7 +57,7 @@ pub(super) struct Clocks {
 
 /// A lower or upper bound, `worker_ns`, on the worker's clock at the leader's time `at`.
 #[derive(Clone, Copy, Debug)]
-struct Fact {
+struct ClockBound {
     at: Instant,
     worker_ns: u64,
 }
@@ -66,8 +66,8 @@ struct Fact {
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     begun: Instant,
-    at_least: Option<Fact>,
-    at_most: Option<Fact>,
+    at_least: Option<ClockBound>,
+    at_most: Option<ClockBound>,
 }
 
 #[derive(Debug)]
@@ -89,9 +89,9 @@ impl Clocks {
         &mut self,
         (worker, epoch): (WorkerId, Epoch),
         sent_at: u64,
-        heard: Option<Heard>,
+        heard: Option<RenewalReceipt>,
         received_at: Instant,
-    ) -> Finding {
+    ) -> ClockAssessment {
         let new = || Clock {
             epoch,
             answers: VecDeque::new(),
@@ -104,11 +104,11 @@ impl Clocks {
             *clock = new();
         }
         clock.evict_old(received_at);
-        let at_least = Fact { at: received_at, worker_ns: sent_at };
+        let at_least = ClockBound { at: received_at, worker_ns: sent_at };
         let at_most = heard.and_then(|heard| clock.answered(heard));
         clock.record(at_least, at_most);
         let finding = clock.assess(at_least, at_most);
-        if matches!(finding, Finding::Unsound(_)) {
+        if matches!(finding, ClockAssessment::Unsound(_)) {
             clock.unsound_at = Some(received_at);
         }
         finding
@@ -143,14 +143,14 @@ impl Clock {
     }
 
     /// Converts an acknowledged response into an upper bound.
-    fn answered(&mut self, heard: Heard) -> Option<Fact> {
+    fn answered(&mut self, heard: RenewalReceipt) -> Option<ClockBound> {
         let position = self.answers.iter().position(|&(sent_at, _)| sent_at == heard.sent_at)?;
         let (_, at) = self.answers.drain(..=position).next_back()?;
-        Some(Fact { at, worker_ns: heard.at })
+        Some(ClockBound { at, worker_ns: heard.at })
     }
 
     /// Stores the facts if they are tighter than those in the current bucket.
-    fn record(&mut self, at_least: Fact, at_most: Option<Fact>) {
+    fn record(&mut self, at_least: ClockBound, at_most: Option<ClockBound>) {
         let begun = at_most.map_or(at_least.at, |fact| fact.at.min(at_least.at));
         let is_full =
             |bucket: &Bucket| at_least.at.saturating_duration_since(bucket.begun) > BUCKET;
@@ -169,7 +169,7 @@ impl Clock {
     }
 
     /// Assesses the clock by comparing the newest facts with the stored ones.
-    fn assess(&self, at_least: Fact, at_most: Option<Fact>) -> Finding {
+    fn assess(&self, at_least: ClockBound, at_most: Option<ClockBound>) -> ClockAssessment {
         let (mut unsound, mut sound) = (None, None);
         for bucket in &self.buckets {
             let over_ppm = bucket.at_most.and_then(|old| rate_ppm(old, at_least));
@@ -191,20 +191,20 @@ impl Clock {
             }
         }
         match (unsound, sound) {
-            (Some(ppm), _) => Finding::Unsound(round_ppm(ppm)),
-            (None, Some(ppm)) => Finding::Sound(round_ppm(ppm)),
-            (None, None) => Finding::Open,
+            (Some(ppm), _) => ClockAssessment::Unsound(round_ppm(ppm)),
+            (None, Some(ppm)) => ClockAssessment::Sound(round_ppm(ppm)),
+            (None, None) => ClockAssessment::Open,
         }
     }
 }
 
 /// Returns how much the worker's clock gained on the leader's between two facts, in nanoseconds.
-fn lead_ns(from: Fact, to: Fact) -> f64 {
+fn lead_ns(from: ClockBound, to: ClockBound) -> f64 {
     nanos(from.worker_ns, to.worker_ns) - seconds(from.at, to.at) * 1e9
 }
 
 /// Returns that gain in ppm of the elapsed time, or `None` if too little time has elapsed.
-fn rate_ppm(from: Fact, to: Fact) -> Option<f64> {
+fn rate_ppm(from: ClockBound, to: ClockBound) -> Option<f64> {
     let span = to.at.checked_duration_since(from.at).filter(|span| *span >= SPAN_MIN)?;
     Some(lead_ns(from, to) / span.as_secs_f64() / 1e3)
 }
@@ -238,7 +238,7 @@ mod tests {
         now: Duration,
         worker_ns: u64,
         ppm: i64,
-        heard: Option<Heard>,
+        heard: Option<RenewalReceipt>,
         rng_state: u64,
     }
 
@@ -270,19 +270,19 @@ mod tests {
         }
 
         /// Simulates a renewal and its response with the given one-way delays.
-        fn renew(&mut self, there_ms: u64, back_ms: u64) -> Finding {
+        fn renew(&mut self, there_ms: u64, back_ms: u64) -> ClockAssessment {
             let sent_at = self.worker_ns;
             let heard = self.heard.take();
             self.advance(there_ms);
             let finding = self.clocks.hear(WORKER, sent_at, heard, self.zero + self.now);
             self.clocks.answer(WORKER.0, sent_at, self.zero + self.now);
             self.advance(back_ms);
-            self.heard = Some(Heard { sent_at, at: self.worker_ns });
+            self.heard = Some(RenewalReceipt { sent_at, at: self.worker_ns });
             finding
         }
 
         /// Simulates renewals with random delays of up to `delay_ms`. Some responses are lost.
-        fn renewals(&mut self, seconds: u64, delay_ms: u64) -> Vec<Finding> {
+        fn renewals(&mut self, seconds: u64, delay_ms: u64) -> Vec<ClockAssessment> {
             let end = self.now + Duration::from_secs(seconds);
             let mut findings = Vec::new();
             while self.now < end {
@@ -298,8 +298,8 @@ mod tests {
         }
     }
 
-    fn is_unsound(finding: &Finding) -> bool {
-        matches!(finding, Finding::Unsound(_))
+    fn is_unsound(finding: &ClockAssessment) -> bool {
+        matches!(finding, ClockAssessment::Unsound(_))
     }
 
     #[test]
@@ -339,7 +339,8 @@ mod tests {
     fn drift_is_detected_within_a_minute() {
         for ppm in [-20_000, -8_000, 8_000, 50_000] {
             let findings = World::new(ppm).renewals(60, 30);
-            let Some(&Finding::Unsound(found)) = findings.iter().rfind(|one| is_unsound(one))
+            let Some(&ClockAssessment::Unsound(found)) =
+                findings.iter().rfind(|one| is_unsound(one))
             else {
                 panic!("a drift of {ppm} ppm was not detected: {findings:?}");
             };
@@ -356,7 +357,7 @@ mod tests {
         loop {
             let finding = world.renew(5, 5);
             let after = world.now - since;
-            if let Finding::Sound(ppm) = finding {
+            if let ClockAssessment::Sound(ppm) = finding {
                 assert!(after >= SPAN_SOUND, "trusted after {after:?}");
                 assert!((-500..500).contains(&ppm), "{ppm}");
                 break;
@@ -371,7 +372,7 @@ mod tests {
     fn a_clock_at_the_limit_is_not_trusted_again() {
         let mut world = World::new(4_700);
         let findings = world.renewals(300, 10);
-        assert!(findings.iter().all(|one| *one == Finding::Open), "{findings:?}");
+        assert!(findings.iter().all(|one| *one == ClockAssessment::Open), "{findings:?}");
     }
 
     #[test]
@@ -380,6 +381,6 @@ mod tests {
         world.renewals(60, 5);
         let at = world.zero + world.now + Duration::from_secs(10);
         let finding = world.clocks.hear((WORKER.0, Epoch(10)), 5, None, at);
-        assert_eq!(finding, Finding::Open);
+        assert_eq!(finding, ClockAssessment::Open);
     }
 }

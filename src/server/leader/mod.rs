@@ -28,9 +28,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info};
 
-pub(crate) use sessions::Sessions;
-
-use super::notifier::Courier;
+use super::notifier::Notifier;
+pub use sessions::Sessions;
 
 /// Timeout of a proposal.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -42,10 +41,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 const DISK_FULL_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Runs the leader's duties whenever this node is the leader, until `stop` is cancelled.
-pub(crate) async fn run(
+pub async fn run(
     node: Node,
     sessions: Arc<Sessions>,
-    courier: Arc<Courier>,
+    notifier: Arc<Notifier>,
     stop: CancellationToken,
 ) {
     let mut leadership = node.leadership();
@@ -53,7 +52,7 @@ pub(crate) async fn run(
         let seen = leadership.borrow_and_update().clone();
         if seen.leads {
             let term = stop.child_token();
-            let duties = begin(&node, &sessions, &courier, seen.term, &term);
+            let duties = begin(&node, &sessions, &notifier, seen.term, &term);
             info!(term = seen.term, "leading");
             let in_term = |now: &quorate_raft::Leadership| now.leads && now.term == seen.term;
             tokio::select! {
@@ -75,7 +74,7 @@ pub(crate) async fn run(
 fn begin(
     node: &Node,
     sessions: &Arc<Sessions>,
-    courier: &Arc<Courier>,
+    notifier: &Arc<Notifier>,
     term: u64,
     stop: &CancellationToken,
 ) -> TaskTracker {
@@ -91,16 +90,21 @@ fn begin(
         stop.clone(),
     )));
     duties.spawn(machine::task(schedules::run(node.clone(), term, stop.clone())));
-    duties.spawn(machine::task(alerts::run(node.clone(), Arc::clone(courier), term, stop.clone())));
+    duties.spawn(machine::task(alerts::run(
+        node.clone(),
+        Arc::clone(notifier),
+        term,
+        stop.clone(),
+    )));
     duties.spawn(machine::task(certificates::run(
         node.clone(),
-        Arc::clone(courier),
+        Arc::clone(notifier),
         term,
         stop.clone(),
     )));
     duties.spawn(machine::task(upgrade::run(node.clone(), term, stop.clone())));
     duties.spawn(machine::task(retention::run(node.clone(), term, stop.clone())));
-    duties.spawn(machine::task(Arc::clone(sessions).carry_out(effects, stop.clone())));
+    duties.spawn(machine::task(Arc::clone(sessions).dispatch_effects(effects, stop.clone())));
     duties.spawn(machine::task(Arc::clone(sessions).watch_leases(term, stop.clone())));
     duties.close();
     duties

@@ -21,11 +21,11 @@ pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: Ca
     loop {
         applied.borrow_and_update();
         arrivals.borrow_and_update();
-        let (available, outdated) = (sessions.with_room(), sessions.outdated());
+        let (available, outdated) = (sessions.with_queue_space(), sessions.outdated());
         let draft = node.with_state(|state| draft(state, &available, &outdated));
         let planned = evaluate(draft).await;
-        let commands = waits::look_back(&node, planned).await;
-        let commands = children::go_on(&node, commands).await;
+        let commands = waits::add_history(&node, planned).await;
+        let commands = children::reuse_finished_tasks(&node, commands).await;
         if commands.is_empty() {
             tokio::select! {
                 () = stop.cancelled() => return,

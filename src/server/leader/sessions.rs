@@ -39,7 +39,7 @@ type WorkerLink = Link<FromWorker, ToWorker>;
 
 /// The workers that are connected to this node.
 #[derive(Debug)]
-pub(crate) struct Sessions {
+pub struct Sessions {
     node: Node,
     /// Decrypts the secrets that tasks reference.
     keyring: Arc<Keyring>,
@@ -93,7 +93,7 @@ struct Admitted {
 impl Sessions {
     /// Creates an empty session table. `lease` is the lease duration of new registrations.
     #[must_use]
-    pub(crate) fn new(node: Node, keyring: Arc<Keyring>, lease: Duration) -> Self {
+    pub fn new(node: Node, keyring: Arc<Keyring>, lease: Duration) -> Self {
         let lease = DurationMs(u64::try_from(lease.as_millis()).unwrap_or(u64::MAX));
         Self { node, keyring, lease, open: Mutex::default(), arrivals: watch::Sender::new(0) }
     }
@@ -120,7 +120,7 @@ impl Sessions {
     }
 
     /// Returns the connected workers that accept new tasks.
-    pub(super) fn with_room(&self) -> BTreeSet<WorkerId> {
+    pub(super) fn with_queue_space(&self) -> BTreeSet<WorkerId> {
         let open = self.open();
         let takes_more = |session: &Session| !session.is_lacking && !session.is_leaving;
         let with_room = open.sessions.iter().filter(|(_, session)| takes_more(session));
@@ -140,7 +140,7 @@ impl Sessions {
     }
 
     pub(super) fn begin_term(&self, number: u64, end: CancellationToken) {
-        self.keyring.warn_of(self.node.with_state(State::secret_key));
+        self.keyring.warn_if_unreadable(self.node.with_state(State::secret_key));
         // Leases from an earlier term are stale, because other leaders may have renewed them.
         self.open().leases.clear();
         self.take_over_leases();
@@ -161,7 +161,7 @@ impl Sessions {
     }
 
     /// Serves one connection of a worker until either side ends it.
-    pub(crate) async fn serve(self: Arc<Self>, mut link: WorkerLink) {
+    pub async fn serve(self: Arc<Self>, mut link: WorkerLink) {
         let Some(term) = self.open().term.clone() else {
             return self.redirect_to_leader(&link).await;
         };

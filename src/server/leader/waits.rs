@@ -29,7 +29,7 @@ pub(super) fn with_condition(state: &State, command: Command) -> Planned {
 }
 
 /// Adds matching runs from the history. A command whose lookup fails is left for a later pass.
-pub(super) async fn look_back(node: &Node, planned: Vec<Planned>) -> Vec<Command> {
+pub(super) async fn add_history(node: &Node, planned: Vec<Planned>) -> Vec<Command> {
     if planned.iter().all(|(_, wait)| wait.is_none()) {
         return planned.into_iter().map(|(command, _)| command).collect();
     }

@@ -3,21 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::channel::{Kind, Way as By};
+use quorate_api::channel::{Kind, RequestOptions as By};
 use quorate_model::UnixMs;
 
-use super::mail::{Guard, Server, ask_for_tls};
-use super::{Courier, Destination, TIMEOUT};
-use crate::http::{Trust, Way, address};
+use super::mail::{Guard, Server, start_tls};
+use super::{Destination, Notifier, TIMEOUT};
+use crate::http::{RequestOptions, TlsOptions, address};
 
-impl Courier {
+impl Notifier {
     /// Returns when the certificate of a channel's server expires, if that is before `before`.
     /// Returns `None` for a channel without TLS.
     ///
     /// # Errors
     ///
     /// Returns a human-readable reason, with secrets masked.
-    pub(crate) async fn lapse(
+    pub(crate) async fn certificate_expiry(
         &self,
         to: &Destination,
         before: UnixMs,
@@ -50,14 +50,19 @@ impl Courier {
         if url.scheme() != "https" {
             return Ok(None);
         }
-        let trust = Trust::default();
-        let way = Way { allowed: &self.allowed, trust: &trust, redirects_max: 0, timeout: TIMEOUT };
+        let trust = TlsOptions::default();
+        let way = RequestOptions {
+            allowed: &self.allowed,
+            trust: &trust,
+            redirects_max: 0,
+            timeout: TIMEOUT,
+        };
         let connected = way.connect(&url).await;
         let mut stream = connected.map_err(|failure| failure.message().to_owned())?;
         if uses_starttls {
-            ask_for_tls(&mut stream).await.map_err(|error| error.to_string())?;
+            start_tls(&mut stream).await.map_err(|error| error.to_string())?;
         }
-        let lapse = way.lapse(&url, stream, before).await;
+        let lapse = way.certificate_expiry(&url, stream, before).await;
         lapse.map_err(|failure| failure.message().to_owned())
     }
 }

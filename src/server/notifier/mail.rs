@@ -13,11 +13,11 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use super::TIMEOUT;
-use crate::http::{Network, look_up};
+use crate::http::{Network, resolve_host};
 
 /// The TLS mode of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Guard {
+pub(super) enum TlsMode {
     /// TLS from the first byte.
     Tls,
     /// An upgrade to TLS after the greeting.
@@ -26,7 +26,7 @@ pub(super) enum Guard {
     None,
 }
 
-impl Guard {
+impl TlsMode {
     fn named(text: Option<&String>) -> Result<Self, String> {
         match text.map(String::as_str) {
             None | Some("starttls") => Ok(Self::StartTls),
@@ -53,7 +53,7 @@ impl Guard {
 pub(super) struct Server<'a> {
     pub(super) host: &'a str,
     pub(super) port: u16,
-    pub(super) guard: Guard,
+    pub(super) guard: TlsMode,
 }
 
 impl<'a> Server<'a> {
@@ -63,7 +63,7 @@ impl<'a> Server<'a> {
     ///
     /// Fails if the TLS mode or the port is invalid.
     pub(super) fn of(options: &'a BTreeMap<String, String>) -> Result<Self, String> {
-        let guard = Guard::named(options.get("tls"))?;
+        let guard = TlsMode::named(options.get("tls"))?;
         let server = options.get("server").map_or("", String::as_str);
         let (host, port) = match server.rsplit_once(':') {
             Some((host, port)) => {
@@ -80,7 +80,7 @@ impl<'a> Server<'a> {
 /// # Errors
 ///
 /// Fails if the server refuses it.
-pub(super) async fn ask_for_tls(stream: &mut TcpStream) -> io::Result<()> {
+pub(super) async fn start_tls(stream: &mut TcpStream) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     for command in ["", "EHLO quorate\r\n", "STARTTLS\r\n"] {
         stream.write_all(command.as_bytes()).await?;
@@ -112,13 +112,13 @@ pub(super) async fn send(
     let option = |name: &str| options.get(name).map_or("", String::as_str);
     let Server { host, port, guard } = Server::of(options)?;
     let mail = compose(option("from"), option("to"), letter)?;
-    let addresses = look_up(allowed, host, port).await.map_err(|e| e.message().to_owned())?;
+    let addresses = resolve_host(allowed, host, port).await.map_err(|e| e.message().to_owned())?;
     let first = addresses.first().ok_or_else(|| format!("no address found for {host}"))?;
     let parameters = || TlsParameters::new(host.to_owned()).map_err(|error| error.to_string());
     let tls = match guard {
-        Guard::Tls => Tls::Wrapper(parameters()?),
-        Guard::StartTls => Tls::Required(parameters()?),
-        Guard::None => Tls::None,
+        TlsMode::Tls => Tls::Wrapper(parameters()?),
+        TlsMode::StartTls => Tls::Required(parameters()?),
+        TlsMode::None => Tls::None,
     };
     // Connect to the address that passed the egress check. The certificate is still verified
     // against the host name.

@@ -16,14 +16,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
-use quorate_api::channel::{Kind, Letter, SIGNATURE, Telling, Way as By, secrets_of};
+use quorate_api::channel::{Kind, Letter, RequestOptions as By, SIGNATURE, Telling, secrets_of};
 use quorate_expression::{Piece, evaluate_condition, pieces};
 use quorate_model::{Channel, Name, Notice, Sealed, State};
 use quorate_raft::machine;
 use tracing::{info, warn};
 
 use super::keyring::Keyring;
-use crate::http::{Network, Question, Response, Trust, Way, address};
+use crate::http::{HttpRequest, Network, RequestOptions, Response, TlsOptions, address};
 use crate::protocol::mask::Masks;
 use crate::protocol::secret::Secret;
 
@@ -41,7 +41,7 @@ const SHOWN_CHARS_MAX: usize = 200;
 
 /// Delivers alerts on behalf of one node.
 #[derive(Debug, Default)]
-pub(crate) struct Courier {
+pub struct Notifier {
     keyring: Arc<Keyring>,
     /// Networks allowed in addition to the default egress policy.
     allowed: Vec<Network>,
@@ -74,7 +74,7 @@ impl Destination {
 
 /// A batch of notifications that are delivered together.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Parcel<'a> {
+pub(crate) struct Batch<'a> {
     /// The idempotency key, which is the same for every retry.
     pub(crate) key: &'a str,
     /// The first notifications of the batch.
@@ -83,7 +83,7 @@ pub(crate) struct Parcel<'a> {
     pub(crate) count: u64,
 }
 
-impl Courier {
+impl Notifier {
     /// Creates a courier for a node of `cluster` whose console URL is `console`.
     pub(crate) fn new(
         keyring: Arc<Keyring>,
@@ -105,10 +105,10 @@ impl Courier {
     /// # Errors
     ///
     /// Returns a human-readable reason, with secrets masked.
-    pub(crate) async fn deliver(&self, to: &Destination, parcel: Parcel<'_>) -> Result<(), String> {
+    pub(crate) async fn deliver(&self, to: &Destination, batch: Batch<'_>) -> Result<(), String> {
         let (options, masks) = self.open(to)?;
         let console = options.get("console").unwrap_or(&self.console);
-        let Parcel { key, notices, count } = parcel;
+        let Batch { key, notices, count } = batch;
         let kind = Kind::named(to.channel.kind.as_str())?;
         let letters = kind.letters(key, &self.cluster, console, notices, count);
         // Send all messages even if one is rejected. On a retry, the accepted ones are
@@ -201,12 +201,13 @@ impl Courier {
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| bad())?;
             headers.insert(name, HeaderValue::from_str(&value).map_err(|_| bad())?);
         }
-        let question = Question { method: Method::POST, url, headers, body: body.into() };
-        let trust = Trust::default();
+        let question = HttpRequest { method: Method::POST, url, headers, body: body.into() };
+        let trust = TlsOptions::default();
         // Do not follow redirects: most would turn the POST into a GET and drop the alert. The
         // timeout here is longer than the caller's, so that the caller's fires first.
         let timeout = 2 * TIMEOUT;
-        let way = Way { allowed: &self.allowed, trust: &trust, redirects_max: 0, timeout };
+        let way =
+            RequestOptions { allowed: &self.allowed, trust: &trust, redirects_max: 0, timeout };
         let response = way.ask(question).await.map_err(|failure| failure.message().to_owned())?;
         check_response(&response, taken)
     }
@@ -247,7 +248,7 @@ mod tests {
         options: &[(&str, String)],
         allowed: &[Network],
     ) -> Result<(), String> {
-        let courier = Courier { allowed: allowed.to_vec(), ..Courier::default() };
+        let notifier = Notifier { allowed: allowed.to_vec(), ..Notifier::default() };
         let options = options.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
         let channel = Channel {
             kind: kind.parse().unwrap(),
@@ -259,7 +260,7 @@ mod tests {
         let to = Destination { name: "ops".parse().unwrap(), channel, secrets: [].into() };
         let (kind, detail) = (AlertKind::Test, String::new());
         let notices = [Notice { kind, at: UnixMs(0), about: Subject::Node(1), detail }];
-        courier.deliver(&to, Parcel { key: "k", notices: &notices, count: 1 }).await
+        notifier.deliver(&to, Batch { key: "k", notices: &notices, count: 1 }).await
     }
 
     /// The clock is paused and advances automatically, so the test takes no real time.
@@ -310,9 +311,9 @@ mod tests {
         let channel =
             Channel { kind, options: options.into(), when, pace: DurationMs(0), notices_max: 50 };
         let to = Destination { name: name.clone(), channel, secrets: [(name, sealed)].into() };
-        let courier = Courier { keyring, ..Courier::default() };
-        let parcel = Parcel { key: "k", notices: &[], count: 0 };
-        let reason = courier.deliver(&to, parcel).await.unwrap_err();
+        let notifier = Notifier { keyring, ..Notifier::default() };
+        let batch = Batch { key: "k", notices: &[], count: 0 };
+        let reason = notifier.deliver(&to, batch).await.unwrap_err();
         assert!(reason.contains("invalid email address") && !reason.contains("secret"), "{reason}");
     }
 }

@@ -9,7 +9,7 @@ use crate::protocol::messages::StartTask;
 
 /// See the [module](self).
 #[derive(Debug)]
-pub(crate) enum Wish {
+pub(crate) enum AgentCommand {
     /// As in [`ToWorker::Start`](crate::protocol::messages::ToWorker::Start).
     Start(Box<StartTask>),
     /// As in [`ToWorker::Stop`](crate::protocol::messages::ToWorker::Stop).

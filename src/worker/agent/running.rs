@@ -6,12 +6,12 @@ use quorate_model::workflow::OnMasterLoss;
 use quorate_model::{Dispatch, DurationMs, TaskId};
 use tokio::sync::oneshot;
 
-use crate::worker::attempt::Departure;
-use crate::worker::keeper::{Exit, Key, Order};
+use crate::worker::attempt::Termination;
+use crate::worker::keeper::{Exit, KeeperRequest, Key};
 
 /// See the [module](self).
 #[derive(Debug, Default)]
-pub(super) struct Living {
+pub(super) struct RunningAttempts {
     /// A task has at most one running attempt.
     by_task: BTreeMap<TaskId, Live>,
     by_key: BTreeMap<Key, TaskId>,
@@ -28,14 +28,14 @@ struct Live {
     /// The attempt was sent to its keeper, or the keeper has listed it since the last reconnect.
     is_held: bool,
     /// Taken when the departure is sent.
-    departure: Option<oneshot::Sender<Departure>>,
+    departure: Option<oneshot::Sender<Termination>>,
     /// The grace period, if the attempt was asked to stop.
     stop: Option<DurationMs>,
     /// The attempt is being killed because the registration was given up.
     is_condemned: bool,
 }
 
-impl Living {
+impl RunningAttempts {
     /// Returns the number of running attempts.
     pub(super) fn count(&self) -> usize {
         self.by_task.len()
@@ -53,7 +53,7 @@ impl Living {
     }
 
     /// Returns the attempt with this keeper key.
-    pub(super) fn called(&self, key: Key) -> Option<Dispatch> {
+    pub(super) fn by_key(&self, key: Key) -> Option<Dispatch> {
         Some(self.by_task.get(self.by_key.get(&key)?)?.dispatch)
     }
 
@@ -74,7 +74,7 @@ impl Living {
         key: Key,
         dispatch: Dispatch,
         on_master_loss: OnMasterLoss,
-    ) -> oneshot::Receiver<Departure> {
+    ) -> oneshot::Receiver<Termination> {
         let (sender, departure) = oneshot::channel();
         let live = Live {
             dispatch,
@@ -113,7 +113,7 @@ impl Living {
     /// Handles an exit reported by a keeper.
     pub(super) fn exited(&mut self, of: OnMasterLoss, exit: Exit) {
         if self.by_key.contains_key(&exit.key) {
-            self.depart(exit.key, Departure::Exited(exit));
+            self.notify_termination(exit.key, Termination::Exited(exit));
         } else if !self.settled.contains(&(of, exit.key)) {
             // The attempt is unknown here, so the keeper can forget it.
             self.settled.push((of, exit.key));
@@ -121,7 +121,7 @@ impl Living {
     }
 
     /// Tells the attempt's watcher how the attempt ended.
-    pub(super) fn depart(&mut self, key: Key, departure: Departure) {
+    pub(super) fn notify_termination(&mut self, key: Key, departure: Termination) {
         let live = self.by_key.get(&key).and_then(|task| self.by_task.get_mut(task));
         if let Some(sender) = live.and_then(|live| live.departure.take()) {
             // The watcher keeps the receiver until this arrives.
@@ -138,27 +138,27 @@ impl Living {
 
     /// Marks the attempts that must not outlive the registration, or all attempts, as being killed.
     /// Returns how many were marked.
-    pub(super) fn condemn(&mut self, all: bool) -> usize {
+    pub(super) fn mark_killed(&mut self, all: bool) -> usize {
         let ends = |live: &&mut Live| all || live.on_master_loss == OnMasterLoss::Stop;
         self.by_task.values_mut().filter(ends).map(|live| live.is_condemned = true).count()
     }
 
     /// Returns whether an attempt that is being killed is still running.
-    pub(super) fn has_condemned(&self) -> bool {
+    pub(super) fn has_killed(&self) -> bool {
         self.by_task.values().any(|live| live.is_condemned)
     }
 
     /// Returns the stop orders to resend to a reconnected keeper, which may have missed them.
-    pub(super) fn stops(&self, of: OnMasterLoss) -> Vec<Order> {
+    pub(super) fn stops(&self, of: OnMasterLoss) -> Vec<KeeperRequest> {
         let stops = self.of(of).filter_map(|live| {
             let grace = if live.is_condemned { Some(DurationMs(0)) } else { live.stop };
-            Some(Order::Stop { key: live.key, grace: grace? })
+            Some(KeeperRequest::Stop { key: live.key, grace: grace? })
         });
         stops.collect()
     }
 
     /// Marks a keeper's attempts as unconfirmed when it begins to list its tasks.
-    pub(super) fn doubt(&mut self, of: OnMasterLoss) {
+    pub(super) fn mark_unconfirmed(&mut self, of: OnMasterLoss) {
         let live = self.by_task.values_mut().filter(|live| live.on_master_loss == of);
         live.for_each(|live| live.is_held = false);
     }
@@ -174,12 +174,12 @@ impl Living {
     }
 
     /// Returns whether any attempt is unconfirmed: its keeper has not listed it yet, or lost it.
-    pub(super) fn has_doubtful(&self) -> bool {
+    pub(super) fn has_unconfirmed(&self) -> bool {
         self.by_task.values().any(|live| !live.is_held)
     }
 
     /// Returns the unconfirmed attempts of a keeper.
-    pub(super) fn doubtful(&self, of: OnMasterLoss) -> Vec<Key> {
+    pub(super) fn unconfirmed(&self, of: OnMasterLoss) -> Vec<Key> {
         self.of(of).filter(|live| !live.is_held).map(|live| live.key).collect()
     }
 

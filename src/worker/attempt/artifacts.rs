@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 
 use quorate_api::backend::READ_BYTES_MAX;
 
-use super::directory::Place;
+use super::directory::AttemptDir;
 use super::workspace::{Workspace, remove_all};
 use crate::glob;
 
@@ -22,7 +22,11 @@ const ARTIFACTS_MAX: usize = 1_000;
 ///
 /// A human-readable reason if an artifact is missing or is not a regular file inside the working
 /// directory.
-pub(super) fn keep(workspace: &Workspace, place: &Place, paths: &[String]) -> Result<(), String> {
+pub(super) fn keep(
+    workspace: &Workspace,
+    place: &AttemptDir,
+    paths: &[String],
+) -> Result<(), String> {
     let kept = place.artifacts();
     let is_done = fs::symlink_metadata(&kept).is_ok_and(|kept| kept.is_dir());
     if paths.is_empty() || is_done {
@@ -126,7 +130,7 @@ fn share(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Saves whichever artifacts a failed attempt produced, since they may explain the failure.
-pub(super) fn keep_what_is_there(workspace: &Workspace, place: &Place, paths: &[String]) {
+pub(super) fn save_existing(workspace: &Workspace, place: &AttemptDir, paths: &[String]) {
     let work = workspace.work();
     let is_there = |path: &&String| {
         if glob::is_pattern(path) {
@@ -195,8 +199,8 @@ mod tests {
     use super::super::workspace::Workspaces;
     use super::*;
 
-    fn place(dir: &tempfile::TempDir) -> (Workspace, Place) {
-        let place = Place::of(dir.path(), TaskId::default(), Attempt(1));
+    fn place(dir: &tempfile::TempDir) -> (Workspace, AttemptDir) {
+        let place = AttemptDir::of(dir.path(), TaskId::default(), Attempt(1));
         let workspaces = Arc::new(Workspaces::new(dir.path().to_owned()));
         let workspace = workspaces.take(OnMasterLoss::Stop).unwrap();
         fs::write(dir.path().join("secret"), "s").unwrap();
@@ -246,7 +250,7 @@ mod tests {
         fs::rename(work.join("a.csv"), new.join("a.csv")).unwrap();
         fs::write(new.join("away/planted"), "x").unwrap();
         symlink(dir.path(), work.join("away")).unwrap();
-        keep_what_is_there(&workspace, &place, &["a.csv".to_owned()]);
+        save_existing(&workspace, &place, &["a.csv".to_owned()]);
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
         assert!(!dir.path().join("planted").exists());
     }
@@ -256,7 +260,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let paths = ["missing", "a.csv", "*.txt", "sub/*.csv", "link"].map(str::to_owned);
-        keep_what_is_there(&workspace, &place, &paths);
+        save_existing(&workspace, &place, &paths);
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
         assert_eq!(fs::read(place.artifacts().join("sub/b.csv")).unwrap(), b"b");
         assert!(!place.artifacts().join("link").exists());

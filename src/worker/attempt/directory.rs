@@ -21,11 +21,11 @@ pub(crate) type Named = (Option<String>, PathBuf);
 
 /// The directory of one attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct AttemptDir {
     directory: PathBuf,
 }
 
-impl Place {
+impl AttemptDir {
     /// Returns the directory of an attempt under the worker's `attempts` directory.
     pub(crate) fn of(attempts: &Path, task: TaskId, attempt: Attempt) -> Self {
         let name = format!("{}-{}", task.index, attempt.0);

@@ -29,7 +29,7 @@ use crate::protocol::mask::Masks;
 use crate::protocol::messages::StartTask;
 use crate::protocol::secret::Secret;
 
-pub(crate) use directory::{Place, open_plain, run_directory};
+pub(crate) use directory::{AttemptDir, open_plain, run_directory};
 pub(crate) use env::BaseEnv;
 pub(crate) use printed::Printed;
 pub(crate) use workspace::{Workspace, Workspaces};
@@ -54,7 +54,7 @@ pub(crate) struct Host {
 
 /// How an attempt ended.
 #[derive(Debug)]
-pub(crate) enum Departure {
+pub(crate) enum Termination {
     /// Its process exited.
     Exited(Exit),
     /// It could not be started.
@@ -102,7 +102,7 @@ pub(crate) struct Attempt {
     on_master_loss: OnMasterLoss,
     artifacts: Vec<String>,
     printed: Option<Printed>,
-    place: Place,
+    place: AttemptDir,
     workspace: Workspace,
     capture: Capture,
     /// The secrets to mask in the attempt's report.
@@ -158,13 +158,13 @@ fn prepare_with(
     let StartTask {
         dispatch, workflow, id, kind, params, mut env, artifacts, on_master_loss, secrets: told,
     } = start;
-    let place = Place::of(&host.attempts, dispatch.task, dispatch.attempt);
+    let place = AttemptDir::of(&host.attempts, dispatch.task, dispatch.attempt);
     // Do this first, so that an attempt that cannot start has an empty log, not a missing one.
     place.prepare()?;
     let (told, mut params) = (told?, params.value());
     told.fill(&mut params, &mut env)?;
     let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;
-    let workspace = Lent::take(&host.workspaces, on_master_loss)?;
+    let workspace = WorkspaceGuard::take(&host.workspaces, on_master_loss)?;
     let context = Context { workspace: workspace.get(), path: env.path() };
     let invocation = host.kinds.prepare(kind.as_str(), &params, &context)?;
     match invocation.script {
@@ -200,12 +200,12 @@ fn prepare_with(
 }
 
 /// A guard that returns its workspace to the pool on drop, unless `keep` is called.
-struct Lent<'a> {
+struct WorkspaceGuard<'a> {
     workspaces: &'a Arc<Workspaces>,
     workspace: Option<Workspace>,
 }
 
-impl<'a> Lent<'a> {
+impl<'a> WorkspaceGuard<'a> {
     fn take(workspaces: &'a Arc<Workspaces>, on_master_loss: OnMasterLoss) -> io::Result<Self> {
         Ok(Self { workspaces, workspace: Some(workspaces.take(on_master_loss)?) })
     }
@@ -219,10 +219,10 @@ impl<'a> Lent<'a> {
     }
 }
 
-impl Drop for Lent<'_> {
+impl Drop for WorkspaceGuard<'_> {
     fn drop(&mut self) {
         if let Some(workspace) = self.workspace.take() {
-            self.workspaces.give_back(workspace);
+            self.workspaces.put_back(workspace);
         }
     }
 }
@@ -232,7 +232,7 @@ impl Drop for Lent<'_> {
 /// # Errors
 ///
 /// A human-readable reason if the memo cannot be decoded.
-pub(crate) fn dispatch_of(memo: &[u8]) -> Result<Dispatch, String> {
+pub fn dispatch_of(memo: &[u8]) -> Result<Dispatch, String> {
     Memo::decode(memo).map(|memo| memo.dispatch)
 }
 
@@ -274,7 +274,7 @@ pub(crate) fn take_over(
     let Ok([stdout, stderr]) = <[_; 2]>::try_from(pipes) else {
         return Err("the task's stdout and stderr pipes are missing".to_owned());
     };
-    let place = Place::of(&host.attempts, dispatch.task, dispatch.attempt);
+    let place = AttemptDir::of(&host.attempts, dispatch.task, dispatch.attempt);
     let workspace = host.workspaces.inherit(workspace, on_master_loss);
     let follow = host.logs.begin(dispatch.task, dispatch.attempt);
     let capture = Capture::resume(stdout, stderr, place.clone(), follow, &masks);
@@ -307,11 +307,11 @@ impl Attempt {
     }
 
     /// Captures the attempt's output until it ends, then determines its outcome.
-    pub(crate) async fn watch(mut self, departure: oneshot::Receiver<Departure>) -> Finished {
+    pub(crate) async fn watch(mut self, departure: oneshot::Receiver<Termination>) -> Finished {
         let departure = self.capture_until(departure).await;
         let Self { dispatch, artifacts, printed, place, workspace, mut capture, masks, .. } = self;
         let (outcome, usage) = match departure {
-            Departure::Exited(Exit { status, cause, usage, .. }) => {
+            Termination::Exited(Exit { status, cause, usage, .. }) => {
                 let outcome = match (cause, status) {
                     (Cause::Stopped, _) => Outcome::Stopped,
                     (Cause::LeaseOver, _) => Outcome::Lost,
@@ -330,7 +330,7 @@ impl Attempt {
                             .map_or_else(broken, |outputs| Outcome::Succeeded { outputs })
                     }
                     (Cause::Itself, failure) => {
-                        artifacts::keep_what_is_there(&workspace, &place, &artifacts);
+                        artifacts::save_existing(&workspace, &place, &artifacts);
                         match failure {
                             Status::Code(code) => Outcome::Exited { code },
                             Status::Signal(signal) => Outcome::Signalled { signal },
@@ -339,17 +339,17 @@ impl Attempt {
                 };
                 (outcome, usage)
             }
-            Departure::Refused(reason) => {
+            Termination::Refused(reason) => {
                 (broken(format!("cannot start the task: {reason}")), Usage::default())
             }
             // The task never started, and a slow or overloaded worker is no reason to fail it.
-            Departure::NotBegun => (Outcome::Returned, Usage::default()),
-            Departure::KeeperLost => (Outcome::Lost, Usage::default()),
+            Termination::NotBegun => (Outcome::Returned, Usage::default()),
+            Termination::KeeperLost => (Outcome::Lost, Usage::default()),
         };
         Finished { dispatch, outcome, usage, workspace }
     }
 
-    async fn capture_until(&mut self, departure: oneshot::Receiver<Departure>) -> Departure {
+    async fn capture_until(&mut self, departure: oneshot::Receiver<Termination>) -> Termination {
         let mut departure = pin!(departure);
         let mut pump = pin!(self.capture.pump());
         let mut is_drained = false;
@@ -364,7 +364,7 @@ impl Attempt {
             let _ = tokio::time::timeout(DRAIN_MAX, pump).await;
         }
         // The agent drops the sender only when it exits, and then this result is unused.
-        departed.unwrap_or(Departure::KeeperLost)
+        departed.unwrap_or(Termination::KeeperLost)
     }
 }
 

@@ -97,7 +97,7 @@ impl Workspaces {
     }
 
     /// Returns a workspace to the pool.
-    pub(crate) fn give_back(self: &Arc<Self>, workspace: Workspace) {
+    pub(crate) fn put_back(self: &Arc<Self>, workspace: Workspace) {
         if workspace.is_clean() {
             self.shelve(workspace);
         } else {
@@ -289,7 +289,7 @@ mod tests {
         assert_ne!(a, b);
         fs::write(a.output(), "k=v").unwrap();
         let a_again = a.clone();
-        workspaces.give_back(a);
+        workspaces.put_back(a);
         assert!(!a_again.output().exists());
         assert_eq!(workspaces.take(OnMasterLoss::Stop).unwrap(), a_again);
         assert_eq!(workspaces.take(OnMasterLoss::Stop).unwrap().number, 2);
@@ -351,7 +351,7 @@ mod tests {
         for spoil in spoil {
             let workspace = workspaces.take(OnMasterLoss::Stop).unwrap();
             spoil(&workspace);
-            workspaces.give_back(workspace.clone());
+            workspaces.put_back(workspace.clone());
             let shelved = || workspaces.lock().free.contains(&workspace);
             while !shelved() {
                 tokio::task::yield_now().await;

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `pidns` | every process of a task | the kernel alone |
 //! | `cgroup` | every process of a task | the kernel, triggered by a watcher process |
-//! | `pgroup` | what the cell can still find and kill | the cell |
+//! | `pgroup` | what the sandbox can still find and kill | the sandbox |
 
 use std::fs;
 use std::io;
@@ -16,19 +16,19 @@ use std::time::Duration;
 use quorate_model::Containment;
 
 use super::super::sys::{self, FileLimit, Fork, Namespaces, Poll};
-use super::sandbox::{self, FromCell};
+use super::sandbox::{self, FromSandbox};
 use super::survivors;
 use super::wire::{MESSAGE_BYTES_MAX, decode};
 
-/// Timeout for opening the first cell, which normally takes a millisecond.
+/// Timeout for opening the first sandbox, which normally takes a millisecond.
 const OPEN_MAX: Duration = Duration::from_secs(5);
 
 /// Mount points of cgroup v2, in unified and in hybrid mode.
 const CGROUP_ROOTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 
-/// The containment settings with which cells are opened.
+/// The containment settings with which sandboxes are opened.
 #[derive(Debug)]
-pub(super) struct Walls {
+pub(super) struct SandboxSettings {
     namespaces: Namespaces,
     cgroup: Option<Cgroup>,
     /// The original file limit, restored for tasks. The keeper raises its own.
@@ -44,17 +44,17 @@ struct Cgroup {
     _alive: OwnedFd,
 }
 
-/// The keeper's handle to a newly opened cell.
+/// The keeper's handle to a newly opened sandbox.
 #[derive(Debug)]
 pub(super) struct Opened {
-    /// The cell's process id.
+    /// The sandbox's process id.
     pub(super) pid: u32,
-    /// The socket to the cell.
+    /// The socket to the sandbox.
     pub(super) socket: OwnedFd,
 }
 
-impl Walls {
-    /// Selects the strongest available mode up to `wanted` by opening a first cell.
+impl SandboxSettings {
+    /// Selects the strongest available mode up to `wanted` by opening a first sandbox.
     ///
     /// # Errors
     ///
@@ -75,8 +75,9 @@ impl Walls {
         }
         let namespaces = Namespaces::None;
         if wanted != Containment::Pgroup {
-            let walls = Cgroup::create().map(|own| Self { namespaces, cgroup: Some(own), files });
-            match walls.and_then(Self::try_out) {
+            let settings =
+                Cgroup::create().map(|own| Self { namespaces, cgroup: Some(own), files });
+            match settings.and_then(Self::try_out) {
                 Ok(found) => return Ok(found),
                 Err(error) => {
                     tracing::warn!(
@@ -110,7 +111,7 @@ impl Walls {
             Err(io::ErrorKind::TimedOut.into())
         };
         match heard.and_then(|size| decode(&buffer[..size])) {
-            Ok(FromCell::Open { flaw }) => {
+            Ok(FromSandbox::Open { flaw }) => {
                 if let Some(flaw) = flaw {
                     tracing::warn!(
                         flaw,
@@ -127,7 +128,7 @@ impl Walls {
         }
     }
 
-    /// Opens a cell. The cell dies with this process, or exits when its socket closes.
+    /// Opens a sandbox. The sandbox dies with this process, or exits when its socket closes.
     pub(super) fn open(&self) -> io::Result<Opened> {
         let (ours, theirs) = sys::message_pair()?;
         let me = sys::user_and_group();
@@ -141,7 +142,7 @@ impl Walls {
         }
     }
 
-    /// Sets up a newly forked cell. Returns the error of a non-essential step, if one failed.
+    /// Sets up a newly forked sandbox. Returns the error of a non-essential step, if one failed.
     fn enter(&self, me: (u32, u32), socket: &OwnedFd) -> io::Result<Option<String>> {
         let mut flaw = None;
         if self.containment() == Containment::Pidns {
@@ -160,7 +161,7 @@ impl Walls {
         if let Some(cgroup) = &self.cgroup {
             cgroup.enter()?;
         }
-        sys::own_session()?;
+        sys::start_session()?;
         sys::set_file_limit(self.files)?;
         Ok(flaw)
     }
@@ -170,12 +171,13 @@ impl Walls {
         self.cgroup.as_ref().map(|cgroup| cgroup.watcher)
     }
 
-    /// Returns the cgroup that contains all cells, if there is one.
+    /// Returns the cgroup that contains all sandboxes, if there is one.
     pub(super) fn group(&self) -> Option<&Path> {
         self.cgroup.as_ref().map(|cgroup| cgroup.path.as_path())
     }
 
-    /// Kills all cells and their processes through `cgroup.kill`. Returns whether that succeeded.
+    /// Kills all sandboxes and their processes through `cgroup.kill`. Returns whether that
+    /// succeeded.
     pub(super) fn tear_down(&self) -> bool {
         self.cgroup.as_ref().is_some_and(Cgroup::kill)
     }
@@ -227,7 +229,7 @@ impl Cgroup {
 fn watch(keeper: &OwnedFd, path: &Path) -> ! {
     sys::close_all_but(keeper.as_fd());
     // This fails only for a process group leader, which a forked child is not.
-    let _ = sys::own_session();
+    let _ = sys::start_session();
     while sys::poll(&[Poll::readable(keeper.as_fd())], -1) != [true] {}
     let _ = fs::write(path.join("cgroup.kill"), "1");
     survivors::remove_group(path);

@@ -9,15 +9,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::super::lease::BootNs;
-use super::wire::{Key, Note, Order, Term, VERSION, decode, encode};
+use super::wire::{KeeperEvent, KeeperRequest, Key, LeaseGrant, VERSION, decode, encode};
 
 /// The first byte selects the sender, and the rest is the message.
 fn read_message(input: &[u8]) -> String {
     let Some((&speaker, message)) = input.split_first() else { return "nothing".to_owned() };
     let (who, is_understood) = if speaker.is_multiple_of(2) {
-        ("the agent", is_stable::<Order>(message))
+        ("the agent", is_stable::<KeeperRequest>(message))
     } else {
-        ("the keeper", is_stable::<Note>(message))
+        ("the keeper", is_stable::<KeeperEvent>(message))
     };
     let what = if is_understood { "understood" } else { "not understood" };
     format!("{who}, {what}")
@@ -34,27 +34,27 @@ fn is_stable<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(byte
 fn seeds() -> Vec<Vec<u8>> {
     let (warning, deadline) = (BootNs(7_000_000_000), BootNs(10_000_000_000));
     let (worker, epoch, span) = (WorkerId(2), Epoch(300), DurationMs(10_000));
-    let term = Term { worker, epoch, span, warning, deadline };
+    let term = LeaseGrant { worker, epoch, span, warning, deadline };
     let orders = [
-        Order::Lease(term),
-        Order::Stop { key: Key(3), grace: DurationMs(5_000) },
-        Order::KillAll,
-        Order::Forget(vec![Key(1), Key(70_000)]),
-        Order::End,
+        KeeperRequest::Lease(term),
+        KeeperRequest::Stop { key: Key(3), grace: DurationMs(5_000) },
+        KeeperRequest::KillAll,
+        KeeperRequest::Forget(vec![Key(1), Key(70_000)]),
+        KeeperRequest::End,
     ];
     let containment = Containment::Pidns;
     let notes = [
-        Note::Welcome { version: VERSION, containment, term: Some(term) },
-        Note::Ready,
-        Note::Refused { key: Key(3), reason: "no such program".to_owned() },
-        Note::Late { key: Key(3) },
-        Note::Unable { key: Key(3), reason: "no processes are left".to_owned() },
+        KeeperEvent::Welcome { version: VERSION, containment, term: Some(term) },
+        KeeperEvent::Ready,
+        KeeperEvent::Refused { key: Key(3), reason: "no such program".to_owned() },
+        KeeperEvent::Late { key: Key(3) },
+        KeeperEvent::Unable { key: Key(3), reason: "no processes are left".to_owned() },
     ];
     let said = |speaker, written: std::io::Result<Vec<u8>>| {
         [&[speaker], written.expect("the seed is below the size limit").as_slice()].concat()
     };
-    let of_agent = orders.iter().map(|order| said(0, encode(order)));
-    of_agent.chain(notes.iter().map(|note| said(1, encode(note)))).collect()
+    let of_agent = orders.iter().map(|request| said(0, encode(request)));
+    of_agent.chain(notes.iter().map(|event| said(1, encode(event)))).collect()
 }
 
 #[test]

@@ -12,31 +12,31 @@ use std::path::PathBuf;
 use quorate_model::Containment;
 use quorate_model::workflow::OnMasterLoss;
 
-use super::link::{Line, Program};
-use super::respawner::Post;
-use super::wire::{Note, Order, Term};
+use super::link::{KeeperSender, Program};
+use super::respawner::Respawner;
+use super::wire::{KeeperEvent, KeeperRequest, LeaseGrant};
 
 /// The lasting keeper's subdirectory of the worker directory.
-pub(crate) const LASTING: &str = "lasting";
+pub const LASTING: &str = "lasting";
 
 /// See the [module](self).
 #[derive(Debug)]
 pub(crate) struct Keepers {
     program: Program,
     dir: PathBuf,
-    leased: Post,
-    lasting: Option<Post>,
+    leased: Respawner,
+    lasting: Option<Respawner>,
 }
 
 /// Which keeper sent a message, the message, and its attached descriptors.
-pub(crate) type Said = (OnMasterLoss, Note, Vec<OwnedFd>);
+pub(crate) type Received = (OnMasterLoss, KeeperEvent, Vec<OwnedFd>);
 
 impl Keepers {
     /// Manages the keepers in `dir`: those that an earlier agent left there, or new ones.
     pub(crate) fn new(program: Program, dir: PathBuf) -> Self {
-        let leased = Post::new(program.clone(), dir.clone());
+        let leased = Respawner::new(program.clone(), dir.clone());
         // An earlier lasting keeper may still hold tasks, or may have left processes to kill.
-        let had_lasting = Post::was_filled(&dir.join(LASTING));
+        let had_lasting = Respawner::has_had_keeper(&dir.join(LASTING));
         let mut new = Self { program, dir, leased, lasting: None };
         if had_lasting {
             new.provide_lasting();
@@ -45,7 +45,7 @@ impl Keepers {
     }
 
     /// Returns whether the keeper for such tasks is ready, and provides one if there is none. If it
-    /// is not ready, [`Note::Ready`] arrives when it is.
+    /// is not ready, [`KeeperEvent::Ready`] arrives when it is.
     pub(crate) fn provide(&mut self, on_master_loss: OnMasterLoss) -> bool {
         match on_master_loss {
             OnMasterLoss::Stop => self.leased.is_ready(),
@@ -53,16 +53,16 @@ impl Keepers {
         }
     }
 
-    fn provide_lasting(&mut self) -> &mut Post {
+    fn provide_lasting(&mut self) -> &mut Respawner {
         self.lasting.get_or_insert_with(|| {
             let program = Program { is_lasting: true, ..self.program.clone() };
-            Post::new(program, self.dir.join(LASTING))
+            Respawner::new(program, self.dir.join(LASTING))
         })
     }
 
     /// Returns whether every keeper has listed its tasks.
     pub(crate) fn are_ready(&self) -> bool {
-        self.leased.is_ready() && self.lasting.as_ref().is_none_or(Post::is_ready)
+        self.leased.is_ready() && self.lasting.as_ref().is_none_or(Respawner::is_ready)
     }
 
     /// How tasks are contained, if that is known.
@@ -72,31 +72,32 @@ impl Keepers {
 
     /// Returns the earlier agent's registration if this agent may resume it. It may not if a keeper
     /// has died since then, because that keeper's attempts would be started again.
-    pub(crate) fn term(&self) -> Option<Term> {
+    pub(crate) fn term(&self) -> Option<LeaseGrant> {
         let leased = self.leased.term()?;
-        let agrees = |other: &Post| other.term().is_some_and(|term| term.epoch == leased.epoch);
+        let agrees =
+            |other: &Respawner| other.term().is_some_and(|term| term.epoch == leased.epoch);
         self.lasting.as_ref().is_none_or(agrees).then_some(leased)
     }
 
     /// Returns a sender to all ready keepers.
-    pub(crate) fn line(&self) -> Line {
-        let lasting = self.lasting.as_ref().map(Post::line).unwrap_or_default();
-        self.leased.line().and(lasting)
+    pub(crate) fn sender(&self) -> KeeperSender {
+        let lasting = self.lasting.as_ref().map(Respawner::sender).unwrap_or_default();
+        self.leased.sender().and(lasting)
     }
 
     /// Returns the next message from either keeper. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Said {
+    pub(crate) async fn next(&mut self) -> Received {
         let lasting = async {
             match &mut self.lasting {
                 Some(lasting) => lasting.next().await,
                 None => std::future::pending().await,
             }
         };
-        let (of, (note, fds)) = tokio::select! {
+        let (of, (event, fds)) = tokio::select! {
             said = self.leased.next() => (OnMasterLoss::Stop, said),
             said = lasting => (OnMasterLoss::Continue, said),
         };
-        (of, note, fds)
+        (of, event, fds)
     }
 
     /// Sends an order with attached descriptors to the keeper for `of` tasks.
@@ -107,11 +108,11 @@ impl Keepers {
     pub(crate) async fn send(
         &mut self,
         of: OnMasterLoss,
-        order: &Order,
+        request: &KeeperRequest,
         fds: &[BorrowedFd<'_>],
     ) -> io::Result<()> {
-        match self.post(of) {
-            Some(post) => post.send(order, fds).await,
+        match self.respawner(of) {
+            Some(respawner) => respawner.send(request, fds).await,
             None => Ok(()),
         }
     }
@@ -122,8 +123,8 @@ impl Keepers {
     ///
     /// If the keeper does not accept the orders.
     pub(crate) async fn clear(&mut self, of: OnMasterLoss) -> io::Result<()> {
-        match self.post(of) {
-            Some(post) => post.clear().await,
+        match self.respawner(of) {
+            Some(respawner) => respawner.clear().await,
             None => Ok(()),
         }
     }
@@ -138,7 +139,7 @@ impl Keepers {
         tokio::join!(self.leased.end(), lasting);
     }
 
-    fn post(&mut self, of: OnMasterLoss) -> Option<&mut Post> {
+    fn respawner(&mut self, of: OnMasterLoss) -> Option<&mut Respawner> {
         match of {
             OnMasterLoss::Stop => Some(&mut self.leased),
             OnMasterLoss::Continue => self.lasting.as_mut(),

@@ -17,12 +17,12 @@ use quorate_model::Containment;
 
 use super::super::sys;
 use super::SOCKET;
-use super::peer::is_passing;
-use super::wire::{MESSAGE_BYTES_MAX, Note, Order, decode, encode};
+use super::peer::is_retryable;
+use super::wire::{KeeperEvent, KeeperRequest, MESSAGE_BYTES_MAX, decode, encode};
 
 /// How to start a keeper.
 #[derive(Clone, Debug)]
-pub(crate) struct Program {
+pub struct Program {
     /// The executable.
     pub(crate) path: PathBuf,
     /// Its arguments. `--dir` and `--containment` are appended.
@@ -64,11 +64,11 @@ fn is_absence(error: &io::Error) -> bool {
 }
 
 /// An event from a keeper and its attached descriptors.
-pub(crate) type Said = (Note, Vec<OwnedFd>);
+pub(crate) type Received = (KeeperEvent, Vec<OwnedFd>);
 
 impl Keeper {
     /// Connects to the keeper that an earlier agent left in `dir`, or starts a new one. The keeper
-    /// is usable once it sends [`Note::Ready`].
+    /// is usable once it sends [`KeeperEvent::Ready`].
     pub(crate) fn find_or_start(program: &Program, dir: &Path) -> io::Result<Self> {
         if let Some(connect) = program.connector {
             return Self::over(connect(dir)?);
@@ -108,8 +108,8 @@ impl Keeper {
     }
 
     /// Returns a sender for requests that must not wait.
-    pub(crate) fn line(&self) -> Line {
-        Line(vec![Arc::downgrade(&self.socket)])
+    pub(crate) fn sender(&self) -> KeeperSender {
+        KeeperSender(vec![Arc::downgrade(&self.socket)])
     }
 
     /// Sends a request with attached descriptors.
@@ -117,8 +117,12 @@ impl Keeper {
     /// # Errors
     ///
     /// If the request is too large, or the keeper is gone.
-    pub(crate) async fn send(&self, order: &Order, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-        let message = encode(order)?;
+    pub(crate) async fn send(
+        &self,
+        request: &KeeperRequest,
+        fds: &[BorrowedFd<'_>],
+    ) -> io::Result<()> {
+        let message = encode(request)?;
         // The socket buffer nearly always has space, so try before waiting for readiness.
         match sys::send(self.socket.as_fd(), &message, fds) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -133,12 +137,12 @@ impl Keeper {
     /// # Errors
     ///
     /// If the event cannot be received or decoded.
-    pub(crate) async fn next(&mut self) -> io::Result<Option<Said>> {
+    pub(crate) async fn next(&mut self) -> io::Result<Option<Received>> {
         let Self { socket, buffer, .. } = self;
         let receive = || loop {
             match sys::receive(socket.as_fd(), &mut *buffer) {
                 // The last events of a dead keeper can still be read.
-                Err(error) if is_passing(&error) => {}
+                Err(error) if is_retryable(&error) => {}
                 received => break received,
             }
         };
@@ -158,7 +162,7 @@ impl Keeper {
 
     /// Asks the keeper to kill all tasks and exit, and waits until it has.
     pub(crate) async fn end(mut self) {
-        if let Err(error) = self.send(&Order::End, &[]).await {
+        if let Err(error) = self.send(&KeeperRequest::End, &[]).await {
             tracing::debug!(%error, "the keeper exited before the shutdown request");
         }
         while let Ok(Some(_)) = self.next().await {}
@@ -167,9 +171,9 @@ impl Keeper {
 
 /// Sends requests to keepers from any thread, without blocking.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Line(Vec<Weak<UnixStream>>);
+pub(crate) struct KeeperSender(Vec<Weak<UnixStream>>);
 
-impl Line {
+impl KeeperSender {
     /// Combines two senders.
     pub(super) fn and(mut self, other: Self) -> Self {
         self.0.extend(other.0);
@@ -181,8 +185,8 @@ impl Line {
     /// # Errors
     ///
     /// If a keeper is gone, or is stopped and its socket buffer is full.
-    pub(crate) fn send(&self, order: &Order) -> io::Result<()> {
-        let message = encode(order)?;
+    pub(crate) fn send(&self, request: &KeeperRequest) -> io::Result<()> {
+        let message = encode(request)?;
         let connected = self.0.iter().filter_map(Weak::upgrade);
         let sent = connected.map(|socket| sys::send(socket.as_fd(), &message, &[]));
         sent.fold(Ok(()), io::Result::and)

@@ -2,18 +2,18 @@
 //!
 //! The keeper is a child of the worker process (the *agent*) and can outlive it. It runs the same
 //! binary in its own Unix session, with one thread, no tokio and little memory. Each task runs in a
-//! [*cell*](cell), a sandbox process that owns all of the task's processes.
+//! [`sandbox`], a process that owns all of the task's processes.
 //!
 //! ```text
-//!   agent ◄────── socket ──────► keeper ──┬──► cell ──► a task and its descendants
-//!   (may die and restart)        kill     ├──► cell ──► ...
-//!                                timer    └──► cell      (idle)
+//!   agent ◄────── socket ──────► keeper ──┬──► sandbox ──► a task and its descendants
+//!   (may die and restart)        kill     ├──► sandbox ──► ...
+//!                                timer    └──► sandbox     (idle)
 //! ```
 //! - It starts a task only under a valid lease. If the lease is not renewed, it sends SIGTERM to
 //!   all tasks and then kills them.
 //! - If the keeper cannot do that because it is stopped, frozen or starved, a kernel timer kills it
-//!   when the lease expires, and the cells die with it. The timer is set before any task starts, so
-//!   no Quorate code has to run.
+//!   when the lease expires, and the sandboxes die with it. The timer is set before any task
+//!   starts, so no Quorate code has to run.
 //! - It reports that a task has exited only after all of the task's processes are gone.
 //! - If the agent dies, the keeper continues until the lease expires. The next agent connects to
 //!   its socket and receives the running tasks, the finished tasks and the lease.
@@ -49,23 +49,25 @@ use quorate_model::{Containment, DurationMs, mutant};
 
 use super::lease::BootNs;
 use super::sys::{self, Children, KillTimer, Poll};
-use containment::Walls;
-use peer::{Gone, Peer};
-use sandboxes::{Cells, News};
+use containment::SandboxSettings;
+use peer::{AgentConnection, Disconnected};
+use sandboxes::{SandboxEvent, Sandboxes};
 
-pub(crate) use keepers::{Keepers, LASTING, Said};
+pub use keepers::LASTING;
+pub(crate) use keepers::{Keepers, Received};
 #[cfg(test)]
 pub(crate) use link::Keeper;
-pub(crate) use link::{Line, Program};
+pub(crate) use link::KeeperSender;
+pub use link::Program;
 pub(crate) use survivors::boot_id;
-pub(crate) use wire::{
-    Cause, Exit, Invocation, Key, MARKER, Memo, Note, Order, Spawn, Status, Term,
+pub(crate) use wire::MARKER;
+pub use wire::{
+    Cause, Exit, Invocation, KeeperEvent, KeeperRequest, Key, LeaseGrant, MESSAGE_BYTES_MAX, Memo,
+    Spawn, Status, VERSION, decode, encode,
 };
-#[cfg(test)]
-pub(crate) use wire::{VERSION, encode};
 
 /// The lock file that a keeper holds until it exits.
-pub(crate) const LOCK: &str = "keeper.lock";
+pub const LOCK: &str = "keeper.lock";
 
 /// The socket on which a keeper listens for agents.
 pub(crate) const SOCKET: &str = "keeper.sock";
@@ -75,7 +77,7 @@ pub(crate) const WORKSPACES: &str = "workspaces";
 
 /// How long before the kernel's kill timer the keeper kills its tasks itself. This preserves their
 /// exit statuses and lets a healthy keeper survive the expiry.
-const LEAD: DurationMs = DurationMs(100);
+pub const LEAD: DurationMs = DurationMs(100);
 
 /// Retry interval for a lock that another keeper holds, in milliseconds.
 const LOCK_RETRY_MS: i32 = 10;
@@ -94,7 +96,7 @@ const DEAF_TO: [i32; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
 /// The first agent is connected on stdin. Tasks get the strongest available containment up to
 /// `wanted`. If `is_lasting` is set, tasks are not killed when the lease expires.
 pub(crate) fn run(dir: &Path, wanted: Containment, is_lasting: bool) -> ExitCode {
-    match Loop::new(dir, wanted, is_lasting).map(Loop::run) {
+    match EventLoop::new(dir, wanted, is_lasting).map(EventLoop::run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(dir = %dir.display(), %error, "cannot start the keeper");
@@ -111,10 +113,10 @@ pub(crate) fn run(dir: &Path, wanted: Containment, is_lasting: bool) -> ExitCode
 /// If no containment mode works.
 pub(crate) fn best_containment() -> io::Result<Containment> {
     let files = sys::raise_file_limit()?;
-    let found = Walls::find(Containment::Pidns, files);
+    let found = SandboxSettings::find(Containment::Pidns, files);
     sys::set_file_limit(files)?;
-    // The cell exits when its socket closes.
-    found.map(|(walls, _cell)| walls.containment())
+    // The sandbox exits when its socket closes.
+    found.map(|(settings, _sandbox)| settings.containment())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,9 +126,9 @@ enum Phase {
     Over,
 }
 
-struct Loop {
+struct EventLoop {
     /// `None` while no agent is connected.
-    agent: Option<Peer>,
+    agent: Option<AgentConnection>,
     listener: OwnedFd,
     /// Readable once a child has exited.
     children: File,
@@ -136,8 +138,8 @@ struct Loop {
     kill_timer: KillTimer,
     /// Tasks are not killed when the lease expires.
     is_lasting: bool,
-    term: Option<(Term, Phase)>,
-    cells: Cells,
+    term: Option<(LeaseGrant, Phase)>,
+    sandboxes: Sandboxes,
     /// Held until this process exits.
     lock: File,
 }
@@ -150,19 +152,19 @@ enum End {
     Unsound(io::Error),
 }
 
-impl Loop {
+impl EventLoop {
     fn new(dir: &Path, wanted: Containment, is_lasting: bool) -> io::Result<Self> {
         // This fails only if the process already leads a group, and then it is not needed.
-        let _ = sys::own_session();
+        let _ = sys::start_session();
         sys::become_subreaper()?;
-        sys::shrug_off(&DEAF_TO)?;
+        sys::ignore_signals(&DEAF_TO)?;
         let files = sys::raise_file_limit()?;
         let children = File::from(sys::child_fd()?);
         let timer = File::from(sys::timer_fd()?);
         let agent = sys::take_stdin()?;
         let lock = lock(dir, &agent)?;
         survivors::kill(dir, &dir.join(WORKSPACES).to_string_lossy());
-        let cells = Cells::new(dir, wanted, files)?;
+        let sandboxes = Sandboxes::new(dir, wanted, files)?;
         let mut keeper = Self {
             agent: None,
             listener: sys::listen(dir, SOCKET)?,
@@ -172,7 +174,7 @@ impl Loop {
             kill_timer: KillTimer::new()?,
             is_lasting,
             term: None,
-            cells,
+            sandboxes,
             lock,
         };
         keeper.welcome(agent);
@@ -199,16 +201,17 @@ impl Loop {
         let (children, timer) = (self.children.as_fd(), self.timer.as_fd());
         let mut wanted = vec![Poll::readable(children), Poll::readable(timer)];
         wanted.push(Poll::readable(self.listener.as_fd()));
-        wanted.extend(self.agent.as_ref().map(Peer::poll));
-        let before_cells = wanted.len();
-        let (pids, sockets): (Vec<u32>, Vec<_>) = self.cells.sockets().unzip();
+        wanted.extend(self.agent.as_ref().map(AgentConnection::poll));
+        let before_sandboxes = wanted.len();
+        let (pids, sockets): (Vec<u32>, Vec<_>) = self.sandboxes.sockets().unzip();
         wanted.extend(sockets.into_iter().map(Poll::readable));
         let ready = sys::poll(&wanted, -1);
 
-        // Read a cell's messages before reaping it.
-        let talking = pids.iter().zip(&ready[before_cells..]).filter(|(_, is_ready)| **is_ready);
+        // Read a sandbox's messages before reaping it.
+        let talking =
+            pids.iter().zip(&ready[before_sandboxes..]).filter(|(_, is_ready)| **is_ready);
         for (pid, _) in talking {
-            self.hear(*pid);
+            self.handle_message(*pid);
         }
         if ready[0] {
             self.reap()?;
@@ -231,13 +234,13 @@ impl Loop {
     /// lease expires, a task is running, or a result is still needed after the lease.
     fn is_needed(&self) -> bool {
         let is_over = self.term.is_none_or(|(_, phase)| phase == Phase::Over);
-        let is_at_work = self.agent.is_some() || !is_over || !self.cells.are_quiet();
+        let is_at_work = self.agent.is_some() || !is_over || !self.sandboxes.are_idle();
         is_at_work || self.waits_for_agent() && self.has_home()
     }
 
     /// Returns whether a lasting keeper holds tasks or results and has no agent to report to.
     fn waits_for_agent(&self) -> bool {
-        self.is_lasting && self.agent.is_none() && self.cells.held().next().is_some()
+        self.is_lasting && self.agent.is_none() && self.sandboxes.held().next().is_some()
     }
 
     /// Returns whether an agent can still find this keeper. None can once the directory is deleted.
@@ -255,36 +258,36 @@ impl Loop {
 
     /// Sends the keeper's state to a new agent.
     fn welcome(&mut self, socket: OwnedFd) {
-        let mut agent = Peer::new(socket);
-        match self.introduce(&mut agent) {
+        let mut agent = AgentConnection::new(socket);
+        match self.send_welcome(&mut agent) {
             Ok(()) => self.agent = Some(agent),
             // The agent must learn of all tasks or none, since it would restart any that it missed.
             Err(error) => tracing::error!(%error, "cannot send the task list to the agent"),
         }
     }
 
-    fn introduce(&self, agent: &mut Peer) -> io::Result<()> {
-        let (version, containment) = (wire::VERSION, self.cells.containment());
+    fn send_welcome(&self, agent: &mut AgentConnection) -> io::Result<()> {
+        let (version, containment) = (wire::VERSION, self.sandboxes.containment());
         let term = self.term.filter(|(_, phase)| *phase != Phase::Over).map(|(term, _)| term);
-        agent.tell(&Note::Welcome { version, containment, term }, &[])?;
-        for (key, held) in self.cells.held() {
+        agent.send_or_queue(&KeeperEvent::Welcome { version, containment, term }, &[])?;
+        for (key, held) in self.sandboxes.held() {
             let (memo, exit) = (held.memo.clone(), held.exit);
-            agent.tell(&Note::Held { key, memo, exit }, &held.pipes)?;
+            agent.send_or_queue(&KeeperEvent::Held { key, memo, exit }, &held.pipes)?;
         }
-        agent.tell(&Note::Ready, &[])
+        agent.send_or_queue(&KeeperEvent::Ready, &[])
     }
 
     /// Executes all pending orders from the agent.
     fn obey(&mut self) -> Result<(), End> {
         while let Some(agent) = &mut self.agent {
             match agent.next() {
-                Ok(Some((Order::End, _))) => return Err(End::Asked),
-                Ok(Some((order, fds))) => self.carry_out(order, fds),
+                Ok(Some((KeeperRequest::End, _))) => return Err(End::Asked),
+                Ok(Some((request, fds))) => self.handle_request(request, fds),
                 Ok(None) => break,
-                Err(Gone) => {
+                Err(Disconnected) => {
                     self.agent = None;
                     let until = if self.is_lasting { "they finish" } else { "the lease expires" };
-                    if !self.cells.are_quiet() {
+                    if !self.sandboxes.are_idle() {
                         tracing::warn!("the agent disconnected; tasks keep running until {until}");
                     }
                 }
@@ -293,21 +296,21 @@ impl Loop {
         Ok(())
     }
 
-    fn carry_out(&mut self, order: Order, fds: Vec<OwnedFd>) {
-        match order {
-            Order::Lease(term) => self.extend(term),
-            Order::Start(spawn) => self.start(spawn, fds),
-            Order::Stop { key, grace } => self.cells.stop(key, grace, sys::boottime()),
-            Order::KillAll | Order::End => self.cells.kill_all(),
-            Order::Revoke => self.revoke(),
-            Order::Forget(keys) => self.cells.forget(&keys),
+    fn handle_request(&mut self, request: KeeperRequest, fds: Vec<OwnedFd>) {
+        match request {
+            KeeperRequest::Lease(term) => self.extend(term),
+            KeeperRequest::Start(spawn) => self.start(spawn, fds),
+            KeeperRequest::Stop { key, grace } => self.sandboxes.stop(key, grace, sys::boottime()),
+            KeeperRequest::KillAll | KeeperRequest::End => self.sandboxes.kill_all(),
+            KeeperRequest::Revoke => self.revoke(),
+            KeeperRequest::Forget(keys) => self.sandboxes.forget(&keys),
         }
     }
 
     /// Applies a new or renewed lease. An expired lease is not revived, because its tasks may be
     /// dead already; the agent has to register again. A lasting keeper kills no tasks at expiry, so
     /// it needs no such rule.
-    fn extend(&mut self, new: Term) {
+    fn extend(&mut self, new: LeaseGrant) {
         let now = sys::boottime();
         if self.is_lasting {
             // A keeper that was stopped receives outdated leases first.
@@ -316,12 +319,13 @@ impl Loop {
             }
             return;
         }
-        let is_over = |(old, phase): (Term, Phase)| phase == Phase::Over || over_at(&old) <= now;
+        let is_over =
+            |(old, phase): (LeaseGrant, Phase)| phase == Phase::Over || over_at(&old) <= now;
         let is_revival = self.term.is_some_and(|old| old.0.epoch == new.epoch && is_over(old));
         if (is_revival && !mutant::is("M21")) || over_at(&new) <= now {
             // The agent may still consider the lease valid by a small margin, and must stop using
             // it.
-            return self.tell(&Note::Over { epoch: new.epoch });
+            return self.send_or_queue(&KeeperEvent::Over { epoch: new.epoch });
         }
         self.term = Some((new, Phase::Holds));
         // Set the kill timer before any task starts under this lease. The kernel enforces it.
@@ -332,7 +336,7 @@ impl Loop {
 
     fn revoke(&mut self) {
         if !self.is_lasting {
-            self.cells.kill_all();
+            self.sandboxes.kill_all();
         }
         if let Some((_, phase)) = &mut self.term {
             *phase = Phase::Over;
@@ -341,33 +345,33 @@ impl Loop {
 
     fn start(&mut self, spawn: Spawn, pipes: Vec<OwnedFd>) {
         let (key, now) = (spawn.key, sys::boottime());
-        self.cells.forget(&spawn.forget);
-        let holds = |(term, phase): (Term, Phase)| {
+        self.sandboxes.forget(&spawn.forget);
+        let holds = |(term, phase): (LeaseGrant, Phase)| {
             let is_own = term.epoch == spawn.epoch || mutant::is("M4");
             let is_over = phase == Phase::Over || over_at(&term) <= now;
             is_own && (!is_over || mutant::is("M3"))
         };
         if !self.term.is_some_and(holds) {
-            self.tell(&Note::Late { key });
-        } else if let Err(error) = self.cells.start(spawn, pipes) {
+            self.send_or_queue(&KeeperEvent::Late { key });
+        } else if let Err(error) = self.sandboxes.start(spawn, pipes) {
             self.refuse(key, error.to_string(), wire::is_shortage(&error));
         }
     }
 
     fn refuse(&mut self, key: Key, reason: String, is_shortage: bool) {
-        self.tell(&if is_shortage {
-            Note::Unable { key, reason }
+        self.send_or_queue(&if is_shortage {
+            KeeperEvent::Unable { key, reason }
         } else {
-            Note::Refused { key, reason }
+            KeeperEvent::Refused { key, reason }
         });
     }
 
-    fn hear(&mut self, pid: u32) {
-        match self.cells.hear(pid) {
-            Some(News::Refused { key, reason, is_shortage }) => {
+    fn handle_message(&mut self, pid: u32) {
+        match self.sandboxes.handle_message(pid) {
+            Some(SandboxEvent::Refused { key, reason, is_shortage }) => {
                 self.refuse(key, reason, is_shortage);
             }
-            Some(News::Exited(exit)) => self.tell(&Note::Exited(exit)),
+            Some(SandboxEvent::Exited(exit)) => self.send_or_queue(&KeeperEvent::Exited(exit)),
             None => {}
         }
     }
@@ -379,32 +383,32 @@ impl Loop {
         if let Some((term, phase)) = &mut self.term {
             if *phase == Phase::Holds && warn_at(term) <= now {
                 *phase = Phase::Warned;
-                if !self.is_lasting && !self.cells.are_quiet() {
+                if !self.is_lasting && !self.sandboxes.are_idle() {
                     tracing::warn!("the lease was not renewed; stopping tasks before it expires");
-                    self.cells.stop_all(over_at(term));
+                    self.sandboxes.stop_all(over_at(term));
                 }
             }
             if *phase == Phase::Warned && over_at(term) <= now {
                 *phase = Phase::Over;
                 let then = if self.is_lasting { "continue" } else { "are being killed" };
-                if !self.cells.are_quiet() {
+                if !self.sandboxes.are_idle() {
                     tracing::warn!("the lease has expired; running tasks {then}");
                 }
                 if !self.is_lasting {
-                    self.cells.kill_all();
+                    self.sandboxes.kill_all();
                     ended = Some(term.epoch);
                 }
             }
         }
         if let Some(epoch) = ended {
-            self.tell(&Note::Over { epoch });
+            self.send_or_queue(&KeeperEvent::Over { epoch });
         }
-        if self.cells.due(now).is_some() {
-            for exit in self.cells.tick(now) {
-                self.tell(&Note::Exited(exit));
+        if self.sandboxes.due(now).is_some() {
+            for exit in self.sandboxes.tick(now) {
+                self.send_or_queue(&KeeperEvent::Exited(exit));
             }
         }
-        if self.cells.are_quiet() && self.term.is_some_and(|(_, phase)| phase == Phase::Over) {
+        if self.sandboxes.are_idle() && self.term.is_some_and(|(_, phase)| phase == Phase::Over) {
             self.kill_timer.set(None).expect("a timer accepts any deadline");
         }
     }
@@ -418,7 +422,7 @@ impl Loop {
         });
         let now = sys::boottime();
         let look = self.waits_for_agent().then(|| now.after(HOME_RECHECK));
-        let next = lease.into_iter().chain(self.cells.due(now)).chain(look).min();
+        let next = lease.into_iter().chain(self.sandboxes.due(now)).chain(look).min();
         if next != self.armed {
             sys::set_timer(self.timer.as_fd(), next).expect("a timer accepts any deadline");
             self.armed = next;
@@ -429,32 +433,32 @@ impl Loop {
     fn reap(&mut self) -> Result<(), End> {
         drain(&mut self.children);
         while let Children::Reaped(child) = sys::reap() {
-            self.cells.reaped(child).map_err(End::Unsound)?;
+            self.sandboxes.reaped(child).map_err(End::Unsound)?;
         }
         Ok(())
     }
 
-    fn tell(&mut self, note: &Note) {
+    fn send_or_queue(&mut self, event: &KeeperEvent) {
         if let Some(agent) = &mut self.agent {
             // A disconnected agent is detected on the next read.
-            let _ = agent.tell(note, &[]);
+            let _ = agent.send_or_queue(event, &[]);
         }
     }
 
     /// Kills all processes and waits until they are gone.
     fn end(mut self) {
         loop {
-            self.cells.close_all();
+            self.sandboxes.close_all();
             drain(&mut self.children);
             loop {
                 match sys::reap() {
                     // The keeper is exiting, so containment errors no longer matter.
-                    Children::Reaped(child) => drop(self.cells.reaped(child)),
+                    Children::Reaped(child) => drop(self.sandboxes.reaped(child)),
                     Children::Alive => break,
                     Children::None => return,
                 }
             }
-            if self.cells.are_gone() {
+            if self.sandboxes.are_gone() {
                 return;
             }
             sys::poll(&[Poll::readable(self.children.as_fd())], END_RECHECK_MS);
@@ -463,12 +467,12 @@ impl Loop {
 }
 
 /// When the keeper itself treats the lease as expired, shortly before the kernel timer fires.
-fn over_at(term: &Term) -> BootNs {
+fn over_at(term: &LeaseGrant) -> BootNs {
     term.deadline.before(LEAD)
 }
 
 /// When tasks receive SIGTERM. This is never later than when they are killed.
-fn warn_at(term: &Term) -> BootNs {
+fn warn_at(term: &LeaseGrant) -> BootNs {
     term.warning.min(over_at(term))
 }
 

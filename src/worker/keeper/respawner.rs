@@ -10,8 +10,8 @@ use quorate_model::Containment;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::LOCK;
-use super::link::{Keeper, Line, Program};
-use super::wire::{Note, Order, Term, VERSION};
+use super::link::{Keeper, KeeperSender, Program};
+use super::wire::{KeeperEvent, KeeperRequest, LeaseGrant, VERSION};
 
 /// Delay before reconnecting to or replacing a lost keeper.
 const RETRY: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ const END_MAX: Duration = Duration::from_secs(10);
 
 /// See the [module](self).
 #[derive(Debug)]
-pub(super) struct Post {
+pub(super) struct Respawner {
     program: Program,
     dir: PathBuf,
     /// `None` while disconnected.
@@ -37,14 +37,14 @@ pub(super) struct Post {
     retry_at: Instant,
     /// From the keeper's first message: its containment mode and the registration that an earlier
     /// agent left with it.
-    welcome: Option<(Containment, Option<Term>)>,
+    welcome: Option<(Containment, Option<LeaseGrant>)>,
     /// The keeper has listed all its tasks.
     is_ready: bool,
     /// The warning about a silent keeper has been logged.
     is_missed: bool,
 }
 
-impl Post {
+impl Respawner {
     /// Creates the post for `dir`, which need not exist yet.
     pub(super) fn new(program: Program, dir: PathBuf) -> Self {
         let retry_at = Instant::now();
@@ -53,7 +53,7 @@ impl Post {
     }
 
     /// Returns whether a keeper ever ran in `dir`. Returns `true` if that cannot be determined.
-    pub(super) fn was_filled(dir: &Path) -> bool {
+    pub(super) fn has_had_keeper(dir: &Path) -> bool {
         !matches!(dir.join(LOCK).try_exists(), Ok(false))
     }
 
@@ -68,20 +68,20 @@ impl Post {
     }
 
     /// Returns the registration that an earlier agent left with the keeper.
-    pub(super) fn term(&self) -> Option<Term> {
+    pub(super) fn term(&self) -> Option<LeaseGrant> {
         self.welcome.and_then(|(_, term)| term)
     }
 
     /// Returns a sender to the keeper, which is empty until the keeper is ready.
-    pub(super) fn line(&self) -> Line {
+    pub(super) fn sender(&self) -> KeeperSender {
         let keeper = self.keeper.as_ref().filter(|_| self.is_ready);
-        keeper.map(Keeper::line).unwrap_or_default()
+        keeper.map(Keeper::sender).unwrap_or_default()
     }
 
     /// Returns the keeper's next message and the descriptors attached to it. Cancel-safe.
     ///
-    /// Each [`Note::Welcome`] begins a full task list, from a new or a reconnected keeper.
-    pub(super) async fn next(&mut self) -> (Note, Vec<OwnedFd>) {
+    /// Each [`KeeperEvent::Welcome`] begins a full task list, from a new or a reconnected keeper.
+    pub(super) async fn next(&mut self) -> (KeeperEvent, Vec<OwnedFd>) {
         loop {
             let said = match &mut self.keeper {
                 None => {
@@ -104,15 +104,15 @@ impl Post {
                 },
             };
             match said {
-                Ok(Some((Note::Welcome { version, .. }, _))) if version != VERSION => {
+                Ok(Some((KeeperEvent::Welcome { version, .. }, _))) if version != VERSION => {
                     self.dismiss(version);
                 }
-                Ok(Some((note, fds))) => {
-                    if let Note::Welcome { containment, term, .. } = note {
+                Ok(Some((event, fds))) => {
+                    if let KeeperEvent::Welcome { containment, term, .. } = event {
                         self.welcome = Some((containment, term));
                     }
-                    self.is_ready |= note == Note::Ready;
-                    return (note, fds);
+                    self.is_ready |= event == KeeperEvent::Ready;
+                    return (event, fds);
                 }
                 Ok(None) => self.lose("the connection was closed"),
                 Err(error) => self.lose(&error.to_string()),
@@ -125,10 +125,14 @@ impl Post {
     /// # Errors
     ///
     /// If the order is too large, or no keeper accepts it.
-    pub(super) async fn send(&mut self, order: &Order, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    pub(super) async fn send(
+        &mut self,
+        request: &KeeperRequest,
+        fds: &[BorrowedFd<'_>],
+    ) -> io::Result<()> {
         let keeper = self.keeper.as_ref().filter(|_| self.welcome.is_some());
         let keeper = keeper.ok_or(io::ErrorKind::NotConnected)?;
-        if let Ok(sent) = timeout(SILENCE, keeper.send(order, fds)).await {
+        if let Ok(sent) = timeout(SILENCE, keeper.send(request, fds)).await {
             return sent;
         }
         self.lose("sending an order timed out");
@@ -140,8 +144,8 @@ impl Post {
         if let Some((_, term)) = &mut self.welcome {
             *term = None;
         }
-        self.send(&Order::Revoke, &[]).await?;
-        self.send(&Order::KillAll, &[]).await
+        self.send(&KeeperRequest::Revoke, &[]).await?;
+        self.send(&KeeperRequest::KillAll, &[]).await
     }
 
     /// Tells the keeper to kill all its tasks and exit, and waits for that.

@@ -1,11 +1,11 @@
-//! A cell: the sandbox process that is the ancestor and reaper of all processes of a task.
+//! A sandbox: the process that is the ancestor and reaper of all processes of a task.
 //!
-//! A cell is forked from the keeper and runs one task at a time. It reports a task's exit once all
-//! of the task's processes are gone.
+//! A sandbox is forked from the keeper and runs one task at a time. It reports a task's exit once
+//! all of the task's processes are gone.
 //!
-//! In a PID namespace the cell is PID 1: no process can escape it, and the kernel kills the rest
-//! when it dies. Otherwise the cell is a subreaper, which inherits orphans and kills them. If the
-//! cell itself dies, the keeper inherits them.
+//! In a PID namespace the sandbox is PID 1: no process can escape it, and the kernel kills the rest
+//! when it dies. Otherwise the sandbox is a subreaper, which inherits orphans and kills them. If
+//! the sandbox itself dies, the keeper inherits them.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,21 +19,21 @@ use serde::{Deserialize, Serialize};
 use super::super::lease::BootNs;
 use super::super::sys::{self, Children, Poll, Reaped};
 use super::drain;
-use super::peer::is_passing;
+use super::peer::is_retryable;
 use super::wire::{Invocation, MESSAGE_BYTES_MAX, Status, decode, encode, is_shortage};
 
-/// A message from the keeper to a cell.
+/// A message from the keeper to a sandbox.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum ToCell {
-    /// Start a task in an idle cell. The write ends of its stdout and stderr are attached.
+pub(super) enum ToSandbox {
+    /// Start a task in an idle sandbox. The write ends of its stdout and stderr are attached.
     Start(Invocation),
     /// Send SIGTERM to every process of the task.
     Stop,
 }
 
-/// A message from a cell to the keeper.
+/// A message from a sandbox to the keeper.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum FromCell {
+pub(super) enum FromSandbox {
     /// Setup is complete. This is the first message, and is sent once.
     Open {
         /// The error of a non-essential setup step, if one failed.
@@ -55,8 +55,8 @@ pub(super) enum FromCell {
     },
 }
 
-/// The state of the cell process.
-struct Cell {
+/// The state of the sandbox process.
+struct Sandbox {
     socket: OwnedFd,
     /// Readable once a child has exited.
     children: File,
@@ -72,63 +72,64 @@ struct Task {
     left: Option<(Status, Usage)>,
 }
 
-/// The keeper has died or has closed this cell.
-struct Gone;
+/// The keeper has died or has closed this sandbox.
+struct Disconnected;
 
-/// Runs the cell until the keeper disconnects, then kills any remaining processes.
+/// Runs the sandbox until the keeper disconnects, then kills any remaining processes.
 pub(super) fn live(
     socket: OwnedFd,
     containment: Containment,
     flaw: Option<String>,
 ) -> io::Result<()> {
     let children = File::from(sys::child_fd()?);
-    let mut cell = Cell { socket, children, containment, task: None };
+    let mut sandbox = Sandbox { socket, children, containment, task: None };
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
-    let mut is_open = cell.tell(&FromCell::Open { flaw });
+    let mut is_open = sandbox.send_or_queue(&FromSandbox::Open { flaw });
     while is_open.is_ok() {
-        let wanted = [Poll::readable(cell.socket.as_fd()), Poll::readable(cell.children.as_fd())];
+        let wanted =
+            [Poll::readable(sandbox.socket.as_fd()), Poll::readable(sandbox.children.as_fd())];
         let ready = sys::poll(&wanted, -1);
         if ready[1] {
-            is_open = cell.reap();
+            is_open = sandbox.reap();
         }
         if ready[0] && is_open.is_ok() {
-            is_open = cell.obey(&mut buffer);
+            is_open = sandbox.obey(&mut buffer);
         }
     }
-    cell.kill_all();
+    sandbox.kill_all();
     Ok(())
 }
 
-impl Cell {
-    fn obey(&mut self, buffer: &mut [u8]) -> Result<(), Gone> {
+impl Sandbox {
+    fn obey(&mut self, buffer: &mut [u8]) -> Result<(), Disconnected> {
         let (size, pipes) = match sys::receive(self.socket.as_fd(), buffer) {
-            Ok((0, _)) => return Err(Gone),
+            Ok((0, _)) => return Err(Disconnected),
             Ok(received) => received,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-            Err(error) if is_passing(&error) => return Ok(()),
-            Err(_) => return Err(Gone),
+            Err(error) if is_retryable(&error) => return Ok(()),
+            Err(_) => return Err(Disconnected),
         };
         match decode(&buffer[..size]) {
-            Ok(ToCell::Start(program)) => match start(program, pipes) {
+            Ok(ToSandbox::Start(program)) => match start(program, pipes) {
                 Ok(task) => self.task = Some(task),
                 Err(error) => {
                     let (reason, is_shortage) = (error.to_string(), is_shortage(&error));
-                    return self.tell(&FromCell::Failed { reason, is_shortage });
+                    return self.send_or_queue(&FromSandbox::Failed { reason, is_shortage });
                 }
             },
-            Ok(ToCell::Stop) => {
+            Ok(ToSandbox::Stop) => {
                 if let Some(task) = &mut self.task {
                     task.is_stopping = true;
                     self.signal_all(libc::SIGTERM);
                 }
             }
-            Err(_) => return Err(Gone),
+            Err(_) => return Err(Disconnected),
         }
         Ok(())
     }
 
     /// Reaps all exited children.
-    fn reap(&mut self) -> Result<(), Gone> {
+    fn reap(&mut self) -> Result<(), Disconnected> {
         drain(&mut self.children);
         loop {
             match sys::reap() {
@@ -157,9 +158,9 @@ impl Cell {
     }
 
     /// Reports the task's exit once no child remains.
-    fn settle(&mut self) -> Result<(), Gone> {
+    fn settle(&mut self) -> Result<(), Disconnected> {
         match self.task.take().and_then(|task| task.left) {
-            Some((status, usage)) => self.tell(&FromCell::Ended { status, usage }),
+            Some((status, usage)) => self.send_or_queue(&FromSandbox::Ended { status, usage }),
             None => Ok(()),
         }
     }
@@ -183,10 +184,10 @@ impl Cell {
         }
     }
 
-    fn tell(&self, note: &FromCell) -> Result<(), Gone> {
-        let message = encode(note).expect("a cell message is small and serializable");
+    fn send_or_queue(&self, event: &FromSandbox) -> Result<(), Disconnected> {
+        let message = encode(event).expect("a sandbox message is small and serializable");
         // The keeper reads each message before it sends the next order, so the socket has space.
-        sys::send(self.socket.as_fd(), &message, &[]).map_err(|_| Gone)
+        sys::send(self.socket.as_fd(), &message, &[]).map_err(|_| Disconnected)
     }
 }
 
@@ -201,8 +202,8 @@ fn start(program: Invocation, pipes: Vec<OwnedFd>) -> io::Result<Task> {
     };
     let mut command = Command::new(program);
     command.args(arguments).env_clear().envs(env).current_dir(directory);
-    // Use a new process group, so that a script that signals its group does not hit the cell. Avoid
-    // pre_exec and user changes: they make std use fork instead of posix_spawn.
+    // Use a new process group, so that a script that signals its group does not hit the sandbox.
+    // Avoid pre_exec and user changes: they make std use fork instead of posix_spawn.
     command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0);
     let started = sys::boottime();
     let pid = command.spawn()?.id();

@@ -1,4 +1,4 @@
-//! The tasks that a keeper holds, and the cells that they run in.
+//! The tasks that a keeper holds, and the sandboxes that they run in.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,41 +9,41 @@ use quorate_model::{Containment, DurationMs, Usage};
 
 use super::super::lease::BootNs;
 use super::super::sys::{self, FileLimit, Reaped};
-use super::containment::{Opened, Walls};
-use super::peer::is_passing;
-use super::sandbox::{FromCell, ToCell, children, usage};
-use super::survivors::{self, Ledger, Slot};
+use super::containment::{Opened, SandboxSettings};
+use super::peer::is_retryable;
+use super::sandbox::{FromSandbox, ToSandbox, children, usage};
+use super::survivors::{self, SandboxRegistry, Slot};
 use super::wire::{
     Cause, Exit, Invocation, Key, MESSAGE_BYTES_MAX, Memo, Spawn, Status, decode, encode,
 };
 
-/// Maximum number of idle cells kept for reuse. Opening a cell costs as much as starting a program
-/// in it. Most machines run fewer tasks at once, so more would only waste memory.
+/// Maximum number of idle sandboxes kept for reuse. Opening a sandbox costs as much as starting a
+/// program in it. Most machines run fewer tasks at once, so more would only waste memory.
 const IDLE_MAX: usize = 16;
 
 /// Poll interval for killed processes whose exit the kernel does not signal.
 const RECHECK: DurationMs = DurationMs(20);
 
-/// All cells and tasks.
+/// All sandboxes and tasks.
 #[derive(Debug)]
-pub(super) struct Cells {
-    walls: Walls,
-    cells: BTreeMap<u32, Cell>,
+pub(super) struct Sandboxes {
+    settings: SandboxSettings,
+    sandboxes: BTreeMap<u32, Sandbox>,
     held: BTreeMap<Key, Held>,
-    /// Tasks whose cell was killed. Their orphans may have been reparented to this process.
+    /// Tasks whose sandbox was killed. Their orphans may have been reparented to this process.
     dying: Vec<Exit>,
-    ledger: Ledger,
+    registry: SandboxRegistry,
     buffer: Vec<u8>,
 }
 
-/// The keeper's view of a cell.
+/// The keeper's view of a sandbox.
 #[derive(Debug)]
-struct Cell {
-    /// `None` once the cell is closing.
+struct Sandbox {
+    /// `None` once the sandbox is closing.
     socket: Option<OwnedFd>,
-    /// The task in the cell.
+    /// The task in the sandbox.
     task: Option<Task>,
-    /// User and system CPU time of the cell's finished tasks, in microseconds.
+    /// User and system CPU time of the sandbox's finished tasks, in microseconds.
     spent_us: (u64, u64),
     slot: Slot,
 }
@@ -53,7 +53,7 @@ struct Cell {
 /// ```text
 /// started ──────────────── main process exits ──► the rest is killed ──► empty: Exited
 ///    └─ asked to stop ──── main process exits ──► the others may use the rest
-///         (SIGTERM)   └──► timeout: cell killed   of the grace period ──► empty: Exited
+///         (SIGTERM)   └──► timeout: sandbox killed   of the grace period ──► empty: Exited
 /// ```
 #[derive(Debug)]
 struct Task {
@@ -61,7 +61,7 @@ struct Task {
     started: BootNs,
     /// Set once the task was asked to stop: the cause, and the end of the grace period.
     stop: Option<(Cause, BootNs)>,
-    /// Its cell was killed.
+    /// Its sandbox was killed.
     is_killed: bool,
 }
 
@@ -75,8 +75,8 @@ pub(super) struct Held {
     pub(super) exit: Option<Exit>,
 }
 
-/// An event from a cell.
-pub(super) enum News {
+/// An event from a sandbox.
+pub(super) enum SandboxEvent {
     /// The task could not be started.
     Refused {
         key: Key,
@@ -89,33 +89,33 @@ pub(super) enum News {
     Exited(Exit),
 }
 
-impl Cells {
-    /// Selects the containment mode and opens the first cell.
+impl Sandboxes {
+    /// Selects the containment mode and opens the first sandbox.
     pub(super) fn new(dir: &Path, wanted: Containment, files: FileLimit) -> io::Result<Self> {
-        let ledger = Ledger::create(dir)?;
-        let (walls, first) = Walls::find(wanted, files)?;
-        if let Some(group) = walls.group() {
+        let registry = SandboxRegistry::create(dir)?;
+        let (settings, first) = SandboxSettings::find(wanted, files)?;
+        if let Some(group) = settings.group() {
             survivors::note_group(dir, group)?;
         }
-        let (cells, held) = (BTreeMap::new(), BTreeMap::new());
+        let (sandboxes, held) = (BTreeMap::new(), BTreeMap::new());
         let buffer = vec![0; MESSAGE_BYTES_MAX];
-        let mut new = Self { walls, cells, held, dying: Vec::new(), ledger, buffer };
+        let mut new = Self { settings, sandboxes, held, dying: Vec::new(), registry, buffer };
         new.insert(first);
         Ok(new)
     }
 
     pub(super) fn containment(&self) -> Containment {
-        self.walls.containment()
+        self.settings.containment()
     }
 
     /// Whether no task runs.
-    pub(super) fn are_quiet(&self) -> bool {
-        self.dying.is_empty() && self.cells.values().all(|cell| cell.task.is_none())
+    pub(super) fn are_idle(&self) -> bool {
+        self.dying.is_empty() && self.sandboxes.values().all(|sandbox| sandbox.task.is_none())
     }
 
-    /// Returns whether all cells and their orphans are gone. Kills any orphans that remain.
+    /// Returns whether all sandboxes and their orphans are gone. Kills any orphans that remain.
     pub(super) fn are_gone(&self) -> bool {
-        self.cells.is_empty() && !self.kill_strays()
+        self.sandboxes.is_empty() && !self.kill_strays()
     }
 
     /// Returns the tasks that a new agent must learn about.
@@ -132,9 +132,12 @@ impl Cells {
         }
     }
 
-    /// Returns the sockets of all open cells.
+    /// Returns the sockets of all open sandboxes.
     pub(super) fn sockets(&self) -> impl Iterator<Item = (u32, BorrowedFd<'_>)> {
-        let open = self.cells.iter().filter_map(|(pid, cell)| Some((pid, cell.socket.as_ref()?)));
+        let open = self
+            .sandboxes
+            .iter()
+            .filter_map(|(pid, sandbox)| Some((pid, sandbox.socket.as_ref()?)));
         open.map(|(pid, socket)| (*pid, socket.as_fd()))
     }
 
@@ -148,7 +151,7 @@ impl Cells {
             ));
         };
         let started = sys::boottime();
-        self.put_in_cell(
+        self.put_in_sandbox(
             program,
             &[stdout, stderr],
             Task { key, started, stop: None, is_killed: false },
@@ -157,114 +160,116 @@ impl Cells {
         Ok(())
     }
 
-    fn put_in_cell(
+    fn put_in_sandbox(
         &mut self,
         program: Invocation,
         pipes: &[OwnedFd; 2],
         task: Task,
     ) -> io::Result<()> {
-        let order = encode(&ToCell::Start(program))?;
-        let idle = |(_, cell): &(&u32, &Cell)| cell.socket.is_some() && cell.task.is_none();
-        let pid = match self.cells.iter().find(idle) {
+        let request = encode(&ToSandbox::Start(program))?;
+        let idle =
+            |(_, sandbox): &(&u32, &Sandbox)| sandbox.socket.is_some() && sandbox.task.is_none();
+        let pid = match self.sandboxes.iter().find(idle) {
             Some((&pid, _)) => pid,
             None => {
-                let opened = self.walls.open()?;
+                let opened = self.settings.open()?;
                 self.insert(opened)
             }
         };
-        let cell = self.cells.get_mut(&pid).expect("the cell was just found or inserted");
-        let socket = cell.socket.as_ref().expect("the cell is open");
-        sys::send(socket.as_fd(), &order, &pipes.each_ref().map(|pipe| pipe.as_fd()))?;
-        cell.task = Some(task);
+        let sandbox = self.sandboxes.get_mut(&pid).expect("the sandbox was just found or inserted");
+        let socket = sandbox.socket.as_ref().expect("the sandbox is open");
+        sys::send(socket.as_fd(), &request, &pipes.each_ref().map(|pipe| pipe.as_fd()))?;
+        sandbox.task = Some(task);
         Ok(())
     }
 
     fn insert(&mut self, opened: Opened) -> u32 {
         let Opened { pid, socket } = opened;
-        let slot = self.ledger.note(pid, sys::boottime());
-        let cell = Cell { socket: Some(socket), task: None, spent_us: (0, 0), slot };
-        self.cells.insert(pid, cell);
+        let slot = self.registry.note(pid, sys::boottime());
+        let sandbox = Sandbox { socket: Some(socket), task: None, spent_us: (0, 0), slot };
+        self.sandboxes.insert(pid, sandbox);
         pid
     }
 
     /// Asks a task to stop, and kills it after `grace`.
     pub(super) fn stop(&mut self, key: Key, grace: DurationMs, now: BootNs) {
-        for cell in self.cells.values_mut() {
-            if cell.task.as_ref().is_some_and(|task| task.key == key) {
-                cell.ask(Cause::Stopped, now.after(grace));
+        for sandbox in self.sandboxes.values_mut() {
+            if sandbox.task.as_ref().is_some_and(|task| task.key == key) {
+                sandbox.ask(Cause::Stopped, now.after(grace));
             }
         }
     }
 
     /// Asks every task to stop by `deadline`.
     pub(super) fn stop_all(&mut self, deadline: BootNs) {
-        self.cells.values_mut().for_each(|cell| cell.ask(Cause::LeaseOver, deadline));
+        self.sandboxes.values_mut().for_each(|sandbox| sandbox.ask(Cause::LeaseOver, deadline));
     }
 
     /// Kills every task.
     pub(super) fn kill_all(&mut self) {
-        if self.are_quiet() {
+        if self.are_idle() {
             return;
         }
-        if self.walls.tear_down() {
-            // This killed the idle cells too, so no task may be started in them.
-            self.cells.values_mut().for_each(|cell| cell.socket = None);
+        if self.settings.tear_down() {
+            // This killed the idle sandboxes too, so no task may be started in them.
+            self.sandboxes.values_mut().for_each(|sandbox| sandbox.socket = None);
         }
-        for (&pid, cell) in &mut self.cells {
-            cell.kill(pid, Cause::LeaseOver);
+        for (&pid, sandbox) in &mut self.sandboxes {
+            sandbox.kill(pid, Cause::LeaseOver);
         }
         self.kill_strays();
     }
 
-    /// Kills all tasks and closes all cells.
+    /// Kills all tasks and closes all sandboxes.
     pub(super) fn close_all(&mut self) {
         self.kill_all();
-        self.cells.values_mut().for_each(|cell| cell.socket = None);
+        self.sandboxes.values_mut().for_each(|sandbox| sandbox.socket = None);
     }
 
-    /// Reads and handles one message from a cell.
-    pub(super) fn hear(&mut self, pid: u32) -> Option<News> {
+    /// Reads and handles one message from a sandbox.
+    pub(super) fn handle_message(&mut self, pid: u32) -> Option<SandboxEvent> {
         let idle = self.idle_count();
-        let cell = self.cells.get_mut(&pid)?;
-        let socket = cell.socket.as_ref()?;
+        let sandbox = self.sandboxes.get_mut(&pid)?;
+        let socket = sandbox.socket.as_ref()?;
         let said = match sys::receive(socket.as_fd(), &mut self.buffer) {
             Ok((0, _)) => None,
-            Ok((size, _)) => decode::<FromCell>(&self.buffer[..size]).ok(),
+            Ok((size, _)) => decode::<FromSandbox>(&self.buffer[..size]).ok(),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
-            Err(error) if is_passing(&error) => return None,
+            Err(error) if is_retryable(&error) => return None,
             Err(_) => None,
         };
         let (status, usage) = match said {
-            Some(FromCell::Open { .. }) => return None,
-            Some(FromCell::Ended { status, usage }) => (status, usage),
-            Some(FromCell::Failed { reason, is_shortage }) => {
-                let task = cell.task.take()?;
+            Some(FromSandbox::Open { .. }) => return None,
+            Some(FromSandbox::Ended { status, usage }) => (status, usage),
+            Some(FromSandbox::Failed { reason, is_shortage }) => {
+                let task = sandbox.task.take()?;
                 if task.is_killed {
-                    cell.socket = None;
+                    sandbox.socket = None;
                 }
                 let key = task.key;
                 self.held.remove(&key);
-                return Some(News::Refused { key, reason, is_shortage });
+                return Some(SandboxEvent::Refused { key, reason, is_shortage });
             }
-            // The cell is exiting or sent garbage. Its task is reported when the cell is reaped.
+            // The sandbox is exiting or sent garbage. Its task is reported when the sandbox is
+            // reaped.
             None => {
-                cell.socket = None;
+                sandbox.socket = None;
                 let _ = sys::signal_process(pid, libc::SIGKILL);
                 return None;
             }
         };
-        let task = cell.task.take()?;
-        cell.spent_us.0 += usage.user_us;
-        cell.spent_us.1 += usage.system_us;
-        // A killed cell may have sent this just before it died. It must not get another task.
+        let task = sandbox.task.take()?;
+        sandbox.spent_us.0 += usage.user_us;
+        sandbox.spent_us.1 += usage.system_us;
+        // A killed sandbox may have sent this just before it died. It must not get another task.
         if idle >= IDLE_MAX || task.is_killed {
-            cell.socket = None;
+            sandbox.socket = None;
         }
-        Some(News::Exited(self.ended(&task, status, usage)))
+        Some(SandboxEvent::Exited(self.ended(&task, status, usage)))
     }
 
     fn idle_count(&self) -> usize {
-        self.cells.values().filter(|cell| cell.task.is_none()).count()
+        self.sandboxes.values().filter(|sandbox| sandbox.task.is_none()).count()
     }
 
     fn ended(&mut self, task: &Task, status: Status, usage: Usage) -> Exit {
@@ -276,19 +281,19 @@ impl Cells {
         exit
     }
 
-    /// Handles a reaped child. If the child was a cell with a task, that task has ended too.
+    /// Handles a reaped child. If the child was a sandbox with a task, that task has ended too.
     ///
     /// # Errors
     ///
     /// If the child was the cgroup watcher. Tasks would then survive if this process were killed.
     pub(super) fn reaped(&mut self, child: Reaped) -> io::Result<()> {
-        if self.walls.watcher() == Some(child.pid) {
+        if self.settings.watcher() == Some(child.pid) {
             return Err(io::Error::other("the keeper's cgroup watcher process was killed"));
         }
-        let Some(cell) = self.cells.remove(&child.pid) else { return Ok(()) };
-        self.ledger.strike(cell.slot);
-        if let Some(task) = cell.task {
-            let (user_us, system_us) = cell.spent_us;
+        let Some(sandbox) = self.sandboxes.remove(&child.pid) else { return Ok(()) };
+        self.registry.clear_record(sandbox.slot);
+        if let Some(task) = sandbox.task {
+            let (user_us, system_us) = sandbox.spent_us;
             let mut usage = usage(&child, task.started);
             usage.user_us = usage.user_us.saturating_sub(user_us);
             usage.system_us = usage.system_us.saturating_sub(system_us);
@@ -307,12 +312,12 @@ impl Cells {
     /// Kills tasks whose grace period is over. Returns the exits of killed tasks whose processes
     /// are all gone.
     pub(super) fn tick(&mut self, now: BootNs) -> Vec<Exit> {
-        for (&pid, cell) in &mut self.cells {
-            let due = cell.task.as_ref().and_then(|task| task.stop);
+        for (&pid, sandbox) in &mut self.sandboxes {
+            let due = sandbox.task.as_ref().and_then(|task| task.stop);
             if let Some((cause, until)) = due
                 && until <= now
             {
-                cell.kill(pid, cause);
+                sandbox.kill(pid, cause);
             }
         }
         if self.dying.is_empty() || self.kill_strays() {
@@ -323,20 +328,21 @@ impl Cells {
 
     /// When [`tick`](Self::tick) has something to do.
     pub(super) fn due(&self, now: BootNs) -> Option<BootNs> {
-        let tasks = self.cells.values().filter_map(|cell| cell.task.as_ref());
+        let tasks = self.sandboxes.values().filter_map(|sandbox| sandbox.task.as_ref());
         let stops = tasks.filter(|task| !task.is_killed).filter_map(|task| task.stop);
         let stops = stops.map(|(_, until)| until);
         let dying = (!self.dying.is_empty()).then(|| now.after(RECHECK));
         stops.chain(dying).min()
     }
 
-    /// Kills orphans that were reparented to this process when their cell died. Returns whether
+    /// Kills orphans that were reparented to this process when their sandbox died. Returns whether
     /// there were any.
     pub(super) fn kill_strays(&self) -> bool {
         if self.containment() == Containment::Pidns {
             return false; // They died with their namespace.
         }
-        let known: BTreeSet<u32> = self.cells.keys().copied().chain(self.walls.watcher()).collect();
+        let known: BTreeSet<u32> =
+            self.sandboxes.keys().copied().chain(self.settings.watcher()).collect();
         let strays = children(std::process::id()).into_iter().filter(|pid| !known.contains(pid));
         let mut any = false;
         for pid in strays {
@@ -348,7 +354,7 @@ impl Cells {
     }
 }
 
-impl Cell {
+impl Sandbox {
     fn ask(&mut self, cause: Cause, until: BootNs) {
         let (Some(task), Some(socket)) = (&mut self.task, &self.socket) else { return };
         // On a repeated request, the earlier deadline and the first cause apply.
@@ -356,12 +362,12 @@ impl Cell {
         if task.stop.replace((cause, until)).is_some() {
             return;
         }
-        let order = encode(&ToCell::Stop).expect("the order is below the size limit");
-        // A cell that misses the order is killed when the grace period ends.
-        let _ = sys::send(socket.as_fd(), &order, &[]);
+        let request = encode(&ToSandbox::Stop).expect("the order is below the size limit");
+        // A sandbox that misses the order is killed when the grace period ends.
+        let _ = sys::send(socket.as_fd(), &request, &[]);
     }
 
-    /// Kills the cell if it has a task.
+    /// Kills the sandbox if it has a task.
     fn kill(&mut self, pid: u32, cause: Cause) {
         let Some(task) = &mut self.task else { return };
         task.stop.get_or_insert((cause, BootNs(0)));

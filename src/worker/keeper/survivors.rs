@@ -4,7 +4,7 @@
 //! - A cgroup survives if its keeper and watcher are killed together. The next keeper kills the
 //!   whole cgroup, using the path that the old keeper recorded.
 //! - Otherwise a keeper killed by SIGKILL can leave processes behind. They are found through the
-//!   cells recorded in a file, and through the [`MARKER`] environment variable, which a process
+//!   sandboxes recorded in a file, and through the [`MARKER`] environment variable, which a process
 //!   keeps when it changes its process group or session. A process that clears its environment is
 //!   not found, which is why `pgroup` gives a weaker guarantee.
 
@@ -21,10 +21,10 @@ use super::super::lease::BootNs;
 use super::super::sys;
 use super::wire::MARKER;
 
-/// The file that lists the open cells.
+/// The file that lists the open sandboxes.
 const FILE: &str = "keeper.cells";
 
-/// The file that holds the path of the cells' cgroup, if there is one.
+/// The file that holds the path of the sandboxes' cgroup, if there is one.
 const GROUP_FILE: &str = "keeper.cgroup";
 
 /// The header is the boot id, padded with zeros.
@@ -47,20 +47,20 @@ const CLEAN_LOOKS_MIN: u32 = 2;
 /// Poll interval while waiting for killed processes to exit.
 const RECHECK: Duration = Duration::from_millis(5);
 
-/// The open cells, recorded for the next keeper. The file is never fsynced, because it is
+/// The open sandboxes, recorded for the next keeper. The file is never fsynced, because it is
 /// irrelevant after a reboot.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct SandboxRegistry {
     file: File,
     free: BTreeSet<u64>,
     records: u64,
 }
 
-/// The position of a cell's record.
+/// The position of a sandbox's record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot(u64);
 
-impl Ledger {
+impl SandboxRegistry {
     /// Creates an empty ledger.
     pub(super) fn create(dir: &Path) -> io::Result<Self> {
         let file =
@@ -71,7 +71,8 @@ impl Ledger {
         Ok(Self { file, free: BTreeSet::new(), records: 0 })
     }
 
-    /// Records a cell. A write error does not fail the task, since the environment marker remains.
+    /// Records a sandbox. A write error does not fail the task, since the environment marker
+    /// remains.
     pub(super) fn note(&mut self, pid: u32, started: BootNs) -> Slot {
         let slot = self.free.pop_first().unwrap_or_else(|| {
             self.records += 1;
@@ -81,8 +82,8 @@ impl Ledger {
         Slot(slot)
     }
 
-    /// Clears a cell's record.
-    pub(super) fn strike(&mut self, slot: Slot) {
+    /// Clears a sandbox's record.
+    pub(super) fn clear_record(&mut self, slot: Slot) {
         self.write(slot.0, 0, BootNs(0));
         self.free.insert(slot.0);
     }
@@ -98,7 +99,7 @@ impl Ledger {
     }
 }
 
-/// Records the cgroup that contains all cells, for the next keeper.
+/// Records the cgroup that contains all sandboxes, for the next keeper.
 pub(super) fn note_group(dir: &Path, group: &Path) -> io::Result<()> {
     fs::write(dir.join(GROUP_FILE), group.as_os_str().as_bytes())
 }
@@ -255,14 +256,14 @@ mod tests {
     fn kills_only_recorded_and_marked_processes() {
         let dir = tempfile::tempdir().unwrap();
         let attempts = dir.path().join("attempts").to_str().unwrap().to_owned();
-        let mut ledger = Ledger::create(dir.path()).unwrap();
+        let mut registry = SandboxRegistry::create(dir.path()).unwrap();
         let mut noted = Command::new("sleep").arg("60").process_group(0).spawn().unwrap();
-        ledger.note(noted.id(), sys::boottime());
+        registry.note(noted.id(), sys::boottime());
         let marker = format!("{attempts}/r/0-1/output");
         let mut marked = Command::new("sleep").arg("60").env(MARKER, marker).spawn().unwrap();
         let mut other = Command::new("sleep").arg("60").env(MARKER, "/x").spawn().unwrap();
-        let ended = ledger.note(other.id(), sys::boottime());
-        ledger.strike(ended);
+        let ended = registry.note(other.id(), sys::boottime());
+        registry.clear_record(ended);
 
         let waits = std::thread::spawn(move || {
             noted.wait().unwrap();
@@ -278,10 +279,10 @@ mod tests {
     #[test]
     fn ignores_records_from_another_boot() {
         let dir = tempfile::tempdir().unwrap();
-        let mut ledger = Ledger::create(dir.path()).unwrap();
-        ledger.note(77, BootNs(5));
+        let mut registry = SandboxRegistry::create(dir.path()).unwrap();
+        registry.note(77, BootNs(5));
         assert_eq!(read_noted(&dir.path().join(FILE)).unwrap(), [(77, BootNs(5))]);
-        ledger.file.write_all_at(b"another boot", 0).unwrap();
+        registry.file.write_all_at(b"another boot", 0).unwrap();
         assert_eq!(read_noted(&dir.path().join(FILE)).unwrap(), []);
     }
 }

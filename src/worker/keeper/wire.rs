@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use super::super::lease::BootNs;
 
 /// The protocol version. Raise it with every change except new events at the end, which are safe
-/// because an agent is never older than its keeper. [`Note::Welcome`] must never change.
-pub(crate) const VERSION: u32 = 2;
+/// because an agent is never older than its keeper. [`KeeperEvent::Welcome`] must never change.
+pub const VERSION: u32 = 2;
 
 /// The largest message. It must fit in the socket's send buffer, which is 208 KiB by default.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 192 * 1024;
+pub const MESSAGE_BYTES_MAX: usize = 192 * 1024;
 
 /// The allocation limit for decoding one message, whatever lengths it claims. Small integers take
 /// up to eight times their encoded size in memory.
@@ -25,13 +25,13 @@ const DECODED_BYTES_MAX: usize = 8 * MESSAGE_BYTES_MAX;
 
 /// Identifies an attempt between agents and their keeper. Never reused with the same keeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct Key(pub(crate) u64);
+pub struct Key(pub u64);
 
 /// A request from the agent to the keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Order {
+pub enum KeeperRequest {
     /// Updates the lease. A leased keeper never revives an expired lease of the same epoch.
-    Lease(Term),
+    Lease(LeaseGrant),
     /// Starts a task. Carries the write ends of its stdout and stderr, then the read ends, which
     /// the keeper holds for the next agent.
     Start(Spawn),
@@ -54,37 +54,38 @@ pub(crate) enum Order {
 
 /// The part of a registration and its lease that the keeper and the next agent need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Term {
+pub struct LeaseGrant {
     /// The worker that holds the lease.
-    pub(crate) worker: WorkerId,
+    pub worker: WorkerId,
     /// The epoch of the registration.
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// The duration of a renewal.
-    pub(crate) span: DurationMs,
+    pub span: DurationMs,
     /// When to ask tasks to stop.
-    pub(crate) warning: BootNs,
+    pub warning: BootNs,
     /// When every task must be dead.
-    pub(crate) deadline: BootNs,
+    pub deadline: BootNs,
 }
 
 /// A request to start a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Spawn {
+pub struct Spawn {
     /// Identifies the task in events.
-    pub(crate) key: Key,
+    pub key: Key,
     /// The epoch of the registration that the task runs under.
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// The program to run.
-    pub(crate) program: Invocation,
+    pub program: Invocation,
     /// The data that the next agent needs to take over the task.
-    pub(crate) memo: Memo,
-    /// As in [`Order::Forget`]. Sent with the start, which may reuse the workspaces of these tasks.
-    pub(crate) forget: Vec<Key>,
+    pub memo: Memo,
+    /// As in [`KeeperRequest::Forget`]. Sent with the start, which may reuse the workspaces of
+    /// these tasks.
+    pub forget: Vec<Key>,
 }
 
 /// Opaque data for the next agent. It contains secrets, so `Debug` prints only its length.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Memo(pub(crate) Vec<u8>);
+pub struct Memo(pub Vec<u8>);
 
 impl fmt::Debug for Memo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -94,13 +95,13 @@ impl fmt::Debug for Memo {
 
 /// A program with its arguments, environment and working directory.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Invocation {
+pub struct Invocation {
     /// The program, by absolute path, and its arguments.
-    pub(crate) argv: Vec<String>,
+    pub argv: Vec<String>,
     /// The complete environment, including [`MARKER`].
-    pub(crate) env: Vec<(String, String)>,
+    pub env: Vec<(String, String)>,
     /// The working directory.
-    pub(crate) directory: String,
+    pub directory: String,
 }
 
 impl fmt::Debug for Invocation {
@@ -118,7 +119,7 @@ pub(crate) const MARKER: &str = "QUORATE_OUTPUT";
 
 /// An event from the keeper to the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Note {
+pub enum KeeperEvent {
     /// The first event on each connection.
     Welcome {
         /// The keeper's protocol version.
@@ -126,7 +127,7 @@ pub(crate) enum Note {
         /// The containment mode.
         containment: Containment,
         /// The lease, unless it has expired or was revoked.
-        term: Option<Term>,
+        term: Option<LeaseGrant>,
     },
     /// A task that an earlier agent started. Carries the read ends of its stdout and stderr.
     Held {
@@ -169,20 +170,20 @@ pub(crate) enum Note {
 
 /// How a task ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Exit {
+pub struct Exit {
     /// The task.
-    pub(crate) key: Key,
+    pub key: Key,
     /// The exit status of its main process.
-    pub(crate) status: Status,
+    pub status: Status,
     /// Why it ended.
-    pub(crate) cause: Cause,
+    pub cause: Cause,
     /// Its resource usage, including the children that it waited for.
-    pub(crate) usage: Usage,
+    pub usage: Usage,
 }
 
 /// The exit status of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Status {
+pub enum Status {
     /// It exited with this code.
     Code(i32),
     /// It was killed by this signal.
@@ -191,10 +192,10 @@ pub(crate) enum Status {
 
 /// Why a task ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Cause {
+pub enum Cause {
     /// It ended without the keeper's intervention.
     Itself,
-    /// It was stopped by [`Order::Stop`].
+    /// It was stopped by [`KeeperRequest::Stop`].
     Stopped,
     /// The lease was expiring, or the agent had all tasks killed.
     LeaseOver,
@@ -213,7 +214,7 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
 /// # Errors
 ///
 /// If the message is larger than [`MESSAGE_BYTES_MAX`].
-pub(crate) fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
+pub fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
     let bytes = bincode::serde::encode_to_vec(message, bincode::config::standard());
     let bytes = bytes.map_err(io::Error::other)?;
     if bytes.len() > MESSAGE_BYTES_MAX {
@@ -230,7 +231,7 @@ pub(crate) fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
 /// # Errors
 ///
 /// If the bytes are not a valid message.
-pub(super) fn decode<T: DeserializeOwned>(message: &[u8]) -> io::Result<T> {
+pub fn decode<T: DeserializeOwned>(message: &[u8]) -> io::Result<T> {
     let config = bincode::config::standard().with_limit::<DECODED_BYTES_MAX>();
     bincode::serde::decode_from_slice(message, config)
         .map(|(value, _)| value)
@@ -252,7 +253,7 @@ mod tests {
     /// A newer agent must understand the events of an older keeper.
     #[test]
     fn encoding_is_pinned_to_the_protocol_version() {
-        let term = Term {
+        let term = LeaseGrant {
             worker: WorkerId(1),
             epoch: Epoch(2),
             span: DurationMs(3),
@@ -260,15 +261,15 @@ mod tests {
             deadline: BootNs(5),
         };
         let containment = Containment::Pidns;
-        let welcome = Note::Welcome { version: VERSION, containment, term: Some(term) };
-        let held = Note::Held { key: Key(1), memo: Memo(vec![7, 8]), exit: None };
+        let welcome = KeeperEvent::Welcome { version: VERSION, containment, term: Some(term) };
+        let held = KeeperEvent::Held { key: Key(1), memo: Memo(vec![7, 8]), exit: None };
         let program = Invocation {
             argv: vec!["a".to_owned()],
             env: vec![("b".to_owned(), "c".to_owned())],
             directory: "d".to_owned(),
         };
         let (key, epoch, memo) = (Key(1), Epoch(2), Memo(vec![7]));
-        let start = Order::Start(Spawn { key, epoch, program, memo, forget: Vec::new() });
+        let start = KeeperRequest::Start(Spawn { key, epoch, program, memo, forget: Vec::new() });
         assert_eq!(encode(&welcome).unwrap(), [0, 2, 0, 1, 1, 2, 3, 4, 5]);
         assert_eq!(encode(&held).unwrap(), [1, 1, 2, 7, 8, 0]);
         let expected = *b"\x01\x01\x02\x01\x01a\x01\x01b\x01c\x01d\x01\x07\x00";

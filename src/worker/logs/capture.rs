@@ -12,7 +12,7 @@ use tokio::net::unix::pipe;
 use super::Follow;
 use crate::protocol::mask::{Masked, Masks};
 use crate::worker::attempt::outputs::{LINE_PREFIX, Outputs};
-use crate::worker::attempt::{Place, open_plain};
+use crate::worker::attempt::{AttemptDir, open_plain};
 
 /// Maximum log size of one attempt, which protects the disk.
 pub(crate) const LOG_BYTES_MAX: u64 = 10 * 1024 * 1024;
@@ -69,7 +69,7 @@ impl Capture {
     pub(crate) fn new(
         stdout: pipe::Receiver,
         stderr: pipe::Receiver,
-        place: Place,
+        place: AttemptDir,
         follow: Arc<Follow>,
         masks: &Masks,
     ) -> Self {
@@ -84,7 +84,7 @@ impl Capture {
     pub(crate) fn resume(
         stdout: pipe::Receiver,
         stderr: pipe::Receiver,
-        place: Place,
+        place: AttemptDir,
         follow: Arc<Follow>,
         masks: &Masks,
     ) -> Self {
@@ -312,7 +312,7 @@ fn emit(lines: &mut Vec<u8>, now: Timestamp, stream: &str, piece: char, text: &[
 /// The log file.
 #[derive(Debug)]
 struct Log {
-    place: Place,
+    place: AttemptDir,
     file: Option<File>,
     bytes: u64,
     state: Writing,
@@ -446,7 +446,7 @@ mod tests {
             (std::io::pipe().unwrap(), std::io::pipe().unwrap());
         let receiver =
             |read: std::io::PipeReader| pipe::Receiver::from_owned_fd(read.into()).unwrap();
-        let place = Place::of(dir.path(), TaskId::default(), Attempt(1));
+        let place = AttemptDir::of(dir.path(), TaskId::default(), Attempt(1));
         let (out, err) = (receiver(out_read), receiver(err_read));
         let capture = Capture::new(out, err, place, Arc::default(), &Masks::default());
         Script { dir, capture, stdout: Some(stdout), stderr: Some(stderr) }
@@ -454,12 +454,12 @@ mod tests {
 
     impl Script {
         fn log(&self) -> PathBuf {
-            Place::of(self.dir.path(), TaskId::default(), Attempt(1)).log()
+            AttemptDir::of(self.dir.path(), TaskId::default(), Attempt(1)).log()
         }
 
         /// Simulates the next agent adopting the same pipes and file.
         fn handed_over(mut self) -> Self {
-            let place = Place::of(self.dir.path(), TaskId::default(), Attempt(1));
+            let place = AttemptDir::of(self.dir.path(), TaskId::default(), Attempt(1));
             let pipes = self.capture.pipes().map(|pipe| pipe.try_clone_to_owned().unwrap());
             let [out, err] = pipes.map(|pipe| pipe::Receiver::from_owned_fd(pipe).unwrap());
             // Drop the first capture before resuming, so that the second sees its final writes.
@@ -489,7 +489,7 @@ mod tests {
             outputs.unwrap().as_str().to_owned()
         }
 
-        fn unused(place: &Place) -> Capture {
+        fn unused(place: &AttemptDir) -> Capture {
             let receiver = || {
                 let (read, _) = std::io::pipe().unwrap();
                 pipe::Receiver::from_owned_fd(read.into()).unwrap()

@@ -18,10 +18,10 @@ use quorate_model::{Attempt, RunId, TaskId};
 use tokio::sync::Notify;
 
 use super::attempt::directory::{self, open_to_read};
-use super::attempt::{Place, artifacts, run_directory};
-use super::replicator::Waiting;
+use super::attempt::{AttemptDir, artifacts, run_directory};
+use super::replicator::ReplicationQueue;
 use crate::output::range;
-use crate::output::retention::Kept;
+use crate::output::retention::RunDirectories;
 
 pub(crate) use capture::Capture;
 
@@ -63,10 +63,10 @@ pub(crate) struct Logs {
     attempts: PathBuf,
     running: Mutex<HashMap<(TaskId, Attempt), Arc<Follow>>>,
     /// Finished attempts that are not replicated yet.
-    pub(super) uncopied: Waiting,
+    pub(super) uncopied: ReplicationQueue,
 }
 
-impl Kept for Logs {
+impl RunDirectories for Logs {
     fn folder(&self) -> &Path {
         &self.attempts
     }
@@ -79,7 +79,7 @@ impl Kept for Logs {
 impl Logs {
     /// Creates the log store in the directory `attempts`.
     pub(crate) fn new(attempts: PathBuf) -> Self {
-        Self { attempts, running: Mutex::default(), uncopied: Waiting::default() }
+        Self { attempts, running: Mutex::default(), uncopied: ReplicationQueue::default() }
     }
 
     /// Marks an attempt as running or about to run, so that readers wait for its output.
@@ -110,8 +110,8 @@ impl Logs {
     }
 
     /// Returns an attempt's directory.
-    pub(super) fn place(&self, task: TaskId, attempt: Attempt) -> Place {
-        Place::of(&self.attempts, task, attempt)
+    pub(super) fn place(&self, task: TaskId, attempt: Attempt) -> AttemptDir {
+        AttemptDir::of(&self.attempts, task, attempt)
     }
 
     /// Reads a range of a log or an artifact.
@@ -187,12 +187,12 @@ mod tests {
     struct Fixture {
         _dir: tempfile::TempDir,
         logs: Arc<Logs>,
-        place: Place,
+        place: AttemptDir,
     }
 
     fn fixture(log: &str) -> Fixture {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::of(dir.path(), task(), Attempt(1));
+        let place = AttemptDir::of(dir.path(), task(), Attempt(1));
         place.create().unwrap();
         fs::write(place.log(), log).unwrap();
         Fixture { logs: Arc::new(Logs::new(dir.path().to_owned())), _dir: dir, place }

@@ -19,6 +19,7 @@ use super::lease::BootNs;
 pub(super) use process::*;
 pub(super) use sandbox::*;
 pub(super) use socket::*;
+pub use socket::{message_pair, receive, send};
 pub(super) use timer::*;
 
 /// Reads `CLOCK_BOOTTIME`, which keeps counting during suspend and cannot be set.

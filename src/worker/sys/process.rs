@@ -10,7 +10,7 @@ use super::check;
 
 /// Starts a new session, which detaches this process from the terminal and its signals.
 #[allow(unsafe_code, reason = "std cannot start a process in a session of its own")]
-pub(in crate::worker) fn own_session() -> io::Result<()> {
+pub(in crate::worker) fn start_session() -> io::Result<()> {
     // SAFETY: the call takes no arguments and accesses no memory.
     check(unsafe { libc::setsid() }).map(drop)
 }
@@ -42,7 +42,7 @@ extern "C" fn on_child(_: libc::c_int) {
 }
 
 /// Prevents these signals from terminating this process.
-pub(in crate::worker) fn shrug_off(signals: &[i32]) -> io::Result<()> {
+pub(in crate::worker) fn ignore_signals(signals: &[i32]) -> io::Result<()> {
     signals.iter().try_for_each(|&signal| catch(signal, on_signal))
 }
 

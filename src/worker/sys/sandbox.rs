@@ -1,4 +1,4 @@
-//! System calls that set up a cell, the sandbox process in which a task runs.
+//! System calls that set up a sandbox, the process in which a task runs.
 
 use std::fs;
 use std::io;
@@ -77,7 +77,7 @@ pub(in crate::worker) fn mount_own_proc() -> io::Result<()> {
     // SAFETY: the strings are constants, and null is passed only for ignored arguments.
     unsafe {
         // Making /proc private keeps the new mount in this namespace. All other mounts stay shared,
-        // so a task's own mounts affect the whole machine, as they would without a cell.
+        // so a task's own mounts affect the whole machine, as they would without a sandbox.
         check(libc::mount(ptr::null(), path, ptr::null(), libc::MS_PRIVATE, ptr::null()))?;
         check(libc::mount(proc, path, proc, flags, ptr::null()))?;
     }

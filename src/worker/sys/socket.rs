@@ -19,7 +19,7 @@ const _: () = assert!(size_of::<RawFd>() == 4);
 
 /// Creates a non-blocking pair of message sockets.
 #[allow(unsafe_code, reason = "std has stream and datagram pairs only")]
-pub(in crate::worker) fn message_pair() -> io::Result<(OwnedFd, OwnedFd)> {
+pub fn message_pair() -> io::Result<(OwnedFd, OwnedFd)> {
     let mut fds: [RawFd; 2] = [-1; 2];
     let kind = libc::SOCK_SEQPACKET | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
     // SAFETY: `fds` has space for two descriptors, and they have no other owner.
@@ -43,11 +43,7 @@ const CONTROL_BYTES: usize = {
 
 /// Sends one whole message with copies of `fds`.
 #[allow(unsafe_code, reason = "std cannot pass descriptors")]
-pub(in crate::worker) fn send(
-    socket: BorrowedFd<'_>,
-    bytes: &[u8],
-    fds: &[BorrowedFd<'_>],
-) -> io::Result<()> {
+pub fn send(socket: BorrowedFd<'_>, bytes: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     let fds_count = u32::try_from(fds.len()).unwrap_or(u32::MAX);
     assert!(fds_count <= FDS_MAX, "a message carries the pipes of one task");
     let mut part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
@@ -78,10 +74,7 @@ pub(in crate::worker) fn send(
 
 /// Receives one whole message and its descriptors. A size of zero means end of file.
 #[allow(unsafe_code, reason = "std cannot receive descriptors")]
-pub(in crate::worker) fn receive(
-    socket: BorrowedFd<'_>,
-    buffer: &mut [u8],
-) -> io::Result<(usize, Vec<OwnedFd>)> {
+pub fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<(usize, Vec<OwnedFd>)> {
     let mut part = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
     let mut control = Control([0; 64]);
     let mut fds = Vec::new();

@@ -34,7 +34,7 @@ pub(super) fn evaluate(
 ) -> Result<Outputs, Failure> {
     let outputs = texts.iter().map(|(name, text)| {
         let value = quorate_expression::evaluate(text, known)
-            .map_err(|error| Failure::lasting(format!("outputs.{name}: {error}")))?;
+            .map_err(|error| Failure::permanent(format!("outputs.{name}: {error}")))?;
         Ok((name.clone(), value))
     });
     outputs.collect()
@@ -42,14 +42,14 @@ pub(super) fn evaluate(
 
 /// The identity of an attempt, read from its environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct AttemptIdentity {
     /// The fencing token, which lets an external system reject an older attempt.
     pub(super) token: String,
     /// The idempotency key, which is the same for every attempt of the task.
     pub(super) key: String,
 }
 
-impl Told {
+impl AttemptIdentity {
     fn of_this_process() -> Self {
         let read = |name: &str| std::env::var(name).unwrap_or_default();
         Self { token: read("QUORATE_FENCING_TOKEN"), key: read("QUORATE_IDEMPOTENCY_KEY") }
@@ -60,24 +60,24 @@ impl Told {
 pub(crate) fn run(kind: &str, spec: &Path) -> ExitCode {
     let done = read(spec).and_then(|spec| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| Failure::passing(error.to_string()))?;
-        runtime.block_on(super::carry_out(kind, spec, &Told::of_this_process()))
+        let runtime = runtime.map_err(|error| Failure::transient(error.to_string()))?;
+        runtime.block_on(super::execute(kind, spec, &AttemptIdentity::of_this_process()))
     });
     match done.and_then(put_out) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            say(format_args!("quorate: {kind}: {}", failure.message()));
-            if failure.may_pass() { MAY_PASS.into() } else { ExitCode::FAILURE }
+            log_line(format_args!("quorate: {kind}: {}", failure.message()));
+            if failure.is_transient() { MAY_PASS.into() } else { ExitCode::FAILURE }
         }
     }
 }
 
 fn read(spec: &Path) -> Result<Value, Failure> {
     let failed = |error: &dyn std::fmt::Display| {
-        Failure::lasting(format!("cannot read task spec {}: {error}", spec.display()))
+        Failure::permanent(format!("cannot read task spec {}: {error}", spec.display()))
     };
     if let Ok(text) = std::env::var(SPEC) {
-        return serde_json::from_str(&text).map_err(|error| Failure::lasting(error.to_string()));
+        return serde_json::from_str(&text).map_err(|error| Failure::permanent(error.to_string()));
     }
     let mut text = String::new();
     let file = File::open(spec).map_err(|error| failed(&error))?;
@@ -89,13 +89,14 @@ fn put_out(outputs: Outputs) -> Result<(), Failure> {
     if outputs.is_empty() {
         return Ok(());
     }
-    let failed = |error: std::io::Error| Failure::lasting(format!("cannot write outputs: {error}"));
+    let failed =
+        |error: std::io::Error| Failure::permanent(format!("cannot write outputs: {error}"));
     let path = std::env::var_os(MARKER)
-        .ok_or_else(|| Failure::lasting(format!("cannot write outputs: {MARKER} is not set")))?;
+        .ok_or_else(|| Failure::permanent(format!("cannot write outputs: {MARKER} is not set")))?;
     std::fs::write(path, Value::Object(outputs).to_string()).map_err(failed)
 }
 
 /// Writes a line to the task log. A closed stderr does not fail the task.
-pub(super) fn say(line: impl std::fmt::Display) {
+pub(super) fn log_line(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }

@@ -49,19 +49,19 @@ fn read(params: &Value) -> Result<Params, String> {
 }
 
 /// Checks for the file and returns the outputs.
-pub(super) fn carry_out(params: &Value) -> Result<Outputs, Failure> {
-    let Params { path, unchanged_for_ms } = read(params).map_err(Failure::lasting)?;
+pub(super) fn execute(params: &Value) -> Result<Outputs, Failure> {
+    let Params { path, unchanged_for_ms } = read(params).map_err(Failure::permanent)?;
     let found = find_files(&path);
     let quiet = Duration::from_millis(unchanged_for_ms);
     for (file, about) in &found {
         // A modification time in the future counts as now: the writer's clock is ahead.
         let age = about.modified().ok().and_then(|at| SystemTime::now().duration_since(at).ok());
         if !quiet.is_zero() && age.unwrap_or_default() < quiet {
-            return Err(Failure::passing(format!("{} is still being written", file.display())));
+            return Err(Failure::transient(format!("{} is still being written", file.display())));
         }
     }
     let Some((first, about)) = found.first() else {
-        return Err(Failure::passing(format!("no file matches {path}")));
+        return Err(Failure::transient(format!("no file matches {path}")));
     };
     let told = [
         ("path", json!(first.to_string_lossy())),
@@ -79,7 +79,7 @@ mod tests {
 
     fn look(path: &str, unchanged_for_ms: u64) -> Result<Value, String> {
         let params = json!({"path": path, "unchanged_for_ms": unchanged_for_ms});
-        carry_out(&params).map(Value::from).map_err(|failure| failure.message().to_owned())
+        execute(&params).map(Value::from).map_err(|failure| failure.message().to_owned())
     }
 
     #[test]

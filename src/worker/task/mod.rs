@@ -1,5 +1,5 @@
 //! Task kinds. Each kind has its own module and an entry in [`Kinds::single`]. A kind that Quorate
-//! executes itself, instead of running an external program, also has an arm in [`carry_out`].
+//! executes itself, instead of running an external program, also has an arm in [`execute`].
 
 mod child;
 mod file;
@@ -77,14 +77,14 @@ impl Invocation {
 }
 
 /// Runs a built-in task in its child process.
-async fn carry_out(kind: &str, spec: Value, told: &Told) -> Result<Outputs, Failure> {
+async fn execute(kind: &str, spec: Value, told: &Told) -> Result<Outputs, Failure> {
     match kind {
-        "http" => http::carry_out(spec, told).await,
-        "file" => file::carry_out(&spec),
-        "look" => sensor::carry_out(spec, told).await,
+        "http" => http::execute(spec, told).await,
+        "file" => file::execute(&spec),
+        "look" => sensor::execute(spec, told).await,
         #[cfg(feature = "sql")]
-        "sql" => sql::carry_out(spec, told).await,
-        other => Err(Failure::lasting(format!("{other:?} is not a built-in task kind"))),
+        "sql" => sql::execute(spec, told).await,
+        other => Err(Failure::permanent(format!("{other:?} is not a built-in task kind"))),
     }
 }
 
@@ -108,7 +108,7 @@ impl Kinds {
     pub(crate) fn new(path: &str, settings: Settings) -> Self {
         LazyLock::force(&PROGRAM);
         let mut all = Self::single(path, settings.clone());
-        all.kinds.push(Box::new(sensor::Look::new(path, settings)));
+        all.kinds.push(Box::new(sensor::Sensor::new(path, settings)));
         all
     }
 

@@ -21,14 +21,14 @@ use super::{Context, Invocation, Kinds, Settings, TaskKind};
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Params {
-    looks: Vec<Asked>,
-    condition: Joined,
+    looks: Vec<CheckParams>,
+    condition: Condition,
     response: Vec<Value>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Asked {
+struct CheckParams {
     kind: String,
     params: Value,
 }
@@ -36,7 +36,7 @@ struct Asked {
 /// A boolean combination of checks, which are referenced by index.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Joined {
+enum Condition {
     All(Vec<Self>),
     Any(Vec<Self>),
     #[serde(untagged)]
@@ -47,22 +47,22 @@ enum Joined {
 #[derive(Debug, Serialize, Deserialize)]
 struct Spec {
     looks: Vec<(String, Value)>,
-    condition: Joined,
+    condition: Condition,
 }
 
 /// The kind `look`.
-pub(super) struct Look {
+pub(super) struct Sensor {
     /// The task kinds available as checks.
     kinds: Kinds,
 }
 
-impl Look {
+impl Sensor {
     pub(super) fn new(path: &str, settings: Settings) -> Self {
         Self { kinds: Kinds::single(path, settings) }
     }
 }
 
-impl TaskKind for Look {
+impl TaskKind for Sensor {
     fn name(&self) -> &'static str {
         "look"
     }
@@ -72,7 +72,7 @@ impl TaskKind for Look {
             .map_err(|error| format!("invalid parameters for a sensor task: {error}"))?;
         response.resize(looks.len(), Value::Null);
         let specs =
-            looks.into_iter().zip(response).map(|(Asked { kind, mut params }, response)| {
+            looks.into_iter().zip(response).map(|(CheckParams { kind, mut params }, response)| {
                 if !response.is_null() {
                     params["response"] = response;
                 }
@@ -90,7 +90,7 @@ impl TaskKind for Look {
 
 /// The state of a condition.
 #[derive(Debug)]
-enum Standing {
+enum ConditionState {
     /// A deciding check has not finished yet.
     Open,
     /// The condition is satisfied by these checks.
@@ -99,23 +99,23 @@ enum Standing {
 }
 
 /// Runs all checks concurrently until the condition is decided.
-pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failure> {
+pub(super) async fn execute(spec: Value, told: &Told) -> Result<Outputs, Failure> {
     let Spec { looks, condition } =
-        Spec::deserialize(spec).map_err(|error| Failure::lasting(error.to_string()))?;
+        Spec::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
     let mut found: Vec<Option<Result<Outputs, Failure>>> = vec![None; looks.len()];
     let looks = looks.into_iter().enumerate().map(async |(at, (kind, spec))| {
         // Give each check its own idempotency key, so that a server can tell them apart.
         let told = Told { key: format!("{}#{at}", told.key), token: told.token.clone() };
         // Boxed because the call is recursive, although workflow files cannot nest sensors.
-        (at, Box::pin(super::carry_out(&kind, spec, &told)).await)
+        (at, Box::pin(super::execute(&kind, spec, &told)).await)
     });
     let mut looks: FuturesUnordered<_> = looks.collect();
     while let Some((at, one)) = looks.next().await {
         found[at] = Some(one);
         match condition.judge(&found) {
-            Standing::Open => {}
-            Standing::Lacks(failure) => return Err(failure),
-            Standing::Holds(by) => {
+            ConditionState::Open => {}
+            ConditionState::Lacks(failure) => return Err(failure),
+            ConditionState::Holds(by) => {
                 let mut outputs = Outputs::new();
                 for (name, value) in
                     by.into_iter().filter_map(|at| found[at].take()?.ok()).flatten()
@@ -126,17 +126,17 @@ pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failu
             }
         }
     }
-    Err(Failure::lasting("the sensor has no checks"))
+    Err(Failure::permanent("the sensor has no checks"))
 }
 
-impl Joined {
-    fn judge(&self, found: &[Option<Result<Outputs, Failure>>]) -> Standing {
+impl Condition {
+    fn judge(&self, found: &[Option<Result<Outputs, Failure>>]) -> ConditionState {
         match self {
             Self::One(at) => match found.get(*at) {
-                Some(None) => Standing::Open,
-                Some(Some(Ok(_))) => Standing::Holds(vec![*at]),
-                Some(Some(Err(failure))) => Standing::Lacks(failure.clone()),
-                None => Standing::Lacks(Failure::lasting(format!(
+                Some(None) => ConditionState::Open,
+                Some(Some(Ok(_))) => ConditionState::Holds(vec![*at]),
+                Some(Some(Err(failure))) => ConditionState::Lacks(failure.clone()),
+                None => ConditionState::Lacks(Failure::permanent(format!(
                     "the sensor has no check number {at}"
                 ))),
             },
@@ -144,23 +144,23 @@ impl Joined {
                 let (mut by, mut is_open) = (Vec::new(), false);
                 for part in parts {
                     match part.judge(found) {
-                        Standing::Open => is_open = true,
-                        Standing::Holds(more) => by.extend(more),
-                        lacks @ Standing::Lacks(_) => return lacks,
+                        ConditionState::Open => is_open = true,
+                        ConditionState::Holds(more) => by.extend(more),
+                        lacks @ ConditionState::Lacks(_) => return lacks,
                     }
                 }
-                if is_open { Standing::Open } else { Standing::Holds(by) }
+                if is_open { ConditionState::Open } else { ConditionState::Holds(by) }
             }
             Self::Any(parts) => {
                 let (mut lacks, mut is_open) = (Vec::new(), false);
                 for part in parts {
                     match part.judge(found) {
-                        Standing::Open => is_open = true,
-                        holds @ Standing::Holds(_) => return holds,
-                        Standing::Lacks(failure) => lacks.push(failure),
+                        ConditionState::Open => is_open = true,
+                        holds @ ConditionState::Holds(_) => return holds,
+                        ConditionState::Lacks(failure) => lacks.push(failure),
                     }
                 }
-                if is_open { Standing::Open } else { Standing::Lacks(joined(&lacks)) }
+                if is_open { ConditionState::Open } else { ConditionState::Lacks(joined(&lacks)) }
             }
         }
     }
@@ -170,8 +170,8 @@ impl Joined {
 fn joined(lacks: &[Failure]) -> Failure {
     let words: Vec<&str> = lacks.iter().map(Failure::message).collect();
     let words = words.join("; ");
-    let may_pass = lacks.iter().any(Failure::may_pass);
-    if may_pass { Failure::passing(words) } else { Failure::lasting(words) }
+    let may_pass = lacks.iter().any(Failure::is_transient);
+    if may_pass { Failure::transient(words) } else { Failure::permanent(words) }
 }
 
 #[cfg(test)]
@@ -182,15 +182,15 @@ mod tests {
 
     #[test]
     fn does_not_wait_for_slow_checks_once_decided() {
-        let (there, gone) = (Some(Ok(Outputs::new())), Some(Err(Failure::passing("gone"))));
+        let (there, gone) = (Some(Ok(Outputs::new())), Some(Err(Failure::transient("gone"))));
         let (any, all) = (json!({"any": [0, 1]}), json!({"all": [0, 1]}));
         let judge = |condition: &Value, found| {
-            Joined::deserialize(condition).unwrap().judge(&[found, None])
+            Condition::deserialize(condition).unwrap().judge(&[found, None])
         };
-        assert!(matches!(judge(&any, there.clone()), Standing::Holds(by) if by == [0]));
-        assert!(matches!(judge(&any, gone.clone()), Standing::Open));
-        assert!(matches!(judge(&all, there), Standing::Open));
-        assert!(matches!(judge(&all, gone), Standing::Lacks(_)));
+        assert!(matches!(judge(&any, there.clone()), ConditionState::Holds(by) if by == [0]));
+        assert!(matches!(judge(&any, gone.clone()), ConditionState::Open));
+        assert!(matches!(judge(&all, there), ConditionState::Open));
+        assert!(matches!(judge(&all, gone), ConditionState::Lacks(_)));
     }
 
     #[tokio::test]
@@ -201,7 +201,7 @@ mod tests {
             let looks = ["a", "b", "c"];
             let looks = looks.map(|name| json!(["file", {"path": path(name)}]));
             let spec = json!({"looks": looks, "condition": condition});
-            let found = carry_out(spec, &Told::default()).await;
+            let found = execute(spec, &Told::default()).await;
             found.map(|found| found["path"].clone()).map_err(|failure| failure.message().to_owned())
         };
         let lacks = |name: &str| format!("no file matches {}", path(name));

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::fixture::*;
 use crate::protocol::secret::{Secret, Secrets};
-use crate::worker::attempt::{BaseEnv, Departure, Host, Prepared, Workspaces, memo_of, prepare};
+use crate::worker::attempt::{BaseEnv, Host, Prepared, Termination, Workspaces, memo_of, prepare};
 use crate::worker::keeper::Key;
 use crate::worker::logs::Logs;
 use crate::worker::task::{Kinds, Settings};
@@ -307,7 +307,7 @@ async fn start_after_lease_expiry_is_returned() {
     let Prepared { pipes, attempt, .. } = prepare(start, Key(1), &host).unwrap();
     drop(pipes);
     let (sender, departure) = oneshot::channel();
-    assert!(sender.send(Departure::NotBegun).is_ok());
+    assert!(sender.send(Termination::NotBegun).is_ok());
     assert_eq!(attempt.watch(departure).await.outcome, Outcome::Returned);
 }
 

@@ -9,7 +9,7 @@ use quorate_model::{Containment, DurationMs};
 
 use super::fixture::*;
 use super::keeper::{lend, note, spawn};
-use crate::worker::keeper::{Keeper, Note, Order};
+use crate::worker::keeper::{Keeper, KeeperEvent, KeeperRequest};
 use crate::worker::sys;
 
 /// Task starts per round.
@@ -102,13 +102,13 @@ async fn start_contained() {
     let dir = tempfile::tempdir().unwrap();
     let mut keeper = Keeper::start(&keeper_program(), dir.path()).unwrap();
     let welcome = note(&mut keeper).await;
-    assert!(matches!(welcome, Note::Welcome { containment: Containment::Pidns, .. }));
-    assert_eq!(note(&mut keeper).await, Note::Ready);
+    assert!(matches!(welcome, KeeperEvent::Welcome { containment: Containment::Pidns, .. }));
+    assert_eq!(note(&mut keeper).await, KeeperEvent::Ready);
     lend(&keeper, 10, sys::boottime().after(DurationMs(600_000))).await;
     for key in 0..STARTS {
         spawn(&keeper, key, 10).await;
-        let Note::Exited(exit) = note(&mut keeper).await else { panic!() };
-        keeper.send(&Order::Forget(vec![exit.key]), &[]).await.unwrap();
+        let KeeperEvent::Exited(exit) = note(&mut keeper).await else { panic!() };
+        keeper.send(&KeeperRequest::Forget(vec![exit.key]), &[]).await.unwrap();
     }
     keeper.end().await;
     // A thread reaps the keeper, and its CPU time counts only after that.

@@ -108,7 +108,7 @@ impl Servers for Lines {
         Ok(Link { to_leader, from_leader })
     }
 
-    async fn files(&self, _address: &str) -> io::Result<replicas::Line> {
+    async fn files(&self, _address: &str) -> io::Result<replicas::FileConnection> {
         Err(io::ErrorKind::ConnectionRefused.into())
     }
 }

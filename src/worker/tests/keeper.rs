@@ -9,7 +9,9 @@ use quorate_model::{DurationMs, Epoch, WorkerId};
 use super::fixture::*;
 use super::processes::{children, keeper_in};
 use crate::protocol::messages::FromWorker;
-use crate::worker::keeper::{Invocation, Keeper, Key, Memo, Note, Order, Spawn, Term};
+use crate::worker::keeper::{
+    Invocation, Keeper, KeeperEvent, KeeperRequest, Key, LeaseGrant, Memo, Spawn,
+};
 use crate::worker::lease::BootNs;
 use crate::worker::sys;
 
@@ -18,7 +20,7 @@ use crate::worker::sys;
 async fn keeper_starts_nothing_without_a_valid_lease() {
     let dir = tempfile::tempdir().unwrap();
     let mut keeper = start_keeper(&dir).await;
-    let late = |key| Note::Late { key: Key(key) };
+    let late = |key| KeeperEvent::Late { key: Key(key) };
     spawn(&keeper, 1, 10).await;
     assert_eq!(note(&mut keeper).await, late(1), "no lease yet");
 
@@ -27,10 +29,10 @@ async fn keeper_starts_nothing_without_a_valid_lease() {
     spawn(&keeper, 2, 9).await;
     assert_eq!(note(&mut keeper).await, late(2), "another epoch");
     spawn(&keeper, 3, 10).await;
-    assert!(matches!(note(&mut keeper).await, Note::Exited(exit) if exit.key == Key(3)));
+    assert!(matches!(note(&mut keeper).await, KeeperEvent::Exited(exit) if exit.key == Key(3)));
 
     lend(&keeper, 10, now.after(DurationMs(200))).await;
-    let over = Note::Over { epoch: Epoch(10) };
+    let over = KeeperEvent::Over { epoch: Epoch(10) };
     assert_eq!(note(&mut keeper).await, over);
     spawn(&keeper, 4, 10).await;
     assert_eq!(note(&mut keeper).await, late(4), "the lease has expired");
@@ -40,7 +42,7 @@ async fn keeper_starts_nothing_without_a_valid_lease() {
     assert_eq!(note(&mut keeper).await, late(5), "an expired lease is not revived");
     lend(&keeper, 11, now.after(LONG)).await;
     spawn(&keeper, 6, 11).await;
-    assert!(matches!(note(&mut keeper).await, Note::Exited(exit) if exit.key == Key(6)));
+    assert!(matches!(note(&mut keeper).await, KeeperEvent::Exited(exit) if exit.key == Key(6)));
     keeper.end().await;
 }
 
@@ -53,9 +55,9 @@ async fn later_agent_does_not_resume_a_released_registration() {
     lend(&keeper, 10, sys::boottime().after(LONG)).await;
     drop(keeper);
     let mut next = Keeper::find_or_start(&keeper_program(), dir.path()).unwrap();
-    let Note::Welcome { term, .. } = note(&mut next).await else { panic!() };
+    let KeeperEvent::Welcome { term, .. } = note(&mut next).await else { panic!() };
     assert_eq!(term.map(|term| term.epoch), Some(Epoch(10)));
-    next.send(&Order::Revoke, &[]).await.unwrap();
+    next.send(&KeeperRequest::Revoke, &[]).await.unwrap();
     drop(next);
     // The keeper is no longer needed and may be exiting, so either it or a new one answers.
     let (last, welcome) = loop {
@@ -64,7 +66,7 @@ async fn later_agent_does_not_resume_a_released_registration() {
             break (last, welcome);
         }
     };
-    assert!(matches!(welcome, Note::Welcome { term: None, .. }), "{welcome:?}");
+    assert!(matches!(welcome, KeeperEvent::Welcome { term: None, .. }), "{welcome:?}");
     last.end().await;
 }
 
@@ -83,7 +85,7 @@ async fn keeper_drops_the_registration_before_it_is_released() {
     assert_eq!(said, Some(FromWorker::Release));
     let mut next = Keeper::find_or_start(&keeper_program(), &world.worker_dir()).unwrap();
     let welcome = note(&mut next).await;
-    assert!(matches!(welcome, Note::Welcome { term: None, .. }), "{welcome:?}");
+    assert!(matches!(welcome, KeeperEvent::Welcome { term: None, .. }), "{welcome:?}");
     drop((next, line));
     stopping.await.unwrap();
 }
@@ -103,8 +105,8 @@ async fn keeper_does_not_leak_resources() {
         if key < AT_ONCE {
             continue;
         }
-        let Note::Exited(exit) = note(&mut keeper).await else { panic!() };
-        keeper.send(&Order::Forget(vec![exit.key]), &[]).await.unwrap();
+        let KeeperEvent::Exited(exit) = note(&mut keeper).await else { panic!() };
+        keeper.send(&KeeperRequest::Forget(vec![exit.key]), &[]).await.unwrap();
         if key == STARTS / 10 {
             before = Some(footprint(pid));
         }
@@ -131,19 +133,19 @@ async fn start_keeper(dir: &tempfile::TempDir) -> Keeper {
     let program = keeper_program();
     let mut keeper = Keeper::start(&program, dir.path()).unwrap();
     let welcome = note(&mut keeper).await;
-    let Note::Welcome { term: None, .. } = welcome else { panic!("{welcome:?}") };
-    assert_eq!(note(&mut keeper).await, Note::Ready);
+    let KeeperEvent::Welcome { term: None, .. } = welcome else { panic!("{welcome:?}") };
+    assert_eq!(note(&mut keeper).await, KeeperEvent::Ready);
     keeper
 }
 
-pub(super) async fn note(keeper: &mut Keeper) -> Note {
+pub(super) async fn note(keeper: &mut Keeper) -> KeeperEvent {
     tokio::time::timeout(PATIENCE, keeper.next()).await.unwrap().unwrap().unwrap().0
 }
 
 pub(super) async fn lend(keeper: &Keeper, epoch: u64, deadline: BootNs) {
     let (worker, epoch, warning) = (WorkerId(1), Epoch(epoch), deadline);
-    let term = Term { worker, epoch, span: LONG, warning, deadline };
-    keeper.send(&Order::Lease(term), &[]).await.unwrap();
+    let term = LeaseGrant { worker, epoch, span: LONG, warning, deadline };
+    keeper.send(&KeeperRequest::Lease(term), &[]).await.unwrap();
 }
 
 /// Starts a task that does nothing.
@@ -165,5 +167,5 @@ pub(super) async fn start(
     let ((read, write), other) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
     let fds = [write.as_fd(), other.1.as_fd(), read.as_fd(), other.0.as_fd()];
     let spawn = Spawn { key, epoch, program, memo, forget };
-    keeper.send(&Order::Start(spawn), &fds).await.unwrap();
+    keeper.send(&KeeperRequest::Start(spawn), &fds).await.unwrap();
 }

@@ -12,7 +12,7 @@ use quorate_model::{Containment, Dispatch, DurationMs, Epoch, Outcome};
 use super::fixture::*;
 use super::processes::keeper_in;
 use crate::protocol::messages::{FromWorker, StartTask, ToWorker};
-use crate::worker::keeper::{LASTING, LOCK, Note, SOCKET, VERSION, encode};
+use crate::worker::keeper::{KeeperEvent, LASTING, LOCK, SOCKET, VERSION, encode};
 use crate::worker::sys;
 
 /// Long enough to start a few tasks under it.
@@ -244,7 +244,7 @@ pub(super) fn be_a_strange_keeper(dir: &Path) {
     assert_eq!(sys::poll(&[sys::Poll::readable(listener.as_fd())], patience), [true]);
     let agent = sys::accept(listener.as_fd()).unwrap();
     let containment = Containment::Pidns;
-    let welcome = Note::Welcome { version: VERSION + 1, containment, term: None };
+    let welcome = KeeperEvent::Welcome { version: VERSION + 1, containment, term: None };
     sys::send(agent.as_fd(), &encode(&welcome).unwrap(), &[]).unwrap();
     std::thread::sleep(PATIENCE);
 }

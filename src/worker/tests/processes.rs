@@ -14,7 +14,7 @@ use super::fixture::*;
 use super::keeper::{note, start};
 use crate::protocol::messages::{FromWorker, ToWorker};
 use crate::worker::attempt::memo_of;
-use crate::worker::keeper::{Keeper, Note};
+use crate::worker::keeper::{Keeper, KeeperEvent};
 use crate::worker::{Worker, WorkerHandle, sys};
 
 /// The lease of a [`worker_process`](super::worker_process).
@@ -262,7 +262,7 @@ async fn finished_attempt_does_not_hide_running_attempt() {
     // attempt.
     let worker_dir = process.dir.path().join("worker");
     let mut keeper = Keeper::find_or_start(&keeper_program(), &worker_dir).unwrap();
-    while note(&mut keeper).await != Note::Ready {}
+    while note(&mut keeper).await != KeeperEvent::Ready {}
     let second = format!("sleep {} & {}", process.token, until_there(&runs_on));
     let argv = ["/bin/sh", "-c", &second].map(str::to_owned).to_vec();
     start(&keeper, 1_000, Epoch(10), argv, memo_of(dispatch(0, 2, 12), 1_000)).await;
@@ -366,16 +366,16 @@ fn stop(pids: impl IntoIterator<Item = u32>) {
 #[tokio::test]
 async fn with_everything_frozen_the_kernel_ends_the_tasks_when_the_lease_ends() {
     let process = WorkerProcess::stubborn(Containment::Pidns).await;
-    let Some(_ice) = Ice::around(&process.everything()) else {
+    let Some(_ice) = FrozenCgroup::around(&process.everything()) else {
         return skip("cgroups are unavailable");
     };
     process.assert_ends_with_its_lease().await;
 }
 
 /// A control group whose processes are frozen until this is dropped.
-struct Ice(PathBuf);
+struct FrozenCgroup(PathBuf);
 
-impl Ice {
+impl FrozenCgroup {
     /// Freezes the processes. Returns `None` if cgroups are unavailable.
     fn around(pids: &[u32]) -> Option<Self> {
         let roots = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].map(Path::new);
@@ -391,7 +391,7 @@ impl Ice {
     }
 }
 
-impl Drop for Ice {
+impl Drop for FrozenCgroup {
     fn drop(&mut self) {
         let _ = fs::write(self.0.join("cgroup.freeze"), "0");
         let _ = fs::write(self.0.join("cgroup.kill"), "1");
@@ -541,7 +541,7 @@ pub(super) fn keeper_in(dir: &Path) -> u32 {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let dir = dir.to_str().unwrap();
     let mut keepers = processes_with(dir);
-    // Its cells have the same arguments; they are its children.
+    // Its sandboxes have the same arguments; they are its children.
     let parents: Vec<_> = keepers.iter().map(|pid| (*pid, parent(*pid))).collect();
     keepers.retain(|pid| {
         let parent = parents.iter().find(|(child, _)| child == pid).unwrap().1;

@@ -13,7 +13,7 @@ use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
 use crate::cli::session::scratch::Scratch;
 use crate::cli::{Cli, Verb, dispatch, parse};
-use crate::server::snapshot_backend::Past;
+use crate::server::snapshot_backend::SnapshotBackend;
 
 /// Arguments of `quorate at`.
 #[derive(Clone, Debug, clap::Args)]
@@ -52,7 +52,7 @@ pub(crate) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
         fetch(global, Some(entry), &file).await?;
         let folder = scratch.path().join("history");
         let past = tokio::task::spawn_blocking(move || unpack(&file, &folder)).await??;
-        let router = quorate_api::router(Arc::new(Past::new(past)), Gate::Loopback);
+        let router = quorate_api::router(Arc::new(SnapshotBackend::new(past)), Gate::Loopback);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         tokio::spawn(async move { axum::serve(listener, router).await });

@@ -13,7 +13,7 @@ use crate::cli::render::output::{
     BOLD, Cell, Item, OutputArgs, PLAIN, print_id, print_list, print_one,
 };
 use crate::cli::render::rows::age;
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::Exit;
 use crate::cli::session::options::{Global, key_value};
@@ -92,11 +92,11 @@ pub(crate) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Resul
             let options = options.into_iter().collect();
             let set = client.put_channel(&name, &kind, &options, when.as_ref(), every.as_deref());
             print_id(&mut out, &output, "channel", &name, &set.await?)?;
-            say(format_args!("to test it, run: quorate channel test {name}"));
+            eprint_line(format_args!("to test it, run: quorate channel test {name}"));
         }
         ChannelVerb::Get(GetArgs { name, output }) => {
             let found = client.channel(&name).await?;
-            if !output.is_for_people() {
+            if !output.is_human_readable() {
                 print_one(&mut out, &output, &found, now_ms())?;
             } else {
                 print(&mut out, &found)?;
@@ -109,7 +109,7 @@ pub(crate) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Resul
         ChannelVerb::Rm(args) => return setting::rm::<Channel>(&client, &args).await,
         ChannelVerb::Test(TestArgs { name }) => {
             client.test_channel(&name).await?;
-            say(format_args!("sent a test notification to channel {name}"));
+            eprint_line(format_args!("sent a test notification to channel {name}"));
         }
     }
     out.flush()?;

@@ -12,7 +12,7 @@ use super::upgrade::{self, UpgradeVerb};
 use crate::cli::render::output::{
     BOLD, GREEN, OutputArgs, PLAIN, RED, counted, print_done, print_id, print_list, size,
 };
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::confirm::confirm;
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
@@ -98,7 +98,7 @@ pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
     match verb {
         ClusterVerb::Status(args) => {
             let view = fetch_status(&client, &args).await?;
-            if args.is_for_people() {
+            if args.is_human_readable() {
                 print_status(&mut out, &args, &view, &upgrade::status(global, &client).await?)?;
             } else {
                 print_id(&mut out, &args, "cluster", &view.id, &view)?;
@@ -117,13 +117,16 @@ pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;
-            say(format_args!("node {} will become a voter once it has caught up", args.node));
+            eprint_line(format_args!(
+                "node {} will become a voter once it has caught up",
+                args.node
+            ));
             print_done(&mut out, &args.output, MEMBER, &args.node)?;
         }
         ClusterVerb::Remove(args) => {
             confirm_removal(global, &client, args.node).await?;
             client.remove_member(args.node).await?;
-            say(format_args!(
+            eprint_line(format_args!(
                 "removed node {}; it will stop by itself, then you can empty its data directory",
                 args.node
             ));
@@ -152,7 +155,7 @@ const MEMBER: &str = "member";
 /// and hides a leader that has no quorum.
 async fn fetch_status(client: &Client, args: &OutputArgs) -> Result<ClusterView, Error> {
     let mut view = client.cluster().await?;
-    if args.is_for_people() {
+    if args.is_human_readable() {
         view.members = client.members().await?;
         view.leader = view.leader.filter(|_| view.quorate);
         view.members.iter_mut().for_each(|member| member.leader &= view.quorate);

@@ -7,7 +7,7 @@ use quorate_api::page::Page;
 use serde::Serialize;
 
 use crate::cli::render::output::{Cell, Item, OutputArgs, print_list};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::context::{self, Cluster, Contexts};
 use crate::cli::session::exit::Exit;
@@ -90,7 +90,7 @@ pub(crate) fn config(global: &Global, verb: ConfigVerb) -> anyhow::Result<Exit> 
             connect::addresses(global)?.iter().try_for_each(|one| writeln!(out, "{one}"))?;
             out.flush()?;
             if let Some(path) = context::path() {
-                say(format_args!("contexts are stored in {}", path.display()));
+                eprint_line(format_args!("contexts are stored in {}", path.display()));
             }
         }
     }

@@ -272,7 +272,7 @@ fn syncs(times: io::Result<Vec<Duration>>) -> Finding {
 
 /// Fetches the cluster status, if a node is reachable.
 fn ask(global: &Global) -> Option<ClusterView> {
-    let client = connect::to(global, connect::addresses(global).ok()?).ok()?;
+    let client = connect::client_for(global, connect::addresses(global).ok()?).ok()?;
     let client = client.with_deadline(ANSWER_MAX).with_stale(true);
     let mut found = None;
     let asked = block_on(async {

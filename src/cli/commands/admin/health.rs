@@ -74,7 +74,7 @@ pub(crate) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Resu
 }
 
 fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
-    let client = connect::to(global, vec![member.address.clone()])?;
+    let client = connect::client_for(global, vec![member.address.clone()])?;
     Ok(client.with_deadline(NODE_DEADLINE))
 }
 

@@ -3,7 +3,7 @@
 use quorate_api::client::Error;
 
 use super::secret;
-use crate::cli::render::stdio::say;
+use crate::cli::render::stdio::eprint_line;
 use crate::cli::session::connect;
 use crate::cli::session::context::{Cluster, Contexts};
 use crate::cli::session::exit::{Exit, Failure};
@@ -40,9 +40,9 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
             .into());
     }
     let mut contexts = Contexts::read()?;
-    let (name, nodes) = meant(global, args, &contexts)?;
+    let (name, nodes) = selected(global, args, &contexts)?;
     let before = contexts.find(&name).ok().cloned().unwrap_or_default();
-    if before.asks_a_command() {
+    if before.has_credential_command() {
         let message = format!("context {name} gets its token from a command");
         let failure = Failure::new(Exit::Usage, message);
         return Err(failure
@@ -58,15 +58,15 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
     // Probe before prompting: the cluster may be unreachable or may not require a token.
     let token = match connect::client(&asked).await?.me().await {
         Ok(_) => {
-            say(format_args!("{name} does not require a token"));
-            before.kept_token()
+            eprint_line(format_args!("{name} does not require a token"));
+            before.stored_token()
         }
         Err(Error::Problem(problem)) if problem.code == "unauthorized" => {
             let token = secret::ask(&format!("token for {name}"), &format!("login {name}"))?;
             let token = Some(token.trim().to_owned());
             let asked = Global { token: token.clone(), ..asked };
             let me = connect::client(&asked).await?.me().await?;
-            say(format_args!("logged in to {name} as {} with role {}", me.name, me.role));
+            eprint_line(format_args!("logged in to {name} as {} with role {}", me.name, me.role));
             token
         }
         Err(error) => return Err(error.into()),
@@ -74,8 +74,8 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
     contexts.keep(name.clone(), Cluster::at(nodes).with(token));
     contexts.context = Some(name.clone());
     contexts.write()?;
-    if connect::meant(&Global::default())?.0.as_ref() != Some(&name) {
-        say(format_args!(
+    if connect::selected(&Global::default())?.0.as_ref() != Some(&name) {
+        eprint_line(format_args!(
             "environment variables select another cluster; pass --context {name} to use this one"
         ));
     }
@@ -83,7 +83,7 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
 }
 
 /// Resolves the context name and the server addresses.
-fn meant(
+fn selected(
     global: &Global,
     args: LoginArgs,
     contexts: &Contexts,
@@ -100,7 +100,7 @@ fn meant(
             (Some(name), nodes)
         }
         None if nodes.is_empty() => {
-            let (name, cluster) = connect::meant(global)?;
+            let (name, cluster) = connect::selected(global)?;
             (name, cluster.address)
         }
         name => (name, nodes),
@@ -119,7 +119,7 @@ mod tests {
             let list = |all: &[&str]| all.iter().map(|&one| one.to_owned()).collect();
             let args = LoginArgs { name: name.map(str::to_owned), nodes: list(nodes) };
             let global = Global { address: list(address), ..Global::default() };
-            meant(&global, args, &contexts)
+            selected(&global, args, &contexts)
                 .map(|(name, nodes)| format!("{name} {}", nodes.join(",")))
         };
         assert_eq!(of(Some("lab"), &[], &[]).unwrap(), "lab l:1");

@@ -74,7 +74,7 @@ pub(crate) async fn pool(global: &Global, verb: PoolVerb) -> anyhow::Result<Exit
         PoolVerb::Get(NameArgs { name, output }) => {
             let pool = client.pool(&name).await?;
             print_one(&mut out, &output, &pool, now_ms())?;
-            if output.is_for_people() && !pool.held_by.is_empty() {
+            if output.is_human_readable() && !pool.held_by.is_empty() {
                 writeln!(out)?;
                 print_list(&mut out, &output, &pool.held_by, &pool.held_by, now_ms())?;
             }

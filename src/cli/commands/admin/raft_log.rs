@@ -71,7 +71,7 @@ pub(crate) async fn log(global: &Global, args: LogArgs) -> anyhow::Result<Exit> 
 
 /// Prints a page of entries. The table format has one row per command.
 fn print(out: &mut dyn Write, args: &OutputArgs, page: &Page<EntryView>) -> io::Result<()> {
-    if !args.is_for_people() {
+    if !args.is_human_readable() {
         return print_list(out, args, &page.items, page, now_ms());
     }
     let all = if args.format == Format::Wide { usize::MAX } else { SAID_MAX };

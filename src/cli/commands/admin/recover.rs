@@ -7,7 +7,7 @@ use quorate_raft::{Remains, recover as go_on, remains};
 use serde::Serialize;
 
 use crate::cli::render::output::{BOLD, Cell, Item, OutputArgs, PLAIN, RED, print_one};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::confirm::confirm;
 use crate::cli::session::connect;
 use crate::cli::session::exit::Exit;
@@ -87,19 +87,21 @@ pub(crate) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Resul
     print_one(&mut out, &output, &view, connect::now_ms())?;
     out.flush()?;
     if !force_new_cluster {
-        say("nothing was changed; to recover from this node alone, pass --force-new-cluster");
+        eprint_line(
+            "nothing was changed; to recover from this node alone, pass --force-new-cluster",
+        );
         return Ok(Exit::Done);
     }
     warn(&view);
     confirm(global, &format!("create a new cluster from node {} alone?", view.node))?;
     let (successor, aside) = go_on(&folder).await?;
-    say(format_args!("{BOLD}created cluster {} from this node{PLAIN}", successor.cluster));
-    say(format_args!("  the node's previous data is saved in {}", aside.display()));
-    say(format_args!("  start the node: quorate server --data {}", folder.display()));
+    eprint_line(format_args!("{BOLD}created cluster {} from this node{PLAIN}", successor.cluster));
+    eprint_line(format_args!("  the node's previous data is saved in {}", aside.display()));
+    eprint_line(format_args!("  start the node: quorate server --data {}", folder.display()));
     let key = cluster_key::file_in(&folder);
     let key =
         if key.exists() { format!(" --cluster-key {}", key.display()) } else { String::new() };
-    say(format_args!(
+    eprint_line(format_args!(
         "  then add nodes with empty data directories: quorate server --listen OWN:PORT --join \
          HOST:PORT{key}"
     ));
@@ -109,12 +111,16 @@ pub(crate) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Resul
 /// Prints the risks of a forced recovery. This warning is the only safeguard against them.
 fn warn(view: &View) {
     let View { cluster, last_index, committed_index, .. } = view;
-    say(format_args!("{RED}this permanently replaces cluster {cluster}{PLAIN}"));
-    say(format_args!("  - any entries it committed after @{last_index} will be lost"));
+    eprint_line(format_args!("{RED}this permanently replaces cluster {cluster}{PLAIN}"));
+    eprint_line(format_args!("  - any entries it committed after @{last_index} will be lost"));
     if last_index > committed_index {
         let doubtful = last_index - committed_index;
-        say(format_args!("  - {doubtful} possibly uncommitted entries will become committed"));
+        eprint_line(format_args!(
+            "  - {doubtful} possibly uncommitted entries will become committed"
+        ));
     }
-    say("  - its other nodes must never start again with their current data directories");
-    say("  - do not continue if one of them is still running, or if you can restore a majority");
+    eprint_line("  - its other nodes must never start again with their current data directories");
+    eprint_line(
+        "  - do not continue if one of them is still running, or if you can restore a majority",
+    );
 }

@@ -14,7 +14,7 @@ use crate::cli::block_on;
 use crate::cli::commands::help::usage;
 use crate::cli::render::output::{Cell, Item, OutputArgs, print_id, print_list};
 use crate::cli::render::rows::age;
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
@@ -111,8 +111,10 @@ pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> 
     match verb {
         SecretVerb::NewKey(args) => {
             let id = keyring::add_key(&args.file)?;
-            say(format_args!("added key {id} to {}", args.file.display()));
-            say("copy the file to every node; if secrets exist, then run `quorate secret rotate`");
+            eprint_line(format_args!("added key {id} to {}", args.file.display()));
+            eprint_line(
+                "copy the file to every node; if secrets exist, then run `quorate secret rotate`",
+            );
             Ok(Exit::Done)
         }
         SecretVerb::Set(args) => {
@@ -183,7 +185,7 @@ async fn keys(global: &Global, output: OutputArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut found = Vec::new();
     for member in client.members().await? {
-        let node = connect::to(global, vec![member.address.clone()])?;
+        let node = connect::client_for(global, vec![member.address.clone()])?;
         let view = node.with_deadline(NODE_DEADLINE).cluster().await;
         let (key, state) = match view.map(|view| view.secret_key) {
             Ok(Some(SecretKeyView { id, held: true })) => (id, "held"),

@@ -12,16 +12,16 @@ use quorate_raft::ClusterId;
 use quorate_raft::codec::Credentials;
 
 use super::worker;
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::{Global, key_value};
 use crate::cli::session::signals::{Stop, Stops};
 use crate::daemon::config::{Config, Overrides, Span};
-use crate::daemon::{Farewell, Server, StartError, cluster_key};
+use crate::daemon::{Server, ShutdownMode, StartError, cluster_key};
 use crate::http::Network;
 use crate::worker::capacity::{self, Cores, Memory};
-use crate::worker::discovery::{self, Seeds};
+use crate::worker::discovery::{self, SeedServers};
 use crate::worker::{Worker, WorkerOptions};
 
 /// The grace period for running tasks when a worker stops. Matches the Kubernetes default.
@@ -229,8 +229,8 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
         writeln!(out, "export QUORATE_TOKEN={}", token.reveal())?;
         // Flush so that the token appears before the explanation on stderr.
         out.flush()?;
-        say("This is the admin token. Save it now: it will not be shown again.");
-        say(format_args!("To add nodes, start them with --cluster-key {}", key.display()));
+        eprint_line("This is the admin token. Save it now: it will not be shown again.");
+        eprint_line(format_args!("To add nodes, start them with --cluster-key {}", key.display()));
     }
     out.flush()?;
     let stop = tokio::select! {
@@ -240,12 +240,12 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
         }
         stop = stops.next() => stop,
     };
-    let farewell = match stop {
-        Stop::Terminate if !is_dev => Farewell::Return,
-        Stop::Terminate | Stop::Interrupt => Farewell::Leave,
+    let mode = match stop {
+        Stop::Terminate if !is_dev => ShutdownMode::Return,
+        Stop::Terminate | Stop::Interrupt => ShutdownMode::Leave,
     };
     tokio::select! {
-        () = server.shutdown(farewell) => Ok(Exit::Done),
+        () = server.shutdown(mode) => Ok(Exit::Done),
         // A second signal exits at once, without handing over leadership or tasks.
         _ = stops.next() => Ok(Exit::Interrupted),
     }
@@ -278,7 +278,7 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     let servers = servers.iter().map(|server| connect::host_and_port(server)).collect();
     let key = args.cluster_key.as_deref().map(cluster_key::read).transpose()?;
     let own = Credentials { cluster: ClusterId::NONE, key };
-    let servers = Arc::new(Seeds::new(servers, own));
+    let servers = Arc::new(SeedServers::new(servers, own));
     let mut stops = Stops::new()?;
     let mut options = WorkerOptions::new(args.data, profile, servers);
     options.keeper.containment = containment.unwrap_or(options.keeper.containment);

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::raft_log;
 use crate::cli::render::local_time;
 use crate::cli::render::output::{BOLD, OutputArgs, PLAIN, counted, print_id, size};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::{Global, user};
@@ -94,7 +94,7 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Res
             let (file, backup) = save(global, &args).await?;
             let view = View { file: &file, at: Time(backup.at), backup: &backup };
             print_id(&mut out, &args.output, "file", &file.display(), &view)?;
-            say(format_args!("{}", sentence(&backup)));
+            eprint_line(format_args!("{}", sentence(&backup)));
         }
         SnapshotVerb::Inspect(InspectArgs { file, output }) => {
             let backup = look(&file).await?;
@@ -165,21 +165,23 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
         "cluster": &cluster, "knows": successor.knows, "begins": successor.begins,
     });
     print_id(out, &output, "cluster", &cluster, &body)?;
-    say(format_args!("{}", sentence(&backup)));
+    eprint_line(format_args!("{}", sentence(&backup)));
     if !paused {
-        say(
+        eprint_line(
             "runs that were active in the backup will resume; make sure the old cluster is stopped",
         );
     }
     if let Some(key) = backup.secret_key {
-        say(format_args!("secrets are encrypted with key {key}; start nodes with --secret-keys"));
+        eprint_line(format_args!(
+            "secrets are encrypted with key {key}; start nodes with --secret-keys"
+        ));
     }
     // Generate a new cluster key. Backups omit the old one, since many people may have access to
     // them.
     let key = cluster_key::file_in(&folder);
     add_key(&key)?;
-    say(format_args!("start the node: quorate server --data {}", folder.display()));
-    say(format_args!("to add nodes, start them with --cluster-key {}", key.display()));
+    eprint_line(format_args!("start the node: quorate server --data {}", folder.display()));
+    eprint_line(format_args!("to add nodes, start them with --cluster-key {}", key.display()));
     Ok(())
 }
 
@@ -196,7 +198,7 @@ fn sentence(backup: &Backup) -> String {
 }
 
 fn print(out: &mut dyn Write, args: &OutputArgs, view: &View<'_>) -> io::Result<()> {
-    if !args.is_for_people() {
+    if !args.is_human_readable() {
         return print_id(out, args, "file", &view.file.display(), view);
     }
     let Backup { index, term, members, workflows, runs_live, runs_finished, .. } = view.backup;

@@ -44,7 +44,7 @@ pub(crate) async fn run(
         UpgradeVerb::Hold(args) => (complete(global, client.hold_upgrade().await?).await, args),
         UpgradeVerb::Finalize(args) => (finalize(global, client).await?, args),
     };
-    if !args.is_for_people() {
+    if !args.is_human_readable() {
         return Ok(print_id(out, &args, "cluster-version", &view.cluster_version, &view)?);
     }
     writeln!(out, "Cluster version {}\n", summary(&view))?;
@@ -70,7 +70,7 @@ async fn complete(global: &Global, mut view: UpgradeView) -> UpgradeView {
 }
 
 async fn ask_release(global: &Global, member: &mut MemberVersionView) {
-    let Ok(client) = connect::to(global, vec![member.address.clone()]) else { return };
+    let Ok(client) = connect::client_for(global, vec![member.address.clone()]) else { return };
     let Ok(reported) = client.with_deadline(ASK_DEADLINE).version().await else { return };
     member.supported_version = match reported.version.as_str() {
         "0.1.0" => Some(1),

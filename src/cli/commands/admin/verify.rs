@@ -17,7 +17,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::cli::render::output::{BOLD, GREEN, OutputArgs, PLAIN, RED, YELLOW, print_id};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect;
 use crate::cli::session::exit::{self, Exit, Failure};
 use crate::cli::session::options::Global;
@@ -170,7 +170,7 @@ fn replay(folder: &Path, from: Option<u64>) -> anyhow::Result<Audit> {
             )
         })?;
     drop(lock);
-    say(format_args!("replaying a copy of {bytes} bytes"));
+    eprint_line(format_args!("replaying a copy of {bytes} bytes"));
     Ok(audit(scratch.path(), from)?)
 }
 
@@ -204,7 +204,9 @@ async fn members(global: &Global) -> anyhow::Result<Vec<String>> {
 async fn ask(global: &Global, servers: &[String]) -> anyhow::Result<Replicas> {
     let clients: Vec<Client> = servers
         .iter()
-        .map(|server| Ok(connect::to(global, vec![server.clone()])?.with_deadline(ANSWER_MAX)))
+        .map(|server| {
+            Ok(connect::client_for(global, vec![server.clone()])?.with_deadline(ANSWER_MAX))
+        })
         .collect::<anyhow::Result<_>>()?;
     let mut seen: BTreeMap<u64, BTreeMap<usize, String>> = BTreeMap::new();
     let until = Instant::now() + ASK_MAX;
@@ -254,7 +256,7 @@ fn print(out: &mut dyn Write, args: &OutputArgs, report: &Report) -> io::Result<
         Verdict::Refuted => (RED, "refuted"),
         Verdict::Unknown => (YELLOW, "unknown"),
     };
-    if !args.is_for_people() {
+    if !args.is_human_readable() {
         print_id(out, args, "verdict", &word, report)?;
         return out.flush();
     }

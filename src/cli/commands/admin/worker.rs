@@ -8,7 +8,7 @@ use quorate_api::view::WorkerState;
 use quorate_model::WorkerId;
 
 use crate::cli::render::output::{OutputArgs, counted, print_done, print_id};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::render::worker_names::WorkerNames;
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
@@ -71,7 +71,7 @@ pub(crate) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<
             let accepted = client.drain(id, &by, &reason).await?;
             print_id(&mut out, &output, "worker", &id, &accepted)?;
             let running = counted(client.worker(id).await?.running, "task");
-            say(format_args!("draining worker {}: {running} still running", names.of(id)));
+            eprint_line(format_args!("draining worker {}: {running} still running", names.of(id)));
         }
         WorkerVerb::Eligible(EligibleArgs { worker, output }) => {
             let id = find(&client, &worker).await?;
@@ -79,14 +79,17 @@ pub(crate) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<
             print_id(&mut out, &output, "worker", &id, &accepted)?;
             let view = client.worker(id).await?;
             if let Some(why) = view.ineligible {
-                say(format_args!("warning: worker {} is still ineligible: {why}", names.of(id)));
+                eprint_line(format_args!(
+                    "warning: worker {} is still ineligible: {why}",
+                    names.of(id)
+                ));
             }
         }
         WorkerVerb::Forget(ForgetArgs { workers, output }) => {
             for worker in &workers {
                 let id = find(&client, worker).await?;
                 client.forget(id).await?;
-                say(format_args!("removed worker {}", names.of(id)));
+                eprint_line(format_args!("removed worker {}", names.of(id)));
                 print_done(&mut out, &output, "worker", &id)?;
             }
         }

@@ -41,7 +41,7 @@ pub(crate) async fn version(global: &Global, args: VersionArgs) -> anyhow::Resul
         true => Some(connect::client(global).await?.version().await?),
         false => None,
     };
-    if args.output.is_for_people() {
+    if args.output.is_human_readable() {
         writeln!(out, "quorate {client}")?;
         if let Some(server) = &server {
             writeln!(out, "server {} (api {})", server.version, server.api)?;

@@ -159,7 +159,7 @@ fn ask<F: Future<Output = Result<Names, Error>>>(question: fn(Client) -> F) -> N
     let answer = || {
         let token = std::env::var("QUORATE_TOKEN").ok().filter(|token| !token.is_empty());
         let global = Global { token, ..Global::default() };
-        let client = connect::to(&global, connect::addresses(&global).ok()?).ok()?;
+        let client = connect::client_for(&global, connect::addresses(&global).ok()?).ok()?;
         let client = client.with_deadline(PATIENCE).with_stale(true);
         Builder::new_current_thread().enable_all().build().ok()?.block_on(question(client)).ok()
     };

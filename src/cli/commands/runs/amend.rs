@@ -7,7 +7,7 @@ use quorate_model::{Amendment, Name};
 
 use crate::cli::commands::workflows::workflow;
 use crate::cli::render::output::{OutputArgs, print_done, print_id};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::confirm::confirm;
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
@@ -96,7 +96,7 @@ pub(crate) async fn delete(global: &Global, args: DeleteArgs) -> anyhow::Result<
     let mut out = stdout();
     for id in ids {
         client.delete_run(id).await?;
-        say(format_args!("deleted run {id}"));
+        eprint_line(format_args!("deleted run {id}"));
         print_done(&mut out, &args.output, "run", &id)?;
     }
     out.flush()?;

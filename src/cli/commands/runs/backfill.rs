@@ -8,13 +8,13 @@ use quorate_model::{BackfillId, ScheduleId};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::control::WhyArgs;
+use super::control::ReasonArgs;
 use crate::cli::commands::workflows::schedule::{print_page, widened};
 use crate::cli::render::local_time;
 use crate::cli::render::output::{
     Cell, Item, OutputArgs, counted, print_id, print_list, print_one,
 };
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect;
 use crate::cli::session::exit::Exit;
 use crate::cli::session::options::{Global, key_value};
@@ -64,7 +64,7 @@ struct SteerArgs {
     /// Backfill ID
     backfill: BackfillId,
     #[command(flatten)]
-    why: WhyArgs,
+    why: ReasonArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -108,7 +108,7 @@ struct StartArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    why: WhyArgs,
+    why: ReasonArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -129,7 +129,7 @@ pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Res
             let mut out = stdout();
             print_one(&mut out, &output, &found, connect::now_ms())?;
             out.flush()?;
-            if output.is_for_people() {
+            if output.is_human_readable() {
                 report_failed_dates(&found);
             }
             return Ok(Exit::Done);
@@ -175,24 +175,24 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
     print_id(&mut out, &args.output, "backfill", &accepted.id, &accepted)?;
     out.flush()?;
     // The backfill has started, so failing to read it back must not fail the command.
-    if args.output.is_for_people()
+    if args.output.is_human_readable()
         && let Ok(view) = client.backfill_of(accepted.id).await
     {
         let (first, last) = (local_time::show(view.first), local_time::show(view.last));
         let dates = if view.instants == 1 { first } else { format!("{first} to {last}") };
         let count = counted(view.instants, "logical date");
-        say(format_args!("backfilling {} for {count}: {dates}", view.schedule));
+        eprint_line(format_args!("backfilling {} for {count}: {dates}", view.schedule));
     }
     Ok(Exit::Done)
 }
 
 fn report_failed_dates(view: &BackfillView) {
     for &date in &view.failed_instants {
-        say(format_args!("failed logical date: {}", local_time::show(date)));
+        eprint_line(format_args!("failed logical date: {}", local_time::show(date)));
     }
     // The API returns only the first few.
     if let more @ 1.. = view.failed.saturating_sub(view.failed_instants.len()) {
-        say(format_args!("and {more} more"));
+        eprint_line(format_args!("and {more} more"));
     }
 }
 

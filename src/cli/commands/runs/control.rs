@@ -5,9 +5,9 @@ use std::io::Write as _;
 use quorate_api::client::Words;
 use quorate_api::time::Span;
 
-use crate::cli::commands::workflows::schedule::tell_backlogs;
+use crate::cli::commands::workflows::schedule::report_backlogs;
 use crate::cli::render::output::{OutputArgs, print_id};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect;
 use crate::cli::session::exit::Exit;
 use crate::cli::session::options::{Global, user};
@@ -26,7 +26,7 @@ pub(crate) struct CancelArgs {
     #[arg(long, value_name = "TIME")]
     grace: Option<Span>,
     #[command(flatten)]
-    why: WhyArgs,
+    why: ReasonArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -38,7 +38,7 @@ pub(crate) struct PauseArgs {
     #[arg(value_name = "TARGET", required = true)]
     what: Vec<String>,
     #[command(flatten)]
-    why: WhyArgs,
+    why: ReasonArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -55,13 +55,13 @@ pub(crate) struct ResumeArgs {
 
 /// The `--reason` flag.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct WhyArgs {
+pub(crate) struct ReasonArgs {
     /// Reason to record with the action
     #[arg(long, default_value = "", hide_default_value = true)]
     reason: String,
 }
 
-impl WhyArgs {
+impl ReasonArgs {
     /// Returns the current user and the reason.
     pub(crate) fn words(self) -> Words {
         Words { by: user(), reason: self.reason }
@@ -120,7 +120,7 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<
     let (mut out, words) = (stdout(), args.why.words());
     for what in &args.what {
         if let Some(name) = what.strip_prefix("workflow/") {
-            tell_backlogs(&client, name).await?;
+            report_backlogs(&client, name).await?;
             if dry_run {
                 continue;
             }
@@ -129,7 +129,7 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<
         } else {
             let id = connect::find_run(&client, what).await?;
             if dry_run {
-                say(format_args!("would resume run {id}"));
+                eprint_line(format_args!("would resume run {id}"));
                 continue;
             }
             let accepted = client.resume(id, &words).await?;

@@ -63,7 +63,7 @@ pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow:
     };
     let run = client.run(id).await?;
     let mut out = stdout();
-    if !args.output.is_for_people() {
+    if !args.output.is_human_readable() {
         print_one(&mut out, &args.output, &run, now_ms())?;
         out.flush()?;
         return Ok(Exit::Done);
@@ -119,7 +119,7 @@ async fn describe_workflow(
 ) -> anyhow::Result<Exit> {
     let view = client.workflow(name).await?;
     let mut out = stdout();
-    if !args.output.is_for_people() {
+    if !args.output.is_human_readable() {
         print_one(&mut out, &args.output, &view, now_ms())?;
     } else {
         print_workflow(&mut out, &view)?;
@@ -213,7 +213,7 @@ fn takes(param: &ParamView) -> String {
 async fn describe_worker(client: &Client, args: &DescribeArgs) -> anyhow::Result<Exit> {
     let view = client.worker(worker::find(client, &args.what).await?).await?;
     let (mut out, now_ms) = (stdout(), now_ms());
-    if !args.output.is_for_people() {
+    if !args.output.is_human_readable() {
         print_one(&mut out, &args.output, &view, now_ms)?;
     } else {
         print_worker(&mut out, &view, now_ms)?;

@@ -53,7 +53,7 @@ pub(crate) async fn events(global: &Global, args: EventsArgs) -> anyhow::Result<
     while let Some(change) = changes.next().await {
         let change = change?;
         let mut out = stdout();
-        if output.is_for_people() {
+        if output.is_human_readable() {
             if let ChangeView::Worker { worker: Some(_), .. } = &change {
                 names = WorkerNames::fetch(&client).await;
             }

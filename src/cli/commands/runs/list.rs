@@ -154,8 +154,10 @@ pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
             show(client, &args, async || client.runs(&query()).await).await
         }
         // The wide table has columns that the API's workflow list lacks.
-        Kind::Workflows if args.output.is_for_people() && args.output.format == Format::Wide => {
-            show(client, &args, async || workflow_status::look(client, limit).await).await
+        Kind::Workflows
+            if args.output.is_human_readable() && args.output.format == Format::Wide =>
+        {
+            show(client, &args, async || workflow_status::fetch(client, limit).await).await
         }
         Kind::Workflows => show(client, &args, async || client.workflows(None, limit).await).await,
         Kind::Workers => whole(client, &args, async || client.workers().await).await,
@@ -218,9 +220,9 @@ async fn show<T: Item + Serialize>(
     look: impl AsyncFnMut() -> Result<Page<T>, Error>,
 ) -> anyhow::Result<Exit> {
     if args.options.watch {
-        live_list::again(client, &args.output, look).await
+        live_list::watch(client, &args.output, look).await
     } else {
-        live_list::once(&args.output, look).await
+        live_list::print(&args.output, look).await
     }
 }
 

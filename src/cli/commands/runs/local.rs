@@ -18,7 +18,7 @@ use super::logs;
 use super::submit::{ParamArgs, exit_as};
 use crate::cli::render::display::{self, Display};
 use crate::cli::render::output::{OutputArgs, print_list, print_one};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect::now_ms;
 use crate::cli::session::document;
 use crate::cli::session::exit::{Exit, ExitCodeOf};
@@ -27,7 +27,7 @@ use crate::cli::session::options::{key_value, user};
 use crate::cli::session::scratch::Scratch;
 use crate::cli::session::signals::Interrupts;
 use crate::daemon::config::Overrides;
-use crate::daemon::{Farewell, Server};
+use crate::daemon::{Server, ShutdownMode};
 
 /// How many log lines to show for a failed task.
 const LOG_LINES_SHOWN: u64 = 10;
@@ -80,7 +80,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     };
     let outcome = outcome.await;
     // Shut down on errors too, so that no task is left running.
-    server.shutdown(Farewell::Leave).await;
+    server.shutdown(ShutdownMode::Leave).await;
     outcome
 }
 
@@ -167,7 +167,7 @@ async fn on_node(
 ) -> anyhow::Result<Exit> {
     let started = client.start(start).await?;
     // With machine-readable output, keep task logs off stdout.
-    let shows_logs = args.output.is_for_people();
+    let shows_logs = args.output.is_human_readable();
     let mut display = if shows_logs { Display::of_lines() } else { Display::new() };
     let mut follow = Follow::begin(client, started.id, &mut display).await?;
     let mut logs = std::pin::pin!(logs::follow_run(client, started.id));
@@ -190,7 +190,7 @@ async fn on_node(
     }
     display.clear();
     let run = follow.run();
-    say(display::summary(run));
+    eprint_line(display::summary(run));
     if !shows_logs {
         tell_why(client, run).await?;
     }
@@ -212,7 +212,7 @@ async fn tell_why(client: &Client, run: &RunView) -> anyhow::Result<()> {
         let lines = client.log(run.id, name.as_str(), latest.attempt, query);
         let mut lines = std::pin::pin!(lines);
         while let Some(line) = lines.next().await {
-            say(format_args!("  {name} | {}", line?.line));
+            eprint_line(format_args!("  {name} | {}", line?.line));
         }
     }
     Ok(())
@@ -220,7 +220,7 @@ async fn tell_why(client: &Client, run: &RunView) -> anyhow::Result<()> {
 
 fn print(args: &RunArgs, run: &RunView, artifacts: &[ArtifactView]) -> std::io::Result<()> {
     let mut out = stdout();
-    if args.output.is_for_programs() {
+    if args.output.is_machine_readable() {
         print_one(&mut out, &args.output, run, now_ms())?;
         return out.flush();
     }

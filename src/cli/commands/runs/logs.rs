@@ -13,7 +13,7 @@ use quorate_model::RunId;
 use serde::Serialize;
 
 use crate::cli::render::output::{DIM, PLAIN, YELLOW, print_line};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
@@ -73,7 +73,7 @@ enum LogFormat {
 
 /// A log line in JSON output.
 #[derive(Debug, Serialize)]
-struct Told<'a> {
+struct JsonLine<'a> {
     task: &'a str,
     #[serde(flatten)]
     line: &'a LogLine,
@@ -89,7 +89,7 @@ pub(crate) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit
     let client = connect::client(global).await?;
     let id = connect::find_run(&client, &args.run).await?;
     let mut printer = Printer::new(&args, stdout());
-    let reader = if args.follow { connect::patient(&client) } else { client.clone() };
+    let reader = if args.follow { connect::with_follow_timeout(&client) } else { client.clone() };
     let mut logs = Logs::new(reader, &args);
     let run = client.run(id).await?;
     logs.look(&run).await?;
@@ -118,7 +118,7 @@ pub(crate) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit
 /// Fails if the run does not exist, the cluster stays unreachable, or stdout cannot be written.
 pub(crate) async fn follow_run(client: &Client, id: RunId) -> anyhow::Result<RunView> {
     let args = LogsArgs { follow: true, ..LogsArgs::default() };
-    let mut logs = Logs::new(connect::patient(client), &args);
+    let mut logs = Logs::new(connect::with_follow_timeout(client), &args);
     let mut printer = Printer::new(&args, stdout());
     let run = follow(&mut logs, client.run(id).await?, &mut printer).await?;
     printer.finish()?;
@@ -298,7 +298,7 @@ impl Logs {
             match self.streams.next().await? {
                 (task, Ok(line)) => return Some((task, line)),
                 (task, Err(error)) if self.missing.is_none() => self.missing = Some((task, error)),
-                (task, Err(error)) => say(format_args!("{}: {error}", missing(&task))),
+                (task, Err(error)) => eprint_line(format_args!("{}: {error}", missing(&task))),
             }
         }
     }
@@ -327,7 +327,7 @@ impl<W: Write> Printer<W> {
 
     fn print(&mut self, task: &str, line: &LogLine) -> io::Result<()> {
         if self.format == LogFormat::Json {
-            return print_line(&mut self.out, &Told { task, line });
+            return print_line(&mut self.out, &JsonLine { task, line });
         }
         let goes_on = self.open.as_ref().is_some_and(|(open, s)| open == task && *s == line.stream);
         if !goes_on {

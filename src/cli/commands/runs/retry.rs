@@ -3,9 +3,9 @@
 use quorate_api::client::{Error, Part, Retry};
 use serde_json::{Map, Value};
 
-use super::control::WhyArgs;
+use super::control::ReasonArgs;
 use super::decision;
-use super::submit::{StayArgs, show_preview, stay, text_of};
+use super::submit::{FollowArgs, param_value, show_preview, start_and_follow};
 use crate::cli::render::output::OutputArgs;
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
@@ -31,9 +31,9 @@ pub(crate) struct RetryArgs {
     )]
     params: Vec<(String, String)>,
     #[command(flatten)]
-    stay: StayArgs,
+    follow_args: FollowArgs,
     #[command(flatten)]
-    why: WhyArgs,
+    why: ReasonArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -72,7 +72,7 @@ impl PartArgs {
 ///
 /// If the run does not exist, or there is nothing to retry.
 pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Exit> {
-    let RetryArgs { run, task, part, params, stay: how, why, output } = args;
+    let RetryArgs { run, task, part, params, follow_args: how, why, output } = args;
     if let Some(task) = task {
         if how.dry_run {
             let message = "--dry-run cannot preview a retry within an active run";
@@ -90,7 +90,7 @@ pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Ex
         };
     }
     let value = |(name, text): (String, String)| {
-        let text = text_of(&name, &text)?;
+        let text = param_value(&name, &text)?;
         anyhow::Ok((name, Value::String(text)))
     };
     let params: Map<String, Value> = params.into_iter().map(value).collect::<Result<_, _>>()?;
@@ -101,7 +101,7 @@ pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Ex
     if how.dry_run {
         return show_preview(&output, &client.preview_retry(id, &retry).await?);
     }
-    stay(global, &client, client.retry(id, &retry), async |_| (), &how, &output).await
+    start_and_follow(global, &client, client.retry(id, &retry), async |_| (), &how, &output).await
 }
 
 /// Returns a clearer error if a task retry was rejected because its run has finished.

@@ -18,7 +18,7 @@ use crate::cli::commands::workflows::{schedule, workflow};
 use crate::cli::render::display::{self, Display};
 use crate::cli::render::output::{OutputArgs, print_id, print_list, print_one};
 use crate::cli::render::rows::TaskRow;
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::render::worker_names::WorkerNames;
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, ExitCodeOf, Failure};
@@ -61,14 +61,14 @@ pub(crate) struct SubmitArgs {
     #[arg(long, value_name = "TASK")]
     until: Option<String>,
     #[command(flatten)]
-    stay: StayArgs,
+    follow_args: FollowArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
 
 /// Options for previewing or following a new run.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct StayArgs {
+pub(crate) struct FollowArgs {
     /// Validate and preview the run without starting it
     #[arg(long, conflicts_with = "wait")]
     pub(crate) dry_run: bool,
@@ -123,7 +123,7 @@ impl ParamArgs {
         definition: &Definition,
     ) -> anyhow::Result<Map<String, Value>> {
         let given = self.params.iter().chain(more);
-        let given = given.map(|(name, text)| Ok((name.clone(), text_of(name, text)?)));
+        let given = given.map(|(name, text)| Ok((name.clone(), param_value(name, text)?)));
         let given: Vec<(String, String)> = given.collect::<anyhow::Result<_>>()?;
         let read = spec::coerce_all(definition, &given);
         read.map_err(|mut found| {
@@ -142,7 +142,7 @@ impl ParamArgs {
 }
 
 /// Returns a parameter's value, reading it from a file for `@FILE`.
-pub(crate) fn text_of(name: &str, text: &str) -> anyhow::Result<String> {
+pub(crate) fn param_value(name: &str, text: &str) -> anyhow::Result<String> {
     match text.strip_prefix('@') {
         Some(file) => std::fs::read_to_string(file)
             .with_context(|| format!("could not read {file} for -p {name}")),
@@ -164,21 +164,29 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
     };
     // A changed file becomes a new version, and its schedules take effect.
     let is_new = |version| before.as_ref().is_none_or(|before| before.version != version);
-    if args.stay.dry_run {
+    if args.follow_args.dry_run {
         let preview = client.preview(&start).await?;
         if let Some(parsed) = file.as_ref().filter(|_| is_new(preview.run.version)) {
-            schedule::tell_next(&client, parsed, before.as_ref()).await?;
+            schedule::report_next_times(&client, parsed, before.as_ref()).await?;
         }
         return show_preview(&args.output, &preview);
     }
-    let tell = async |started: &Started| {
+    let on_started = async |started: &Started| {
         if let Some(parsed) = file.as_ref().filter(|_| is_new(started.version)) {
             // The run has started, so a failure to print these notes must not fail the command.
-            schedule::tell_next(&client, parsed, before.as_ref()).await.ok();
-            schedule::tell_left(&client, &parsed.name).await.ok();
+            schedule::report_next_times(&client, parsed, before.as_ref()).await.ok();
+            schedule::report_pending_catch_up(&client, &parsed.name).await.ok();
         }
     };
-    stay(global, &client, client.start(&start), tell, &args.stay, &args.output).await
+    start_and_follow(
+        global,
+        &client,
+        client.start(&start),
+        on_started,
+        &args.follow_args,
+        &args.output,
+    )
+    .await
 }
 
 /// Prints the result of a dry run.
@@ -190,27 +198,27 @@ pub(crate) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Re
     warn(warnings);
     let (all, left) = (run.tasks.total, run.tasks.total - run.tasks.ended());
     let (workflow, version) = (&run.workflow, run.version);
-    say(format_args!("dry run: {workflow} v{version} would run {left} of {all} tasks"));
+    eprint_line(format_args!("dry run: {workflow} v{version} would run {left} of {all} tasks"));
     Ok(Exit::Done)
 }
 
 /// Skips warnings that have a file position, because parsing the file already printed them.
 fn warn(warnings: &[Fault]) {
     for Fault { message, help, .. } in warnings.iter().filter(|fault| fault.line.is_none()) {
-        say(format_args!("warning: {message}"));
+        eprint_line(format_args!("warning: {message}"));
         if let Some(help) = help {
-            say(format_args!("hint: {help}"));
+            eprint_line(format_args!("hint: {help}"));
         }
     }
 }
 
-/// Starts a run, calls `tell` to print notes about it, and follows it if requested.
-pub(crate) async fn stay(
+/// Starts a run, calls `on_started` to print notes about it, and follows it if requested.
+pub(crate) async fn start_and_follow(
     global: &Global,
     client: &Client,
     start: impl Future<Output = Result<Started, client::Error>>,
-    tell: impl AsyncFnOnce(&Started),
-    args: &StayArgs,
+    on_started: impl AsyncFnOnce(&Started),
+    args: &FollowArgs,
     output: &OutputArgs,
 ) -> anyhow::Result<Exit> {
     // Catch Ctrl-C before starting, or the run could continue without the user seeing its ID.
@@ -218,29 +226,31 @@ pub(crate) async fn stay(
     let started = start.await?;
     last_run::remember(client, started.id).await;
     warn(&started.warnings);
-    if !(args.watch || args.wait && output.is_for_programs()) {
+    if !(args.watch || args.wait && output.is_machine_readable()) {
         let mut out = stdout();
         print_id(&mut out, output, "run", &started.id, &started)?;
         out.flush()?;
     }
-    tell(&started).await;
+    on_started(&started).await;
     if args.watch {
         let time = global.timeout.unwrap_or(Duration::MAX);
         let ended = tokio::time::timeout(time, logs::follow_run(client, started.id)).await;
         let run = ended.map_err(|_| still_runs(started.id))??;
-        say(display::summary(&run));
+        eprint_line(display::summary(&run));
         hint_at_logs(client, &run).await;
         return exit_as(client, &run, args.exit_code).await;
     }
     let Some(interrupts) = &mut interrupts else {
         let Started { id, workflow, version, .. } = started;
-        say(format_args!("submitted {workflow} v{version}; follow it with `quorate wait {id}`"));
+        eprint_line(format_args!(
+            "submitted {workflow} v{version}; follow it with `quorate wait {id}`"
+        ));
         return Ok(Exit::Done);
     };
     let Some(run) = follow(client, started.id, global.timeout, interrupts).await? else {
         return Ok(Exit::Interrupted);
     };
-    if output.is_for_programs() {
+    if output.is_machine_readable() {
         let mut out = stdout();
         print_one(&mut out, output, &run, now_ms())?;
         out.flush()?;
@@ -282,7 +292,7 @@ async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Opt
         from: args.from.clone(),
         until: args.until.clone(),
         run_id: None,
-        key: args.stay.idempotency_key.clone(),
+        key: args.follow_args.idempotency_key.clone(),
     };
     Ok((start, is_file.then_some(parsed)))
 }
@@ -298,7 +308,7 @@ async fn follow(
     timeout: Option<Duration>,
     interrupts: &mut Interrupts,
 ) -> anyhow::Result<Option<RunView>> {
-    let (client, mut display) = (&connect::patient(client), Display::new());
+    let (client, mut display) = (&connect::with_follow_timeout(client), Display::new());
     let mut follow = Follow::begin(client, id, &mut display).await?;
     let time_is_up = tokio::time::sleep(timeout.unwrap_or(Duration::MAX));
     tokio::pin!(time_is_up);
@@ -316,9 +326,9 @@ async fn follow(
         }
     }
     display.clear();
-    say(display::summary(follow.run()));
+    eprint_line(display::summary(follow.run()));
     if let Some(address) = client.addresses().first() {
-        say(format_args!("  http://{}/runs/{id}", connect::host_and_port(address)));
+        eprint_line(format_args!("  http://{}/runs/{id}", connect::host_and_port(address)));
     }
     hint_at_logs(client, follow.run()).await;
     Ok(Some(follow.run().clone()))
@@ -360,13 +370,13 @@ pub(crate) async fn hint_at_logs(client: &Client, run: &RunView) {
         let has_begun = task.is_ok_and(|task| !task.attempts.is_empty() || !task.runs.is_empty());
         let id = run.id;
         if has_begun {
-            say(format_args!("  see why {name} failed: quorate logs {id} {name}"));
+            eprint_line(format_args!("  see why {name} failed: quorate logs {id} {name}"));
         } else {
-            say(format_args!("  see why {name} failed: quorate why {id}/{name}"));
+            eprint_line(format_args!("  see why {name} failed: quorate why {id}/{name}"));
         }
     }
     if run.state == RunState::Failed {
-        say(format_args!("  rerun the failed tasks: quorate retry {}", run.id));
+        eprint_line(format_args!("  rerun the failed tasks: quorate retry {}", run.id));
     }
 }
 
@@ -424,7 +434,7 @@ async fn reach(
     timeout: Option<Duration>,
     interrupts: &mut Interrupts,
 ) -> anyhow::Result<Option<RunView>> {
-    let client = connect::patient(client);
+    let client = connect::with_follow_timeout(client);
     let look = async {
         let mut run = client.run(id).await?;
         while run.state != state && !run.state.is_final() {

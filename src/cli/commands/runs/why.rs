@@ -17,7 +17,7 @@ use crate::cli::render::local_time;
 use crate::cli::render::output::{
     BOLD, Cell, Item, OutputArgs, PLAIN, Table, print_list, print_one,
 };
-use crate::cli::render::progress::{asks, held, why as why_ended};
+use crate::cli::render::progress::{approval_question, held, why as why_ended};
 use crate::cli::render::stdio::stdout;
 use crate::cli::render::worker_names::WorkerNames;
 use crate::cli::session::connect;
@@ -41,7 +41,7 @@ pub(crate) struct WhyArgs {
 }
 
 /// A run, and the cluster state that affects it.
-struct Known {
+struct RunContext {
     run: RunView,
     tasks: Vec<TaskView>,
     transitions: Vec<TransitionView>,
@@ -51,7 +51,7 @@ struct Known {
 
 /// The machine-readable explanation of a task's state.
 #[derive(Debug, Serialize)]
-struct Explained<'a> {
+struct TaskExplanation<'a> {
     task: &'a str,
     state: TaskState,
     /// The reason shown in the table; empty if there is nothing to explain.
@@ -60,7 +60,7 @@ struct Explained<'a> {
     needs: Vec<Self>,
 }
 
-impl Item for Explained<'_> {
+impl Item for TaskExplanation<'_> {
     const KIND: &'static str = "task";
     const HEADINGS: &'static [&'static str] = &["TASK", "STATE", "REASON"];
     const WIDE: usize = 0;
@@ -95,12 +95,12 @@ pub(crate) async fn why(global: &Global, mut args: WhyArgs) -> anyhow::Result<Ex
         None => (what, None),
     };
     let id = connect::find_run(&client, run).await?;
-    let known = Known::of(&client, id).await?;
+    let known = RunContext::of(&client, id).await?;
     let (mut out, output) = (stdout(), &args.output);
     let task = task.map(|name| known.task(name)).transpose()?;
     match task {
-        None if output.is_for_people() => known.explain_run(&mut out)?,
-        Some(task) if output.is_for_people() => known.explain_task(&mut out, task)?,
+        None if output.is_human_readable() => known.explain_run(&mut out)?,
+        Some(task) if output.is_human_readable() => known.explain_task(&mut out, task)?,
         None => {
             let open: Vec<_> = known.open().into_iter().map(|task| known.explained(task)).collect();
             print_list(&mut out, output, &open, &open, connect::now_ms())?;
@@ -108,7 +108,7 @@ pub(crate) async fn why(global: &Global, mut args: WhyArgs) -> anyhow::Result<Ex
         Some(task) => {
             let needs = known.tasks.iter().filter(|other| task.needs.contains(&other.id));
             let needs = needs.map(|other| known.explained(other)).collect();
-            let explained = Explained { needs, ..known.explained(task) };
+            let explained = TaskExplanation { needs, ..known.explained(task) };
             print_one(&mut out, output, &explained, connect::now_ms())?;
         }
     }
@@ -116,7 +116,7 @@ pub(crate) async fn why(global: &Global, mut args: WhyArgs) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
-impl Known {
+impl RunContext {
     async fn of(client: &Client, id: quorate_model::RunId) -> anyhow::Result<Self> {
         Ok(Self {
             run: client.run(id).await?,
@@ -135,10 +135,10 @@ impl Known {
         })
     }
 
-    fn explained<'a>(&'a self, task: &'a TaskView) -> Explained<'a> {
+    fn explained<'a>(&'a self, task: &'a TaskView) -> TaskExplanation<'a> {
         let why = Some(self.reason(task)).filter(|why| !why.is_empty());
         let why = why.or_else(|| self.provision(task)).unwrap_or_default();
-        Explained { task: task.id.as_str(), state: task.state, why, needs: Vec::new() }
+        TaskExplanation { task: task.id.as_str(), state: task.state, why, needs: Vec::new() }
     }
 
     /// Returns the tasks that have not succeeded and are not running normally, root causes first.
@@ -164,7 +164,7 @@ impl Known {
                 self.reason(task).into(),
             ]
         });
-        print_table(out, Explained::HEADINGS, rows)?;
+        print_table(out, TaskExplanation::HEADINGS, rows)?;
         self.print_history(out, None)?;
         if let Some(task) = open.first() {
             writeln!(out, "\nfor details on a task: quorate why {id}/{}", task.id)?;
@@ -242,7 +242,7 @@ impl Known {
             let last = task.attempts.last().filter(|_| task.state != TaskState::Succeeded);
             last.and_then(why_ended)
         };
-        let note = task.note.clone().or_else(|| asks(task)).or_else(|| held(task));
+        let note = task.note.clone().or_else(|| approval_question(task)).or_else(|| held(task));
         note.or(waits).or_else(ended).unwrap_or_default()
     }
 
@@ -407,12 +407,12 @@ mod tests {
     /// Sample API responses for one run.
     const KNOWN: &str = include_str!("../../../../tests/cli/why.json");
 
-    fn known() -> Known {
+    fn known() -> RunContext {
         fn part<T: serde::de::DeserializeOwned>(known: &Value, name: &str) -> T {
             serde_json::from_value(known[name].clone()).unwrap_or_else(|e| panic!("{name}: {e}"))
         }
         let known = serde_json::from_str(KNOWN).unwrap();
-        Known {
+        RunContext {
             run: part(&known, "run"),
             tasks: part(&known, "tasks"),
             transitions: part(&known, "transitions"),

@@ -93,7 +93,7 @@ pub(crate) async fn calendar(global: &Global, verb: CalendarVerb) -> anyhow::Res
 
 /// A calendar file, in the format that `quorate calendar get NAME -o json` prints.
 #[derive(Debug, Deserialize)]
-struct Written {
+struct CalendarFile {
     name: Name,
     #[serde(flatten)]
     days: Calendar,
@@ -110,7 +110,7 @@ fn setting(days: Calendar) -> Setting {
 /// # Errors
 ///
 /// Fails if the cluster is unreachable.
-pub(crate) async fn of_cluster(client: &Client) -> Result<Settings, Error> {
+pub(crate) async fn fetch_all(client: &Client) -> Result<Settings, Error> {
     let all = client.settings::<Calendar>().await?.into_iter();
     Ok(Arc::new(all.map(|found| (found.name, setting(found.content))).collect()))
 }
@@ -129,7 +129,7 @@ pub(crate) async fn named(
     for file in files {
         let text =
             std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?;
-        let Written { name, days } = serde_json::from_str(&text)
+        let CalendarFile { name, days } = serde_json::from_str(&text)
             .with_context(|| format!("{file} is not a valid calendar"))?;
         let words = days.include.iter().chain(&days.exclude);
         DaySet::read(words.map(String::as_str)).with_context(|| format!("in {file}"))?;
@@ -143,7 +143,7 @@ pub(crate) async fn named(
         format!("calendar {name} is not in any --calendar FILE and must be fetched from a server")
     };
     let client = connect::client(global).await.with_context(asked)?;
-    let mut all = of_cluster(&client).await?;
+    let mut all = fetch_all(&client).await?;
     Arc::make_mut(&mut all).extend(known);
     match named().find(|name| !all.contains_key(*name)) {
         None => Ok(all),

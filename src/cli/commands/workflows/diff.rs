@@ -68,7 +68,9 @@ pub(crate) async fn diff(global: &Global, args: DiffArgs) -> anyhow::Result<Exit
         Some(before) => {
             let changes = diff::diff(&before, &after);
             match args.format {
-                DiffFormat::Text => changes.iter().try_for_each(|change| tell(&mut out, change))?,
+                DiffFormat::Text => {
+                    changes.iter().try_for_each(|change| print_change(&mut out, change))?
+                }
                 DiffFormat::Json => print_json(&mut out, &Page::whole(changes.clone()))?,
             }
             changes.is_empty()
@@ -106,7 +108,7 @@ async fn with_stored(global: &Global, file: &str) -> anyhow::Result<Sides> {
     }
 }
 
-fn tell(out: &mut dyn Write, change: &Change) -> io::Result<()> {
+fn print_change(out: &mut dyn Write, change: &Change) -> io::Result<()> {
     let Change { path, before, after } = change;
     match (before, after) {
         (Some(Value::String(before)), Some(Value::String(after)))

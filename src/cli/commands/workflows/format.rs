@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use quorate_api::spec;
 
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::document::{self, Document};
 use crate::cli::session::exit::Exit;
 
@@ -64,8 +64,8 @@ impl Document {
     fn format(&self) -> Result<String, ()> {
         let name = spec::name_of_file(&self.file);
         spec::format(&self.source, name.as_deref()).map_err(|found| {
-            self.tell(&found);
-            say(format_args!("{}: left unchanged", self.file));
+            self.print_diagnostics(&found);
+            eprint_line(format_args!("{}: left unchanged", self.file));
         })
     }
 }

@@ -24,11 +24,11 @@ pub(crate) struct GraphArgs {
     workflow: String,
     /// Output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
-    format: Picture,
+    format: GraphFormat,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-enum Picture {
+enum GraphFormat {
     /// SVG image
     #[default]
     Svg,
@@ -53,9 +53,9 @@ pub(crate) async fn graph(global: &Global, args: GraphArgs) -> anyhow::Result<Ex
         (workflow.name, Graph::of(&workflow.tasks))
     };
     let text = match args.format {
-        Picture::Svg => graph.svg(name.as_str(), &layout(&graph)),
-        Picture::Dot => graph.dot(name.as_str()),
-        Picture::Mermaid => graph.mermaid(),
+        GraphFormat::Svg => graph.svg(name.as_str(), &layout(&graph)),
+        GraphFormat::Dot => graph.dot(name.as_str()),
+        GraphFormat::Mermaid => graph.mermaid(),
     };
     let mut out = stdout();
     out.write_all(text.as_bytes())?;

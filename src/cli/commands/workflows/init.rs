@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use quorate_api::spec::name_of_file;
 
-use crate::cli::render::stdio::say;
+use crate::cli::render::stdio::eprint_line;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
 use crate::cli::session::{connect, document};
@@ -58,7 +58,7 @@ pub(crate) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
     };
     created.write_all(text.as_bytes()).with_context(|| format!("could not write {file}"))?;
     let shown = Path::new(&file).display();
-    say(format_args!("wrote {shown}; run it with `quorate run {shown}`"));
+    eprint_line(format_args!("wrote {shown}; run it with `quorate run {shown}`"));
     Ok(Exit::Done)
 }
 

@@ -18,12 +18,12 @@ use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
 use serde_json::json;
 
 use super::calendar;
-use crate::cli::commands::runs::control::WhyArgs;
+use crate::cli::commands::runs::control::ReasonArgs;
 use crate::cli::render::local_time;
 use crate::cli::render::output::{
     self, BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_id, print_list,
 };
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
@@ -97,7 +97,7 @@ pub(crate) struct PauseArgs {
     /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
     #[command(flatten)]
-    why: WhyArgs,
+    why: ReasonArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -191,7 +191,7 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
 }
 
 /// Reports the catch-up runs that resuming a workflow starts.
-pub(crate) async fn tell_backlogs(client: &Client, workflow: &str) -> Result<(), Error> {
+pub(crate) async fn report_backlogs(client: &Client, workflow: &str) -> Result<(), Error> {
     for found in client.schedules(Some(workflow)).await? {
         let view = client.schedule(&found.id).await?;
         let own = view.pause.as_ref().filter(|pause| pause.scope == PauseScope::Schedule);
@@ -219,10 +219,10 @@ fn tell_backlog(view: &ScheduleView, first: Option<&str>) {
     let count = |count: u64| if more { format!("at least {count}") } else { count.to_string() };
     let (starts, leaves_out) = (count(starts), count(leaves_out));
     match first {
-        None => {
-            say(format_args!("{id} catch-up on resume: {starts} to start, {leaves_out} to skip"))
-        }
-        Some(first) => say(format_args!(
+        None => eprint_line(format_args!(
+            "{id} catch-up on resume: {starts} to start, {leaves_out} to skip"
+        )),
+        Some(first) => eprint_line(format_args!(
             "{id} stays paused until you run `{first}`; catch-up then: {starts} to start, \
              {leaves_out} to skip"
         )),
@@ -252,7 +252,7 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
             let view = client.schedule(&id).await?;
             if let Some(pause) = view.pause {
                 let resume = way_out(&id, pause.scope);
-                say(format_args!("warning: {id} is paused; resume it with `{resume}`"));
+                eprint_line(format_args!("warning: {id} is paused; resume it with `{resume}`"));
             }
             let from = from(&args, Some(&view.timezone))?.map(Time);
             client.next_instants(&id, from, count).await?.items
@@ -331,7 +331,7 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
 }
 
 /// After storing a version, reports the pending catch-up of its paused schedules.
-pub(crate) async fn tell_left(client: &Client, workflow: &Name) -> Result<(), Error> {
+pub(crate) async fn report_pending_catch_up(client: &Client, workflow: &Name) -> Result<(), Error> {
     for found in client.schedules(Some(workflow.as_str())).await? {
         let Some(pause) = found.pause else { continue };
         let view = client.schedule(&found.id).await?;
@@ -344,7 +344,7 @@ pub(crate) async fn tell_left(client: &Client, workflow: &Name) -> Result<(), Er
 
 /// Reports on stderr when a file's schedules run next, which stored schedules it removes, and
 /// which of its references are missing.
-pub(crate) async fn tell_next(
+pub(crate) async fn report_next_times(
     client: &Client,
     parsed: &Parsed,
     before: Option<&WorkflowView>,
@@ -353,7 +353,9 @@ pub(crate) async fn tell_next(
     for gone in before.iter().flat_map(|before| &before.schedules) {
         if !is_said(&gone.name) {
             let id = ScheduleId { workflow: parsed.name.clone(), name: gone.name.clone() };
-            say(format_args!("warning: this file removes schedule {id}, which it does not define"));
+            eprint_line(format_args!(
+                "warning: this file removes schedule {id}, which it does not define"
+            ));
         }
     }
     tell_missing_secrets(client, parsed).await?;
@@ -367,11 +369,11 @@ pub(crate) async fn tell_next(
     let is_held = before.is_some_and(|before| before.pause.is_some());
     let goes_by_one = parsed.definition.schedules.iter().any(|said| said.calendar.is_some());
     let calendars =
-        if goes_by_one { calendar::of_cluster(client).await? } else { Settings::default() };
+        if goes_by_one { calendar::fetch_all(client).await? } else { Settings::default() };
     for coming in forecast(&parsed.definition, &calendars, UnixMs(now_ms()), 1) {
         let id = ScheduleId { workflow: parsed.name.clone(), name: coming.schedule };
         if let Some(name) = coming.but_for {
-            say(format_args!(
+            eprint_line(format_args!(
                 "warning: {id} uses missing calendar {name}; run `quorate calendar set {name}`"
             ));
             continue;
@@ -380,9 +382,9 @@ pub(crate) async fn tell_next(
             Some(next) => {
                 let is_paused = is_held || paused.contains(&id);
                 let state = if is_paused { "is paused; it would next run" } else { "next runs" };
-                say(format_args!("{id} {state} at {}", local_time::show(next.at)));
+                eprint_line(format_args!("{id} {state} at {}", local_time::show(next.at)));
             }
-            None => say(format_args!("warning: {id} has no future scheduled times")),
+            None => eprint_line(format_args!("warning: {id} has no future scheduled times")),
         }
     }
     Ok(())
@@ -394,11 +396,13 @@ async fn tell_missing_secrets(client: &Client, parsed: &Parsed) -> Result<(), Er
         let EventSource::Webhook { secret } = &said.source else { continue };
         match client.setting::<Secret>(secret.as_str()).await {
             Ok(_) => {}
-            Err(Error::Problem(problem)) if problem.code == "no-such-setting" => say(format_args!(
-                "warning: trigger {} rejects all requests until you run `quorate secret set \
+            Err(Error::Problem(problem)) if problem.code == "no-such-setting" => {
+                eprint_line(format_args!(
+                    "warning: trigger {} rejects all requests until you run `quorate secret set \
                  {secret}`",
-                said.name
-            )),
+                    said.name
+                ))
+            }
             Err(error) => return Err(error),
         }
     }
@@ -417,7 +421,7 @@ async fn tell_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Erro
                 Err(error) => return Err(error),
             };
             if found.tasks.iter().all(|one| one.id != *awaited) {
-                say(format_args!(
+                eprint_line(format_args!(
                     "warning: task {} waits for task {awaited} of {workflow}, which does not exist",
                     task.id
                 ));
@@ -440,7 +444,7 @@ pub(crate) async fn why(global: &Global, what: &str, output: &OutputArgs) -> any
     let id: ScheduleId = schedule.parse()?;
     let tick = connect::client(global).await?.tick(&id, instant).await?;
     let mut out = stdout();
-    if !output.is_for_people() {
+    if !output.is_human_readable() {
         print_id(&mut out, output, "instant", &what, &tick)?;
         out.flush()?;
         return Ok(Exit::Done);

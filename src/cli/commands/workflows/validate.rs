@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::cli::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json};
 use crate::cli::render::sarif;
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect::now_ms;
 use crate::cli::session::document::{self, Document};
 use crate::cli::session::exit::Exit;
@@ -53,7 +53,9 @@ pub(crate) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
     let checks: Vec<_> = documents.iter().map(|document| (document, document.check())).collect();
     let mut out = stdout();
     match args.format {
-        ReportFormat::Text => checks.iter().try_for_each(|(d, check)| tell(&mut out, d, check))?,
+        ReportFormat::Text => {
+            checks.iter().try_for_each(|(d, check)| print_check(&mut out, d, check))?
+        }
         ReportFormat::Json => {
             let reports: Vec<_> = checks.iter().map(|(d, check)| Report::of(d, check)).collect();
             print_json(&mut out, &Page::whole(reports))?;
@@ -70,7 +72,7 @@ pub(crate) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
         return Ok(Exit::Done);
     }
     if checks.len() > 1 {
-        say(format_args!("{refused} of {} files are invalid", checks.len()));
+        eprint_line(format_args!("{refused} of {} files are invalid", checks.len()));
     }
     Ok(Exit::Error)
 }
@@ -86,7 +88,7 @@ fn findings(check: &Check) -> &[Diagnostic] {
 
 /// Prints a file's diagnostics and a summary. Diagnostics go to stdout, because they are this
 /// command's result.
-fn tell(out: &mut dyn Write, document: &Document, check: &Check) -> io::Result<()> {
+fn print_check(out: &mut dyn Write, document: &Document, check: &Check) -> io::Result<()> {
     let Document { file, source, is_stdin: _ } = document;
     out.write_all(render_ansi(findings(check), file, source).as_bytes())?;
     match check {

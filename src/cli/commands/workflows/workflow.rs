@@ -9,9 +9,9 @@ use quorate_api::page::{PAGE_LIMIT_MAX, Page};
 use quorate_api::view::{Put, WorkflowView};
 use quorate_model::Name;
 
-use super::schedule::{tell_left, tell_next};
+use super::schedule::{report_next_times, report_pending_catch_up};
 use crate::cli::render::output::{OutputArgs, print_done, print_list};
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::confirm::confirm;
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::document;
@@ -58,9 +58,9 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
         } else {
             client.put_workflow(parsed.name.as_str(), &document.source, None).await?
         });
-        tell_next(&client, &parsed, before.as_ref()).await?;
+        report_next_times(&client, &parsed, before.as_ref()).await?;
         if !args.dry_run {
-            tell_left(&client, &parsed.name).await?;
+            report_pending_catch_up(&client, &parsed.name).await?;
         }
     }
     let (mut out, page) = (stdout(), Page::whole(put));
@@ -109,7 +109,7 @@ async fn prune(
     }
     others.retain(|name| !kept.contains(name.as_str()));
     if is_dry {
-        others.iter().for_each(|name| say(format_args!("would delete workflow {name}")));
+        others.iter().for_each(|name| eprint_line(format_args!("would delete workflow {name}")));
         return Ok(());
     }
     if others.is_empty() {
@@ -134,7 +134,7 @@ pub(crate) async fn delete_all(
     for name in names {
         let name = name.trim_start_matches("workflow/");
         client.delete_workflow(name, None).await?;
-        say(format_args!("deleted workflow {name}; its runs are kept"));
+        eprint_line(format_args!("deleted workflow {name}; its runs are kept"));
         print_done(&mut out, output, "workflow", &name)?;
     }
     Ok(out.flush()?)

@@ -17,7 +17,7 @@ use crate::protocol::secret::Secrets;
 
 impl Sessions {
     /// Sends each effect to its worker, until the term ends.
-    pub(in crate::server::leader) async fn carry_out(
+    pub(in crate::server::leader) async fn dispatch_effects(
         self: Arc<Self>,
         mut effects: broadcast::Receiver<Arc<Effects>>,
         stop: CancellationToken,

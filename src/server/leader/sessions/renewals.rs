@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::{Admitted, DEADLINE, Sessions};
-use crate::protocol::messages::{Heard, ToWorker};
-use crate::server::leader::drift::Finding;
+use crate::protocol::messages::{RenewalReceipt, ToWorker};
+use crate::server::leader::drift::ClockAssessment;
 
 /// The retry delay after a failure to end a lease.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -26,7 +26,7 @@ pub(super) struct Renewal {
     /// On the worker's clock.
     pub(super) sent_at: u64,
     /// Also on the worker's clock.
-    pub(super) heard: Option<Heard>,
+    pub(super) heard: Option<RenewalReceipt>,
     pub(super) received_at: Instant,
 }
 
@@ -61,13 +61,16 @@ impl Sessions {
             self.cancel_shutdown(term, from).await;
         }
         match finding {
-            Some(Finding::Unsound(drift_ppm)) if !is_quarantined => {
+            Some(ClockAssessment::Unsound(drift_ppm)) if !is_quarantined => {
                 self.record_clock_drift(term, from, drift_ppm, false).await;
             }
-            Some(Finding::Sound(drift_ppm)) if is_quarantined => {
+            Some(ClockAssessment::Sound(drift_ppm)) if is_quarantined => {
                 self.record_clock_drift(term, from, drift_ppm, true).await;
             }
-            Some(Finding::Unsound(_) | Finding::Sound(_) | Finding::Open) | None => {}
+            Some(
+                ClockAssessment::Unsound(_) | ClockAssessment::Sound(_) | ClockAssessment::Open,
+            )
+            | None => {}
         }
     }
 
@@ -78,7 +81,7 @@ impl Sessions {
         from: Admitted,
         outgoing: &mpsc::Sender<ToWorker>,
         renewal: Renewal,
-    ) -> Option<Finding> {
+    ) -> Option<ClockAssessment> {
         let (Admitted { worker, epoch, .. }, Renewal { sent_at, heard, received_at }) =
             (from, renewal);
         // Grant and respond under one lock, which ending a lease also takes.

@@ -12,9 +12,9 @@ use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap};
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 
-use super::super::child::{Failure, say};
-use super::{Expected, Line, holds, judge, of_status, show};
-use crate::http::{Question, Response, address};
+use super::super::child::{Failure, log_line};
+use super::{Expected, Requester, holds, judge, of_status, show};
+use crate::http::{HttpRequest, Response, address};
 
 /// Default poll interval.
 const EVERY_DEFAULT_MS: u64 = 5_000;
@@ -33,29 +33,29 @@ pub(super) struct Job {
 }
 
 /// The result of one poll.
-enum Look {
+enum PollResult {
     Absent,
     There(Response),
 }
 
 /// Starts the job unless it already exists, waits for it to finish, and returns its last status.
-pub(super) async fn attend(
+pub(super) async fn start_and_wait(
     job: &Job,
-    way: &Line<'_>,
-    start: Question,
+    way: &Requester<'_>,
+    start: HttpRequest,
     expected: &Expected,
 ) -> Result<Response, Failure> {
     let poll = poll(job, &start.headers)?;
     let mut look = steadily(way, &poll, job).await?;
-    if matches!(look, Look::Absent) {
+    if matches!(look, PollResult::Absent) {
         let response = way.ask(start).await?;
         judge(&response, expected, &response.known())?;
-        say(format_args!("started job {}", poll.url));
+        log_line(format_args!("started job {}", poll.url));
     } else {
-        say(format_args!("job {} already exists; waiting for it to finish", poll.url));
+        log_line(format_args!("job {} already exists; waiting for it to finish", poll.url));
     }
     loop {
-        if let Look::There(response) = look
+        if let PollResult::There(response) = look
             && has_ended(&response, expected)?
         {
             return Ok(response);
@@ -72,7 +72,7 @@ impl Job {
 }
 
 /// Builds the poll request, reusing the start request's `Accept` and `Authorization` headers.
-fn poll(job: &Job, headers: &HeaderMap) -> Result<Question, Failure> {
+fn poll(job: &Job, headers: &HeaderMap) -> Result<HttpRequest, Failure> {
     let mut kept = HeaderMap::new();
     for name in [ACCEPT, AUTHORIZATION] {
         if let Some(value) = headers.get(&name) {
@@ -80,18 +80,22 @@ fn poll(job: &Job, headers: &HeaderMap) -> Result<Question, Failure> {
         }
     }
     let url = address(&job.poll)?;
-    Ok(Question { method: Method::GET, url, headers: kept, body: Bytes::new() })
+    Ok(HttpRequest { method: Method::GET, url, headers: kept, body: Bytes::new() })
 }
 
 /// Polls the job, retrying transient failures.
-async fn steadily(way: &Line<'_>, poll: &Question, job: &Job) -> Result<Look, Failure> {
+async fn steadily(
+    way: &Requester<'_>,
+    poll: &HttpRequest,
+    job: &Job,
+) -> Result<PollResult, Failure> {
     let mut failed = 0;
     loop {
         let found = look(way, poll).await;
         match found {
-            Err(failure) if failure.may_pass() && failed < FAILED_LOOKS_MAX => {
+            Err(failure) if failure.is_transient() && failed < FAILED_LOOKS_MAX => {
                 failed += 1;
-                say(failure.message());
+                log_line(failure.message());
                 tokio::time::sleep(job.every()).await;
             }
             found => return found,
@@ -99,17 +103,17 @@ async fn steadily(way: &Line<'_>, poll: &Question, job: &Job) -> Result<Look, Fa
     }
 }
 
-async fn look(way: &Line<'_>, poll: &Question) -> Result<Look, Failure> {
+async fn look(way: &Requester<'_>, poll: &HttpRequest) -> Result<PollResult, Failure> {
     let response = way.ask(poll.clone()).await?;
     let status = response.status;
     if status == StatusCode::NOT_FOUND {
-        return Ok(Look::Absent);
+        return Ok(PollResult::Absent);
     }
     if !status.is_success() {
         show(&response);
         return Err(of_status(status, format!("polling the job returned HTTP {status}")));
     }
-    Ok(Look::There(response))
+    Ok(PollResult::There(response))
 }
 
 fn has_ended(response: &Response, expected: &Expected) -> Result<bool, Failure> {
@@ -118,7 +122,7 @@ fn has_ended(response: &Response, expected: &Expected) -> Result<bool, Failure> 
         && holds(failed, &known)?
     {
         show(response);
-        return Err(Failure::lasting(format!(
+        return Err(Failure::permanent(format!(
             "the job failed; its status matches the `failed` condition: {failed}"
         )));
     }

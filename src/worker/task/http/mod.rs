@@ -24,9 +24,9 @@ use quorate_expression::Context as Known;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::child::{Failure, Outputs, Told, evaluate, say};
+use super::child::{Failure, Outputs, Told, evaluate, log_line};
 use super::{Context, Invocation, TaskKind};
-use crate::http::{Network, Question, Response, Trust, Way, address};
+use crate::http::{HttpRequest, Network, RequestOptions, Response, TlsOptions, address};
 
 /// Default request timeout.
 const TIMEOUT_DEFAULT_MS: u64 = 30_000;
@@ -60,7 +60,7 @@ struct Params {
     #[serde(default)]
     redirects: Option<u32>,
     #[serde(default)]
-    tls: Trust,
+    tls: TlsOptions,
     #[serde(default)]
     response: Expected,
     #[serde(default)]
@@ -132,20 +132,20 @@ impl TaskKind for Http {
 }
 
 /// Sends the request, checks the response and returns the outputs.
-pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failure> {
+pub(super) async fn execute(spec: Value, told: &Told) -> Result<Outputs, Failure> {
     let Spec { params, allowed } =
-        Spec::deserialize(spec).map_err(|error| Failure::lasting(error.to_string()))?;
-    let way = Way {
+        Spec::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
+    let way = RequestOptions {
         allowed: &allowed,
         trust: &params.tls,
         redirects_max: params.redirects.unwrap_or(REDIRECTS_DEFAULT),
         timeout: Duration::from_millis(params.timeout_ms.unwrap_or(TIMEOUT_DEFAULT_MS)),
     };
-    let way = Line { way, told };
+    let way = Requester { way, told };
     let question = question(&params)?;
     let response = match &params.job {
         None => way.ask(question).await?,
-        Some(job) => job::attend(job, &way, question, &params.response).await?,
+        Some(job) => job::start_and_wait(job, &way, question, &params.response).await?,
     };
     let known = response.known();
     if params.job.is_none() {
@@ -155,13 +155,13 @@ pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failu
 }
 
 /// Sends an attempt's requests, adding its identifying headers and logging each response.
-struct Line<'a> {
-    way: Way<'a>,
+struct Requester<'a> {
+    way: RequestOptions<'a>,
     told: &'a Told,
 }
 
-impl Line<'_> {
-    async fn ask(&self, mut question: Question) -> Result<Response, Failure> {
+impl Requester<'_> {
+    async fn ask(&self, mut question: HttpRequest) -> Result<Response, Failure> {
         let (began, method) = (Instant::now(), question.method.clone());
         question.headers.insert(FENCING_TOKEN, value(&self.told.token)?);
         if method != Method::GET && method != Method::HEAD {
@@ -169,19 +169,19 @@ impl Line<'_> {
         }
         let response = self.way.ask(question).await?;
         let ((from, bytes), ms) = (response.source(), began.elapsed().as_millis());
-        say(format_args!("{method} {from}: {}, {bytes} bytes in {ms} ms", response.status));
+        log_line(format_args!("{method} {from}: {}, {bytes} bytes in {ms} ms", response.status));
         Ok(response)
     }
 }
 
 fn value(text: &str) -> Result<HeaderValue, Failure> {
-    HeaderValue::from_str(text).map_err(|error| Failure::lasting(format!("{text:?}: {error}")))
+    HeaderValue::from_str(text).map_err(|error| Failure::permanent(format!("{text:?}: {error}")))
 }
 
 /// Builds the request from the parameters.
-fn question(params: &Params) -> Result<Question, Failure> {
+fn question(params: &Params) -> Result<HttpRequest, Failure> {
     let method = Method::from_bytes(params.method.as_bytes())
-        .map_err(|_| Failure::lasting(format!("invalid HTTP method {:?}", params.method)))?;
+        .map_err(|_| Failure::permanent(format!("invalid HTTP method {:?}", params.method)))?;
     let mut url = address(&params.url)?;
     if !params.query.is_empty() {
         url.query_pairs_mut().extend_pairs(&params.query);
@@ -203,11 +203,11 @@ fn question(params: &Params) -> Result<Question, Failure> {
     };
     for (name, value) in &params.headers {
         // Omit the value, which may be a secret.
-        let failed = || Failure::lasting(format!("invalid name or value in header {name:?}"));
+        let failed = || Failure::permanent(format!("invalid name or value in header {name:?}"));
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| failed())?;
         headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| failed())?);
     }
-    Ok(Question { method, url, headers, body })
+    Ok(HttpRequest { method, url, headers, body })
 }
 
 fn judge(response: &Response, expected: &Expected, known: &Known) -> Result<(), Failure> {
@@ -228,34 +228,34 @@ fn judge(response: &Response, expected: &Expected, known: &Known) -> Result<(), 
         return Ok(());
     }
     show(response);
-    Err(Failure::lasting(format!("the response does not meet the condition: {condition}")))
+    Err(Failure::permanent(format!("the response does not meet the condition: {condition}")))
 }
 
 fn holds(condition: &str, known: &Known) -> Result<bool, Failure> {
     quorate_expression::evaluate_condition(condition, known)
-        .map_err(|error| Failure::lasting(format!("{condition}: {error}")))
+        .map_err(|error| Failure::permanent(format!("{condition}: {error}")))
 }
 
 /// Classifies an unexpected status. 5xx and 429 are transient, and all others are permanent.
 fn of_status(status: StatusCode, message: String) -> Failure {
     if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-        Failure::passing(message)
+        Failure::transient(message)
     } else {
-        Failure::lasting(message)
+        Failure::permanent(message)
     }
 }
 
 fn show(response: &Response) {
     let text = response.text();
     let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
-    say(shown.trim_end());
+    log_line(shown.trim_end());
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn question_of(params: &Value) -> Result<Question, String> {
+    fn question_of(params: &Value) -> Result<HttpRequest, String> {
         let params = Params::deserialize(params).map_err(|error| error.to_string())?;
         question(&params).map_err(|failure| failure.message().to_owned())
     }

@@ -37,10 +37,10 @@ use serde_json::{Map, Value, json};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::super::lease::WARNING_MAX;
-use super::child::{Failure, Outputs, Told, evaluate, say};
+use super::child::{Failure, Outputs, TimestampFormat, evaluate, log_line};
 use super::{Context, Invocation, TaskKind};
-use once::Note;
-use session::{Answer, Session, Values, failure};
+use once::CompletionRecord;
+use session::{Session, StatementResult, Values, failure};
 
 /// How many times to try to terminate the session of an earlier attempt.
 const CLAIMS_MAX: u32 = 100;
@@ -89,7 +89,7 @@ impl Params {
 
     /// Returns whether the server may commit on its own, because no later check can fail the task.
     fn needs_no_judge(&self) -> bool {
-        let nothing = Answer { rows: Vec::new(), affected: 1 };
+        let nothing = StatementResult { rows: Vec::new(), affected: 1 };
         self.response.condition.is_none() && judge(nothing, &self.response).is_ok()
     }
 }
@@ -110,18 +110,20 @@ impl TaskKind for Sql {
 }
 
 /// Runs the statements and returns the outputs.
-pub(super) async fn carry_out(spec: Value, told: &Told) -> Result<Outputs, Failure> {
+pub(super) async fn execute(spec: Value, told: &TimestampFormat) -> Result<Outputs, Failure> {
     let mut params =
-        Params::deserialize(spec).map_err(|error| Failure::lasting(error.to_string()))?;
+        Params::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
     params.params.insert("quorate_fencing_token".to_owned(), json!(told.token));
     params.params.insert("quorate_idempotency_key".to_owned(), json!(told.key));
     let url = address(&params.connection)?;
     match url.split(':').next().unwrap_or_default() {
-        "postgres" | "postgresql" => attend::<postgres::Postgres>(&url, &params, told).await,
-        "mysql" | "mariadb" => attend::<mysql::MySql>(&url, &params, told).await,
-        "sqlite" => attend::<sqlite::Sqlite>(&url, &params, told).await,
+        "postgres" | "postgresql" => {
+            start_and_wait::<postgres::Postgres>(&url, &params, told).await
+        }
+        "mysql" | "mariadb" => start_and_wait::<mysql::MySql>(&url, &params, told).await,
+        "sqlite" => start_and_wait::<sqlite::Sqlite>(&url, &params, told).await,
         // Do not echo the URL: even the part before the colon may be a password.
-        _ => Err(Failure::lasting(
+        _ => Err(Failure::permanent(
             "the database URL must start with postgres:, mysql: or sqlite:".to_owned(),
         )),
     }
@@ -133,7 +135,7 @@ fn address(connection: &str) -> Result<String, Failure> {
         return Ok(connection.to_owned());
     }
     std::env::var(connection).map_err(|_| {
-        Failure::lasting(format!(
+        Failure::permanent(format!(
             "environment variable {connection} is not set; set it to the database URL in \
              the task's `env`"
         ))
@@ -145,15 +147,19 @@ fn address(connection: &str) -> Result<String, Failure> {
 /// A task also receives SIGTERM when its worker's lease is about to expire. It is then killed
 /// shortly afterwards, and work that the server runs on its own must be left for the next attempt.
 /// So with `once`, the session is terminated only if the task outlives the lease warning period.
-async fn attend<S: Session>(url: &str, params: &Params, told: &Told) -> Result<Outputs, Failure> {
+async fn start_and_wait<S: Session>(
+    url: &str,
+    params: &Params,
+    told: &TimestampFormat,
+) -> Result<Outputs, Failure> {
     let mut stopped = signal(SignalKind::terminate()).map_err(|error| {
-        Failure::passing(format!("cannot install the SIGTERM handler: {error}"))
+        Failure::transient(format!("cannot install the SIGTERM handler: {error}"))
     })?;
     let mut session = S::open(url, told).await.map_err(|error| failure(&error))?;
     let done = tokio::select! {
         done = work(&mut session, params, told) => done,
         ended = end_when_stopped::<S>(&mut stopped, url, params, told) => ended.and_then(|()| {
-            Err(Failure::passing("the task was stopped and its statement was cancelled"))
+            Err(Failure::transient("the task was stopped and its statement was cancelled"))
         }),
     };
     if done.is_ok() {
@@ -167,12 +173,14 @@ async fn end_when_stopped<S: Session>(
     stopped: &mut Signal,
     url: &str,
     params: &Params,
-    told: &Told,
+    told: &TimestampFormat,
 ) -> Result<(), Failure> {
     stopped.recv().await;
     let mut other = S::open(url, told).await.map_err(|error| failure(&error))?;
     if params.once {
-        say("asked to stop; the statement will be cancelled unless the cause is a lease expiry");
+        log_line(
+            "asked to stop; the statement will be cancelled unless the cause is a lease expiry",
+        );
         tokio::time::sleep(Duration::from_millis(WARNING_MAX.0)).await;
     }
     other.end_claimant(&told.key).await.map_err(|error| failure(&error))
@@ -181,13 +189,13 @@ async fn end_when_stopped<S: Session>(
 async fn work<S: Session>(
     session: &mut S,
     params: &Params,
-    told: &Told,
+    told: &TimestampFormat,
 ) -> Result<Outputs, Failure> {
     claim(session, told).await?;
     if params.once {
         once::prepare(session).await?;
         if let Some(note) = once::find(session, &params.params).await? {
-            say("an earlier attempt already committed; skipping the statements");
+            log_line("an earlier attempt already committed; skipping the statements");
             return note.outputs(&params.response);
         }
         if params.needs_no_judge()
@@ -200,14 +208,14 @@ async fn work<S: Session>(
     if is_transaction {
         session.run(&[S::BEGIN], &Values::new()).await?;
     }
-    let mut answer = Answer::default();
+    let mut answer = StatementResult::default();
     for statement in &params.statements {
         let began = Instant::now();
         let affected = answer.affected;
         answer = session.run(statement, &params.params).await?;
         let (rows, changed) = (answer.rows.len(), answer.affected);
         let (shown, ms) = (shown(statement), began.elapsed().as_millis());
-        say(format_args!("{shown}: {rows} rows returned, {changed} affected in {ms} ms"));
+        log_line(format_args!("{shown}: {rows} rows returned, {changed} affected in {ms} ms"));
         answer.affected += affected;
     }
     let outputs = judge(answer, &params.response)?;
@@ -221,36 +229,41 @@ async fn work<S: Session>(
 }
 
 /// Lets the server run and commit all statements on its own, if it can.
-async fn hand_over<S: Session>(session: &mut S, params: &Params) -> Result<Option<Note>, Failure> {
+async fn hand_over<S: Session>(
+    session: &mut S,
+    params: &Params,
+) -> Result<Option<CompletionRecord>, Failure> {
     let began = Instant::now();
     if !session.hand_over(&params.statements, &params.params).await? {
         return Ok(None);
     }
     let note = once::find(session, &params.params).await?;
-    let note = note.ok_or_else(|| Failure::lasting("no row for this task in quorate_once"))?;
+    let note = note.ok_or_else(|| Failure::permanent("no row for this task in quorate_once"))?;
     let (first, ms) = (shown(&params.statements[0]), began.elapsed().as_millis());
-    say(format_args!("committed by the database server in {ms} ms: {first}"));
+    log_line(format_args!("committed by the database server in {ms} ms: {first}"));
     Ok(Some(note))
 }
 
 /// Ensures that no session of an earlier attempt is still active. Waits for work that the server
 /// runs on its own, and terminates any other session.
-async fn claim<S: Session>(session: &mut S, told: &Told) -> Result<(), Failure> {
+async fn claim<S: Session>(session: &mut S, told: &TimestampFormat) -> Result<(), Failure> {
     let (mut ended, mut is_told) = (0, false);
     while !session.claims(&told.key).await.map_err(|error| failure(&error))? {
         if session.is_handed_over(&told.key).await.map_err(|error| failure(&error))? {
             if !std::mem::replace(&mut is_told, true) {
-                say("the database is still running an earlier attempt; waiting for it to finish");
+                log_line(
+                    "the database is still running an earlier attempt; waiting for it to finish",
+                );
             }
             tokio::time::sleep(WAIT_EVERY).await;
             continue;
         }
         if ended == CLAIMS_MAX {
-            return Err(Failure::passing(
+            return Err(Failure::transient(
                 "cannot terminate the database session of an earlier attempt",
             ));
         }
-        say("terminating the database session of an earlier attempt");
+        log_line("terminating the database session of an earlier attempt");
         session.end_claimant(&told.key).await.map_err(|error| failure(&error))?;
         ended += 1;
         tokio::time::sleep(CLAIM_EVERY).await;
@@ -273,18 +286,18 @@ fn shown(statement: &[String]) -> String {
 }
 
 /// Checks the result and returns the outputs.
-fn judge(answer: Answer, expected: &Expected) -> Result<Outputs, Failure> {
-    let Answer { mut rows, affected } = answer;
+fn judge(answer: StatementResult, expected: &Expected) -> Result<Outputs, Failure> {
+    let StatementResult { mut rows, affected } = answer;
     let mut known = Known::default();
     if expected.condition.is_some() || expected.outputs.is_some() {
         known.set(RESPONSE, &json!({"rows": rows, "count": rows.len(), "affected": affected}));
     }
     if let Some(condition) = &expected.condition {
         let holds = quorate_expression::evaluate_condition(condition, &known)
-            .map_err(|error| Failure::lasting(format!("{condition}: {error}")))?;
+            .map_err(|error| Failure::permanent(format!("{condition}: {error}")))?;
         if !holds {
             let message = format!("the query result does not meet the condition: {condition}");
-            return Err(Failure::lasting(message));
+            return Err(Failure::permanent(message));
         }
     }
     let outputs = match (&expected.outputs, rows.len()) {
@@ -294,7 +307,7 @@ fn judge(answer: Answer, expected: &Expected) -> Result<Outputs, Failure> {
     };
     let bytes = json!(outputs).to_string().len();
     if bytes > OUTPUT_BYTES_MAX {
-        return Err(Failure::lasting(format!(
+        return Err(Failure::permanent(format!(
             "the outputs are {bytes} bytes, over the limit of {OUTPUT_BYTES_MAX}; select \
              what you need from `response.rows` under `outputs`, or set `outputs: {{}}`"
         )));
@@ -307,7 +320,7 @@ fn columns(row: Outputs) -> Outputs {
     let is_name = |(column, _): &(String, Value)| {
         let is_name = column.parse::<Name>().is_ok();
         if !is_name {
-            say(format_args!(
+            log_line(format_args!(
                 "skipping column {column:?}: not a valid output name; add an alias such as \
                  `as total`"
             ));
@@ -323,7 +336,7 @@ mod tests {
 
     fn judged(rows: &Value, expected: Value) -> Result<Value, String> {
         let rows = rows.as_array().unwrap().iter().map(|row| row.as_object().unwrap().clone());
-        let answer = Answer { rows: rows.collect(), affected: 3 };
+        let answer = StatementResult { rows: rows.collect(), affected: 3 };
         let expected = Expected::deserialize(expected).unwrap();
         judge(answer, &expected).map(Value::from).map_err(|failure| failure.message().to_owned())
     }

@@ -12,8 +12,8 @@ use sqlx::{
     SqlSafeStr as _, Statement as _, TypeInfo as _, ValueRef as _,
 };
 
-use super::super::child::{Failure, Told};
-use super::session::{Answer, Session, Values, bind, failure, gather, text};
+use super::super::child::{Failure, TimestampFormat};
+use super::session::{Session, StatementResult, Values, bind, collect_rows, failure, text};
 use super::value::{decimal, float, hex};
 
 /// Sets session variables that let triggers distinguish an older attempt from a newer one.
@@ -43,7 +43,7 @@ pub(super) struct MySql(MySqlConnection);
 impl Session for MySql {
     const BEGIN: &'static str = "START TRANSACTION";
 
-    async fn open(url: &str, told: &Told) -> Result<Self, Error> {
+    async fn open(url: &str, told: &TimestampFormat) -> Result<Self, Error> {
         // Keep the server's SQL mode, in which `||` may not mean concatenation.
         let options = MySqlConnectOptions::from_str(url)?
             .pipes_as_concat(false)
@@ -105,16 +105,16 @@ impl Session for MySql {
         &mut self,
         statement: &[P],
         values: &Values,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<StatementResult, Failure> {
         let (text, names) = text(statement, |_| "?".to_owned());
         let prepared = self.0.prepare(AssertSqlSafe(text.clone()).into_sql_str()).await;
         if prepared.is_err_and(|error| number(&error) == Some(NOT_PREPARED)) {
             let done = sqlx::raw_sql(AssertSqlSafe(text)).execute(&mut self.0).await;
             let affected = done.map_err(|error| failure(&error))?.rows_affected();
-            return Ok(Answer { rows: Vec::new(), affected });
+            return Ok(StatementResult { rows: Vec::new(), affected });
         }
         let query = bind(sqlx::query::<mysql::MySql>(AssertSqlSafe(text)), &names, values);
-        gather::<mysql::MySql>(&mut self.0, query, MySqlQueryResult::rows_affected, |raw| {
+        collect_rows::<mysql::MySql>(&mut self.0, query, MySqlQueryResult::rows_affected, |raw| {
             read(raw).map_err(|error| error.to_string())
         })
         .await

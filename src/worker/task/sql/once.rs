@@ -9,24 +9,26 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::child::{Failure, Outputs};
-use super::session::{Answer, Session, Values};
+use super::session::{Session, StatementResult, Values};
 use super::{Expected, judge};
 
 /// The completion record of committed work.
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(untagged)]
-pub(super) enum Note {
+pub(super) enum CompletionRecord {
     /// The number of affected rows, if the server ran the work on its own.
     Affected(u64),
     /// The outputs of the attempt that committed.
     Outputs(Outputs),
 }
 
-impl Note {
+impl CompletionRecord {
     /// Returns the task's outputs.
     pub(super) fn outputs(self, expected: &Expected) -> Result<Outputs, Failure> {
         match self {
-            Self::Affected(affected) => judge(Answer { rows: Vec::new(), affected }, expected),
+            Self::Affected(affected) => {
+                judge(StatementResult { rows: Vec::new(), affected }, expected)
+            }
             Self::Outputs(outputs) => Ok(outputs),
         }
     }
@@ -69,12 +71,12 @@ pub(super) async fn prepare<S: Session>(session: &mut S) -> Result<(), Failure> 
 pub(super) async fn find<S: Session>(
     session: &mut S,
     values: &Values,
-) -> Result<Option<Note>, Failure> {
+) -> Result<Option<CompletionRecord>, Failure> {
     let answer = session.run(&FIND, values).await?;
     let found = answer.rows.first().and_then(|row| row["outputs"].as_str());
     let Some(text) = found else { return Ok(None) };
     serde_json::from_str(text).map(Some).map_err(|error| {
-        Failure::lasting(format!("invalid outputs in table quorate_once: {error}"))
+        Failure::permanent(format!("invalid outputs in table quorate_once: {error}"))
     })
 }
 

@@ -11,8 +11,8 @@ use sqlx::{
     SqlSafeStr as _, Statement as _, TypeInfo as _, ValueRef as _,
 };
 
-use super::super::child::{Failure, Told};
-use super::session::{Answer, Session, Values, failure, gather, text};
+use super::super::child::{Failure, TimestampFormat};
+use super::session::{Session, StatementResult, Values, collect_rows, failure, text};
 use super::value::{self, decimal, float, hex, moment};
 
 /// Sets session variables that let triggers distinguish an older attempt from a newer one.
@@ -78,7 +78,7 @@ pub(super) struct Postgres(PgConnection);
 impl Session for Postgres {
     const BEGIN: &'static str = "BEGIN";
 
-    async fn open(url: &str, told: &Told) -> Result<Self, Error> {
+    async fn open(url: &str, told: &TimestampFormat) -> Result<Self, Error> {
         let options = PgConnectOptions::from_str(url)?
             .application_name(&format!("quorate {}", told.key))
             .disable_statement_logging();
@@ -110,11 +110,11 @@ impl Session for Postgres {
         let (mut given, mut works) = (Vec::new(), Vec::new());
         for statement in statements {
             let (plain, names) = text(statement, |at| format!("${}", at + 1));
-            let Ok(Outline { types, columns }) = self.outline(plain).await else {
+            let Ok(StatementInfo { types, columns }) = self.outline(plain).await else {
                 return Ok(false);
             };
             // A void function still returns one column, of type void.
-            if columns.iter().any(|column| form(column.type_info()) != Some(Form::Nothing)) {
+            if columns.iter().any(|column| form(column.type_info()) != Some(WireFormat::Nothing)) {
                 return Ok(false);
             }
             let before = given.len();
@@ -133,9 +133,9 @@ impl Session for Postgres {
         &mut self,
         statement: &[P],
         values: &Values,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<StatementResult, Failure> {
         let (plain, names) = text(statement, |at| format!("${}", at + 1));
-        let Outline { types, columns } =
+        let StatementInfo { types, columns } =
             self.outline(plain).await.map_err(|error| failure(&error))?;
         check(&columns)?;
         // Bind values as text and cast them, so that the server parses them like literals.
@@ -145,7 +145,7 @@ impl Session for Postgres {
         for value in literals(&names, &types, values) {
             query = query.bind(value);
         }
-        gather::<sqlx::Postgres>(&mut self.0, query, PgQueryResult::rows_affected, |raw| {
+        collect_rows::<sqlx::Postgres>(&mut self.0, query, PgQueryResult::rows_affected, |raw| {
             let form = form(&raw.type_info()).ok_or("unsupported type")?;
             let bytes = raw.as_bytes().map_err(|error| error.to_string())?;
             read(&form, bytes).ok_or_else(|| "the value does not match its type".to_owned())
@@ -154,7 +154,7 @@ impl Session for Postgres {
         .map(|answer| match answer.rows.len() {
             0 => answer,
             // PostgreSQL also counts returned rows as affected.
-            _ => Answer { affected: 0, ..answer },
+            _ => StatementResult { affected: 0, ..answer },
         })
     }
 
@@ -164,14 +164,14 @@ impl Session for Postgres {
 }
 
 /// The server's description of a statement.
-struct Outline {
+struct StatementInfo {
     /// The parameter types, named as in a cast.
     types: Vec<String>,
     columns: Vec<PgColumn>,
 }
 
 impl Postgres {
-    async fn outline(&mut self, statement: String) -> Result<Outline, Error> {
+    async fn outline(&mut self, statement: String) -> Result<StatementInfo, Error> {
         let prepared = self.0.prepare(AssertSqlSafe(statement).into_sql_str()).await?;
         let mut types = Vec::new();
         if let Some(Either::Left(found)) = prepared.parameters() {
@@ -180,7 +180,7 @@ impl Postgres {
                 types.push(sqlx::query_scalar(TYPE).bind(oid).fetch_one(&mut self.0).await?);
             }
         }
-        Ok(Outline { types, columns: prepared.columns().to_vec() })
+        Ok(StatementInfo { types, columns: prepared.columns().to_vec() })
     }
 }
 
@@ -217,7 +217,7 @@ fn literal(value: &Value, kind: &str) -> Option<String> {
 
 /// The wire format of a value.
 #[derive(Debug, PartialEq)]
-enum Form {
+enum WireFormat {
     Bool,
     Int,
     Float,
@@ -236,29 +236,29 @@ enum Form {
     List(Box<Self>),
 }
 
-fn form(kind: &PgTypeInfo) -> Option<Form> {
+fn form(kind: &PgTypeInfo) -> Option<WireFormat> {
     match kind.kind() {
         PgTypeKind::Domain(of) => return form(of),
-        PgTypeKind::Array(of) => return form(of).map(|of| Form::List(Box::new(of))),
-        PgTypeKind::Enum(_) => return Some(Form::Text),
+        PgTypeKind::Array(of) => return form(of).map(|of| WireFormat::List(Box::new(of))),
+        PgTypeKind::Enum(_) => return Some(WireFormat::Text),
         PgTypeKind::Composite(_) | PgTypeKind::Range(_) => return None,
         PgTypeKind::Simple | PgTypeKind::Pseudo => {}
     }
     Some(match kind.name() {
-        "BOOL" => Form::Bool,
-        "INT2" | "INT4" | "INT8" => Form::Int,
-        "FLOAT4" | "FLOAT8" => Form::Float,
-        "NUMERIC" => Form::Numeric,
-        "TEXT" | "VARCHAR" | "CHAR" | "NAME" | "UNKNOWN" | "citext" => Form::Text,
-        "JSON" => Form::Json,
-        "JSONB" => Form::Jsonb,
-        "DATE" => Form::Date,
-        "TIMESTAMP" => Form::DateTime,
-        "TIMESTAMPTZ" => Form::Instant,
-        "TIME" => Form::Time,
-        "UUID" => Form::Uuid,
-        "BYTEA" => Form::Bytes,
-        "VOID" => Form::Nothing,
+        "BOOL" => WireFormat::Bool,
+        "INT2" | "INT4" | "INT8" => WireFormat::Int,
+        "FLOAT4" | "FLOAT8" => WireFormat::Float,
+        "NUMERIC" => WireFormat::Numeric,
+        "TEXT" | "VARCHAR" | "CHAR" | "NAME" | "UNKNOWN" | "citext" => WireFormat::Text,
+        "JSON" => WireFormat::Json,
+        "JSONB" => WireFormat::Jsonb,
+        "DATE" => WireFormat::Date,
+        "TIMESTAMP" => WireFormat::DateTime,
+        "TIMESTAMPTZ" => WireFormat::Instant,
+        "TIME" => WireFormat::Time,
+        "UUID" => WireFormat::Uuid,
+        "BYTEA" => WireFormat::Bytes,
+        "VOID" => WireFormat::Nothing,
         _ => return None,
     })
 }
@@ -268,13 +268,13 @@ fn check(columns: &[PgColumn]) -> Result<(), Failure> {
     let unknown = columns.iter().find(|column| form(column.type_info()).is_none());
     unknown.map_or(Ok(()), |column| {
         let (name, kind) = (column.name(), column.type_info().name());
-        Err(Failure::lasting(format!(
+        Err(Failure::permanent(format!(
             "column {name:?} has unsupported type {kind}; cast it with {name}::text"
         )))
     })
 }
 
-fn read(form: &Form, bytes: &[u8]) -> Option<Value> {
+fn read(form: &WireFormat, bytes: &[u8]) -> Option<Value> {
     let number = || -> Option<i64> {
         Some(match bytes.len() {
             2 => i16::from_be_bytes(bytes.try_into().ok()?).into(),
@@ -284,35 +284,35 @@ fn read(form: &Form, bytes: &[u8]) -> Option<Value> {
     };
     let text = || str::from_utf8(bytes).ok();
     Some(match form {
-        Form::Bool => (bytes == [1]).into(),
-        Form::Int => number()?.into(),
-        Form::Float => match bytes.try_into().map(f32::from_be_bytes) {
+        WireFormat::Bool => (bytes == [1]).into(),
+        WireFormat::Int => number()?.into(),
+        WireFormat::Float => match bytes.try_into().map(f32::from_be_bytes) {
             // Convert through the decimal form, so that 0.1 does not become 0.10000000149011612.
             Ok(single) => float(single.to_string().parse().ok()?),
             Err(_) => float(f64::from_be_bytes(bytes.try_into().ok()?)),
         },
-        Form::Numeric => decimal(&numeric(bytes)?),
-        Form::Text => text()?.into(),
-        Form::Json => serde_json::from_str(text()?).ok()?,
-        Form::Jsonb => serde_json::from_slice(bytes.get(1..)?).ok()?,
-        Form::Date => match number()? {
+        WireFormat::Numeric => decimal(&numeric(bytes)?),
+        WireFormat::Text => text()?.into(),
+        WireFormat::Json => serde_json::from_str(text()?).ok()?,
+        WireFormat::Jsonb => serde_json::from_slice(bytes.get(1..)?).ok()?,
+        WireFormat::Date => match number()? {
             // The extreme values stand for positive and negative infinity.
             days if days.unsigned_abs() >= i32::MAX.unsigned_abs().into() => infinity(days),
-            days => moment(days * 86_400_000_000, value::Told::Date)?,
+            days => moment(days * 86_400_000_000, value::TimestampFormat::Date)?,
         },
-        Form::DateTime | Form::Instant => match (number()?, form) {
+        WireFormat::DateTime | WireFormat::Instant => match (number()?, form) {
             (micros @ (i64::MIN | i64::MAX), _) => infinity(micros),
-            (micros, Form::Instant) => moment(micros, value::Told::Instant)?,
-            (micros, _) => moment(micros, value::Told::DateTime)?,
+            (micros, WireFormat::Instant) => moment(micros, value::TimestampFormat::Instant)?,
+            (micros, _) => moment(micros, value::TimestampFormat::DateTime)?,
         },
-        Form::Time => {
-            let since_midnight = moment(number()?, value::Told::DateTime)?;
+        WireFormat::Time => {
+            let since_midnight = moment(number()?, value::TimestampFormat::DateTime)?;
             since_midnight.as_str()?.split_once('T')?.1.into()
         }
-        Form::Uuid => uuid::Uuid::from_slice(bytes).ok()?.to_string().into(),
-        Form::Bytes => hex(bytes),
-        Form::Nothing => Value::Null,
-        Form::List(of) => list(of, bytes)?,
+        WireFormat::Uuid => uuid::Uuid::from_slice(bytes).ok()?.to_string().into(),
+        WireFormat::Bytes => hex(bytes),
+        WireFormat::Nothing => Value::Null,
+        WireFormat::List(of) => list(of, bytes)?,
     })
 }
 
@@ -329,7 +329,7 @@ fn take(bytes: &mut &[u8]) -> Option<i32> {
 
 /// Decodes an array: the dimension count, a has-nulls flag, the element type, the length and lower
 /// bound of each dimension, and then the elements.
-fn list(of: &Form, mut bytes: &[u8]) -> Option<Value> {
+fn list(of: &WireFormat, mut bytes: &[u8]) -> Option<Value> {
     let dimensions = take(&mut bytes)?;
     take(&mut bytes)?;
     take(&mut bytes)?;

@@ -11,7 +11,7 @@ use sqlx::{
     Type, ValueRef as _,
 };
 
-use super::super::child::{Failure, Told};
+use super::super::child::{Failure, TimestampFormat};
 
 /// Approximate size limit for the rows of one statement, which are held in memory. A larger result
 /// belongs in a file.
@@ -22,7 +22,7 @@ pub(super) type Values = BTreeMap<String, Value>;
 
 /// The result of a statement.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct StatementResult {
     pub(super) rows: Vec<Map<String, Value>>,
     /// Rows that were changed.
     pub(super) affected: u64,
@@ -34,7 +34,7 @@ pub(super) trait Session: Sized {
     const BEGIN: &'static str;
 
     /// Connects and identifies the attempt to the server.
-    async fn open(url: &str, told: &Told) -> Result<Self, Error>;
+    async fn open(url: &str, told: &TimestampFormat) -> Result<Self, Error>;
 
     /// Tries to take the task's lock for the rest of this session. Returns `false` if another
     /// session holds it.
@@ -62,7 +62,7 @@ pub(super) trait Session: Sized {
         &mut self,
         statement: &[P],
         values: &Values,
-    ) -> Result<Answer, Failure>;
+    ) -> Result<StatementResult, Failure>;
 
     /// Closes the connection gracefully.
     async fn close(self) -> Result<(), Error>;
@@ -112,18 +112,18 @@ where
 }
 
 /// Runs a query and collects its result.
-pub(super) async fn gather<D: Database>(
+pub(super) async fn collect_rows<D: Database>(
     connection: &mut D::Connection,
     query: Query<'_, D, D::Arguments>,
     affected: impl Fn(&D::QueryResult) -> u64,
     value: impl Fn(D::ValueRef<'_>) -> Result<Value, String>,
-) -> Result<Answer, Failure>
+) -> Result<StatementResult, Failure>
 where
     for<'c> &'c mut D::Connection: Executor<'c, Database = D>,
     usize: ColumnIndex<D::Row>,
     D::Arguments: IntoArguments<D>,
 {
-    let (mut answer, mut bytes) = (Answer::default(), 0);
+    let (mut answer, mut bytes) = (StatementResult::default(), 0);
     let mut found = connection.fetch_many(query);
     while let Some(found) = found.try_next().await.map_err(|error| failure(&error))? {
         let row = match found {
@@ -139,14 +139,14 @@ where
             let raw = row.try_get_raw(column.ordinal()).map_err(|error| failure(&error))?;
             let read = if raw.is_null() { Ok(Value::Null) } else { value(raw) };
             let read = read.map_err(|reason| {
-                Failure::lasting(format!("cannot read column {name:?}: {reason}"))
+                Failure::permanent(format!("cannot read column {name:?}: {reason}"))
             })?;
             bytes += name.len() + read.as_str().map_or(8, str::len);
             fields.insert(name.to_owned(), read);
         }
         answer.rows.push(fields);
         if bytes > ROWS_BYTES_MAX {
-            return Err(Failure::lasting(format!(
+            return Err(Failure::permanent(format!(
                 "the query result is larger than {} MiB; aggregate it in the query, or \
                  export it to a file in a `run` task and keep the file as an artifact",
                 ROWS_BYTES_MAX / 1024 / 1024
@@ -162,17 +162,17 @@ pub(super) fn failure(error: &Error) -> Failure {
     let may_pass = match told {
         Some(told) => {
             let number = told.try_downcast_ref::<MySqlDatabaseError>().map(|own| own.number());
-            may_pass(&told.code().unwrap_or_default(), number)
+            is_transient(&told.code().unwrap_or_default(), number)
         }
         None => matches!(error, Error::Io(_) | Error::Protocol(_) | Error::WorkerCrashed),
     };
     let message = told.map_or_else(|| error.to_string(), |told| told.message().to_owned());
-    if may_pass { Failure::passing(message) } else { Failure::lasting(message) }
+    if may_pass { Failure::transient(message) } else { Failure::permanent(message) }
 }
 
 /// Returns whether a database error is transient: a broken connection, too many connections, a lock
 /// conflict or a server shutdown.
-fn may_pass(code: &str, number: Option<u16>) -> bool {
+fn is_transient(code: &str, number: Option<u16>) -> bool {
     // MySQL reports a lock wait timeout with a generic SQLSTATE, so check its error number.
     const LOCK_WAIT_TIMEOUT: u16 = 1205;
     let of_moment = ["08", "40", "53", "57"].iter().any(|class| code.starts_with(class));
@@ -198,11 +198,11 @@ mod tests {
     #[test]
     fn classifies_transient_errors() {
         for code in ["08006", "40001", "40P01", "53300", "57P01", "55P03", "5", "517", "6"] {
-            assert!(may_pass(code, None), "{code}");
+            assert!(is_transient(code, None), "{code}");
         }
         for code in ["42601", "23505", "HY000", "1", "19", "2067", ""] {
-            assert!(!may_pass(code, None), "{code}");
+            assert!(!is_transient(code, None), "{code}");
         }
-        assert!(may_pass("HY000", Some(1205)) && !may_pass("HY000", Some(1364)));
+        assert!(is_transient("HY000", Some(1205)) && !is_transient("HY000", Some(1364)));
     }
 }

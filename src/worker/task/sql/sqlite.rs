@@ -10,8 +10,8 @@ use sqlx::{
     ValueRef as _,
 };
 
-use super::super::child::{Failure, Told};
-use super::session::{Answer, Session, Values, bind, failure, gather, text};
+use super::super::child::{Failure, TimestampFormat};
+use super::session::{Session, StatementResult, Values, bind, collect_rows, failure, text};
 use super::value::{float, hex};
 
 /// How long to wait for another connection's lock on the file.
@@ -26,7 +26,7 @@ impl Session for Sqlite {
     /// Takes the write lock up front, so no writer can run between our read and our write.
     const BEGIN: &'static str = "BEGIN IMMEDIATE";
 
-    async fn open(url: &str, _told: &Told) -> Result<Self, Error> {
+    async fn open(url: &str, _told: &TimestampFormat) -> Result<Self, Error> {
         let mut options = SqliteConnectOptions::from_str(url)?;
         if !url.contains("mode=") {
             options = options.create_if_missing(true);
@@ -55,11 +55,11 @@ impl Session for Sqlite {
         &mut self,
         statement: &[P],
         values: &Values,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<StatementResult, Failure> {
         let before = self.changes().await?;
         let (text, names) = text(statement, |_| "?".to_owned());
         let query = bind(sqlx::query::<sqlite::Sqlite>(AssertSqlSafe(text)), &names, values);
-        let answer = gather::<sqlite::Sqlite>(
+        let answer = collect_rows::<sqlite::Sqlite>(
             &mut self.0,
             query,
             |_| 0,
@@ -67,7 +67,7 @@ impl Session for Sqlite {
         );
         let answer = answer.await?;
         let affected = self.changes().await?.saturating_sub(before);
-        Ok(Answer { affected, ..answer })
+        Ok(StatementResult { affected, ..answer })
     }
 
     async fn close(self) -> Result<(), Error> {

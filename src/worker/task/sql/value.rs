@@ -30,7 +30,7 @@ pub(super) fn hex(bytes: &[u8]) -> Value {
 
 /// The output format of a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum TimestampFormat {
     Date,
     /// Without a zone.
     DateTime,
@@ -39,15 +39,15 @@ pub(super) enum Told {
 }
 
 /// Formats a timestamp given in microseconds since 2000, the PostgreSQL epoch.
-pub(super) fn moment(micros: i64, told: Told) -> Option<Value> {
+pub(super) fn moment(micros: i64, told: TimestampFormat) -> Option<Value> {
     const EPOCH_SECONDS: i64 = 946_684_800;
     let epoch = Timestamp::from_second(EPOCH_SECONDS).ok()?;
     let at = epoch.checked_add(SignedDuration::from_micros(micros)).ok()?;
     let civil = Offset::UTC.to_datetime(at);
     Some(match told {
-        Told::Date => civil.date().to_string().into(),
-        Told::DateTime => civil.to_string().into(),
-        Told::Instant => at.to_string().into(),
+        TimestampFormat::Date => civil.date().to_string().into(),
+        TimestampFormat::DateTime => civil.to_string().into(),
+        TimestampFormat::Instant => at.to_string().into(),
     })
 }
 
@@ -70,9 +70,15 @@ mod tests {
     #[test]
     fn formats_timestamps_as_iso_strings() {
         let micros = 849_000_000_250_000;
-        assert_eq!(moment(micros, Told::Date), Some(json!("2026-11-26")));
-        assert_eq!(moment(micros, Told::DateTime), Some(json!("2026-11-26T09:20:00.25")));
-        assert_eq!(moment(micros, Told::Instant), Some(json!("2026-11-26T09:20:00.25Z")));
-        assert_eq!(moment(i64::MAX, Told::Date), None);
+        assert_eq!(moment(micros, TimestampFormat::Date), Some(json!("2026-11-26")));
+        assert_eq!(
+            moment(micros, TimestampFormat::DateTime),
+            Some(json!("2026-11-26T09:20:00.25"))
+        );
+        assert_eq!(
+            moment(micros, TimestampFormat::Instant),
+            Some(json!("2026-11-26T09:20:00.25Z"))
+        );
+        assert_eq!(moment(i64::MAX, TimestampFormat::Date), None);
     }
 }

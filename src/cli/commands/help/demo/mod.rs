@@ -8,7 +8,7 @@ mod verdict;
 
 use std::path::Path;
 
-use crate::cli::render::stdio::say;
+use crate::cli::render::stdio::eprint_line;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::signals::Interrupts;
 use nodes::Nodes;
@@ -30,7 +30,7 @@ pub(crate) async fn demo(args: DemoArgs) -> anyhow::Result<Exit> {
     let mut interrupts = Interrupts::new()?;
     let mut nodes = Nodes::new()?;
     let outcome = tokio::select! {
-        outcome = story::tell(&mut nodes) => outcome,
+        outcome = story::narrate(&mut nodes) => outcome,
         () = interrupts.next() => {
             Err(Failure::new(Exit::Interrupted, "interrupted; stopping the servers").into())
         }
@@ -47,10 +47,10 @@ fn say_how_to_stop(mut nodes: Nodes) {
     let urls: Vec<_> = nodes.alive().map(|node| node.url.clone()).collect();
     let dir = nodes.path().to_owned();
     let pids = nodes.keep();
-    say(format_args!("\nThe surviving servers are still running. To use them:"));
-    say(format_args!("  export QUORATE_ADDR={}", urls.join(",")));
-    say("To stop them:");
-    say(format_args!("  {}", stop_line(&pids, &dir)));
+    eprint_line(format_args!("\nThe surviving servers are still running. To use them:"));
+    eprint_line(format_args!("  export QUORATE_ADDR={}", urls.join(",")));
+    eprint_line("To stop them:");
+    eprint_line(format_args!("  {}", stop_line(&pids, &dir)));
 }
 
 /// Builds a POSIX shell command that stops the servers and their tasks, then removes their data

@@ -20,7 +20,7 @@ use crate::cli::render::display::{self, Display};
 use crate::cli::render::duration;
 use crate::cli::render::output::{BOLD, Cell, DIM, GREEN, PLAIN, RED, Table, YELLOW};
 use crate::cli::render::progress::Counts;
-use crate::cli::render::stdio::{say, stdout};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::exit::Exit;
 use crate::cli::session::follow::Follow;
 
@@ -53,7 +53,7 @@ const POLL: Duration = Duration::from_millis(5);
 /// # Errors
 ///
 /// Fails if a step that the verdict depends on fails.
-pub(super) async fn tell(nodes: &mut Nodes) -> anyhow::Result<Exit> {
+pub(super) async fn narrate(nodes: &mut Nodes) -> anyhow::Result<Exit> {
     let ids = start_cluster(nodes).await?;
     let client = Client::new(nodes.iter().map(|node| node.url.clone()))?;
     let ledger = nodes.path().join("ledger");
@@ -75,7 +75,7 @@ pub(super) async fn tell(nodes: &mut Nodes) -> anyhow::Result<Exit> {
 
 /// Starts the servers and returns their names by node id.
 async fn start_cluster(nodes: &mut Nodes) -> anyhow::Result<BTreeMap<u64, String>> {
-    say(format_args!(
+    eprint_line(format_args!(
         "{BOLD}Starting a three-node cluster{PLAIN} with data in {}",
         nodes.path().display()
     ));
@@ -86,7 +86,7 @@ async fn start_cluster(nodes: &mut Nodes) -> anyhow::Result<BTreeMap<u64, String
         let client = Client::new([node.url.clone()])?;
         let (name, url, pid) = (node.name.clone(), node.url.clone(), node.pid());
         ids.insert(client.cluster().await?.node, name.clone());
-        say(format_args!("  {name}  {url}  pid {pid}"));
+        eprint_line(format_args!("  {name}  {url}  pid {pid}"));
     }
     let client = Client::new(nodes.iter().map(|node| node.url.clone()))?;
     let all_vote = async || {
@@ -99,7 +99,7 @@ async fn start_cluster(nodes: &mut Nodes) -> anyhow::Result<BTreeMap<u64, String
         .await
         .context("timed out waiting for all servers to join")?;
     let took = duration::show(millis(began.elapsed()));
-    say(format_args!(
+    eprint_line(format_args!(
         "  Ready in {took}: {NODES} voters, and {} is the leader\n",
         name_of(&ids, leader)
     ));
@@ -124,7 +124,7 @@ async fn submit(client: &Client, nodes: &Nodes, ledger: &std::path::Path) -> any
     let started = client.start(&start).await?;
     let packages = CARGO_LOCK.matches("[[package]]").count();
     let tasks = parsed.definition.tasks.len();
-    say(format_args!(
+    eprint_line(format_args!(
         "{BOLD}Running workflow {}{PLAIN}: {tasks} tasks that analyze a Cargo.lock of {packages} \
          packages  {DIM}run {}{PLAIN}",
         started.workflow, started.id
@@ -162,7 +162,7 @@ async fn follow(
         }
     }
     display.clear();
-    say(display::summary(follow.run()));
+    eprint_line(display::summary(follow.run()));
     let kill = kill.context("the run finished before the leader could be killed")?;
     Ok((follow.run().clone(), kill))
 }

@@ -18,7 +18,7 @@ use crate::cli::session::connect;
 use crate::cli::session::exit::Exit;
 use crate::cli::session::options::Global;
 use crate::cli::session::options::user;
-use screen::{Ask, Screen};
+use screen::{Action, Screen};
 
 /// The refresh interval.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub(crate) async fn top(global: &Global, _: TopArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?.with_deadline(LOOK_MAX);
     let mut screen = Screen::default();
     if !(io::stdout().is_terminal() && io::stdin().is_terminal()) {
-        look(&client, &mut screen).await?;
+        refresh(&client, &mut screen).await?;
         let mut out = stdout();
         screen.draw(&mut out, usize::MAX, connect::now_ms())?;
         out.flush()?;
@@ -75,13 +75,13 @@ async fn watch(client: &Client, screen: &mut Screen) -> anyhow::Result<()> {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = ticks.tick() => screen.trouble = tell(look(client, screen).await),
+            _ = ticks.tick() => screen.trouble = error_text(refresh(client, screen).await),
             key = keys.pressed.recv() => {
                 match key.and_then(|key| screen.press(&key)) {
                     None => return Ok(()),
-                    Some(Ask::Nothing) => {}
+                    Some(Action::Nothing) => {}
                     Some(ask) => {
-                        screen.trouble = tell(act(client, ask).await);
+                        screen.trouble = error_text(act(client, ask).await);
                         ticks.reset_immediately();
                     }
                 }
@@ -123,11 +123,11 @@ fn keys() -> Keys {
 }
 
 /// Returns the error message, if any.
-fn tell(done: Result<(), Error>) -> Option<String> {
+fn error_text(done: Result<(), Error>) -> Option<String> {
     done.err().map(|error| error.to_string())
 }
 
-async fn look(client: &Client, screen: &mut Screen) -> Result<(), Error> {
+async fn refresh(client: &Client, screen: &mut Screen) -> Result<(), Error> {
     let open = vec![RunState::Running, RunState::Queued, RunState::Paused];
     let query = RunQuery { states: open, limit: RUNS, ..RunQuery::default() };
     let (cluster, workers) = (client.cluster().await?, client.workers().await?);
@@ -144,7 +144,7 @@ async fn look(client: &Client, screen: &mut Screen) -> Result<(), Error> {
         None => Vec::new(),
     };
     screen.queue = if screen.shows_queue() { client.queue(RUNS).await?.items } else { Vec::new() };
-    screen.see(cluster, workers, runs, Instant::now());
+    screen.update(cluster, workers, runs, Instant::now());
     Ok(())
 }
 
@@ -162,12 +162,12 @@ async fn log(client: &Client, run: RunId, task: &TaskView) -> Result<Vec<String>
     lines.map_ok(plain).try_collect().await
 }
 
-async fn act(client: &Client, ask: Ask) -> Result<(), Error> {
+async fn act(client: &Client, ask: Action) -> Result<(), Error> {
     let words = Words { by: user(), reason: "from quorate top".to_owned() };
     match ask {
-        Ask::Nothing | Ask::Look => Ok(()),
-        Ask::Cancel(run) => client.cancel(run, &words, None).await.map(drop),
-        Ask::Pause(run) => client.pause(run, &words).await.map(drop),
-        Ask::Resume(run) => client.resume(run, &words).await.map(drop),
+        Action::Nothing | Action::Look => Ok(()),
+        Action::Cancel(run) => client.cancel(run, &words, None).await.map(drop),
+        Action::Pause(run) => client.pause(run, &words).await.map(drop),
+        Action::Resume(run) => client.resume(run, &words).await.map(drop),
     }
 }

@@ -22,7 +22,7 @@ const OTHERS: usize = 8;
 
 /// The action requested by a key press.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ask {
+pub(super) enum Action {
     Nothing,
     /// Refresh now, because the view changed.
     Look,
@@ -78,7 +78,7 @@ pub(super) struct Screen {
 
 impl Screen {
     /// Updates the screen with freshly fetched data.
-    pub(super) fn see(
+    pub(super) fn update(
         &mut self,
         cluster: ClusterView,
         workers: Vec<WorkerView>,
@@ -123,49 +123,49 @@ impl Screen {
     }
 
     /// Handles a key press. Returns `None` to quit.
-    pub(super) fn press(&mut self, key: &Key) -> Option<Ask> {
+    pub(super) fn press(&mut self, key: &Key) -> Option<Action> {
         if *key == Key::CtrlC {
             return None;
         }
         let ask = match (&self.mode, key) {
             (Mode::Search, Key::Char(letter)) => {
                 self.search.push(*letter);
-                Ask::Nothing
+                Action::Nothing
             }
             (Mode::Search, Key::Backspace) => {
                 self.search.pop();
-                Ask::Nothing
+                Action::Nothing
             }
             (_, Key::Char('q')) => return None,
             (&Mode::Cancel(run), Key::Char('y')) => {
                 self.mode = Mode::Runs;
-                Ask::Cancel(run)
+                Action::Cancel(run)
             }
             (Mode::Runs, Key::Char('/')) => {
                 self.search.clear();
                 self.mode = Mode::Search;
-                Ask::Nothing
+                Action::Nothing
             }
             (Mode::Runs, Key::Char('w')) => {
                 self.mode = Mode::Queue;
-                Ask::Look
+                Action::Look
             }
             (Mode::Runs, key) => self.press_on_run(key),
             (&Mode::Log(run), Key::Escape | Key::Enter) => {
                 self.mode = Mode::Tasks(run);
-                Ask::Nothing
+                Action::Nothing
             }
             (&Mode::Tasks(run), Key::Char('l') | Key::Enter) if !self.tasks.is_empty() => {
                 self.mode = Mode::Log(run);
-                Ask::Look
+                Action::Look
             }
             (Mode::Tasks(_), Key::ArrowUp | Key::Char('k')) => {
                 self.task = self.task.saturating_sub(1);
-                Ask::Nothing
+                Action::Nothing
             }
             (Mode::Tasks(_), Key::ArrowDown | Key::Char('j')) => {
                 self.task = (self.task + 1).min(self.tasks.len().saturating_sub(1));
-                Ask::Nothing
+                Action::Nothing
             }
             (
                 Mode::Search | Mode::Cancel(_) | Mode::Tasks(_) | Mode::Queue,
@@ -173,17 +173,17 @@ impl Screen {
             )
             | (Mode::Cancel(_), _) => {
                 self.mode = Mode::Runs;
-                Ask::Nothing
+                Action::Nothing
             }
-            (Mode::Search | Mode::Tasks(_) | Mode::Log(_) | Mode::Queue, _) => Ask::Nothing,
+            (Mode::Search | Mode::Tasks(_) | Mode::Log(_) | Mode::Queue, _) => Action::Nothing,
         };
         Some(ask)
     }
 
-    fn press_on_run(&mut self, key: &Key) -> Ask {
+    fn press_on_run(&mut self, key: &Key) -> Action {
         let all: Vec<&RunView> = self.listed().collect();
         let Some(at) = all.iter().position(|run| Some(run.id) == self.chosen) else {
-            return Ask::Nothing;
+            return Action::Nothing;
         };
         let (run, is_paused) = (all[at].id, all[at].state == RunState::Paused);
         let (above, below) = (at.saturating_sub(1), (at + 1).min(all.len() - 1));
@@ -194,13 +194,13 @@ impl Screen {
             self.chosen = Some(below);
         } else if *key == Key::Enter {
             (self.mode, self.task) = (Mode::Tasks(run), 0);
-            return Ask::Look;
+            return Action::Look;
         } else if *key == Key::Char('c') {
             self.mode = Mode::Cancel(run);
         } else if *key == Key::Char('p') {
-            return if is_paused { Ask::Resume(run) } else { Ask::Pause(run) };
+            return if is_paused { Action::Resume(run) } else { Action::Pause(run) };
         }
-        Ask::Nothing
+        Action::Nothing
     }
 
     /// Renders the screen, fitting it and the footer into `lines` lines.
@@ -338,10 +338,10 @@ mod tests {
         let cluster: ClusterView = serde_json::from_value(why["cluster"].clone()).unwrap();
         let (mut screen, now) = (Screen::default(), Instant::now());
         let before = ClusterView { committed_index: 0, ..cluster.clone() };
-        screen.see(before, Vec::new(), Vec::new(), now);
+        screen.update(before, Vec::new(), Vec::new(), now);
         let committed_index = 500;
         let cluster = ClusterView { committed_index, ..cluster };
-        screen.see(cluster, workers, runs, now + Duration::from_secs(2));
+        screen.update(cluster, workers, runs, now + Duration::from_secs(2));
         screen
     }
 
@@ -365,11 +365,11 @@ mod tests {
         assert!(drawn(&screen, 40).contains("250 entries/s"));
         screen.press(&Key::ArrowDown);
         assert_eq!(screen.chosen, Some(ids[1]));
-        assert_eq!(screen.press(&Key::Enter), Some(Ask::Look));
+        assert_eq!(screen.press(&Key::Enter), Some(Action::Look));
         assert_eq!(screen.opened(), Some(ids[1]));
         screen.tasks = tasks();
         screen.press(&Key::ArrowDown);
-        assert_eq!(screen.press(&Key::Char('l')), Some(Ask::Look));
+        assert_eq!(screen.press(&Key::Char('l')), Some(Action::Look));
         assert_eq!(
             screen.read().map(|(run, task)| (run, &task.id)),
             Some((ids[1], &tasks()[1].id))
@@ -382,10 +382,10 @@ mod tests {
         screen.press(&Key::Escape);
         screen.press(&Key::Char('c'));
         assert!(drawn(&screen, 40).contains("y to confirm"));
-        assert_eq!(screen.press(&Key::Char('n')), Some(Ask::Nothing));
+        assert_eq!(screen.press(&Key::Char('n')), Some(Action::Nothing));
         screen.press(&Key::Char('c'));
-        assert_eq!(screen.press(&Key::Char('y')), Some(Ask::Cancel(ids[1])));
-        assert_eq!(screen.press(&Key::Char('w')), Some(Ask::Look));
+        assert_eq!(screen.press(&Key::Char('y')), Some(Action::Cancel(ids[1])));
+        assert_eq!(screen.press(&Key::Char('w')), Some(Action::Look));
         assert!(screen.shows_queue() && drawn(&screen, 40).contains("what they wait for"));
         screen.press(&Key::Escape);
         assert!(!screen.shows_queue());
