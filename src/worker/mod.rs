@@ -197,7 +197,7 @@ impl Worker {
         let kinds = task::Kinds::new(env.path(), kinds);
         let workspaces = Arc::new(Workspaces::new(dir.clone()));
         let host = Host { attempts, workspaces, env, kinds, logs: Arc::clone(&logs) };
-        let (commands, wished) = mpsc::channel(COMMANDS_MAX);
+        let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
         machine::spawn(keep_logs_tidy(Arc::downgrade(&logs), retention, containment.clone()));
         let (leaving, is_leaving) = watch::channel(false);
@@ -219,7 +219,7 @@ impl Worker {
             failures,
             counters: Arc::clone(&counters),
         });
-        let agent = run_agent(agent, wished, lock).map_err(failed)?;
+        let agent = run_agent(agent, command_receiver, lock).map_err(failed)?;
         let replicator = Replicator {
             logs: Arc::clone(&logs),
             servers: Arc::clone(&servers),

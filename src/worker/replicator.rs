@@ -452,7 +452,7 @@ mod tests {
         Arc::new(nodes)
     }
 
-    /// The copier of the worker on node 1.
+    /// The replicator of the worker on node 1.
     fn replicator(dir: &std::path::Path, nodes: &Arc<Nodes>) -> Replicator {
         let (_, containment) = watch::channel(None);
         let logs = Arc::new(Logs::new(dir.join("attempts")));

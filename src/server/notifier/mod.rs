@@ -84,7 +84,7 @@ pub(crate) struct Batch<'a> {
 }
 
 impl Notifier {
-    /// Creates a courier for a node of `cluster` whose console URL is `console`.
+    /// Creates a notifier for a node of `cluster` whose console URL is `console`.
     pub(crate) fn new(
         keyring: Arc<Keyring>,
         allowed: Vec<Network>,
